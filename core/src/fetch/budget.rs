@@ -12,8 +12,8 @@ pub struct ReadLimit {
 
 /// The remaining capacity of a fetch response, in bytes.
 ///
-/// Only the first partition that has records may exceed the limits, and only with one batch. Fairness comes
-/// from the read order: partitions that returned records move to its end, see [`super::FetchSet`].
+/// Only the first partition that has records may exceed the limits, and only with one batch. For fairness,
+/// [`super::FetchSet`] moves partitions that returned records to the end of the read order.
 #[derive(Clone, Copy, Debug)]
 pub struct FetchBudget {
     remaining: usize,
@@ -27,7 +27,8 @@ impl FetchBudget {
         Self { remaining: request_bytes_max.min(broker_bytes_max), is_untouched: true }
     }
 
-    /// Returns the read limit for the next partition, given its `partition_max_bytes`.
+    /// Returns the read limit for the next partition in a fetch: the smaller of its `partition_max_bytes` and
+    /// the response's remaining capacity. While the response has no records, one batch may exceed that limit.
     pub fn limit(&self, partition_bytes_max: i32) -> ReadLimit {
         let partition_bytes_max = usize::try_from(partition_bytes_max).unwrap_or(0);
         ReadLimit {
@@ -36,13 +37,14 @@ impl FetchBudget {
         }
     }
 
-    /// Deducts the bytes that a partition returned from the budget.
+    /// Deducts the bytes that a partition returned from the remaining capacity of the fetch response.
     pub fn spend(&mut self, bytes: usize) {
         self.remaining = self.remaining.saturating_sub(bytes);
         self.is_untouched &= bytes == 0;
     }
 
-    /// Whether the budget is exhausted, so that no further partition can return records.
+    /// Whether the fetch response already has records and no remaining capacity, so that no further partition
+    /// can return records.
     pub const fn is_spent(&self) -> bool {
         self.remaining == 0 && !self.is_untouched
     }

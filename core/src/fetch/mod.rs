@@ -1,9 +1,9 @@
 //! Building blocks for fetches that wait for records, and for incremental fetch sessions (KIP-227).
 //!
 //! A consumer may read thousands of partitions, of which few have new records. The broker therefore caches the
-//! partitions in a session and registers a watch on each idle partition ([`PartitionWatches`]). It reads a
-//! partition again only after its watch has fired or the client names it, so a session with 10,000 idle
-//! partitions costs no reads.
+//! partitions in a session and registers a watch, a one-shot notification of new data, on each idle partition
+//! ([`PartitionWatches`]). It reads a partition again only after its watch has fired or the client names it, so
+//! a session with 10,000 idle partitions costs no reads.
 //!
 //! A [`FetchSet`] contains the partitions of one fetch or one session. [`crate::cell::FetchCell`] runs a fetch
 //! in these steps:

@@ -30,38 +30,43 @@ pub struct SessionRequest {
 }
 
 impl SessionRequest {
-    /// Whether the request neither names a session nor asks to create one.
+    /// Whether the fetch request neither names a session nor requests a new one.
     pub(crate) const fn is_sessionless(&self) -> bool {
         self.session_id == 0 && self.epoch == FINAL_EPOCH
     }
 }
 
-/// A fetch request that passed the session checks, with the location of its partitions.
+/// The result of starting a fetch: either its own set of partitions if it has no session, or the id and epoch
+/// of the session that stores its partitions.
 #[derive(Debug)]
 pub enum StartedFetch {
-    /// A fetch without a session. The set lives only as long as the fetch, and the response has session id 0.
+    /// A fetch without a session, with the partitions to read. They are not cached, and the response has
+    /// session id 0.
     Sessionless(FetchSet),
     /// A fetch in a session. [`FetchSessionCache::set_mut`] returns its partitions.
     Session {
         /// The session id to send in the response.
         id: SessionId,
-        /// The epoch that the session must still have when the response is sent.
+        /// The epoch that the fetch session must still have when the response is sent. A different epoch means
+        /// that a newer fetch has superseded this one.
         epoch: i32,
         /// Whether the response lists all partitions (for a new session) instead of only those with changes.
         is_full: bool,
     },
 }
 
-/// A watch that its fetch session no longer needs. The shell removes it from the partition's replica.
+/// Identifies a watch (a one-shot notification of new data in a partition) that its fetch session no longer
+/// needs. The caller must remove it from the partition's replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReleasedWatch {
-    /// The topic of the watched partition.
+    /// The topic of the partition for which the fetch session no longer needs a notification of new data.
     pub topic: TopicKey,
-    /// The index of the watched partition.
+    /// The index of the partition for which the fetch session no longer needs a notification of new data.
     pub partition: PartitionIndex,
-    /// The fetch session that registered the watch.
+    /// The fetch session that registered to be notified of new data in the partition.
     pub session: SessionId,
-    /// The watched partition's slot in the session's fetch set.
+    /// The partition's position in the session's [`FetchSet`], under which the notification of new data was
+    /// registered.
     pub slot: FetchSlot,
 }
 
@@ -77,24 +82,27 @@ pub struct SessionChanges<'a> {
     forgotten: &'a [(TopicKey, PartitionIndex)],
 }
 
-/// The partitions of a session as stored by [`FetchSessionCache`]: either a [`FetchSet`] itself, or a handle to
-/// a cell that owns the set.
+/// The partitions of a fetch session as stored by [`FetchSessionCache`]: either a [`FetchSet`] itself, or a
+/// shared handle to the lock-protected session state that owns the set.
 pub trait SessionSet {
-    /// Identifies a watch that the caller must remove from its replica.
+    /// Identifies a watch (a one-shot notification of new data in a partition) that the fetch session no longer
+    /// needs, and that the caller must remove from the partition's replica.
     type Released;
 
     /// Creates the partition storage of a new session from its fetch set and first epoch.
     fn open(set: FetchSet, epoch: i32) -> Self;
 
     /// Applies `changes` to start the session's next fetch, and returns the new partition count. Pushes the
-    /// watches of forgotten partitions onto `released`.
+    /// watches (notifications of new data) of forgotten partitions onto `released`, for the caller to
+    /// unregister.
     fn resume(
         &mut self,
         changes: SessionChanges<'_>,
         released: &mut Vec<Self::Released>,
     ) -> Result<usize, ErrorCode>;
 
-    /// Closes the session, and pushes its remaining watches onto `released`.
+    /// Closes the fetch session, and pushes its remaining watches (notifications of new data) onto `released`,
+    /// for the caller to unregister.
     fn close(self, id: SessionId, released: &mut Vec<Self::Released>);
 }
 
@@ -152,7 +160,8 @@ struct CachedSession<S> {
 pub struct FetchSessionLimits {
     /// The maximum number of cached fetch sessions (`max.incremental.fetch.session.cache.slots`).
     pub sessions_max: usize,
-    /// The idle time after which any new session may evict a session from a full cache.
+    /// The idle time after which a fetch session may be evicted from a full cache, even by a smaller new
+    /// session.
     pub idle_max: Duration,
 }
 
@@ -201,8 +210,11 @@ impl<S: SessionSet> FetchSessionCache<S> {
         self.by_size.iter().map(|(size, _)| size).sum()
     }
 
-    /// Starts a fetch, and creates, updates or closes its session as `request` specifies. Pushes the watches of
-    /// closed sessions and forgotten partitions onto `released`.
+    /// Starts a fetch, and creates, updates or closes its session as `request` specifies. The fetch runs
+    /// without a session if it has no partitions or the cache cannot admit it.
+    ///
+    /// Pushes the watches (notifications of new data) of closed sessions and forgotten partitions onto
+    /// `released`, for the caller to unregister.
     pub fn start_fetch(
         &mut self,
         now: Instant,
@@ -337,15 +349,16 @@ impl<S: SessionSet> FetchSessionCache<S> {
 }
 
 impl FetchSessionCache {
-    /// Marks a session's partition as dirty after its watch fired. Does nothing if the session no longer
-    /// exists.
+    /// Marks the partition in `slot` of session `id` as needing a read, after its replica has notified the
+    /// session of a change. Does nothing if the session no longer exists.
     pub fn wake(&mut self, id: SessionId, slot: FetchSlot) {
         if let Some(session) = self.sessions.get_mut(&id) {
             session.set.wake(slot);
         }
     }
 
-    /// Panics if the eviction indexes are inconsistent with the sessions.
+    /// Panics if the cache exceeds its session limit, if its eviction indexes are inconsistent with the
+    /// sessions, or if a session's `FetchSet` is inconsistent.
     pub fn assert_invariants(&self) {
         assert!(self.sessions.len() <= self.limits.sessions_max, "the cache exceeds its session limit");
         assert_eq!(self.by_last_used.len(), self.sessions.len(), "every session must be indexed by last use");

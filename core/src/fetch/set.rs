@@ -62,11 +62,11 @@ pub struct PartitionFetchResult {
 /// Whether a partition in a [`FetchSet`] needs to be read.
 ///
 /// A partition starts `Dirty`. `take_dirty` makes it `Taken`, and `record_result` makes it `Clean` or `Dirty`.
-/// A fired watch or an update from the client makes it `Dirty` from any state, and a new fetch makes a `Taken`
-/// partition `Dirty` again.
+/// A notification of new data or an update from the client makes it `Dirty` from any state, and a new fetch
+/// makes a `Taken` partition `Dirty` again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ReadState {
-    /// The partition has not changed since its last result was recorded.
+    /// The partition has not changed since the last fetch read it, so it needs no read.
     Clean,
     /// The partition needs to be read.
     Dirty,
@@ -78,12 +78,13 @@ enum ReadState {
 struct FetchSetEntry {
     partition: FetchPartition,
     read_state: ReadState,
-    /// Whether a watch is set on the partition.
+    /// Whether a watch, a one-shot notification of new data, is registered at the partition.
     is_armed: bool,
     /// The high watermark last sent to the client; -1 if none was sent or the last result was an error.
     sent_high_watermark: Offset,
     sent_log_start: Offset,
-    /// The value of the set's `served_count` when this partition last returned records; 0 if it never has.
+    /// The logical time at which this partition last returned records, taken from `FetchSet::served_count`; 0
+    /// if it never has. Partitions with lower values are read first.
     served_at: u64,
 }
 
@@ -106,8 +107,8 @@ pub struct FetchSet {
 }
 
 impl FetchSet {
-    /// Creates a set in which all `partitions` are dirty. If a partition appears twice, the last entry wins.
-    /// Fails with `InvalidRequest` beyond [`PARTITIONS_MAX`] partitions.
+    /// Creates a fetch set in which all `partitions` need to be read. If a partition appears twice, the last
+    /// entry wins. Fails with `InvalidRequest` beyond [`PARTITIONS_MAX`] partitions.
     pub fn new(partitions: impl IntoIterator<Item = FetchPartition>) -> Result<Self, ErrorCode> {
         let mut set = Self::default();
         for partition in partitions {
@@ -126,7 +127,8 @@ impl FetchSet {
         self.index.is_empty()
     }
 
-    /// Adds a partition or replaces its fetch parameters, and marks it dirty.
+    /// Adds a partition or replaces its fetch parameters, marks it as needing a read, and returns its position
+    /// in the set. Fails with `InvalidRequest` if a new partition would exceed [`PARTITIONS_MAX`].
     pub(crate) fn update(&mut self, partition: FetchPartition) -> Result<FetchSlot, ErrorCode> {
         let key = (partition.topic.clone(), partition.partition);
         if let Some(slot) = self.index.get(&key).copied() {
@@ -154,7 +156,9 @@ impl FetchSet {
         Ok(slot)
     }
 
-    /// Removes a partition from the set. Returns its slot if it has a watch, which the caller must then remove.
+    /// Removes a partition from the fetch set. Returns its slot if it has a watch (a one-shot notification of
+    /// new data), which the caller must then unregister. Returns `None` if it has no watch or is not in the
+    /// set.
     pub fn forget(&mut self, topic: &TopicKey, partition: PartitionIndex) -> Option<FetchSlot> {
         let slot = self.index.remove(&(topic.clone(), partition))?;
         let entry = self.entries[slot.0 as usize].take().expect("an indexed slot has an entry");
@@ -164,8 +168,8 @@ impl FetchSet {
         entry.is_armed.then_some(slot)
     }
 
-    /// Prepares the set for a new fetch: marks as dirty the partitions that an earlier fetch took without
-    /// recording a result.
+    /// Prepares the set for a new fetch: partitions that an earlier fetch started to read, but recorded no
+    /// result for, are marked as needing a read again.
     pub(super) fn start_fetch(&mut self) {
         for slot in std::mem::take(&mut self.taken) {
             let entry = self.entry_mut(slot);
@@ -175,24 +179,27 @@ impl FetchSet {
         }
     }
 
-    /// Whether a watch is set on a partition.
+    /// Whether the partition in `slot` has a watch, a one-shot notification of new data. `false` for an unused
+    /// slot.
     pub(crate) fn is_armed(&self, slot: FetchSlot) -> bool {
         self.entries.get(slot.0 as usize).and_then(Option::as_ref).is_some_and(|entry| entry.is_armed)
     }
 
-    /// Marks as dirty all partitions that were taken but have no recorded result.
+    /// Marks the partitions that `take_dirty` returned, but that have no recorded result yet, as needing a read
+    /// again.
     pub fn restart(&mut self) {
         self.start_fetch();
     }
 
-    /// Returns the high watermark and log start offset last sent to the client, each -1 if none was sent.
-    /// Returns `None` for an unused slot.
+    /// Returns the high watermark and log start offset last sent to the client for the partition in `slot`,
+    /// each -1 if none was sent. The high watermark is also -1 after an error or a log divergence. Returns
+    /// `None` for an unused slot.
     pub fn last_sent_offsets(&self, slot: FetchSlot) -> Option<(Offset, Offset)> {
         let entry = self.entries.get(slot.0 as usize)?.as_ref()?;
         Some((entry.sent_high_watermark, entry.sent_log_start))
     }
 
-    /// Takes the partitions that need to be read, in fair order. Each needs a call to
+    /// Takes the partitions that need to be read, least recently served first. Each needs a call to
     /// [`FetchSet::record_result`], or a later fetch takes it again.
     pub fn take_dirty(&mut self) -> Vec<(FetchSlot, FetchPartition)> {
         let mut work = Vec::with_capacity(self.dirty.len());
@@ -205,8 +212,9 @@ impl FetchSet {
         work
     }
 
-    /// Marks a partition as watched. Returns `true` if the caller must now set the watch, and `false` if the
-    /// partition already has a watch or the slot is unused.
+    /// Records that the partition in `slot` has a watch, a one-shot notification of new data. Returns `true` if
+    /// the caller must now register the watch, and `false` if the partition already has one or the slot is
+    /// unused.
     pub fn arm(&mut self, slot: FetchSlot) -> bool {
         let Some(entry) = self.entries.get_mut(slot.0 as usize).and_then(Option::as_mut) else {
             return false;
@@ -214,7 +222,8 @@ impl FetchSet {
         !std::mem::replace(&mut entry.is_armed, true)
     }
 
-    /// Marks a partition as dirty and unwatched after its watch fired. Does nothing if the slot is unused.
+    /// Marks the partition in `slot` as needing a read and as no longer watched, after its watch (a one-shot
+    /// notification of new data) has fired. Does nothing if the slot is unused.
     pub fn wake(&mut self, slot: FetchSlot) {
         if let Some(entry) = self.entries.get_mut(slot.0 as usize).and_then(Option::as_mut) {
             entry.is_armed = false;
@@ -222,7 +231,8 @@ impl FetchSet {
         }
     }
 
-    /// Returns the partitions that have a watch, so that the watches can be removed when the set is dropped.
+    /// Returns the partitions that have a watch (a one-shot notification of new data), so that the caller can
+    /// unregister the watches when the fetch or session ends.
     pub fn armed(&self) -> impl Iterator<Item = (FetchSlot, &FetchPartition)> {
         let slots = self.entries.iter().enumerate();
         slots.filter_map(|(index, entry)| {
@@ -232,11 +242,12 @@ impl FetchSet {
     }
 
     /// Records the result of reading a partition. Returns `true` if the partition belongs in the response,
-    /// because it has records, an error, or offsets that the client has not received.
+    /// because it has records, an error, a log divergence, or offsets that the client has not received. Returns
+    /// `false` for an unused slot.
     ///
-    /// A partition with records or an error stays dirty, so each fetch repeats the result until the client
-    /// advances its position. A partition without a watch also stays dirty, because nothing would report its
-    /// changes.
+    /// A partition with records (sent or omitted), an error or a divergence is read again by the next fetch, so
+    /// the result repeats until the client advances its position. So is a partition without a watch (a
+    /// notification of new data), because nothing would report its changes.
     pub fn record_result(&mut self, slot: FetchSlot, result: PartitionFetchResult) -> bool {
         let Some(entry) = self.entries.get_mut(slot.0 as usize).and_then(Option::as_mut) else {
             return false;

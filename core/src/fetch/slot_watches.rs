@@ -1,4 +1,5 @@
-//! Tracks the watch that a fetch session has set for each slot, and recognises stale notifications.
+//! Tracks the watch (a one-shot notification of new data) that a fetch session has set for each slot (a
+//! partition's position in the session), and recognises stale notifications.
 //!
 //! A slot can be reused for another partition, or by another session of the same follower, while a notification
 //! for its previous occupant is in flight: a watch has fired, or a disk operation has completed. Such a
@@ -8,11 +9,13 @@
 
 use crate::sorted::SortedMap;
 
-/// Identifies one registration of a watch, to distinguish it from earlier watches on the same slot.
+/// Identifies one watch (a one-shot notification of new data in a partition), to distinguish it from earlier
+/// watches for the same position in a fetch session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WatchNumber(u64);
 
-/// The current watch of each slot `K`, stored as a handle `W` with which the watch can be removed.
+/// The current watch (a one-shot notification of new data) for each partition of a fetch session. `K` is the
+/// partition's slot, its position in the session; `W` is a handle with which the watch can be unregistered.
 #[derive(Debug)]
 pub(crate) struct SlotWatches<K, W> {
     by_slot: SortedMap<K, (WatchNumber, W)>,
@@ -26,25 +29,29 @@ impl<K, W> Default for SlotWatches<K, W> {
 }
 
 impl<K: Ord + Copy + std::fmt::Debug, W> SlotWatches<K, W> {
-    /// Allocates the number for a watch that is about to be set.
+    /// Allocates a unique number for a watch (a one-shot notification of new data) that is about to be
+    /// registered, so that its firing can be distinguished from that of earlier watches.
     pub(crate) const fn next_number(&mut self) -> WatchNumber {
         self.next += 1;
         WatchNumber(self.next)
     }
 
-    /// Records a slot's watch under its number. The watch may already have fired.
+    /// Stores the handle and number of the watch (a one-shot notification of new data) for the fetch session's
+    /// partition in `slot`. The watch may already have fired. In debug builds, panics if the slot already has a
+    /// watch.
     pub(crate) fn insert(&mut self, slot: K, number: WatchNumber, watch: W) {
         let previous = self.by_slot.insert(slot, (number, watch));
         debug_assert!(previous.is_none(), "{slot:?} has a watch already");
     }
 
-    /// Returns the handle of a slot's watch if the watch has this number and has neither fired nor been taken.
+    /// Returns the handle of the watch (a one-shot notification of new data) for the partition in `slot`.
+    /// Returns `None` if the watch with this `number` has fired or was taken.
     pub(crate) fn get_mut(&mut self, slot: K, number: WatchNumber) -> Option<&mut W> {
         self.by_slot.get_mut(&slot).filter(|(current, _)| *current == number).map(|(_, watch)| watch)
     }
 
-    /// Handles the firing of a watch. If `number` identifies the slot's current watch, forgets that watch and
-    /// returns `true`; a stale notification returns `false`.
+    /// Forgets the watch (a one-shot notification of new data) for the partition in `slot` after it fired, and
+    /// returns `true`. Returns `false` and changes nothing if `number` belongs to an earlier watch.
     pub(crate) fn handle_fired(&mut self, slot: K, number: WatchNumber) -> bool {
         let is_current = self.get_mut(slot, number).is_some();
         if is_current {
@@ -53,12 +60,14 @@ impl<K: Ord + Copy + std::fmt::Debug, W> SlotWatches<K, W> {
         is_current
     }
 
-    /// Takes the handle of a slot's watch, so that the caller can remove the watch from its partition.
+    /// Takes the handle of the watch (a one-shot notification of new data) for the partition in `slot`, so that
+    /// the caller can unregister it. Returns `None` if the slot has no watch.
     pub(crate) fn take(&mut self, slot: K) -> Option<W> {
         self.by_slot.remove(&slot).map(|(_, watch)| watch)
     }
 
-    /// Takes the handles of all watches, so that the caller can remove the watches from their partitions.
+    /// Takes the handles of all the fetch session's watches (one-shot notifications of new data), so that the
+    /// caller can unregister them from their partitions.
     pub(crate) fn take_all(&mut self) -> impl Iterator<Item = W> {
         std::mem::take(&mut self.by_slot).into_values().map(|(_, watch)| watch)
     }

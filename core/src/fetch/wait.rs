@@ -48,7 +48,8 @@ impl FetchWait {
         self.deadline
     }
 
-    /// Whether the fetch must respond now.
+    /// Whether the fetch must respond now: its partitions have at least `min_bytes` in total, a partition has
+    /// an error or a log divergence, or the deadline has been reached.
     pub fn is_due(&self, now: Instant) -> bool {
         self.has_urgent || self.total >= self.bytes_min || now >= self.deadline
     }

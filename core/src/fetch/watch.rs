@@ -4,7 +4,8 @@
 use crate::ids::{Offset, Token};
 use crate::replica::Isolation;
 
-/// A consumer's watch, which fires when the readable end offset for its isolation level exceeds `beyond`.
+/// A consumer fetch's registration to be woken once, when the partition's readable end offset exceeds
+/// `threshold`. That offset is the high watermark, or the last stable offset for `read_committed`.
 #[derive(Clone, Copy, Debug)]
 struct ConsumerWatch {
     token: Token,
@@ -12,8 +13,8 @@ struct ConsumerWatch {
     isolation: Isolation,
 }
 
-/// A follower's watch, which fires when the log end offset or the high watermark exceeds its respective
-/// threshold.
+/// A follower fetch's registration to be woken once, when the partition's log end offset or high watermark
+/// exceeds its respective threshold.
 #[derive(Clone, Copy, Debug)]
 struct ReplicaWatch {
     token: Token,
@@ -21,7 +22,8 @@ struct ReplicaWatch {
     high_watermark_beyond: Offset,
 }
 
-/// The consumer and follower watches on one partition.
+/// The watches on one partition: registrations by waiting consumer and follower fetches to be woken once, when
+/// there is more to read.
 ///
 /// Most watches wait at the same offset and fire together, so a linear scan of a plain list suffices. The
 /// watches of an idle partition are never touched.
@@ -32,19 +34,20 @@ pub struct PartitionWatches {
 }
 
 impl PartitionWatches {
-    /// Adds a consumer's watch that fires when the readable end offset exceeds `beyond`. The watch must not be
-    /// due already.
+    /// Registers a consumer's fetch, identified by `token`, to be woken once the end offset readable at
+    /// `isolation` exceeds `threshold`. That offset must not exceed `threshold` already.
     pub fn add(&mut self, token: Token, beyond: Offset, isolation: Isolation) {
         self.consumers.push(ConsumerWatch { token, beyond, isolation });
     }
 
-    /// Adds a follower's watch that fires when the log end offset or the high watermark exceeds the given
-    /// value. The watch must not be due already.
+    /// Registers a follower's fetch, identified by `token`, to be woken once the log end offset or the high
+    /// watermark exceeds its threshold. Neither may exceed its threshold already.
     pub(crate) fn add_replica(&mut self, token: Token, end_beyond: Offset, high_watermark_beyond: Offset) {
         self.replicas.push(ReplicaWatch { token, end_beyond, high_watermark_beyond });
     }
 
-    /// Fires the follower watches whose threshold is below the new log end offset.
+    /// Calls `wake` for each follower fetch that waits for the log end offset to pass a threshold below
+    /// `log_end`, and removes its registration.
     pub(crate) fn advance_log_end(&mut self, log_end: Offset, mut wake: impl FnMut(Token)) {
         self.replicas.retain(|watch| {
             if log_end > watch.end_beyond {
@@ -54,14 +57,15 @@ impl PartitionWatches {
         });
     }
 
-    /// Removes the watches that were registered with `token`.
+    /// Cancels the wake-ups that a waiting fetch registered on this partition with `token`.
     pub fn remove(&mut self, token: Token) {
         self.replicas.retain(|watch| watch.token != token);
         self.consumers.retain(|watch| watch.token != token);
     }
 
-    /// Fires the watches whose threshold is below the new high watermark, or below the new last stable offset
-    /// for `read_committed` consumers.
+    /// Calls `wake` for each waiting consumer or follower fetch whose threshold is below the new high
+    /// watermark, and removes its registration. For `read_committed` consumers, the last stable offset applies
+    /// instead.
     pub fn advance(
         &mut self,
         high_watermark: Offset,
@@ -87,18 +91,20 @@ impl PartitionWatches {
         });
     }
 
-    /// Fires all watches, so that the waiting fetches read the partition again and discover an error.
+    /// Calls `wake` for every fetch that waits on the partition and removes all registrations, so that the
+    /// fetches read the partition again and discover an error.
     pub(crate) fn wake_all(&mut self, mut wake: impl FnMut(Token)) {
         self.consumers.drain(..).for_each(|watch| wake(watch.token));
         self.replicas.drain(..).for_each(|watch| wake(watch.token));
     }
 
-    /// Whether the partition has no watches.
+    /// Whether no consumer or follower fetch is registered to be woken by this partition.
     pub fn is_empty(&self) -> bool {
         self.consumers.is_empty() && self.replicas.is_empty()
     }
 
-    /// Panics if a `read_uncommitted` consumer's watch is due at `high_watermark` but has not fired.
+    /// Panics if a `read_uncommitted` consumer's fetch still waits although `high_watermark` exceeds its
+    /// threshold.
     pub fn assert_invariants(&self, high_watermark: Offset) {
         let is_due = |watch: &ConsumerWatch| {
             watch.isolation == Isolation::ReadUncommitted && watch.beyond < high_watermark

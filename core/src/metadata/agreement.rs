@@ -22,8 +22,9 @@ use std::fmt;
 /// The prefix of the feature names through which brokers announce their settings.
 const PREFIX: &str = "highwater.set.";
 
-/// Returns the features through which a broker announces its static (`fixed`) settings. `has_controller_role`
-/// indicates whether the node also has the controller role.
+/// Returns the features through which a broker's registration announces its static values of the settings on
+/// which all brokers must agree. A node without the controller role announces `unclean.leader.election.enable`
+/// only if it is set explicitly.
 pub fn announce_settings(fixed: &ConfigMap, has_controller_role: bool) -> Vec<FeatureRange> {
     // Clusters with dedicated controllers enable unclean elections on the controllers. A broker without the
     // setting must not veto that.
@@ -51,18 +52,21 @@ impl BrokerRegistration {
     }
 }
 
-/// A static setting of a node that the cluster overrides with the value on which the brokers agreed.
+/// A static setting of a node that is overridden because the cluster uses one value for all nodes: the safest
+/// value that any registered broker has announced.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OverriddenSetting {
     pub name: &'static str,
-    /// The node's own value, from its static configuration or the default.
+    /// The value with which this node was started, from its static configuration or the default, and which the
+    /// cluster-wide value overrides.
     pub local_value: String,
-    /// Whether the node's own value is the default.
+    /// Whether the value with which this node was started equals the setting's default.
     pub is_default: bool,
-    /// The agreed value, which applies instead of the node's own.
+    /// The cluster-wide value, the safest that any registered broker has announced. It applies instead of the
+    /// value with which this node was started.
     pub agreed: String,
-    /// A broker that announced a safer value. `None` if the node's own value is the safer one but does not
-    /// count, because the node is not a broker.
+    /// A broker that was started with a safer value of the setting than this node. `None` if this node's value
+    /// is the safer one but does not count, because the node is not a broker.
     pub announced_by: Option<BrokerId>,
 }
 
@@ -82,7 +86,8 @@ impl fmt::Display for OverriddenSetting {
 }
 
 impl MetadataImage {
-    /// Returns, for each agreed setting, the safest value that any registered broker has announced.
+    /// Returns, for each setting that must have one value across the cluster, the safest value that any
+    /// registered broker has announced. Omits settings that no broker has announced.
     pub(super) fn safest_announced(&self) -> ConfigMap {
         let safest = |setting: &AgreedSetting| {
             let mut values =
@@ -96,12 +101,15 @@ impl MetadataImage {
         AGREED_SETTINGS.iter().filter_map(safest).collect()
     }
 
-    /// Whether the values on which the brokers agree differ from those in `before`.
+    /// Whether any cluster-wide value derived from the brokers' static settings, such as `min.insync.replicas`,
+    /// differs from its value in `before`.
     pub fn has_agreed_settings_changed(&self, before: &Self) -> bool {
         self.agreed != before.agreed
     }
 
-    /// Returns the agreed value that overrides a node's `local_value`, or `None` if the node's value applies.
+    /// Returns the safest value of `setting` that the brokers have announced, if it overrides the node's static
+    /// `local_value`. Returns `None` if no broker has announced a value, if the values are equal, or if the
+    /// controller uses the setting and `local_value` is safer.
     fn override_for(&self, setting: &AgreedSetting, local_value: &str) -> Option<String> {
         let announced = self.agreed.get(setting.name)?;
         let agreed = if setting.is_used_by_controller {
@@ -112,8 +120,8 @@ impl MetadataImage {
         (agreed != local_value).then_some(agreed)
     }
 
-    /// Returns a node's static (`fixed`) settings, with the values on which the brokers agreed substituted for
-    /// its own.
+    /// Returns a node's static settings, in which each setting that must have one value across the cluster is
+    /// replaced by the safest value that the brokers have announced, where that overrides the node's own.
     pub(super) fn with_agreed_values<'a>(&self, fixed: &'a ConfigMap) -> Cow<'a, ConfigMap> {
         let mut settings = Cow::Borrowed(fixed);
         for setting in AGREED_SETTINGS.iter().filter(|setting| self.can_apply(setting, fixed)) {
@@ -124,8 +132,8 @@ impl MetadataImage {
         settings
     }
 
-    /// Returns the static (`fixed`) settings that agreed values override. Omits settings that have a dynamic
-    /// cluster-wide default.
+    /// Returns the settings for which a value announced by the brokers overrides this node's `static_config` or
+    /// the default. Omits settings that have a dynamic cluster-wide default.
     pub fn overridden_settings(&self, fixed: &ConfigMap) -> Vec<OverriddenSetting> {
         let cluster_defaults = self.config(&ConfigResource::BrokerDefault);
         let to_override = |setting: &AgreedSetting| {
@@ -145,8 +153,9 @@ impl MetadataImage {
             .collect()
     }
 
-    /// Whether the agreed value of `setting` can apply to a node. Tiering settings cannot apply to a node
-    /// without an object store.
+    /// Whether the cluster-wide value of `setting` can apply to a node with this static configuration. `false`
+    /// only for a tiering setting if neither that configuration nor the dynamic cluster defaults name an object
+    /// store.
     fn can_apply(&self, setting: &AgreedSetting, fixed: &ConfigMap) -> bool {
         const URLS: [&str; 2] = ["highwater.tiering.url", "rsm.config.storage.s3.bucket.name"];
         let has_store = |settings: &ConfigMap| URLS.iter().any(|name| settings.contains_key(*name));
@@ -155,8 +164,9 @@ impl MetadataImage {
             || has_store(self.config(&ConfigResource::BrokerDefault))
     }
 
-    /// Returns the cluster-wide value of each agreed setting that this image knows, from broker announcements
-    /// or dynamic defaults.
+    /// Returns the effective value of each setting on which all brokers must agree, taken from the dynamic
+    /// cluster defaults or else from the brokers' announcements. Omits settings for which this image has
+    /// neither.
     pub fn known_defaults(&self) -> ConfigMap {
         let dynamic_default = self.config(&ConfigResource::BrokerDefault);
         let layers =

@@ -8,7 +8,8 @@ use std::borrow::Borrow;
 use std::fmt;
 use std::sync::Arc;
 
-/// The maximum number of entries in a chunk. A larger chunk is split in two.
+/// The maximum number of entries in one chunk of a `CowMap`, the unit that a write copies. A larger chunk is
+/// split in two.
 const CHUNK_ENTRIES_MAX: usize = 128;
 
 /// A sorted run of entries that clones of the map share.
@@ -17,7 +18,8 @@ type Chunk<K, V> = Arc<Vec<(K, V)>>;
 /// A copy-on-write sorted map. A clone costs one reference count.
 #[derive(Clone)]
 pub struct CowMap<K, V> {
-    /// The chunks in key order. No chunk is empty.
+    /// The map's entries in key order, split into reference-counted chunks so that a write copies only one of
+    /// them. No chunk is empty.
     chunks: Arc<Vec<Chunk<K, V>>>,
     len: usize,
 }
@@ -57,7 +59,8 @@ impl<K: Ord + Clone, V: Clone> CowMap<K, V> {
         self.get(key).is_some()
     }
 
-    /// Returns the value for `key` mutably. Copies the entry's chunk first if another map shares it.
+    /// Returns a mutable reference to the value for `key`. If a clone of the map shares the chunk of entries
+    /// that contains it, copies that chunk first.
     pub fn get_mut<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<&mut V>
     where
         K: Borrow<Q>,

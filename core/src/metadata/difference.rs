@@ -7,9 +7,9 @@ use super::records::{BrokerRegistration, BrokerState, ConfigResource, Record, to
 use crate::ids::BrokerId;
 use crate::sorted::SortedSet;
 
-/// How much more the leader epoch must grow than the partition epoch for a partition to count as restored from
-/// a backup. An election increments both epochs, whereas a restore advances the leader epoch by twice this
-/// value.
+/// The margin by which a partition's leader epoch must outgrow its partition epoch between two metadata images
+/// for the partition to count as restored from a backup. An election increments both epochs, whereas a restore
+/// advances the leader epoch by twice this value.
 const RESTORED_EPOCH_LEAD: i64 = 50_000;
 
 impl MetadataImage {
@@ -32,7 +32,8 @@ impl MetadataImage {
         records
     }
 
-    /// Like [`MetadataImage::changes_since`], but assumes that no topic was deleted and then restored.
+    /// Returns the records that transform `before` into this image, assuming that no topic was deleted and then
+    /// restored from a backup under the same id.
     fn plain_changes_since(&self, before: &Self) -> Vec<Record> {
         let mut records = Vec::new();
         if let Some(id) = self.cluster_id().filter(|id| before.cluster_id() != Some(*id)) {
@@ -154,8 +155,9 @@ impl MetadataImage {
     }
 }
 
-/// Whether a topic was deleted and then restored from a backup under the same id, which is the case if no
-/// ordinary change can lead from `before` to `current`.
+/// Whether a topic was deleted and then restored from a backup under the same id. This is assumed if no
+/// ordinary change can lead from `before` to `current`: the name differs, a partition is missing, or a
+/// partition's epochs changed in a way that elections cannot explain.
 fn is_restored_since(current: &Topic, before: &Topic) -> bool {
     let continues = |old: &PartitionState, state: &PartitionState| {
         let elections = i64::from(state.leader_epoch.0) - i64::from(old.leader_epoch.0);

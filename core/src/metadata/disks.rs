@@ -43,8 +43,8 @@ impl DiskFaults {
         }
     }
 
-    /// Returns the records that transform `before` into this state. They must be replayed after the broker
-    /// changes.
+    /// Returns the metadata records that transform the disk faults in `before` into these. They must be
+    /// replayed after the records that change broker registrations.
     pub(super) fn changes_since(&self, before: &Self) -> Vec<Record> {
         let mut records = Vec::new();
         for (&broker, &(epoch, _)) in before.0.iter() {
@@ -62,8 +62,8 @@ impl DiskFaults {
 }
 
 impl MetadataImage {
-    /// Whether the finalized [`FORMAT_FEATURE`] level allows brokers to report disk faults, so that every node
-    /// can read the records.
+    /// Whether brokers may report disk faults, because the finalized [`FORMAT_FEATURE`] level guarantees that
+    /// every node can read such records.
     pub fn supports_disk_health(&self) -> bool {
         self.level(FORMAT_FEATURE) >= FORMAT_DISK_HEALTH
     }
@@ -80,7 +80,9 @@ impl MetadataImage {
         self.is_failed(partition, broker).then_some(ReplicaHealth { partition, is_failed: false, sequence })
     }
 
-    /// Whether another broker leads the partition, or could take over leadership if `broker` had a disk fault.
+    /// Whether a broker other than `broker` leads the partition, or could take over because it is in the ISR
+    /// and has no disk fault. The latter counts only if the metadata format supports disk faults. `false` for
+    /// an unknown partition.
     pub fn has_alternative_leader(&self, partition: TopicPartition, broker: BrokerId) -> bool {
         let Some(state) = self.partition(partition) else { return false };
         let can_take_over = |member: &BrokerId| *member != broker && self.disk_fault(*member).is_none();
@@ -93,9 +95,9 @@ impl MetadataImage {
         self.disks.0.iter().map(|(broker, _)| *broker)
     }
 
-    /// Whether a broker's disk fault bars its replica from joining the ISR, where it would block a leader with
-    /// a healthy disk. The replica may join if the leader also has a disk fault: only committed offsets and
-    /// markers are written then, and they need `min.insync.replicas`.
+    /// Whether `broker` is outside the partition's ISR and must not join it, because it has a disk fault and
+    /// would block a leader with a healthy disk. The replica may join if the leader also has a disk fault: only
+    /// committed offsets and transaction markers are written then, and they need `min.insync.replicas`.
     pub(super) fn is_barred_by_disk_fault(&self, state: &PartitionState, broker: BrokerId) -> bool {
         let is_leader_healthy = state.leader.is_some_and(|leader| self.disk_fault(leader).is_none());
         self.disk_fault(broker).is_some() && is_leader_healthy && !state.isr.contains(&broker)

@@ -18,7 +18,8 @@ pub(super) struct ReplicaFailures(CowMap<(TopicPartition, BrokerId), ReportedHea
 pub(super) struct ReportedHealth {
     pub(super) epoch: BrokerEpoch,
     pub(super) is_failed: bool,
-    /// The report's sequence number among the replica's reports in this broker epoch.
+    /// The sequence number of this health report among the replica's reports in one broker epoch. It identifies
+    /// a report that arrives late.
     pub(super) sequence: u32,
 }
 
@@ -80,8 +81,8 @@ impl ReplicaFailures {
         self.iter().map(|(partition, broker, health)| record(partition, broker, health))
     }
 
-    /// Returns the records that transform `before` into this state. They must be replayed after the broker and
-    /// topic changes, which are the only changes that remove health reports.
+    /// Returns the metadata records that transform the replica health reports in `before` into these. They must
+    /// be replayed after the broker and topic changes, which are the only changes that remove health reports.
     pub(super) fn changes_since(&self, before: &Self) -> Vec<Record> {
         let is_new = |(partition, broker, health): &(TopicPartition, BrokerId, ReportedHealth)| {
             before.0.get(&(*partition, *broker)) != Some(health)

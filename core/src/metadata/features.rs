@@ -28,8 +28,8 @@ pub const FORMAT_SECURITY: i16 = 3;
 /// node would lead the registry's topic without running its coordinator.
 pub const FORMAT_SCHEMAS: i16 = 4;
 
-/// The first metadata format level in which partitions have [manifest pointers into an object
-/// store](crate::tier).
+/// The first metadata format level that supports [tiered storage](crate::tier), in which the metadata points to
+/// each partition's manifest, the list of its data in the object store.
 pub const FORMAT_TIERING: i16 = 5;
 
 /// The first metadata format level that supports [mirrors](super::MirrorsImage) of other clusters.
@@ -41,24 +41,25 @@ pub(crate) const FORMAT_DISK_HEALTH: i16 = 7;
 /// The first metadata format level in which the schema registry never reuses an id after an unclean election.
 pub(crate) const FORMAT_SCHEMA_LOSSES: i16 = 7;
 
-/// The first metadata format level in which a cluster holds a [lease](super::StoreLease) on its object store,
-/// and brokers upload on request.
+/// The first metadata format level in which a cluster holds a [lease](super::StoreLease) on the object store
+/// that it uses for tiered storage, and brokers upload to that store on request.
 pub(crate) const FORMAT_STORE_LEASE: i16 = 7;
 
 /// The first metadata format level in which mirrors have [options](super::MirrorOptions), and brokers report
 /// group offsets to the controller.
 pub(crate) const FORMAT_MIRROR_OPTIONS: i16 = 7;
 
-/// A broker that supports this metadata format level understands
-/// [`FrameKind::Call`](crate::transport::FrameKind::Call), regardless of the finalized level.
+/// The metadata format level from which a broker understands
+/// [`FrameKind::Call`](crate::transport::FrameKind::Call), a request forwarded from another node's HTTP port.
+/// It suffices that the broker supports this level; the level need not be finalized.
 const FORMAT_CALLS: i16 = 7;
 
 /// The newest metadata format level that this release supports.
 pub const FORMAT_NEWEST: i16 = FORMAT_DISK_HEALTH;
 
 impl super::BrokerRegistration {
-    /// Whether the broker accepts calls forwarded from other nodes' HTTP ports. A broker of an older release
-    /// would close the link on such a frame.
+    /// Whether the broker accepts requests that other nodes forward from their HTTP ports. A broker of an older
+    /// release would close the inter-node connection on receiving one.
     pub fn supports_calls(&self) -> bool {
         self.features.iter().any(|range| range.name == FORMAT_FEATURE && range.max >= FORMAT_CALLS)
     }

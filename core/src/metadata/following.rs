@@ -1,6 +1,6 @@
 //! Translates committed metadata records into actions on one broker's local replicas.
 //!
-//! The shell summarises the records with [`MetadataChanges::from_records`], and then calls
+//! The broker or simulator summarises the records with [`MetadataChanges::from_records`], and then calls
 //! [`MetadataChanges::apply`] with its [`ReplicaHost`].
 
 use super::{BrokerState, ConfigResource, MetadataImage, MirrorRecord, PartitionState, Record, Topic};
@@ -11,13 +11,15 @@ use crate::tier::ManifestPointer;
 /// A summary of what a sequence of committed metadata records changes for one broker.
 #[derive(Debug, Default)]
 pub struct MetadataChanges {
-    /// The deleted topics. They are applied first, because a new topic may reuse a name.
+    /// The topics that the metadata records delete. Their replicas are removed before other changes apply,
+    /// because a new topic may reuse a name.
     pub removed: Vec<TopicId>,
     /// The topics that have new partitions.
     pub opened: SortedSet<TopicId>,
     /// The partitions whose leader, ISR or replicas changed, with their new state.
     pub changed: SortedMap<TopicPartition, PartitionState>,
-    /// The partitions whose manifest pointer into the object store changed.
+    /// The partitions whose data in tiered storage changed: the metadata has a new pointer to the manifest that
+    /// lists that data.
     pub uploaded: SortedSet<TopicPartition>,
     /// The topics whose settings or mirror state changed.
     pub configured: SortedSet<TopicId>,
@@ -91,13 +93,14 @@ pub trait ReplicaHost {
     /// Removes the local replica, if any, of a partition that is not assigned to this broker.
     fn remove(&mut self, topic: &Topic, id: TopicPartition);
 
-    /// Opens or creates the log of a partition that is assigned to this broker, unless it is already open. The
-    /// replica then receives the manifest pointer from the metadata, followed by the manifest's producer
-    /// snapshot.
+    /// Opens or creates the log of a partition that is assigned to this broker, unless it is already open. If
+    /// the partition has data in tiered storage, the replica then receives the pointer to the manifest that
+    /// lists this data, followed by the producer state stored with that manifest.
     fn open(&mut self, topic: &Topic, id: TopicPartition);
 
-    /// Passes a partition's new manifest pointer to its local replica. The partition may have no local replica,
-    /// or none that is open.
+    /// Notifies a partition's local replica that its data in tiered storage has changed. `pointer` names the
+    /// new manifest, the object that lists that data. The partition may have no local replica, or none that is
+    /// open.
     fn apply_pointer(&mut self, id: TopicPartition, pointer: &ManifestPointer);
 
     /// Makes the local replica a leader or follower according to `state`. Does nothing if the replica's log
@@ -112,7 +115,8 @@ impl MetadataChanges {
         if !self.removed.is_empty() {
             replicas.remove_topics(&self.removed);
         }
-        // Apply pointers before roles: a newly elected leader must know what the object store contains.
+        // Apply manifest pointers before roles: a newly elected leader must know which records are in the
+        // object store.
         for id in &self.uploaded {
             if let Some(pointer) = image.pointer(*id) {
                 replicas.apply_pointer(*id, pointer);
@@ -156,9 +160,10 @@ fn reconcile_replica(
 }
 
 impl MetadataImage {
-    /// Whether this image contains the registration of the broker's given incarnation. An older image may list
-    /// deleted topics and ended leaderships, so a broker must not open, lead or delete any log based on it
-    /// (CQ-07, PR-15).
+    /// Whether this image contains the registration of `incarnation`, one run of the broker's process. An older
+    /// image may list deleted topics and ended leaderships, so a broker must not open, lead or delete any log
+    /// based on it. Otherwise, for example, a deleted topic's replica could serve a new topic of the same name
+    /// (PR-15; see also CQ-07).
     pub fn has_incarnation(&self, broker: BrokerId, incarnation: [u8; 16]) -> bool {
         self.broker(broker).is_some_and(|registration| registration.incarnation == incarnation)
     }

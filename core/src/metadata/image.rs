@@ -58,8 +58,8 @@ pub struct MetadataImage {
     /// For each broker whose current registration has never been unfenced, the last earlier epoch in which it
     /// may have been active.
     never_unfenced: CowMap<BrokerId, BrokerEpoch>,
-    /// The safest value that the brokers announced for each setting on which they must agree. Derived from the
-    /// broker registrations.
+    /// The safest value that the registered brokers have announced for each static setting that must have one
+    /// value across the cluster, such as `min.insync.replicas`. Derived from the broker registrations.
     pub(super) agreed: Arc<ConfigMap>,
     features: CowMap<String, i16>,
     next_producer_id: ProducerId,
@@ -118,36 +118,40 @@ impl MetadataImage {
         self.topic_by_id(partition.topic_id)?.partitions.get(&partition.partition)
     }
 
-    /// Returns the partition's manifest pointer, which describes its data in the object store. A partition
-    /// never loses its pointer once it has one.
+    /// Returns the pointer to the partition's manifest, the object that lists its data in tiered storage, or
+    /// `None` if it has no manifest yet. A partition never loses its pointer once it has one.
     pub fn pointer(&self, partition: TopicPartition) -> Option<&ManifestPointer> {
         self.pointers.get(&partition)
     }
 
-    /// Iterates over all manifest pointers, ordered by topic id and partition.
+    /// Iterates over the partitions that have data in tiered storage, ordered by topic id and partition. Each
+    /// comes with the pointer to its manifest, the object that lists that data.
     pub fn pointers(&self) -> impl Iterator<Item = (TopicPartition, &ManifestPointer)> {
         self.pointers.iter().map(|(partition, pointer)| (*partition, pointer))
     }
 
-    /// Returns the random number that the controller generated when it first had an object store. It
-    /// distinguishes clusters to which operators gave the same cluster id.
+    /// Returns the random number that identifies this cluster to its object store, and distinguishes clusters
+    /// to which operators gave the same cluster id. The controller generates it when it first has an object
+    /// store; `None` until then.
     pub const fn store_mark(&self) -> Option<u64> {
         self.store_mark
     }
 
-    /// Returns the generation of the object store's ownership marker under which this cluster was restored, or
-    /// 0 if it was never restored.
+    /// Returns the generation in which this cluster took ownership of the object store when it was restored
+    /// from a backup, or 0 if it was never restored. The store's ownership marker, the object that names the
+    /// cluster allowed to write, gets a higher generation with each restore.
     pub const fn restored_generation(&self) -> u32 {
         self.restored_generation
     }
 
-    /// Returns the cluster's lease on its object store.
+    /// Returns the cluster's lease on the object store that it uses for tiered storage.
     pub fn store_lease(&self) -> &super::StoreLease {
         &self.store_lease
     }
 
-    /// Returns the records that bring the store mark, restored generation and store lease from their values in
-    /// `before` to those in this image.
+    /// Returns the records that bring the metadata about ownership of the object store from its state in
+    /// `before` to that in this image: the cluster's random identifier, the generation of its last restore, and
+    /// its lease.
     pub(super) fn store_ownership_changes_since(&self, before: &Self) -> Vec<Record> {
         let mut records = Vec::new();
         if let (None, Some(mark)) = (before.store_mark, self.store_mark) {
@@ -191,7 +195,7 @@ impl MetadataImage {
         self.failures.contains(partition, broker)
     }
 
-    /// Returns all replicas for which [`MetadataImage::is_failed`] is true.
+    /// Returns all replicas whose logs have failed during their broker's current registration.
     #[cfg(test)]
     pub(crate) fn failed_replicas(&self) -> impl Iterator<Item = (TopicPartition, BrokerId)> {
         let failed = self.failures.iter().filter(|(_, _, health)| health.is_failed);
@@ -238,14 +242,14 @@ impl MetadataImage {
         self.features.get(feature).copied().unwrap_or_default()
     }
 
-    /// Whether the finalized [`FORMAT_FEATURE`] level allows records of failed replica logs, so that every node
-    /// can read them.
+    /// Whether brokers may report failed replica logs, because the finalized [`FORMAT_FEATURE`] level
+    /// guarantees that every node can read such records.
     pub fn supports_replica_health(&self) -> bool {
         self.level(FORMAT_FEATURE) >= FORMAT_REPLICA_HEALTH
     }
 
-    /// Whether the finalized [`FORMAT_FEATURE`] level allows client metrics settings, so that every node can
-    /// read them.
+    /// Whether client metrics settings may be stored, because the finalized [`FORMAT_FEATURE`] level guarantees
+    /// that every node can read them.
     pub(crate) fn supports_client_metrics(&self) -> bool {
         self.level(FORMAT_FEATURE) >= FORMAT_CLIENT_METRICS
     }
@@ -256,8 +260,8 @@ impl MetadataImage {
         self.level(FORMAT_FEATURE) >= FORMAT_SCHEMAS
     }
 
-    /// Whether the finalized [`FORMAT_FEATURE`] level allows manifest pointers, so that every node can read
-    /// them.
+    /// Whether the metadata may contain pointers to partitions' manifests in tiered storage, because the
+    /// finalized [`FORMAT_FEATURE`] level guarantees that every node can read them.
     pub fn supports_pointers(&self) -> bool {
         self.level(FORMAT_FEATURE) >= FORMAT_TIERING
     }
@@ -267,8 +271,8 @@ impl MetadataImage {
         self.next_producer_id
     }
 
-    /// Returns a broker's settings, layered by source. `fixed` contains the static settings from its file,
-    /// environment and command line.
+    /// Returns a broker's settings, layered by source: its dynamic settings, the dynamic cluster defaults, and
+    /// `static_config`, the settings from its file, environment and command line.
     pub fn layers<'a>(&'a self, broker: BrokerId, static_config: &'a ConfigMap) -> ConfigLayers<'a> {
         ConfigLayers {
             dynamic: self.config(&ConfigResource::Broker(broker)),
@@ -277,7 +281,8 @@ impl MetadataImage {
         }
     }
 
-    /// Returns the effective settings of a topic on a broker with the static settings `fixed`.
+    /// Returns the effective settings of a topic on a broker that was started with `static_config`. They
+    /// reflect the values on which all brokers must agree, and any mirror that writes to the topic.
     pub fn topic_config(&self, broker: BrokerId, fixed: &ConfigMap, topic: TopicId) -> TopicConfig {
         let settings = self.config(&ConfigResource::Topic(topic));
         let config = TopicConfig::resolve(&self.layers(broker, &self.with_agreed_values(fixed)), settings);
@@ -287,7 +292,7 @@ impl MetadataImage {
         }
     }
 
-    /// Returns the effective settings of a share group on a broker with the static settings `fixed`.
+    /// Returns the effective settings of a share group on a broker that was started with `static_config`.
     pub fn share_group_config(
         &self,
         broker: BrokerId,
@@ -298,7 +303,8 @@ impl MetadataImage {
         ShareGroupConfig::resolve(&self.layers(broker, fixed), group_settings)
     }
 
-    /// Returns the effective settings of a broker with the static settings `fixed`.
+    /// Returns the effective settings of a broker that was started with `static_config`. They reflect the
+    /// dynamic settings and the values on which all brokers must agree.
     pub fn broker_config(&self, broker: BrokerId, fixed: &ConfigMap) -> BrokerConfig {
         BrokerConfig::resolve(&self.layers(broker, &self.with_agreed_values(fixed)))
     }
@@ -369,8 +375,8 @@ impl MetadataImage {
         self.offset = self.offset.plus(1);
     }
 
-    /// Advances the offset past the quorum's own control records, which occupy log offsets but contain no
-    /// metadata.
+    /// Advances the image's offset past `records` control records of the metadata quorum, which occupy log
+    /// offsets but contain no metadata.
     pub fn skip_records(&mut self, records: i64) {
         self.offset = self.offset.plus(records);
     }

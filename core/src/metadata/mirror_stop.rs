@@ -8,19 +8,20 @@ use std::fmt;
 /// The reason why a mirror has stopped copying a partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MirrorStop {
-    /// The source has lost records, starting at this offset, that the target has already copied.
+    /// The mirror's source cluster has lost records, starting at this offset, that were already copied to the
+    /// target cluster.
     Diverged(Offset),
-    /// The topic or partition no longer exists at the source.
+    /// The mirrored topic or partition no longer exists in the source cluster.
     Deleted,
-    /// The source's topic was deleted and recreated under the same name.
+    /// The mirrored topic was deleted and recreated under the same name in the source cluster.
     Recreated,
-    /// The batch at this offset cannot be copied, for the reason in the string.
+    /// The mirror cannot copy the source partition's batch at this offset, for the reason in the string.
     Unreadable(Offset, String),
-    /// The copy lagged for longer than `delete.retention.ms`, and the source has compacted from this offset
-    /// onwards, so tombstones may be missing.
+    /// The mirror lagged for longer than `delete.retention.ms`, and the source cluster has compacted the
+    /// partition from this offset onwards, so the copy may lack tombstones.
     Outdated(Offset),
-    /// The source deleted the records from this offset onwards before they were copied, while a transaction is
-    /// open in the copy.
+    /// The source cluster deleted the records from this offset onwards before the mirror copied them, while a
+    /// transaction is open in the copied partition. The marker that ends the transaction may be among them.
     Overtaken(Offset),
 }
 

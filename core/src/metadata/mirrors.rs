@@ -31,8 +31,8 @@ pub struct Mirror {
     /// Whether the mirror copies ACLs and quotas.
     #[serde(rename = "copies_rules")]
     pub should_copy_rules: bool,
-    /// Whether the target cluster's own retention deletes records, instead of following deletions at the
-    /// source.
+    /// Whether the target cluster applies its own retention to the mirrored topics, instead of deleting records
+    /// when the source cluster does.
     #[serde(rename = "keeps_longer")]
     pub has_local_retention: bool,
     /// The maximum rate at which each target broker fetches from the source; `None` for no limit.
@@ -41,22 +41,22 @@ pub struct Mirror {
     pub interval_ms: u32,
     /// Whether all copying by this mirror is paused.
     pub is_paused: bool,
-    /// The URL of the source's schema registry, if the mirror copies schemas. The registry's credentials are
-    /// part of `client`.
+    /// The URL of the source cluster's schema registry, or `None` if the mirror does not copy schemas. The
+    /// registry's credentials are stored in the mirror's `client` field, with the other connection settings.
     pub schemas_url: Option<String>,
 }
 
 /// The options of a mirror that require [metadata format level 7](MetadataImage::supports_mirror_options).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorOptions {
-    /// A regular expression for topics that are not copied even though [`Mirror::topics`] matches them. May be
-    /// empty.
+    /// A regular expression for topics that the mirror does not copy even though [`Mirror::topics`] matches
+    /// them. Empty to exclude none.
     pub excluded_topics: String,
-    /// A regular expression for groups that are not copied even though [`Mirror::groups`] matches them. May be
-    /// empty.
+    /// A regular expression for groups that the mirror does not copy even though [`Mirror::groups`] matches
+    /// them. Empty to exclude none.
     pub excluded_groups: String,
-    /// A regular expression for ACLs that are not copied, matched against their principals and resource names.
-    /// May be empty.
+    /// A regular expression for ACLs that the mirror does not copy, matched against their principals and
+    /// resource names. Empty to exclude none.
     pub excluded_acls: String,
     /// The names of topic and group settings that the mirror does not copy, so that the target cluster controls
     /// them.
@@ -70,9 +70,11 @@ pub struct MirrorOptions {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MissedOffsets {
     pub partition: PartitionIndex,
-    /// The number of missed offsets, excluding those whose loss the operator has accepted.
+    /// The number of offsets that the source cluster deleted before the mirror copied them, excluding those
+    /// whose loss the operator has accepted.
     pub count: i64,
-    /// The most recently missed range of offsets: inclusive start and exclusive end.
+    /// The latest range of offsets that the source cluster deleted before the mirror copied them: inclusive
+    /// start and exclusive end.
     pub last: (Offset, Offset),
 }
 
@@ -87,16 +89,19 @@ pub struct MirrorTopic {
     pub phase: MirrorPhase,
     /// Whether the copying of this topic's records is paused.
     pub is_paused: bool,
-    /// Whether the mirror has created an ACL at the source that denies writes to the topic. That ACL must not
-    /// be copied.
+    /// Whether the mirror has created an ACL in the source cluster that denies writes to the topic, so that the
+    /// copy can catch up for a promotion. That ACL must not be copied.
     pub is_fenced: bool,
-    /// A counter that each `highwater mirror resume` increments, so that stopped partitions retry.
+    /// A counter that each `highwater mirror resume` increments, so that the topic's partitions that stopped
+    /// copying after an error try again.
     pub attempt: u32,
-    /// A time at which all partitions were fully caught up with the source. It is updated only occasionally.
-    /// `None` after the operator has accepted that tombstones may be missing.
+    /// A time at which all partitions of the mirrored topic were fully caught up with the source cluster, used
+    /// to detect that the copy may lack compacted tombstones. It is updated only occasionally. `None` after the
+    /// operator has accepted that tombstones may be missing.
     #[serde(rename = "current_at")]
     pub caught_up_at: Option<Timestamp>,
-    /// The latest truncation that the operator has requested for each partition.
+    /// The latest truncation that the operator has requested for each partition of the mirrored topic, with
+    /// `highwater mirror resume --truncate`.
     #[serde(rename = "cuts")]
     pub truncations: Vec<MirrorTruncation>,
 }
@@ -110,17 +115,17 @@ pub struct MirrorTopic {
 pub enum MirrorPhase {
     /// Only the mirror writes to the topic.
     Copying,
-    /// The mirror still writes, while `promote` waits for the copy to catch up. Producers receive a retriable
-    /// error.
+    /// The mirror still writes to the topic, while `highwater mirror promote` waits for the copy to catch up
+    /// with the source cluster. Producers receive a retriable error.
     Promoting,
-    /// Nothing writes to the topic, while `failover` determines which records are missing. Producers receive a
-    /// retriable error.
+    /// Nothing writes to the topic, while `highwater mirror failover` determines which of the source cluster's
+    /// records are missing. Producers receive a retriable error.
     FailingOver,
-    /// Producers write to the topic, and no source records were missing. Contains each partition's end offset
-    /// at the promotion.
+    /// Mirroring ended with no source records missing, and producers now write to the topic. Contains each
+    /// partition's end offset at the promotion.
     Promoted(Vec<Offset>),
-    /// Producers write to the topic, and source records may be missing. Contains each partition's end offset at
-    /// the failover, or `None` if its leader did not report it.
+    /// Mirroring ended with a failover, so source records may be missing, and producers now write to the topic.
+    /// Contains each partition's end offset at the failover, or `None` if its leader did not report it.
     FailedOver(Vec<Option<Offset>>),
 }
 
@@ -128,8 +133,8 @@ pub enum MirrorPhase {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorTruncation {
     pub partition: PartitionIndex,
-    /// The leader epoch that started with this request. A log that contains batches of this or a later epoch
-    /// has already been truncated.
+    /// The target partition's leader epoch that started when the operator requested the truncation. A log that
+    /// contains batches of this or a later epoch has already been truncated.
     pub leader_epoch: LeaderEpoch,
     /// The log end offset after the truncation.
     #[serde(rename = "to")]
@@ -137,23 +142,27 @@ pub struct MirrorTruncation {
 }
 
 /// An ACL, quota or setting that a mirror has copied, or a fact that governs how it copies them. When the
-/// source removes a rule, the mirror removes the target's rule only if it is recorded as copied.
+/// source cluster removes such an item, the mirror removes it from the target cluster only if it is recorded as
+/// copied.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum CopiedRule {
     Acl(Acl),
     /// A copied client quota, identified by its entity and key.
     Quota(QuotaEntity, String),
-    /// A copied client quota or group setting: its owner, key and copied value. If the current value differs,
-    /// it was set in the target cluster. Requires metadata format level 7.
+    /// A client quota or group setting that a mirror copied: the client entity or group, the key, and the
+    /// copied value. If the current value differs, it was set in the target cluster. Requires metadata format
+    /// level 7.
     Value(ValueOwner, String, String),
-    /// Marks the mirror as [add-only](MirrorsImage::is_add_only), inherited from a deleted mirror of the same
-    /// source. Requires metadata format level 7.
+    /// Marks that the mirror [may only add](MirrorsImage::is_add_only) ACLs, quotas and schemas, and never
+    /// remove them. The restriction is inherited from a deleted mirror of the same source cluster. Requires
+    /// metadata format level 7.
     #[serde(rename = "OnlyAdds")]
     AddOnly,
-    /// A deleted mirror of the same source has opened this topic to producers. Requires metadata format level 7.
+    /// Records that a since deleted mirror of the same source cluster made this topic writable for producers.
+    /// Requires metadata format level 7.
     Promoted(TopicId),
-    /// This group consumes this topic in the target cluster, so changes at the source must not revoke its
-    /// permissions. Requires metadata format level 7.
+    /// Records that this group consumes this topic in the mirror's target cluster, so ACL changes in the source
+    /// cluster must not revoke its permissions. Requires metadata format level 7.
     Consumer(String, TopicId),
     /// The mirror's topics rely on the target cluster's default for a setting. Contains the setting's name and
     /// the default's recorded value. Requires metadata format level 7.
@@ -172,16 +181,17 @@ pub enum ValueOwner {
 /// The reason why the offsets that a group has committed in the target cluster may make it skip records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OffsetConflict {
-    /// The group has committed in both clusters, in an unknown order. The conflict ends when the group
-    /// continues only in the target.
+    /// The group has committed offsets in both the mirror's source and target clusters, in an unknown order.
+    /// The conflict ends when the group continues only in the target.
     BothSides,
-    /// The group stopped in the target cluster and continued at the source.
+    /// The group consumed in the mirror's target cluster, stopped there, and continued in the source cluster.
     Returned,
     /// `highwater mirror resume --truncate` dropped records that the group had already read.
     Truncated,
 }
 
-/// The offset conflicts of one mirror, keyed by group id and topic name.
+/// The groups whose offsets in a mirror's target cluster may make them skip records, with the reason, keyed by
+/// group id and topic name.
 pub type OffsetConflicts = SortedMap<(String, String), OffsetConflict>;
 
 /// A metadata record that changes the state of mirrors.
@@ -192,16 +202,20 @@ pub enum MirrorRecord {
     Mirror(String, Option<Box<Mirror>>),
     /// Sets a topic's mirroring state, or (with `None`) releases the topic from its mirror.
     Topic(TopicId, Option<Box<MirrorTopic>>),
-    /// Records that the named mirror has copied a rule (`true`), or no longer manages the rule (`false`).
+    /// Records that the named mirror has copied an ACL, quota or setting (`true`), or no longer manages it
+    /// (`false`). Also adds or removes the other facts that a `CopiedRule` can hold.
     Rule(String, CopiedRule, bool),
     /// Replaces the options of the named mirror. This and all later variants require metadata format level 7.
     Options(String, Box<MirrorOptions>),
-    /// Replaces the missed offsets of a mirror topic, sorted by partition.
+    /// Replaces a mirror topic's list of offsets that the source cluster deleted before they were copied. The
+    /// list is sorted by partition.
     Missed(TopicId, Vec<MissedOffsets>),
-    /// Replaces the offset conflicts of the named mirror's groups.
+    /// Replaces the named mirror's list of groups whose offsets in the target cluster may make them skip
+    /// records.
     #[serde(rename = "Doubts")]
     OffsetConflicts(String, OffsetConflicts),
-    /// Replaces the list of a mirror topic's stopped partitions, sorted by partition.
+    /// Replaces the list of a mirror topic's partitions that have stopped copying, with the reasons. The list
+    /// is sorted by partition.
     Stopped(TopicId, Vec<(PartitionIndex, MirrorStop)>),
 }
 
@@ -213,8 +227,8 @@ pub struct MirrorRole {
     pub name: String,
     /// Whether a promotion or failover is in progress, so that producers will soon be able to write.
     pub is_opening: bool,
-    /// Whether the target cluster's own retention deletes records, instead of following deletions at the
-    /// source.
+    /// Whether the target cluster applies its own retention to the mirrored topic, instead of deleting records
+    /// when the source cluster does.
     pub has_local_retention: bool,
 }
 
@@ -232,8 +246,9 @@ pub struct MirrorsImage {
 }
 
 impl MetadataImage {
-    /// Whether the finalized metadata format level allows [mirror options](MirrorOptions), records of missed
-    /// offsets, and the comparison of group offsets.
+    /// Whether the finalized metadata format level allows [mirror options](MirrorOptions), records of offsets
+    /// that a source deleted before they were copied, and the comparison of groups' offsets between source and
+    /// target.
     pub fn supports_mirror_options(&self) -> bool {
         self.level(FORMAT_FEATURE) >= FORMAT_MIRROR_OPTIONS
     }
@@ -242,9 +257,11 @@ impl MetadataImage {
 /// The policy by which a setting of a mirror topic follows the setting at the source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SettingRule {
-    /// The setting always has the source's value, and cannot be changed in the target cluster.
+    /// The mirror topic's setting always has the source cluster's value, and cannot be changed in the target
+    /// cluster.
     Follows,
-    /// The setting is a retention or compaction limit that either cluster may raise but neither may lower.
+    /// The mirror topic's setting is a retention or compaction limit that either the source or the target
+    /// cluster may raise, but neither may lower.
     IncreaseOnly,
     /// The setting is copied from the source when the topic is created. After that, the target cluster controls
     /// it.
@@ -266,8 +283,9 @@ impl SettingRule {
         "retention.ms",
     ];
 
-    /// Whether a mirror topic must retain the `old` value of a setting when the target cluster's default
-    /// changes to `new`.
+    /// Whether a mirror topic that relies on the target cluster's default for a setting must keep the `old`
+    /// value when that default changes to `new`. `true` for any change to a setting copied from the source,
+    /// except that an increase-only limit may rise. `false` for settings that are not copied.
     pub fn should_retain_old_default(self, old: &str, new: &str) -> bool {
         match self {
             Self::Follows | Self::Once => old != new,
@@ -276,7 +294,8 @@ impl SettingRule {
         }
     }
 
-    /// Returns the rule for the topic setting `name`.
+    /// Returns the policy by which a mirror topic's setting `name` follows the source cluster.
+    /// `has_local_retention` indicates whether the target cluster applies its own retention to the topic.
     pub fn for_setting(name: &str, has_local_retention: bool, options: &MirrorOptions) -> Self {
         let is_local = name.ends_with(".throttled.replicas")
             || name.starts_with("remote.")
@@ -299,7 +318,7 @@ impl SettingRule {
 }
 
 /// Whether `value` is a lower [retention or compaction limit](SettingRule::IncreaseOnly) than `other`. A
-/// negative value means unlimited.
+/// negative or unparsable value means unlimited.
 pub fn is_lower_limit(value: &str, other: &str) -> bool {
     let limit = |text: &str| text.trim().parse::<u64>().unwrap_or(u64::MAX);
     limit(value) < limit(other)
@@ -339,7 +358,8 @@ impl MirrorsImage {
         self.topics.iter().filter(move |(_, topic)| topic.mirror == name).map(|(id, topic)| (*id, topic))
     }
 
-    /// Iterates over the rules that the named mirror has copied.
+    /// Iterates over the ACLs, quotas and settings that the named mirror has copied, and the recorded facts
+    /// that govern how it copies them.
     pub fn rules_of<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a CopiedRule> {
         self.rules.iter().filter(move |((mirror, _), ())| mirror == name).map(|((_, rule), ())| rule)
     }
@@ -355,7 +375,8 @@ impl MirrorsImage {
         self.missed.get(&id).map_or(&[], |missed| missed)
     }
 
-    /// Returns the stopped partitions of a mirror topic with their stop reasons, sorted by partition.
+    /// Returns the partitions of a mirror topic that have stopped copying, with the reasons, sorted by
+    /// partition.
     pub fn stopped(&self, id: TopicId) -> &[(PartitionIndex, MirrorStop)] {
         self.stopped.get(&id).map_or(&[], |stopped| stopped)
     }
@@ -378,13 +399,14 @@ impl MirrorsImage {
         })
     }
 
-    /// Returns the offset conflicts of the named mirror's groups.
+    /// Returns the groups and topics for which the offsets in the named mirror's target cluster may make the
+    /// group skip records, with the reasons.
     pub fn offset_conflicts(&self, name: &str) -> Arc<OffsetConflicts> {
         self.offset_conflicts.get(name).cloned().unwrap_or_default()
     }
 
-    /// Returns the mirror's role for a topic to which only that mirror may write. Returns `None` for ordinary,
-    /// promoted and failed-over topics.
+    /// Returns the facts about a topic's mirror that affect the topic's effective settings, as long as
+    /// producers may not write to the topic. Returns `None` for ordinary, promoted and failed-over topics.
     pub fn role_of(&self, id: TopicId) -> Option<MirrorRole> {
         let topic = self.topic(id).filter(|topic| !topic.phase.is_writable())?;
         Some(MirrorRole {
@@ -432,7 +454,7 @@ impl MirrorsImage {
         self.stopped.remove(&id);
     }
 
-    /// Returns the records that transform `before` into this state.
+    /// Returns the metadata records that transform the mirrors and mirror topics in `before` into these.
     pub(super) fn changes_since(&self, before: &Self) -> Vec<MirrorRecord> {
         let mut records = Vec::new();
         for (name, mirror) in self.iter() {

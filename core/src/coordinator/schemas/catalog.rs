@@ -28,7 +28,8 @@ pub(super) enum IdBinding {
 /// counts.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Catalog {
-    /// The next schema id of each context. Wider than an id, because an import may use `i32::MAX`.
+    /// The next schema id of each context (a namespace of subjects in the schema registry). The value is wider
+    /// than an id, because an import may use `i32::MAX`.
     next_ids: CowMap<Arc<str>, i64>,
     bindings: CowMap<SchemaId, IdBinding>,
     subjects: CowMap<Subject, SubjectVersions>,
@@ -41,7 +42,8 @@ pub struct Catalog {
     /// An index from each schema id to the subject versions that use it. The value indicates whether the
     /// version is soft-deleted.
     uses: CowMap<(SchemaId, Arc<str>, i32), bool>,
-    /// An index of each subject's versions by [`similarity`] hash, newest first.
+    /// An index of each subject's version numbers by [`similarity`] hash, newest first. Equivalent schemas have
+    /// equal hashes, so a lookup needs to parse only the versions that match.
     similarity_index: CowMap<(Subject, u64, Reverse<i32>), ()>,
     counts: CatalogCounts,
 }
@@ -62,8 +64,8 @@ pub struct CatalogCounts {
 pub struct SubjectVersions {
     live: CowMap<i32, SubjectVersion>,
     deleted: CowMap<i32, SubjectVersion>,
-    /// The highest version number that was permanently deleted while it was the subject's latest. It is
-    /// recorded so that the number is not reused.
+    /// The highest version number that was permanently deleted while it was the subject's latest, or `None` if
+    /// there is none. It prevents the reuse of that number for as long as the subject has other versions.
     pub(super) highest_removed: Option<i32>,
 }
 
@@ -71,7 +73,7 @@ pub struct SubjectVersions {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SchemaUse {
     pub subject: Subject,
-    /// The version number within the subject.
+    /// The number of the subject's version that uses the schema.
     pub version: i32,
     /// Whether the version is soft-deleted.
     pub is_deleted: bool,
@@ -87,8 +89,9 @@ pub struct RegistrationBasis {
     pub mode: RegistryMode,
     /// The number of the subject's next version; `None` if version numbers are exhausted.
     pub next_version: Option<i32>,
-    /// The live versions against which the settings may require a compatibility check, oldest first. Always
-    /// includes the latest live version.
+    /// The subject's live versions, with their numbers, against which a new schema may have to be checked,
+    /// oldest first. Contains all of them if the compatibility level is transitive or `compatibilityGroup` is
+    /// set, except during an import; otherwise only the latest.
     pub earlier: Vec<(i32, SubjectVersion)>,
     /// The version to which each of the new schema's references resolves; `None` if that version does not
     /// exist.
@@ -139,8 +142,8 @@ impl SubjectVersions {
 
 /// Lookups of schemas and schema ids.
 impl Catalog {
-    /// Returns the schema stored under `id`. Clients may see the schema only while it has
-    /// [uses](Catalog::uses).
+    /// Returns the schema stored under `id`, or `None` if the id is unknown or its schema was permanently
+    /// deleted. Clients may see the schema only while a subject version [uses](Catalog::uses) it.
     pub fn schema(&self, id: &SchemaId) -> Option<&Arc<StoredSchema>> {
         match self.bindings.get(id)? {
             IdBinding::Stored(schema) => Some(schema),
@@ -180,7 +183,7 @@ impl Catalog {
         self.next_ids.iter().map(|(context, next)| (&**context, next - 1))
     }
 
-    /// Returns the subject versions that use a schema id, ordered by subject.
+    /// Returns the live and soft-deleted subject versions that use a schema id, ordered by subject.
     pub fn uses<'a>(&'a self, id: &'a SchemaId) -> impl Iterator<Item = SchemaUse> + 'a {
         self.uses_from(id, "".into())
     }
@@ -368,7 +371,8 @@ impl Catalog {
         }
     }
 
-    /// Adds a schema to the secondary indexes, or removes it from them if `entry` is `None`.
+    /// Adds a schema to the GUID, reference and similarity indexes, or removes it from them if `entry` is
+    /// `None`.
     fn index_schema(&mut self, id: &SchemaId, schema: &StoredSchema, entry: Option<()>) {
         set(&mut self.guids, (schema.guid, id.clone()), entry);
         for reference in &schema.references {

@@ -22,7 +22,8 @@ use crate::time::Timestamp;
 /// A change to the schema registry that a client requests.
 #[derive(Clone, Debug, PartialEq)]
 pub enum SchemaChange {
-    /// Adds a version to a subject, unless the subject already has the schema.
+    /// Registers a schema as a new version of a subject, unless a live version of the subject already has that
+    /// schema.
     Register(Box<SchemaRegistration>),
     /// Soft-deletes a version, or permanently deletes a version that is already soft-deleted.
     DeleteVersion {
@@ -52,7 +53,7 @@ pub enum SchemaChange {
         /// The subject or context whose mode is set.
         scope: Subject,
         mode: RegistryMode,
-        /// Whether to enter import mode even if the scope already has live versions.
+        /// Whether to enter import mode even if the subject or context already has live versions.
         is_forced: bool,
     },
     /// Removes the mode of a subject or context (first field), and of the listed subjects in that context
@@ -71,8 +72,8 @@ pub struct SchemaRegistration {
     /// The version number that the client requests, if any. Outside an import, it must be the subject's next
     /// number.
     pub version: Option<i32>,
-    /// The state against which the broker checked the schema: [`Catalog::basis`] of the catalog that the broker
-    /// read.
+    /// The settings, mode and earlier versions against which the broker checked the schema's compatibility,
+    /// from [`Catalog::basis`]. If they have changed since, the coordinator rejects the registration as stale.
     pub basis: RegistrationBasis,
 }
 
@@ -90,9 +91,10 @@ pub enum SchemaChangeOutcome {
     Deleted(Vec<i32>),
     /// The settings set directly on the subject or context after the update.
     Settings(SubjectSettings),
-    /// The mode that was set.
+    /// The registry mode, such as read-only or import, that was set on the subject or context.
     Mode(RegistryMode),
-    /// The settings or modes were removed.
+    /// The settings or modes of the requested subjects or context were removed, so inherited values apply
+    /// again.
     Cleared,
 }
 
@@ -107,7 +109,8 @@ pub enum SchemaRejection {
     Stale,
     /// The name is not valid for a subject or context.
     InvalidSubject(InvalidSubject),
-    /// The subject has no versions.
+    /// The subject has no versions, or has no live version when a soft deletion of its latest version is
+    /// requested.
     SubjectNotFound,
     /// The subject does not have the requested version.
     VersionNotFound,
@@ -121,7 +124,7 @@ pub enum SchemaRejection {
     VersionNotDeleted(i32),
     /// The version with this number cannot be deleted, because another schema references it.
     Referenced(i32),
-    /// The subject or context is in a read-only mode.
+    /// The subject or context is in a read-only mode, which allows no changes to versions or settings.
     ReadOnly,
     /// The client specified a schema id, but the subject is not in an import mode.
     NotImporting,
@@ -133,11 +136,12 @@ pub enum SchemaRejection {
     IdTaken(i32),
     /// The requested version number already belongs to a different schema id.
     VersionTaken(i32),
-    /// The requested version number is not the subject's next number, which the variant contains.
+    /// The version number requested for a registration is not the subject's next number. Contains the next
+    /// number.
     NotNextVersion(i32),
     /// No schema id or version number is left, because an import used the highest value.
     NumbersExhausted,
-    /// A record would exceed the topic's batch size limit, which the variant contains in bytes.
+    /// A record of the change would exceed the batch size limit of `__schemas`. Contains the limit in bytes.
     TooLarge(usize),
 }
 
@@ -361,8 +365,11 @@ fn delete_subject(catalog: &Catalog, subject: &Subject, is_permanent: bool) -> C
     }
 }
 
-/// Plans the soft or permanent deletion of a subject's versions, which must be sorted oldest first. Fails if a
-/// remaining schema references any of them.
+/// Plans the soft or permanent deletion of `targets`, which are versions of `subject`. Fails if the subject is
+/// read-only, or if a remaining schema references one of the targets.
+///
+/// # Panics
+/// Panics if `targets` is not sorted by version number.
 fn delete(
     catalog: &Catalog,
     subject: &Subject,
@@ -402,8 +409,9 @@ fn delete(
     Ok((records, SchemaChangeOutcome::Deleted(numbers)))
 }
 
-/// Returns the records that permanently delete versions. Deleting a subject's last version also deletes its
-/// settings and mode.
+/// Returns the records that permanently delete the versions `numbers` of `subject`. If no version remains, they
+/// also delete the subject's settings and mode. Otherwise they record a deleted highest version number, so that
+/// it is not reused.
 fn removal_records(catalog: &Catalog, subject: &Subject, numbers: &[i32]) -> Vec<CoordinatorRecord> {
     let versions = catalog.versions(subject).expect("the caller found the versions in this subject");
     let removes_subject = numbers.len() == versions.count();

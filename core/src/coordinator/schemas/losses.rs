@@ -7,21 +7,24 @@
 
 use crate::ids::LeaderEpoch;
 
-/// The size of the leader epoch range of `__schemas` that shares one range of schema ids. After a data loss,
-/// the epoch jumps to the next multiple of this value.
+/// The number of consecutive leader epochs of `__schemas` that share one range of schema ids. After a data
+/// loss, the controller advances the epoch to the next multiple of this value, so that the lost ids are not
+/// assigned again.
 const EPOCHS_PER_LOSS: i32 = 1 << 24;
 
-/// The size of each range of schema ids. After a data loss in `__schemas`, new ids start in the next range.
+/// The size of each range of schema ids. After a data loss in `__schemas`, new ids start in the next range, so
+/// that the lost ids are not assigned to other schemas.
 pub const IDS_PER_LOSS: i64 = 100_000_000;
 
-/// Returns the leader epoch with which `__schemas` continues after a data loss, or `None` if no range of schema
-/// ids is left.
+/// Returns the leader epoch with which `__schemas` continues after a data loss: the first epoch after `before`
+/// whose leader assigns schema ids from a new range. Returns `None` if no range is left.
 pub fn epoch_after_loss(before: LeaderEpoch) -> Option<LeaderEpoch> {
     let epoch = LeaderEpoch((before.0 / EPOCHS_PER_LOSS + 1).checked_mul(EPOCHS_PER_LOSS)?);
     (first_id(epoch) <= i64::from(i32::MAX)).then_some(epoch)
 }
 
-/// Returns the lowest id that a leader in `epoch` may assign to a new schema.
+/// Returns the lowest id that the leader of `__schemas` in `epoch` may assign to a new schema. It rises after
+/// each data loss, so that lost ids are not reused.
 pub(super) fn first_id(epoch: LeaderEpoch) -> i64 {
     i64::from(epoch.0 / EPOCHS_PER_LOSS) * IDS_PER_LOSS + 1
 }

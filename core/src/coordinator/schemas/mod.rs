@@ -10,7 +10,7 @@
 //!   broker starts again.
 //!
 //! A snapshot contains the entire [`Catalog`], whose clone costs only a few reference counts, so no lookup or
-//! listing runs under the cell's lock.
+//! listing runs under the lock that protects the coordinator and its partition.
 
 mod catalog;
 mod change;
@@ -50,8 +50,9 @@ pub struct CatalogSnapshot {
 
 coordinator_requests! {
     SchemaCoordinator: SchemaRequest -> SchemaReply;
-    /// Reads the registry's committed state. The argument indicates whether the coordinator's broker holds its
-    /// lease.
+    /// Reads the registry's committed state. `holds_lease` is `true` if the coordinator's broker holds its
+    /// lease from the controller, and so cannot have been replaced as leader. Otherwise the snapshot is marked
+    /// as possibly stale.
     Read(holds_lease: bool) -> Result<CatalogSnapshot, ErrorCode>;
     /// Applies a change to the registry. The reply is sent once the change is committed.
     Write(change: SchemaChange) -> Result<SchemaChangeOutcome, SchemaRejection>;

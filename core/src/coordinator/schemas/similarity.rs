@@ -7,7 +7,8 @@
 use super::StoredSchema;
 use crate::random::SplitMix64;
 
-/// Returns the hashes under which the catalog indexes a version with this schema.
+/// Returns the hashes under which a version with this schema is indexed, so that a lookup of an equivalent
+/// schema finds it: `unordered_hash`, and also `inlined_hash` if the schema has references.
 pub(super) fn index_hashes(schema: &StoredSchema) -> Vec<u64> {
     if schema.references.is_empty() {
         vec![unordered_hash(schema)]
@@ -26,8 +27,8 @@ pub(super) fn unordered_hash(schema: &StoredSchema) -> u64 {
     sum(tokens(&schema.text).map(hash).chain(targets).chain([contract_hash(schema)]))
 }
 
-/// Like `unordered_hash`, but the hash also stays equal if the references are dropped and the referenced Avro
-/// types are defined inline.
+/// Hashes a schema independently of token order and of its references, so that an Avro schema that references
+/// types has the same hash as one that defines them inline.
 pub(super) fn inlined_hash(schema: &StoredSchema) -> u64 {
     let text = if schema.kind == "AVRO" { &without_types(&schema.text) } else { &schema.text };
     // The bitwise complement keeps this hash from matching the `unordered_hash` of versions without references.

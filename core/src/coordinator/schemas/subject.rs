@@ -29,7 +29,8 @@ pub enum InvalidSubject {
     TooLong,
     /// The name or context contains a control character.
     Control,
-    /// The name has a special meaning in requests, such as `__GLOBAL` or a context prefix.
+    /// The subject name or context has a special meaning in requests: for example, the name is `__GLOBAL` or
+    /// `__EMPTY`, starts like a context prefix, or is in the global context.
     Reserved,
 }
 

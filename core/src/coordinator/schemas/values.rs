@@ -20,13 +20,14 @@ pub struct StoredSchema {
     pub metadata: Option<String>,
     /// The schema's rule set, as canonical JSON.
     pub rule_set: Option<String>,
-    /// The digest by which a record may identify the schema. It omits the schema type, so equal GUIDs do not
-    /// prove equal schemas.
+    /// The schema's GUID: an MD5 digest of its content, by which a Kafka record may identify the schema. It
+    /// omits the schema type, so equal GUIDs do not prove equal schemas.
     pub guid: [u8; 16],
 }
 
 impl StoredSchema {
-    /// The metadata property that contains the version's own number, if the client requested a number.
+    /// The name of the schema metadata property that contains the schema's version number within its subject,
+    /// if the client requested a number.
     pub const VERSION_PROPERTY: &'static str = "confluent:version";
 }
 
@@ -142,12 +143,13 @@ impl SubjectSettings {
 /// The mode of a subject or context, which determines the changes that it accepts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RegistryMode {
-    /// Accepts all changes. The registry assigns the schema ids.
+    /// The subject or context accepts all changes, and the registry assigns the schema ids.
     #[default]
     ReadWrite,
-    /// Rejects all changes to versions and settings.
+    /// The subject or context rejects all changes to its versions and settings.
     ReadOnly,
-    /// Rejects all changes to versions and settings, overriding the modes of narrower scopes.
+    /// The context rejects all changes to versions and settings, even in subjects or contexts below it that set
+    /// a writable mode.
     ReadOnlyOverride,
     /// Accepts versions with schema ids that the client specifies, without a compatibility check.
     Import,

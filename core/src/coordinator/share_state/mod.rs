@@ -34,30 +34,36 @@ pub struct ShareKey {
     pub partition: TopicPartition,
 }
 
-/// The fencing token for writes to a share partition's state. Every claim, reset or deletion increments it.
+/// The fencing token for writes to a share partition's state. The share coordinator increments it whenever a
+/// partition leader claims the state, or an operator resets or deletes it, and rejects writes that carry
+/// another value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct OwnerEpoch(pub u64);
 
 /// The state that the share coordinator persists for one share partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PersistedShareState {
-    /// The owner epoch that a write must carry to be accepted.
+    /// The fencing token that the share coordinator issued to the partition leader that last claimed this share
+    /// partition. A write with any other value is rejected.
     pub owner: OwnerEpoch,
     /// The leader epoch of the partition leader that last claimed the share partition.
     pub leader_epoch: LeaderEpoch,
-    /// The revision of the state and the share partition's start offset. `None` before the first write.
+    /// The revision of the share partition's state, which each write increments, and its start offset. `None`
+    /// before the first write and after a deletion.
     pub revision_and_start: Option<(StateRevision, Offset)>,
-    /// The windows that contain the record states, sorted by window index.
+    /// The delivery states of the share partition's records, split into windows (fixed ranges of offsets) and
+    /// sorted by window index.
     pub windows: Vec<StateWindow>,
-    /// Whether the partition already existed when the group started to consume its topic. Until state is
-    /// written, the group's settings then determine the start offset. Only the coordinator uses this flag; it
-    /// is not sent to leaders.
+    /// Whether the partition already existed when the share group started to consume its topic. If so, the
+    /// group's settings determine the start offset until state is written; a partition added later is read from
+    /// offset zero. The flag is not sent to leaders on other brokers.
     #[serde(skip)]
     pub is_initial_partition: bool,
 }
 
 impl PersistedShareState {
-    /// Returns the revision, start offset and windows, or `None` if no state has been written.
+    /// Returns the share partition's revision, start offset and record states, or `None` if no state has been
+    /// written or it was deleted.
     pub fn state(&self) -> Option<StoredSharePartition> {
         let (revision, start) = self.revision_and_start?;
         Some(StoredSharePartition { revision, start, windows: self.windows.clone() })
@@ -85,8 +91,9 @@ fn has_started_topic(durable: &SortedMap<ShareKey, PersistedShareState>, key: &S
     topic_states.any(|(_, state)| state.is_started())
 }
 
-/// Returns the progress of share groups: every written state, plus a state that starts at offset zero for each
-/// partition that was added after the group started on the topic and has not been claimed yet.
+/// Returns the state of each share partition in `durable` that has a start offset. Adds a state with start
+/// offset zero for each partition in `image` that was created after a group started to consume the topic and
+/// has no entry yet, because the group will read it from the beginning.
 pub fn progress<'a>(
     durable: impl Iterator<Item = (&'a ShareKey, &'a PersistedShareState)>,
     image: &MetadataImage,
@@ -128,24 +135,26 @@ pub struct ShareStateCoordinator;
 pub enum ShareStateRequest {
     /// Loads a share partition's state for its leader, and makes that leader the only writer.
     Claim {
-        /// The share partition to claim.
+        /// The share partition whose state the partition leader loads and becomes the only writer of.
         key: ShareKey,
-        /// The leader epoch of the claiming leader.
+        /// The epoch of the partition leader that claims the share partition's state. The claim fails with
+        /// `FencedLeaderEpoch` if an earlier claim had a higher epoch.
         leader_epoch: LeaderEpoch,
     },
     /// Persists a leader's update to the state of a share partition.
     Write {
         /// The share partition to update.
         key: ShareKey,
-        /// The owner epoch that the leader received from its claim.
+        /// The fencing token that the partition leader received when it claimed the share partition. If it is
+        /// no longer current, the write fails with `FencedStateEpoch`.
         owner: OwnerEpoch,
-        /// The changes since the previous revision of the state.
+        /// The changes to the share partition's start offset and record states since the previous write.
         store: ShareStateWrite,
     },
     /// Reads the persisted state of the listed share partitions.
     Read(Vec<ShareKey>),
-    /// Resets a share partition to a new start offset for an operator, and fences the current owner so that the
-    /// leader reloads the state.
+    /// Resets a share partition to a new start offset for an operator, and discards its record states. Further
+    /// writes from the partition leader are rejected until it reloads the state.
     Reset {
         /// The share partition to reset.
         key: ShareKey,
@@ -160,27 +169,31 @@ pub enum ShareStateRequest {
     },
     /// Removes the state of all groups for topics that were deleted.
     TopicsDeleted(Vec<TopicId>),
-    /// Reads the progress of one group in all its share partitions.
+    /// Reads the start offset and record states of each share partition of the group with this id.
     ReadGroup(String),
-    /// A [`ShareStateRequest::Claim`] to which [`ShareStateRequest::resolve`] has added the topic's partition
+    /// A partition leader's request to load a share partition's state and become its only writer
+    /// ([`ShareStateRequest::Claim`]), after [`ShareStateRequest::resolve`] has added the topic's partition
     /// count. It is never sent between brokers.
     ClaimResolved {
-        /// The share partition to claim.
+        /// The share partition whose state the partition leader loads and becomes the only writer of.
         key: ShareKey,
-        /// The leader epoch of the claiming leader.
+        /// The epoch of the partition leader that claims the share partition's state. The claim fails with
+        /// `FencedLeaderEpoch` if an earlier claim had a higher epoch.
         leader_epoch: LeaderEpoch,
-        /// The number of partitions in the topic.
+        /// The number of partitions in the topic. The share coordinator uses it to distinguish the partitions
+        /// that exist when a group starts to consume the topic from those added later.
         partitions: i32,
     },
-    /// A [`ShareStateRequest::ReadGroup`] to which [`ShareStateRequest::resolve`] has added the metadata image.
-    /// It is never sent between brokers.
+    /// A request for the state of all share partitions of a group ([`ShareStateRequest::ReadGroup`]), after
+    /// [`ShareStateRequest::resolve`] has added the metadata image, which reveals newly added partitions. It is
+    /// never sent between brokers.
     #[serde(skip)]
     ReadGroupResolved(String, Arc<MetadataImage>),
 }
 
 impl ShareStateRequest {
     /// Returns the group that the request concerns, which determines the partition of `__share_group_state`
-    /// that handles it.
+    /// that handles it. Returns `None` for `TopicsDeleted`, which concerns all groups, and for an empty `Read`.
     pub fn group_id(&self) -> Option<&str> {
         match self {
             Self::Claim { key, .. }
@@ -195,8 +208,9 @@ impl ShareStateRequest {
         }
     }
 
-    /// Adds the topic metadata that the coordinator needs, from the metadata image of the coordinator's broker.
-    /// Leaders of older releases do not send this information.
+    /// Converts a `Claim` into a `ClaimResolved` and a `ReadGroup` into a `ReadGroupResolved`, by adding topic
+    /// metadata from `image`, the metadata of the coordinator's broker. Leaders of older releases do not send
+    /// this information. Other requests are returned unchanged.
     ///
     /// # Errors
     /// Returns an `UnknownTopicOrPartition` reply for a claim of a partition that the image does not contain,
@@ -225,9 +239,11 @@ impl ShareStateRequest {
 /// The share coordinator's reply to a [`ShareStateRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ShareStateReply {
-    /// The reply to a claim: the share partition's state, including the leader's new owner epoch.
+    /// The reply to a partition leader that claimed a share partition: the persisted state, including the new
+    /// `OwnerEpoch`, the fencing token that the leader's writes must carry.
     Claimed(Result<PersistedShareState, ErrorCode>),
-    /// The reply to a write: the revision that is now persisted.
+    /// The reply to a write of share partition state: the revision (the state's version number) that is now
+    /// persisted.
     Written(Result<StateRevision, ErrorCode>),
     /// The reply to a read: the state of each share partition. Share partitions without state are omitted.
     Read(Result<Vec<(ShareKey, PersistedShareState)>, ErrorCode>),
@@ -251,7 +267,8 @@ impl ShareStateCoordinator {
         let mut state =
             PersistedShareState { owner: OwnerEpoch(existing.owner.0 + 1), leader_epoch, ..existing };
         if state.revision_and_start.is_none() && !state.is_initial_partition {
-            // SH-06
+            // SH-06: a partition that is added to a topic which the group already consumes is read from its
+            // start.
             if planted!(ShareLaterPartitionWhole, false, has_started_topic(durable, &key)) {
                 // A group that already consumes the topic must read a newly added partition from its first
                 // record.
@@ -292,7 +309,7 @@ impl ShareStateCoordinator {
             plan.reply_now(token, ShareStateReply::Written(Err(code)));
         };
         let Some(state) = durable.get(&key) else { return reject(plan, ErrorCode::FencedStateEpoch) };
-        // SH-03
+        // SH-03: only the leader that made the latest claim may write.
         if !guard!(ShareWriteByOwner, owner == state.owner) {
             return reject(plan, ErrorCode::FencedStateEpoch);
         }
@@ -336,8 +353,8 @@ impl ShareStateCoordinator {
         plan.append(records::head(&key, &state));
     }
 
-    /// Deletes the state of share partitions, but retains and increments each owner epoch so that late writes
-    /// are fenced.
+    /// Deletes the start offsets and record states of share partitions. Retains and increments each
+    /// `OwnerEpoch`, the fencing token for writes, so that a leader's late writes are rejected.
     fn clear_states<'a>(
         states: impl Iterator<Item = (&'a ShareKey, &'a PersistedShareState)>,
         plan: &mut CoordinatorPlan<Self>,

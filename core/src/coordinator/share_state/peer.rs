@@ -30,10 +30,12 @@ pub enum SharePeerRequest {
     /// Notifies the leader that an operator has changed the offsets of these share partitions, so it must
     /// reload their persisted state.
     OffsetsReset(Vec<ShareKey>),
-    /// Appends dead letters to a partition that the receiving broker leads.
+    /// Appends records that a share group gave up on to a partition of its dead-letter topic, which the
+    /// receiving broker leads.
     DeadLetters {
         partition: TopicPartition,
-        /// One encoded record batch of dead letters.
+        /// One encoded record batch for a share group's dead-letter topic, with a record for each record that
+        /// the group gave up on.
         batch: Vec<u8>,
     },
     /// Queries the backlog of share groups in partitions that the receiving broker leads. It is encoded as
@@ -56,7 +58,8 @@ pub enum SharePeerReply {
     Backlog(Vec<Option<PartitionBacklog>>),
     /// Acknowledges that the leader will reload the state of the reset share partitions.
     OffsetsReset,
-    /// The result of appending dead letters; `Ok` once all in-sync replicas have stored them.
+    /// The result of an append to a share group's dead-letter topic; `Ok` once all in-sync replicas have stored
+    /// the batch.
     DeadLetters(Result<(), ErrorCode>),
 }
 

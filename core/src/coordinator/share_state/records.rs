@@ -29,7 +29,8 @@ pub(super) const TYPES: RangeInclusive<i16> = HEAD..=WINDOW;
 /// The format version, which is the first byte of every record value.
 const VERSION: u8 = 0;
 
-/// The value of a head record, which stores everything about a share partition except its windows.
+/// The value of a share partition's head record in `__share_group_state`: its fencing token, leader epoch,
+/// revision and start offset. The delivery states of its records are stored in separate window records.
 #[derive(Serialize, Deserialize)]
 struct HeadValue {
     owner: OwnerEpoch,
@@ -38,15 +39,15 @@ struct HeadValue {
     revision_and_start: Option<(u64, Offset)>,
 }
 
-/// Optional fields that follow a [`HeadValue`] in a head record. The first release with share groups neither
-/// writes nor reads them.
+/// Optional fields that follow the [`HeadValue`], a share partition's epochs and start offset, in a record of
+/// `__share_group_state`. The first release with share groups neither writes nor reads them.
 #[derive(Default, Serialize, Deserialize)]
 struct HeadExtension {
     is_initial_partition: bool,
 }
 
-/// Builds a share partition's head record, which stores its owner epoch, leader epoch, revision and start
-/// offset.
+/// Builds a share partition's head record, which stores its fencing token for writes, leader epoch, revision
+/// and start offset.
 pub(super) fn head(key: &ShareKey, state: &PersistedShareState) -> CoordinatorRecord {
     let revision_and_start = state.revision_and_start.map(|(revision, start)| (revision.0, start));
     let head = HeadValue { owner: state.owner, leader_epoch: state.leader_epoch, revision_and_start };
@@ -57,12 +58,14 @@ pub(super) fn head(key: &ShareKey, state: &PersistedShareState) -> CoordinatorRe
     CoordinatorRecord { key: key_bytes(HEAD, key), value: Some(value) }
 }
 
-/// Builds the tombstone that removes a share partition's head record, including its owner epoch.
+/// Builds the tombstone for a share partition's head record, which stores its start offset and its fencing
+/// token for writes.
 pub(super) fn head_tombstone(key: &ShareKey) -> CoordinatorRecord {
     CoordinatorRecord { key: key_bytes(HEAD, key), value: None }
 }
 
-/// Builds tombstones for all windows of a share partition.
+/// Builds tombstones for all window records of a share partition. Each window record stores the delivery states
+/// of one range of offsets.
 pub(super) fn window_tombstones<'a>(
     key: &'a ShareKey,
     state: &'a PersistedShareState,
@@ -73,8 +76,9 @@ pub(super) fn window_tombstones<'a>(
         .map(move |window| CoordinatorRecord { key: key_bytes(WINDOW, &(key, window.index)), value: None })
 }
 
-/// Builds the records that persist a leader's update: the new head record, and a record or tombstone for each
-/// changed window.
+/// Builds the records that persist a partition leader's update of a share partition: one with the new revision
+/// and start offset, and a record or tombstone for each window (range of offsets) whose delivery states
+/// changed.
 pub(super) fn write(
     key: &ShareKey,
     state: &PersistedShareState,
@@ -95,8 +99,8 @@ pub(super) fn write(
     std::iter::once(head(key, &state)).chain(windows).collect()
 }
 
-/// Applies a record to the state. After compaction a window may precede its head record, which is rewritten
-/// more often.
+/// Applies a record of `__share_group_state` to `durable`. After compaction, a share partition's window records
+/// (delivery states) may precede its head record (epochs and start offset), which is rewritten more often.
 pub(super) fn replay(
     durable: &mut SortedMap<ShareKey, PersistedShareState>,
     record: &CoordinatorRecord,

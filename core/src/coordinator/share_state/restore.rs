@@ -6,8 +6,9 @@ use crate::ids::Offset;
 use crate::share::ShareStateWrite;
 
 impl PersistedShareState {
-    /// Returns the records that discard the state of all offsets from the partition's `end` onwards. The result
-    /// is empty if the state covers no such offsets.
+    /// Returns the `__share_group_state` records that discard a share partition's state at and after `end`, the
+    /// log end offset after a restore from backup, and that lower its start offset to at most `end`. The result
+    /// is empty if nothing changes.
     ///
     /// New records will reuse those offsets, and must not count as delivered or finished.
     pub fn truncation_records(&self, key: &ShareKey, end: Offset) -> Vec<CoordinatorRecord> {

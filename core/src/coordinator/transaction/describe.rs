@@ -18,8 +18,8 @@ use crate::time::Timestamp;
 /// an error.
 const KAFKA_ONLY_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 
-/// Describes the transaction of one transactional id. For a decided transaction, lists only the partitions that
-/// still lack their marker.
+/// Builds the DescribeTransactions entry for one transactional id, or fails with `TransactionalIdNotFound`. For
+/// a transaction that is committing or aborting, lists only the partitions that still lack their marker.
 pub(super) fn describe(
     id: &str,
     durable: &TransactionDurable,

@@ -30,8 +30,8 @@ pub enum TransactionEvent {
         /// The `client.id` and address of the client that aborted the transaction.
         by: String,
     },
-    /// A decided transaction cannot complete, because a partition has not confirmed its marker after many
-    /// retries.
+    /// A transaction that is committing or aborting cannot complete, because a partition has not confirmed its
+    /// marker after many retries.
     Stuck {
         /// The transactional id.
         id: String,

@@ -24,12 +24,13 @@ use crate::metadata::MetadataImage;
 pub struct TransactionDecision {
     /// The producer id and epoch to write in the markers.
     pub producer: ProducerIdAndEpoch,
-    /// Identifies the transaction, and the epoch of the coordinator that sends the decision.
+    /// The number of the transaction being ended, with the epoch of the coordinator that sends its markers.
+    /// Receivers use it to recognise outdated messages.
     pub transaction_number: TransactionNumber,
     /// Whether the transaction commits or aborts.
     pub marker: TransactionMarker,
-    /// A metadata offset at which all the transaction's partitions existed. A partition that is missing at this
-    /// or a later offset was deleted.
+    /// A metadata log offset at which all the transaction's partitions existed. A partition that is missing
+    /// from the metadata at this or a later offset was deleted, and needs no marker.
     pub metadata_offset: Offset,
     /// The transactional id, which routes the leader's reply back to the coordinator.
     pub transactional_id: String,
@@ -42,7 +43,8 @@ pub struct AddPartitionOrigin {
     pub partition: TopicPartition,
     /// The producer that wants to write to the partition.
     pub producer: ProducerIdAndEpoch,
-    /// The leader epoch of the requesting leader, and the token that it assigned to the request.
+    /// The leader epoch of the partition leader that requests to add its partition to a transaction, and the
+    /// token that it assigned to the request. The leader matches the coordinator's reply by this pair.
     pub request_id: (LeaderEpoch, Token),
 }
 
@@ -52,8 +54,8 @@ pub struct AddPartitionOrigin {
 pub struct AddPartition {
     origin: AddPartitionOrigin,
     transactional_id: String,
-    /// The request for the coordinator. [`TxnMessage::route`] fills in the partition and metadata offset from
-    /// the metadata image.
+    /// The request to add a partition to a transaction, or to verify that it was added. Its partition list and
+    /// metadata offset stay empty until [`TxnMessage::route`] fills them in from the metadata image.
     addition: PartitionAddition,
 }
 
@@ -86,29 +88,32 @@ impl AddPartition {
 /// variants at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TxnMessage {
-    /// Asks the coordinator to add or verify a partition before a producer's first transactional write to it.
+    /// A partition leader's request that the coordinator add its partition to a transaction, or verify that it
+    /// was added, before the producer's first transactional write to it.
     AddPartition(AddPartition),
     /// The coordinator's reply to `AddPartition`: the number of the transaction that includes the partition, or
     /// a Kafka error code.
     PartitionAdded(AddPartitionOrigin, Result<TransactionNumber, i16>),
-    /// Tells the partition's leader to write a commit or abort marker.
+    /// The coordinator's request that the partition's leader write a commit or abort marker.
     WriteMarker(TransactionDecision, TopicPartition),
-    /// Tells the coordinator that the partition no longer needs the marker, for example because the marker is
-    /// committed or the partition was deleted.
+    /// A partition leader's reply to `WriteMarker`: the partition no longer needs the transaction marker, for
+    /// example because the marker is committed or the partition was deleted.
     MarkerWritten(TransactionDecision, TopicPartition),
 }
 
 /// A transaction message together with its destination partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RoutedTxnMessage {
-    /// The partition whose cell must receive the message.
+    /// The partition whose leader must receive the transaction message: a partition in the transaction, or the
+    /// coordinator's partition of `__transaction_state`.
     pub destination: TopicPartition,
     pub message: TxnMessage,
 }
 
 impl TxnMessage {
-    /// Returns the transactional id if this message asks to add or verify a partition of `__consumer_offsets`,
-    /// that is, for a transactional offset commit. The message must already be routed.
+    /// Returns the transactional id if this message requests to add or verify a partition of
+    /// `__consumer_offsets`, that is, for a transactional offset commit. Call it only after `route`, which
+    /// fills in the message's partitions.
     pub fn offset_commit_transactional_id(&self) -> Option<&str> {
         let Self::AddPartition(AddPartition { transactional_id, addition, .. }) = self else { return None };
         let has_offsets = addition.partitions.iter().any(|(_, topic)| topic == OFFSETS.name);
@@ -117,6 +122,9 @@ impl TxnMessage {
 
     /// Resolves the message's destination partition and that partition's leader. Returns `None` while the
     /// partition is unknown or has no leader.
+    ///
+    /// Also fills in the partition and metadata offset of an `AddPartition`. A `WriteMarker` for a deleted
+    /// partition becomes a `MarkerWritten` addressed to the coordinator.
     pub fn route(mut self, image: &MetadataImage) -> Option<(BrokerId, RoutedTxnMessage)> {
         let destination = match &mut self {
             Self::AddPartition(AddPartition { origin, transactional_id, addition }) => {

@@ -12,8 +12,8 @@
 //! | `Empty`, `Complete` | InitProducerId | `Empty` |
 //!
 //! The `Prepare` record is the decision to commit or abort. Once it is committed, this coordinator and each
-//! successor send markers until every partition has one. Meanwhile the coordinator queues requests for the next
-//! transaction, whereas Kafka makes the client retry.
+//! successor send markers until every partition has one. Until then, the coordinator queues requests for the
+//! next transaction, whereas Kafka makes the client retry.
 //!
 //! `planner` makes the decisions, `state` defines the persisted state, and `message` defines the messages
 //! between the coordinator and partition leaders.
@@ -57,8 +57,9 @@ pub struct TransactionConfig {
     /// The highest producer epoch that a client receives. One higher epoch must remain available for the
     /// markers that fence it.
     pub producer_epoch_max: ProducerEpoch,
-    /// The partition count from which a transaction batches the addition of further partitions. Smaller
-    /// transactions have short records, so they add each partition immediately. Must be at least 1.
+    /// The partition count from which the coordinator combines partition leaders' requests to add partitions to
+    /// a transaction into one log record. Each record lists all partitions, so batching pays off only for large
+    /// transactions. Must be at least 1.
     pub large_partitions_min: usize,
 }
 
@@ -81,20 +82,22 @@ pub struct TransactionCoordinator {
     append_bytes_max: usize,
 }
 
-/// The transaction coordinator's in-memory state, by transactional id: decided transactions whose markers are
-/// in flight, and partitions that wait to be added in one record.
+/// The transaction coordinator's in-memory state, by transactional id: transactions whose commit or abort
+/// markers are in flight, and batches of partitions that wait to be added to a transaction.
 #[derive(Debug, Default)]
 pub struct TransactionVolatile {
     ending: SortedMap<String, EndingTransaction>,
     pending_additions: SortedMap<String, PendingAdditions>,
 }
 
-/// The progress of a decided transaction whose markers are not all committed yet.
+/// The progress of a transaction that the coordinator has decided to commit or abort, but whose markers are not
+/// all committed yet.
 #[derive(Debug)]
 struct EndingTransaction {
-    /// The partitions that have not confirmed their marker yet.
+    /// The transaction's partitions that have not yet confirmed writing their commit or abort marker.
     unmarked: SortedSet<TopicPartition>,
-    /// The number of times that the coordinator has sent the markers.
+    /// The number of times that the coordinator has sent the transaction's markers. It determines the retry
+    /// backoff and when the transaction is logged as stuck.
     rounds: u32,
     /// Requests that wait for the transaction to complete, oldest first.
     queued: VecDeque<QueuedRequest>,
@@ -106,17 +109,19 @@ struct QueuedRequest {
     token: Token,
     request: TransactionRequest,
     deadline: Instant,
-    /// Whether this InitProducerId request aborted the open transaction and bumped the epoch. If so, it
-    /// receives that epoch when it is handled again, without a second bump.
+    /// Whether the queued request is an InitProducerId that has already aborted the open transaction and bumped
+    /// the producer epoch. If so, it receives that epoch when it is handled again, without a second bump.
     has_fenced: bool,
 }
 
 /// The timers of the transaction coordinator.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TransactionTimer {
-    /// The timeout of this transactional id's ongoing transaction, or the next retry of its markers.
+    /// Fires when this transactional id's ongoing transaction times out, or when its commit or abort markers
+    /// must be sent again.
     Transaction(String),
-    /// The deadline for adding the batched partitions to this transactional id's transaction.
+    /// Fires when the batched requests to add partitions to this transactional id's transaction must be written
+    /// to the log.
     PendingAdditions(String),
     /// The next periodic check for expired transactional ids.
     Expiry,

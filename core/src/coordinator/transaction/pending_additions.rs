@@ -13,18 +13,20 @@ use crate::time::Instant;
 
 /// How long a batch of partition additions waits for the next request before it is written.
 const PAUSE_MAX: Duration = Duration::from_millis(2);
-/// The longest time that the first request in a batch of partition additions waits. A leader retries after
-/// twice this time.
+/// The longest time that the first request in a batch of partition additions waits before the batch is written.
+/// The requesting partition leader retries after twice this time.
 const WAIT_MAX: Duration = Duration::from_millis(50);
 
 /// A batch of pending requests to add partitions, all for the same producer and ongoing transaction.
 #[derive(Debug)]
 pub(super) struct PendingAdditions {
-    /// The combined partitions of all requests in the batch.
+    /// The combined request to add the partitions of all batched requests to the transaction.
     pub(super) addition: PartitionAddition,
-    /// The reply tokens of the requests in the batch.
+    /// The tokens that identify the batched requests, each of which gets a reply once the partitions are added
+    /// to the transaction.
     pub(super) tokens: Vec<Token>,
-    /// The number of partitions in the transaction when the batch started.
+    /// The number of partitions in the transaction when the batch started. The batch is written as soon as it
+    /// would add as many again.
     partitions_before: usize,
     started_at: Instant,
 }
@@ -36,8 +38,9 @@ impl PendingAdditions {
         Self { addition, tokens: Vec::new(), partitions_before, started_at: now }
     }
 
-    /// Adds a request to the batch. Returns the batch's new deadline, or `None` if the batch must be written
-    /// now.
+    /// Adds a partition leader's request to the batch of partitions to add to a transaction. Returns the
+    /// batch's new deadline, or `None` if the batch must be written now, because it would double the
+    /// transaction's size or has waited for `WAIT_MAX`.
     pub(super) fn push(
         &mut self,
         now: Instant,

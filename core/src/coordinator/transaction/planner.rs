@@ -20,35 +20,39 @@ use crate::ids::{ProducerId, Token, TopicPartition};
 use crate::time::Now;
 use crate::{guard, planted};
 
-/// The base delay before markers are sent again. The delay grows linearly during the first `BACKOFF_ROUNDS_MAX`
-/// rounds.
+/// The base delay before unconfirmed transaction markers are sent again. It is multiplied by the number of
+/// attempts so far, up to `BACKOFF_MULTIPLIER_MAX`.
 const MARKER_RETRY_BACKOFF: Duration = Duration::from_millis(100);
 const BACKOFF_ROUNDS_MAX: u32 = 5;
-/// The round of marker retries in which the coordinator logs the transaction as stuck. It is reached after
-/// about ten seconds.
+/// The number of attempts to send a transaction's markers after which the coordinator logs the transaction as
+/// stuck. It is reached after about ten seconds.
 const STUCK_REPORT_ROUND: u32 = 23;
 /// How long a request waits for the previous transaction to complete before it is rejected.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum number of requests that wait for one transaction to complete.
 const QUEUED_REQUESTS_MAX: usize = 10_000;
-/// The maximum length of a persisted client description, in characters.
+/// The maximum length, in characters, of the producer's `client.id` and address as stored with a transaction.
 const CLIENT_CHARS_MAX: usize = 200;
-/// The bytes reserved for fields that later records of a transaction add to the record that lists its
-/// partitions.
+/// The headroom, in bytes, that a transaction's log record must leave below the batch size limit when
+/// partitions are added. Later records of the transaction repeat the partitions, set further fields, and must
+/// still fit.
 const RECORD_GROWTH_BYTES: usize = 128;
 
 /// The error for a request that must wait until the previous transaction's markers are committed.
 const BUSY: ErrorCode = ErrorCode::ConcurrentTransactions;
 
-/// Builds one plan for one transactional id. A plan may contain several transitions, and each sees the state
-/// that the previous transition stored.
+/// Decides the log records, replies and markers for one transactional id in response to one request or timer,
+/// and collects them in a `CoordinatorPlan`. If there are several state transitions, each sees the result of
+/// the previous one.
 pub(super) struct TransactionPlanner<'a> {
     coordinator: &'a TransactionCoordinator,
     now: Now,
     id: &'a str,
-    /// The transaction's state in the log before this plan; `None` for an unknown transactional id.
+    /// The transactional id's state as replayed from the log, before the current request or timer was handled;
+    /// `None` for an unknown transactional id.
     logged: Option<&'a Transaction>,
-    /// The latest state that this plan has appended, which supersedes `logged`.
+    /// The transactional id's latest state that was appended while handling the current request or timer. It
+    /// supersedes `logged`; `None` if the state has not changed yet.
     stored: Option<Transaction>,
     volatile: &'a mut TransactionVolatile,
     plan: &'a mut CoordinatorPlan<TransactionCoordinator>,
@@ -154,8 +158,9 @@ impl<'a> TransactionPlanner<'a> {
         }
     }
 
-    /// Whether `addition` should be batched: it comes from a leader and adds a new partition to a large ongoing
-    /// transaction.
+    /// Whether `addition` should wait to share a log record with other additions. It should if a partition
+    /// leader sent it for the current producer (KIP-890), and it adds a new partition to an ongoing transaction
+    /// that has at least `large_partitions_min` partitions.
     fn should_batch(&self, addition: &PartitionAddition) -> bool {
         let Ok(current) = self.check_owner(addition.producer) else { return false };
         addition.kind == AdditionKind::Implied
@@ -164,7 +169,8 @@ impl<'a> TransactionPlanner<'a> {
             && addition.partitions.iter().any(|(partition, _)| !current.includes(*partition))
     }
 
-    /// Adds a leader's request to the batch of pending additions, and flushes the batch if it is due.
+    /// Queues a partition leader's request to add a partition to the transaction, so that several requests
+    /// share one log record. Writes the batch if it is due, and otherwise arms its timer.
     fn batch_addition(&mut self, token: Token, addition: &PartitionAddition) {
         let (now, current) = (self.now.mono, self.stored.as_ref().or(self.logged));
         let new_batch = || {
@@ -202,9 +208,9 @@ impl<'a> TransactionPlanner<'a> {
         }
     }
 
-    /// Replies once a record of this plan is committed, and rewrites the current state if the plan has no
-    /// record. A deposed coordinator could otherwise fence a healthy producer or report the wrong transaction
-    /// as committed; it cannot commit a record, so it never sends the reply.
+    /// Sends `reply` only after this coordinator has committed a new record, which proves that it is still the
+    /// coordinator. If no record is planned yet, appends the transactional id's unchanged state. A deposed
+    /// coordinator could otherwise fence a healthy producer or report the wrong transaction as committed.
     fn reply_confirmed(&mut self, token: Token, reply: TransactionReply) {
         if !guard!(TransactionAnswerConfirmed, !self.plan.records().is_empty()) {
             self.plan.append(record(self.id, self.logged));
@@ -212,8 +218,9 @@ impl<'a> TransactionPlanner<'a> {
         self.plan.reply_after_commit(token, reply);
     }
 
-    /// Returns the transactional id's state if `producer` is its current owner. Fails with `ProducerFenced` or
-    /// `InvalidProducerIdMapping` otherwise.
+    /// Returns the transactional id's state if `producer` has its current producer id and epoch, and that epoch
+    /// does not exceed `producer_epoch_max`. Otherwise fails with `ProducerFenced`, or with
+    /// `InvalidProducerIdMapping` if the producer id is neither the current nor the previous one.
     fn check_owner(&self, producer: ProducerIdAndEpoch) -> Result<&Transaction, ErrorCode> {
         let transaction = self.current().ok_or(ErrorCode::InvalidProducerIdMapping)?;
         let owner = transaction.owner();
@@ -231,8 +238,8 @@ impl<'a> TransactionPlanner<'a> {
         if is_current { Ok(transaction) } else { Err(ErrorCode::ProducerFenced) }
     }
 
-    /// Switches to an unused producer id if the current producer id's epochs are exhausted. Fails with
-    /// `NEEDS_PRODUCER_ID` if the request supplied none.
+    /// Chooses `unused_producer_id` as the transactional id's next producer id if the current id's epochs are
+    /// exhausted. Fails with `NEEDS_PRODUCER_ID` if a new id is needed and `unused_producer_id` is `None`.
     fn renew_id(
         &self,
         transaction: &mut Transaction,
@@ -276,9 +283,12 @@ impl<'a> TransactionPlanner<'a> {
         Ok(producer)
     }
 
-    /// Bumps the producer epoch for an InitProducerId, unless the caller had the previous epoch and the current
-    /// epoch is still unused. Aborts an ongoing transaction, and fails with `BUSY` until its markers are
-    /// committed.
+    /// Returns the transactional id's state with the producer epoch bumped for an InitProducerId. `previous` is
+    /// the id and epoch that the caller sent, if any. The epoch is not bumped if the caller only missed the
+    /// last bump; any other outdated caller gets `ProducerFenced`.
+    ///
+    /// Aborts an ongoing transaction, and fails with `ConcurrentTransactions` while a transaction's markers are
+    /// not all committed.
     fn take_over(
         &mut self,
         mut next: Transaction,
@@ -394,12 +404,13 @@ impl<'a> TransactionPlanner<'a> {
         Duration::from_millis(u64::try_from(remaining_ms).unwrap_or(0))
     }
 
-    /// Resumes an open transaction inherited from the previous coordinator.
+    /// Resumes an open transaction inherited from the previous coordinator: arms its timeout, or resends its
+    /// markers if it is already committing or aborting.
     ///
-    /// The previous coordinator may have completed the transaction with a record that this log lacks but a
-    /// later leader's log contains. A marker from this coordinator would then end the producer's next
-    /// transaction. The decision is therefore appended again, so that the markers wait until this epoch has
-    /// committed a record.
+    /// In the second case, the previous coordinator may have completed the transaction with a record that this
+    /// log lacks but a later leader's log contains. A marker from this coordinator would then end the
+    /// producer's next transaction. The `Prepare` record is therefore appended again, so that the markers wait
+    /// until this coordinator has committed a record.
     pub(super) fn inherit(&mut self) {
         if self.logged.is_some_and(|logged| matches!(logged.status, TransactionState::Prepare(_))) {
             self.plan.append(record(self.id, self.logged));
@@ -409,7 +420,8 @@ impl<'a> TransactionPlanner<'a> {
         self.resume();
     }
 
-    /// Arms the timeout of an ongoing transaction, or starts sending the markers of a decided transaction.
+    /// Arms the timeout of an ongoing transaction, or starts sending the markers of a transaction that is
+    /// committing or aborting. Completes the latter immediately if it has no partitions.
     fn resume(&mut self) {
         let Some(current) = self.current() else { return };
         if current.status == TransactionState::Ongoing {
@@ -442,8 +454,9 @@ impl<'a> TransactionPlanner<'a> {
         self.decide(next, TransactionMarker::Abort);
     }
 
-    /// Runs one round of marker delivery: sends markers to the partitions that have not confirmed theirs,
-    /// rejects queued requests whose deadline has passed, and schedules the next round.
+    /// Sends commit or abort markers to the transaction's partitions that have not confirmed theirs, and
+    /// schedules the next attempt. Also rejects queued requests whose deadline has passed, and logs the
+    /// transaction as stuck on attempt `STUCK_REPORT_ATTEMPT`.
     fn send_markers(&mut self) {
         let Some(current) = self.stored.as_ref().or(self.logged) else { return };
         let transaction_number = self.transaction_number(current);

@@ -36,7 +36,8 @@ pub struct PartitionAddition {
     pub producer: ProducerIdAndEpoch,
     /// The partitions to add or verify, each with its topic name.
     pub partitions: Vec<(TopicPartition, String)>,
-    /// The offset of a metadata image that contains all the partitions.
+    /// A metadata log offset at which all the partitions to add existed. If one is missing from the metadata at
+    /// this or a later offset, it was deleted and needs no transaction marker.
     pub metadata_offset: Offset,
     /// Whether the producer or a partition leader sent the request, and whether it adds or only verifies.
     pub kind: AdditionKind,
@@ -45,11 +46,13 @@ pub struct PartitionAddition {
 /// The origin and purpose of a request that names partitions of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AdditionKind {
-    /// The producer adds the partitions explicitly before it writes to them.
+    /// The producer adds the partitions to its transaction with AddPartitionsToTxn before it writes to them.
     Announced,
-    /// The partition's leader only verifies that the producer has added the partition.
+    /// The partition's leader only verifies that the producer has added the partition to its transaction. If
+    /// not, the request fails with `TransactionAbortable`.
     Verified,
-    /// The partition's leader adds the partition on behalf of a producer that leaves this to brokers (KIP-890).
+    /// The partition's leader adds the partition to the transaction on the producer's first write, because the
+    /// producer sends no AddPartitionsToTxn (KIP-890).
     Implied,
 }
 

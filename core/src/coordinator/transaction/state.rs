@@ -121,8 +121,8 @@ impl Transaction {
         self.next_id.map_or(self.producer, |id| ProducerIdAndEpoch { id, epoch: ProducerEpoch(0) })
     }
 
-    /// Returns the cause of the last epoch bump if `producer` had the previous epoch and may continue in the
-    /// current epoch; otherwise `None`.
+    /// Returns the cause of the last epoch bump if `producer` is the id and epoch from before that bump, and
+    /// the bump left the same producer in charge of the transactional id. Returns `None` otherwise.
     pub(super) fn bump_cause_for(&self, producer: ProducerIdAndEpoch) -> Option<EpochBumpCause> {
         self.former.filter(|(former, _)| *former == producer).map(|(_, cause)| cause)
     }
@@ -134,8 +134,9 @@ impl Transaction {
         self.producer.epoch.0 = self.producer.epoch.0.saturating_add(1);
     }
 
-    /// Sets `status`, clears the partitions and switches to the next producer id, if there is one. Call this
-    /// only when no markers are outstanding for the current producer id.
+    /// Resets the transactional id's state after a transaction: sets `status`, clears the partitions and
+    /// switches to the next producer id, if one was chosen. Call this only when no markers are outstanding for
+    /// the current producer id.
     pub(super) fn close(&mut self, status: TransactionState) {
         self.previous_id = self.next_id.map(|_| self.producer.id).or(self.previous_id);
         (self.producer, self.next_id, self.status) = (self.owner(), None, status);
@@ -244,7 +245,7 @@ impl TransactionDurable {
         Ok(())
     }
 
-    /// Returns the open transactions, ordered by transactional id.
+    /// Returns the transactions that are ongoing or still await markers, ordered by transactional id.
     pub fn open(&self) -> impl Iterator<Item = (&String, &Transaction)> {
         self.open.iter().map(|id| (id, &self.transactions[id]))
     }

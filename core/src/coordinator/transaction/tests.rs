@@ -75,7 +75,8 @@ impl CoordinatorFixture {
         fixture
     }
 
-    /// Runs one coordinator step, replays its records and collects its outputs. Returns the step's first reply.
+    /// Calls `step` to handle one request or timer, replays the records that it planned, and collects its
+    /// markers, events and replies. Returns the first reply, if any.
     fn step(
         &mut self,
         step: impl FnOnce(&mut Self, &mut CoordinatorPlan<TransactionCoordinator>),
@@ -110,8 +111,8 @@ impl CoordinatorFixture {
         })
     }
 
-    /// Confirms the last marker sent, and asserts that its epoch fences the producer's last epoch. Returns the
-    /// first resulting reply.
+    /// Reports to the coordinator that the partition has written the last transaction marker sent. Asserts that
+    /// this marker is `marker`, and has the epoch that fences the producer. Returns the first resulting reply.
     fn confirm_marker(&mut self, marker: TransactionMarker) -> Option<TransactionReply> {
         let decision = self.sent.pop().unwrap();
         assert_eq!((decision.producer, decision.marker), (producer(1, 3), marker));
@@ -132,8 +133,8 @@ fn commit_in_the_last_epoch_returns_the_next_producer_id_across_a_failover() {
     assert_eq!(fixture.send(add(LAST)), Some(Err(ErrorCode::ProducerFenced)));
 }
 
-/// The shard withholds markers until the records of their plan are committed, which a deposed coordinator
-/// cannot achieve.
+/// Checks that a new coordinator appends a record before it resends the markers of an inherited transaction.
+/// Markers are withheld until that record is committed, which a deposed coordinator cannot achieve.
 #[test]
 fn the_markers_of_an_inherited_decision_wait_for_a_record_of_the_new_coordinator() {
     let mut fixture = CoordinatorFixture::new();
@@ -212,8 +213,8 @@ fn partitions_that_exceed_the_record_size_limit_are_rejected() {
     assert_eq!(CoordinatorFixture::new().send(request), Some(Err(ErrorCode::RecordListTooLarge)));
 }
 
-/// Creates a fixture in which leaders have requested one partition each, so that the transaction has `count`
-/// partitions once all pending additions are flushed.
+/// Creates a fixture with an ongoing transaction to which partition leaders have requested to add one partition
+/// each. The transaction has `count` partitions once the batched requests are written.
 fn fixture_with_partitions(count: i32) -> CoordinatorFixture {
     let mut fixture = CoordinatorFixture::new();
     fixture.coordinator.append_bytes_max = 1 << 20;

@@ -21,7 +21,8 @@ use crate::time::Timestamp;
 /// committed epoch is ahead of the partition's epoch.
 pub(super) const COPIED_EPOCH: i32 = -2;
 
-/// The offset that a mirror sends to delete a group's committed offset in a partition.
+/// The sentinel offset that a mirror sends to the target cluster's group coordinator to delete a group's
+/// committed offset in a partition.
 pub const REMOVED_OFFSET: Offset = Offset(-1);
 
 /// The outcome of a mirror's request to store a group's offsets in the target cluster.
@@ -29,8 +30,8 @@ pub const REMOVED_OFFSET: Offset = Offset(-1);
 pub enum CopyOffsetsOutcome {
     /// The coordinator accepted the copied offsets of all topics in the request.
     Accepted,
-    /// The group is active in at least one of the topics on this cluster, and keeps its own offsets for that
-    /// topic.
+    /// The group consumes or has committed to at least one of the topics in the mirror's target cluster, so the
+    /// source's offsets do not overwrite its offsets for that topic.
     ActiveInTarget,
 }
 
@@ -43,7 +44,8 @@ pub struct MirroredGroupStatus {
     /// Whether the group is a share group. The share coordinator stores a share group's start offsets, so the
     /// group coordinator leaves `topics` empty.
     pub is_share: bool,
-    /// Whether the group currently has any members.
+    /// Whether the consumer group has any members in the mirror's target cluster. Always `false` for a share
+    /// group.
     pub has_members: bool,
     /// The mirrored topics in which the group has offsets or which it is consuming.
     pub topics: SortedMap<TopicId, MirroredGroupTopic>,
@@ -52,8 +54,8 @@ pub struct MirroredGroupStatus {
 /// A group's offsets and activity in one mirrored topic of the target cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirroredGroupTopic {
-    /// Whether the group is consuming the topic on this cluster, or has committed its own offsets for the topic
-    /// here.
+    /// Whether the group is consuming the mirrored topic in the target cluster, or has committed its own
+    /// offsets for the topic there. If so, the mirror does not overwrite those offsets.
     pub is_active_locally: bool,
     /// The committed offset and its metadata string for each partition.
     pub offsets: SortedMap<PartitionIndex, (Offset, String)>,
@@ -84,8 +86,9 @@ impl GroupPlanner<'_> {
         self.plan.reply_after_commit(token, GroupReply::CopyOffsets(appended.map(|()| outcome)));
     }
 
-    /// Plans to overwrite a group's offsets with copied offsets, so that the group follows the source again.
-    /// Writes nothing if the group is currently consuming any of the topics on this cluster.
+    /// Plans to overwrite a group's offsets with those that a mirror copied, even if the group has committed
+    /// its own, so that they follow the source cluster again. Writes nothing if the group is currently
+    /// consuming any of the topics on this cluster.
     pub(in super::super) fn attach_offsets(
         &mut self,
         groups: &mut GroupTable,
@@ -152,11 +155,12 @@ impl GroupPlanner<'_> {
         status
     }
 
-    /// Returns records that rewrite copied offsets before they expire. The records fill at most one batch; the
-    /// mirror's next round renews the rest.
+    /// Returns records that rewrite the offsets copied by a mirror, so that they do not expire. The records
+    /// fill at most one batch; the rest are renewed when the mirror next queries the offsets.
     ///
-    /// A copied offset that a local member relies on is adopted as the group's own. The member may never commit
-    /// in an idle topic, and the offset must outlive the offset at the source.
+    /// If a local member subscribes to the topic, the offset is rewritten as the group's own instead of as a
+    /// copy. The member may never commit in an idle topic, and the offset must outlive the offset at the
+    /// source.
     fn renewal_records(
         &self,
         groups: &GroupTable,
@@ -221,6 +225,7 @@ impl GroupPlanner<'_> {
     }
 
     /// Whether a member or an open transaction of the group may be about to commit an offset for `topic`.
+    /// Always `true` for a share group.
     fn is_consuming(&self, groups: &GroupTable, group_id: &str, topic: &str) -> bool {
         let has_reader = match groups.find(group_id) {
             None => false,

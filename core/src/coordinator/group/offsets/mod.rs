@@ -35,7 +35,8 @@ const TXN_GROUP_ID_NOT_FOUND_VERSION: i16 = 6;
 const NO_OFFSET: i64 = -1;
 
 impl GroupPlanner<'_> {
-    /// Plans an OffsetCommit.
+    /// Plans an OffsetCommit: checks the caller's group membership, appends a record for each valid offset, and
+    /// replies once the records are committed. If the whole request is rejected, the error is sent immediately.
     pub(super) fn commit_offsets(
         &mut self,
         groups: &mut GroupTable,
@@ -192,7 +193,8 @@ impl GroupPlanner<'_> {
         Ok(records::offset_record(&request.group_id, &topic.name, index, &offset))
     }
 
-    /// Plans an OffsetFetch of one group.
+    /// Plans the reply to an OffsetFetch with one group's committed offsets. The reply waits until all earlier
+    /// records are committed, so that it exposes no offset that a failover could lose.
     pub(super) fn fetch_offsets(
         &mut self,
         groups: &GroupTable,

@@ -15,7 +15,8 @@ pub(crate) type OffsetKey = (String, String, PartitionIndex);
 /// Offsets written by open transactions. Each takes effect only if its transaction commits.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PendingOffsets {
-    /// The pending offsets for each key, with their producers, in log order. No list is empty.
+    /// The uncommitted transactional offsets for each group and partition, with their producers, in log order.
+    /// No list is empty.
     by_key: SortedMap<OffsetKey, Vec<(ProducerId, OffsetCommitValue)>>,
     by_producer: SortedMap<ProducerId, SortedSet<OffsetKey>>,
 }
@@ -34,8 +35,8 @@ impl PendingOffsets {
         self.by_key.remove(key);
     }
 
-    /// Ends a producer's transaction. Returns the offsets that take effect, which are none if `marker` is an
-    /// abort.
+    /// Removes a producer's pending offsets when its transaction ends. Returns the offsets that take effect:
+    /// none after an abort, and otherwise those that no later offset commit has superseded.
     pub(crate) fn end_transaction(
         &mut self,
         producer: ProducerId,

@@ -21,14 +21,16 @@ use crate::{guard, planted};
 #[derive(Clone, Copy)]
 enum RetentionStart {
     Commit,
-    /// Retention starts when the group became empty, or at the commit time if that is unknown.
+    /// Offset retention starts at the given time, when the group became empty, or at the commit time if the
+    /// given time is `Timestamp::NONE`. For an offset that a mirror copied, the later of the two applies.
     Emptied(Timestamp),
     /// Retention starts at the commit time or at the given time, whichever is later.
     AtLeast(Timestamp),
 }
 
 impl GroupPlanner<'_> {
-    /// Plans an OffsetDelete (KIP-496).
+    /// Plans an OffsetDelete (KIP-496): appends tombstones for the requested offsets, except in topics to which
+    /// the group is subscribed, which get `GroupSubscribedToTopic`.
     pub(in super::super) fn delete_offsets(
         &mut self,
         groups: &GroupTable,
@@ -70,8 +72,8 @@ impl GroupPlanner<'_> {
         OffsetDeleteResponseTopic { name: topic.name.clone(), partitions }
     }
 
-    /// Plans the removal of offsets that belong to deleted topics (OF-06). Offsets of a topic that was
-    /// recreated under the same name are retained.
+    /// Appends tombstones for the committed and pending offsets of deleted topics (OF-06). Offsets of a topic
+    /// that was recreated under the same name are retained.
     pub(in super::super) fn delete_offsets_of_topics(&mut self, token: Token, topics: &[DeletedTopic]) {
         let topics = planted!(OffsetTopicId, &[][..], topics);
         for ((group_id, name, partition), offset) in self.durable.pending.newest() {

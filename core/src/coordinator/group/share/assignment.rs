@@ -5,9 +5,9 @@ use crate::ids::TopicId;
 use crate::sorted::SortedMap;
 
 impl ShareGroup {
-    /// Recomputes the assignments of all members. Every partition goes to at least two subscribers if there are
-    /// two, and every subscriber gets at least one partition of each topic. A partition's records therefore do
-    /// not have to wait until a dead member's session expires.
+    /// Recomputes the assignments of all members. Every subscriber of a topic gets at least one of its
+    /// partitions. If a topic has two or more subscribers, each partition goes to at least two of them, so that
+    /// its records do not have to wait until a dead member's session expires.
     pub(super) fn assign(&mut self) {
         for member in self.members.values_mut() {
             member.assigned.clear();

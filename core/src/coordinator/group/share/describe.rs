@@ -19,7 +19,8 @@ const FIRST_EPOCH: i32 = 1;
 const ASSIGNOR: &str = "simple";
 
 impl GroupPlanner<'_> {
-    /// Plans a ShareGroupDescribe.
+    /// Plans the reply to a ShareGroupDescribe with the state, members and assignments of each requested group.
+    /// An id that names no share group gets `GroupIdNotFound`.
     pub(in super::super) fn describe_share_groups(
         &mut self,
         groups: &GroupTable,
@@ -54,7 +55,8 @@ impl GroupPlanner<'_> {
     }
 
     /// Plans the creation of an empty share group, unless the group already exists. Replies with the group's
-    /// member count.
+    /// member count, with `InvalidGroupId` if the id is blank or too long, or with `GroupIdNotFound` if a group
+    /// of another type has the id.
     pub(in super::super) fn create_share_group(
         &mut self,
         groups: &mut GroupTable,

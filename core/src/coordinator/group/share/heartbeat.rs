@@ -20,7 +20,8 @@ const LEAVE_EPOCH: i32 = -1;
 type ApiError = (ErrorCode, String);
 
 impl GroupPlanner<'_> {
-    /// Plans a ShareGroupHeartbeat.
+    /// Plans a ShareGroupHeartbeat, which adds a member, renews its session or removes it. A response that
+    /// confirms a leave or carries an assignment waits for the log to commit; all others are sent immediately.
     pub(in super::super) fn share_heartbeat(
         &mut self,
         groups: &mut GroupTable,

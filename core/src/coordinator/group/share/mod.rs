@@ -75,8 +75,8 @@ pub(crate) struct ShareGroup {
 struct ShareMember {
     /// The member's metadata as persisted in the log.
     persisted: ShareGroupMemberMetadataValue,
-    /// The last epoch sent to the member, and the previous epoch, which the member repeats if the last response
-    /// was lost. `None` until the member's first heartbeat to this coordinator.
+    /// The last member epoch sent to the share group member, and the epoch sent before it, which the member
+    /// repeats if the last response was lost. `None` until the member's first heartbeat to this coordinator.
     sent_epochs: Option<(i32, i32)>,
     /// The partitions assigned to the member, by topic.
     assigned: SortedMap<TopicId, Vec<i32>>,
@@ -87,7 +87,8 @@ struct ShareMember {
 struct SubscribedTopics {
     /// The id and partition count of each topic, by topic name.
     by_name: SortedMap<String, (TopicId, i32)>,
-    /// The offset of the metadata image in which the topics were looked up; `None` before the first lookup.
+    /// The metadata log offset at which the share group's subscribed topics were last looked up. A heartbeat
+    /// repeats the lookup when the metadata has another offset. `None` before the first lookup.
     metadata_offset: Option<Offset>,
     hash: i64,
 }
@@ -135,7 +136,8 @@ impl ShareGroup {
         has_changed
     }
 
-    /// Panics if the in-memory group differs from its persisted state.
+    /// Panics if the share group's epoch or members differ from `logged`, the state replayed from the log, or
+    /// if a member epoch exceeds the group epoch.
     pub(super) fn assert_logged(&self, logged: Option<&ShareGroupDurable>) {
         let logged = logged.expect("every share group has persisted state");
         assert_eq!(logged.metadata.as_ref().map(|metadata| metadata.epoch), Some(self.epoch));
