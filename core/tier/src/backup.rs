@@ -30,7 +30,8 @@ const TAG: EnvelopeTag = *b"HWmd";
 /// do not affect their order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct BackupName {
-    /// The generation of the ownership marker under which the backup was written.
+    /// The ownership generation of the object store in which the backup was written. Each restore or reclaim of
+    /// the store starts a new generation.
     pub generation: u32,
     /// The metadata log offset up to which the backed-up image was replayed (exclusive).
     pub offset: Offset,
@@ -99,7 +100,8 @@ pub enum BackupError {
     NewerLevel(BackupName, i16),
 }
 
-/// Encodes a committed metadata image as a backup, and returns the object's name and contents.
+/// Encodes a committed metadata image as a backup, without the credentials for the object store and for mirror
+/// sources. Returns the object's name and contents.
 pub fn encode(generation: u32, image: &MetadataImage, now: Timestamp) -> (BackupName, Bytes) {
     let name = BackupName { generation, offset: image.offset(), time: now.max(Timestamp(0)) };
     let records = image.snapshot();
@@ -119,8 +121,8 @@ fn is_store_credential(record: &Record) -> bool {
     is_store_setting && BROKER.definition(name).is_none_or(|definition| definition.is_sensitive())
 }
 
-/// Encodes a metadata record, blanking a mirror's client credentials. A restore does not recreate mirrors, so
-/// the backup does not need them.
+/// Encodes a metadata record for a backup. If the record defines a mirror, blanks the credentials for its
+/// source cluster: a restore does not recreate mirrors, so the backup does not need them.
 fn encode_without_mirror_credentials(record: &Record) -> Vec<u8> {
     let Record::Mirror(MirrorRecord::Mirror(name, Some(mirror))) = record else { return record.encode() };
     let mirror = Mirror { client: Secret::default(), ..(**mirror).clone() };
@@ -139,7 +141,7 @@ pub async fn write(
     Ok(name)
 }
 
-/// Lists all metadata backups in the store, oldest first.
+/// Lists all metadata backups in the store, oldest first by generation and metadata offset.
 pub async fn list(store: &dyn Store) -> Result<Vec<BackupName>, StoreError> {
     let mut names = Vec::new();
     let mut after: Option<String> = None;
@@ -153,7 +155,8 @@ pub async fn list(store: &dyn Store) -> Result<Vec<BackupName>, StoreError> {
     Ok(names)
 }
 
-/// Returns the newest backup in `names` that was written at or before `time`.
+/// Returns the newest backup in `names`, by generation and metadata offset, that was written at or before
+/// `time`. Returns `None` if there is none.
 pub fn newest_at(names: &[BackupName], time: Timestamp) -> Option<BackupName> {
     names.iter().filter(|name| name.time <= time).max().copied()
 }
@@ -225,9 +228,9 @@ fn can_replay(image: &MetadataImage, record: &Record) -> bool {
     }
 }
 
-/// Whether the cluster has acquired `generation` for a restore that its metadata do not reflect yet. No backup
-/// may be written in that state: it would be the newest, so garbage collection would delete all data that is
-/// still to be restored.
+/// Whether the cluster has taken ownership of the object store in `generation` for a restore that its metadata
+/// do not reflect yet. No backup may be written in that state: it would be the newest, so garbage collection
+/// would delete all data that is still to be restored.
 pub const fn is_restore_pending(image: &MetadataImage, generation: u32) -> bool {
     image.restored_generation() < generation
 }
@@ -245,16 +248,19 @@ impl BackupSchedule {
         self.last.map(|(name, _)| name)
     }
 
-    /// Whether the last backup matches `generation` and the offset of `image`. A backup dated in the future by
-    /// a wrong clock does not count, because garbage collection would wait for that date.
+    /// Whether the last metadata backup was written in the store's ownership `generation` and at the offset of
+    /// `image`. A backup dated in the future by a wrong clock does not count, because garbage collection would
+    /// wait for that date.
     pub fn is_current(&self, now: Now, generation: u32, image: &MetadataImage) -> bool {
         self.last().is_some_and(|last| {
             last.generation == generation && last.offset == image.offset() && !last.is_from_future(now.wall)
         })
     }
 
-    /// Whether a backup of the committed `image` is due: `interval` has elapsed, the last backup is outdated,
-    /// and no restore is pending.
+    /// Whether a backup of the committed `image` is due. That requires all of the following:
+    /// - There is no previous backup, or `interval` has elapsed since it started.
+    /// - The previous backup is missing or outdated.
+    /// - No restore is pending.
     pub fn is_due(&self, now: Now, interval: Duration, generation: u32, image: &MetadataImage) -> bool {
         let has_interval_elapsed =
             self.last.is_none_or(|(_, started_at)| now.mono.since(started_at) >= interval);

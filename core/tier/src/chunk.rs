@@ -22,7 +22,8 @@ use std::ops::Range;
 
 const FOOTER_TAG: EnvelopeTag = *b"HWft";
 
-/// A checksummed run of complete batches within a chunk, which one request reads.
+/// A checksummed run of complete record batches within an uploaded chunk object. One request to the object
+/// store reads one block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChunkBlock {
     /// The byte position of the block in the chunk object.
@@ -70,14 +71,16 @@ pub struct ChunkFooter {
     pub start: Offset,
     /// The end offset of the chunk (exclusive).
     pub end: Offset,
-    /// The chunk's blocks, in order. Empty if the chunk's records were [lost](ChunkFooter::is_lost).
+    /// The chunk's blocks (checksummed runs of batches), in order. Empty if the chunk's records were
+    /// [lost](ChunkFooter::is_lost).
     pub blocks: Vec<ChunkBlock>,
     /// The aborted transactions that overlap the chunk, ordered by the offset of their abort markers.
     pub aborted: Vec<AbortedRange>,
 }
 
 impl ChunkFooter {
-    /// Decodes the footer of the chunk that the manifest entry references, and validates it against that entry.
+    /// Decodes the index at the end of a chunk object, and validates it against `entry`, the chunk's entry in
+    /// the partition's manifest.
     pub fn decode(bytes: &[u8], entry: &ManifestEntry) -> Result<Self, FormatError> {
         let footer: Self = sealed::open(FOOTER_TAG, bytes)?;
         let mut position = 0;
@@ -102,7 +105,8 @@ impl ChunkFooter {
         self.blocks.is_empty()
     }
 
-    /// Returns the index of the first block that ends after `offset`, or `None` if there is no such block.
+    /// Returns the index of the chunk's first block (run of batches) that ends after `offset`, or `None` if
+    /// there is no such block.
     pub fn block_at(&self, offset: Offset) -> Option<usize> {
         let index = self.blocks.partition_point(|block| block.end <= offset);
         (index < self.blocks.len()).then_some(index)
@@ -124,7 +128,7 @@ impl ChunkFooter {
     }
 }
 
-/// An in-memory chunk of record batches that is ready for upload.
+/// A run of consecutive record batches in memory, ready to be uploaded as one object.
 #[derive(Clone, Debug)]
 pub struct Chunk {
     pub batches: Bytes,
@@ -136,7 +140,8 @@ impl Chunk {
     /// Builds a chunk that starts at offset `start` from the complete batches at the start of `data`. Returns
     /// `None` if there is no complete batch.
     ///
-    /// Calls `observe` once for each batch. The caller adds the aborted transactions with
+    /// Groups the batches into checksummed blocks of at most `block_bytes`; a larger batch gets a block of its
+    /// own. Calls `observe` once for each batch. The caller adds the aborted transactions with
     /// [`Chunk::set_aborted`].
     pub fn from_batches(
         start: Offset,
@@ -188,7 +193,8 @@ impl Chunk {
         }
     }
 
-    /// Stores the aborted transactions that overlap the chunk in its footer.
+    /// Stores `aborted` in the chunk's footer. The caller passes the aborted transactions that overlap the
+    /// chunk, ordered by the offset of their abort markers.
     pub fn set_aborted(&mut self, aborted: &[AbortedTxn]) {
         let range = |&AbortedTxn { producer_id, first_offset, last_offset, .. }| AbortedRange {
             producer_id,
@@ -198,8 +204,9 @@ impl Chunk {
         self.footer.aborted = aborted.iter().map(range).collect();
     }
 
-    /// Encodes the chunk, and returns its manifest entry and the parts of its object. If the records have no
-    /// timestamp, retention is measured from `now`.
+    /// Encodes the chunk for upload as object `id`. Returns its entry for the partition's manifest, and the
+    /// parts of the object: the batches and the footer. If the records have no timestamp, retention is measured
+    /// from `now`.
     pub fn seal(self, id: ObjectId, now: Timestamp) -> (ManifestEntry, Vec<Bytes>) {
         let footer = sealed::seal(FOOTER_TAG, &self.footer);
         let timestamps = self.footer.blocks.iter().map(|block| block.max_timestamp);

@@ -8,8 +8,9 @@ use highwater_core::ids::{BrokerId, Offset};
 use highwater_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-/// The first byte of an encoded control request. No encoded restoration starts with this byte, so older
-/// releases reject the request.
+/// The first byte of an encoded `highwater backup` request. It distinguishes the request from the Restore API's
+/// other payload, a `Restoration` (metadata to restore), which never starts with this byte. Older releases
+/// therefore reject the request.
 const REQUEST_TAG: u8 = 0xff;
 
 /// A request from `highwater backup` to the active controller.
@@ -20,12 +21,14 @@ pub enum BackupControlRequest {
     /// Starts a backup immediately. The backup runs in the background, and the command polls by repeating the
     /// request with the same id.
     BackUp(BackupRequest),
-    /// Takes ownership of the store back by writing the ownership marker of the next generation.
+    /// Takes ownership of the object store back for this cluster, by writing the ownership marker (the object
+    /// that names the store's owner) of the next generation.
     Reclaim {
-        /// The generation of the newest marker as shown to the operator, or `None` if the store had no marker.
-        /// Nothing is reclaimed if the generation has changed since.
+        /// The generation of the store's newest ownership marker as shown to the operator, or `None` if the
+        /// store had no marker. Nothing is reclaimed if the generation has changed since.
         expected_generation: Option<u32>,
-        /// Whether to take ownership. If false, the request is a dry run that only reports the current owner.
+        /// Whether to take ownership of the object store. If false, the request is a dry run that only reports
+        /// the current owner.
         execute: bool,
     },
 }
@@ -44,8 +47,8 @@ pub struct BackupRequest {
     /// Whether to upload again every log that is complete on its local disk.
     #[serde(rename = "is_anew")]
     pub reupload_all: bool,
-    /// Whether a tiered partition whose manifest is lost abandons the records that are no longer on its local
-    /// disk.
+    /// Whether a tiered partition whose manifest (its list of uploaded objects) is lost abandons the records
+    /// that are no longer on its local disk.
     #[serde(rename = "gives_up_lost")]
     pub abandon_lost: bool,
 }
@@ -79,8 +82,8 @@ pub struct MissingObject {
     pub partition: String,
     /// The object's name in the store.
     pub object: String,
-    /// Whether the object is the partition's manifest, without which none of the partition's objects can be
-    /// read.
+    /// Whether the missing object is the partition's manifest: the list of its uploaded objects, without which
+    /// none of them can be read.
     pub is_manifest: bool,
 }
 
@@ -99,11 +102,11 @@ pub struct BackupOverview {
     /// A description of the problem that prevents the controller from using the store normally, if there is
     /// one.
     pub fault: Option<String>,
-    /// Whether the controller may write to the store: its cluster owns the store, and either holds the lease or
-    /// uses no lease.
+    /// Whether the controller may write to the object store: its cluster owns the store, and either holds the
+    /// store's write lease or uses no lease.
     pub may_write: bool,
-    /// The objects that the last audit found missing, and that have not been uploaded again from a local disk
-    /// since.
+    /// The objects that the last check of the store found missing, and that have not been uploaded again from a
+    /// local disk since.
     pub missing: Vec<MissingObject>,
     /// The backup status of each topic that currently exists in the cluster.
     pub topics: Vec<TopicBackupStatus>,
@@ -126,11 +129,11 @@ pub struct TopicBackupStatus {
 /// The controller's report on which cluster owns a store, for `highwater backup reclaim`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OwnershipReport {
-    /// The generation of the newest ownership marker and the id of the cluster that wrote it. `None` if the
-    /// store has no marker.
+    /// The generation of the newest ownership marker (the object that names the store's owner) and the id of
+    /// the cluster that wrote it. `None` if the store has no marker.
     pub marker: Option<(u32, String)>,
-    /// Whether this cluster owns the store, with no foreign lease, no contest by another cluster and no pending
-    /// restore.
+    /// Whether this cluster is the undisputed owner of the object store: no other cluster holds the write lease
+    /// or has contested the ownership, and no restore is pending.
     pub is_owned: bool,
     /// Whether the store contains only another cluster's backups, so that this cluster has nothing to reclaim.
     pub is_unrelated: bool,
@@ -157,8 +160,8 @@ impl BackupControlRequest {
         postcard::to_extend(self, vec![REQUEST_TAG]).expect("postcard can serialize every field").into()
     }
 
-    /// Decodes the output of [`BackupControlRequest::encode`]. Returns `None` if the bytes are not a control
-    /// request.
+    /// Decodes the output of [`BackupControlRequest::encode`]. Returns `None` if the bytes are malformed or are
+    /// not a `highwater backup` request.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         postcard::from_bytes(bytes.strip_prefix(&[REQUEST_TAG])?).ok()
     }

@@ -27,7 +27,8 @@ const TAG: EnvelopeTag = *b"HWle";
 /// The maximum tolerated difference between the clocks of two nodes.
 pub const CLOCK_SKEW: Duration = Duration::from_secs(60);
 
-/// The maximum time for which a deposed controller, including its in-flight requests, can still renew a lease.
+/// The maximum time for which a deposed controller, including its in-flight requests, can still renew its lease
+/// on the object store.
 const STALE_RENEWAL_WINDOW: Duration = Duration::from_secs(20);
 
 /// Returns the interval at which the holder renews its lease, given `highwater.tiering.metadata.interval.ms`.
@@ -38,16 +39,18 @@ pub fn renewal_interval(backup_interval: Duration) -> Duration {
 /// One term of the store lease, which permits one controller's cluster to write to the object store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
-    /// The generation of the ownership marker to which the lease belongs.
+    /// The ownership generation of the object store to which the lease belongs. Each restore or reclaim of the
+    /// store starts a new generation.
     pub generation: u32,
-    /// The term number: 0 for the first controller of a generation, incremented by each successor.
+    /// The lease's term number: 0 for the first active controller of an ownership generation, incremented by
+    /// each successor.
     pub term: u64,
-    /// A random number that the holder's cluster has committed to its metadata. A cluster recognizes its own
-    /// terms by this token.
+    /// A random number that the lease holder's cluster has committed to its metadata. By this token, a cluster
+    /// distinguishes its own leases from those of a cluster that runs on a copy of its disks.
     pub token: u64,
     /// The controller node that holds the lease.
     pub node: BrokerId,
-    /// The number of times that the holder has renewed this term.
+    /// The number of times that the controller has renewed the lease since it acquired it.
     pub renewals: u64,
     /// The wall-clock time of the last renewal, by the holder's clock.
     pub renewed_at: Timestamp,
@@ -68,8 +71,9 @@ impl Lease {
         Duration::from_millis(u64::try_from(now.ms_since(self.renewed_at)).unwrap_or(0))
     }
 
-    /// Tries to create this term with a conditional PUT, and returns whether the store now holds it with this
-    /// token. Reads the term back, because a failed PUT may have taken effect.
+    /// Tries to acquire the lease by creating the object for its term with a conditional PUT. Returns whether
+    /// the stored object now carries this lease's token; if not, a rival won the term. Reads the object back,
+    /// because a failed PUT may have taken effect.
     pub async fn acquire(&self, store: &dyn Store) -> Result<bool, StoreError> {
         let put = store.put_new(&name(self.generation, self.term), sealed::seal(TAG, self)).await;
         match (read(store, self.generation, self.term).await?, put) {
@@ -78,13 +82,14 @@ impl Lease {
         }
     }
 
-    /// Overwrites this term's object, to publish a renewal or release by its holder.
+    /// Overwrites the lease's object in the store, to publish a renewal or release by its holder.
     pub async fn write(&self, store: &dyn Store) -> Result<(), StoreError> {
         store.put(&name(self.generation, self.term), vec![sealed::seal(TAG, self)]).await
     }
 
-    /// Whether another controller has acquired the lease. Also checks the token of this term, because a store
-    /// that ignores PUT conditions lets a rival overwrite the same term.
+    /// Whether another controller has acquired the lease: the store holds the next term, or holds this term
+    /// with another token. The latter happens if the store ignores PUT conditions, so that a rival can
+    /// overwrite the same term.
     pub async fn is_lost(&self, store: &dyn Store) -> Result<bool, StoreError> {
         if read(store, self.generation, self.term + 1).await?.is_some() {
             return Ok(true);
@@ -126,8 +131,9 @@ async fn read(
     Ok(get(store, &name(generation, term)).await?.map(decode))
 }
 
-/// Reads the newest lease term of a generation, if any. A caller that already knows a term passes it to avoid a
-/// listing.
+/// Reads the lease with the highest term in an ownership generation of the store. Returns `None` if there is
+/// none, and an inner error if its object cannot be decoded. A caller that already knows a term passes it to
+/// avoid a listing.
 pub async fn newest(
     store: &dyn Store,
     generation: u32,
@@ -166,14 +172,14 @@ fn contest_name(generation: u32) -> String {
     format!("{}contested", prefix(generation))
 }
 
-/// Marks a generation as contested, which stops its lease holder from deleting objects until a cluster acquires
-/// the next generation.
+/// Records in the store that two clusters with the same identity have run in this ownership generation. That
+/// stops the lease holder from deleting objects until a cluster acquires the next generation.
 pub async fn contest(store: &dyn Store, generation: u32) -> Result<(), StoreError> {
     store.put(&contest_name(generation), vec![Bytes::new()]).await
 }
 
-/// Whether the generation is marked as contested, which means that a second cluster has run under its ownership
-/// marker.
+/// Whether the store records that a second cluster with the same identity has run in this ownership generation,
+/// so that no objects may be deleted.
 pub async fn is_contested(store: &dyn Store, generation: u32) -> Result<bool, StoreError> {
     Ok(get(store, &contest_name(generation)).await?.is_some())
 }
@@ -193,8 +199,9 @@ impl LeaseObserver {
         Self { lease, started_at: now, changed_at: now, changes: 0 }
     }
 
-    /// Records a new reading of the lease. A newer term restarts the observation, and an old renewal that
-    /// arrives late is ignored.
+    /// Records a new reading of another controller's lease. A newer term restarts the observation, and a higher
+    /// renewal count postpones the expiry. Any other reading, such as an old renewal that arrives late, is
+    /// ignored.
     pub fn observe(&mut self, lease: Lease, now: Instant) {
         if lease.term > self.lease.term {
             *self = Self::new(lease, now);
@@ -203,12 +210,15 @@ impl LeaseObserver {
         }
     }
 
-    /// Returns the term under observation.
+    /// Returns the term number of the observed lease.
     pub const fn term(&self) -> u64 {
         self.lease.term
     }
 
     /// Whether the observed lease was released or has expired, so that the next term may be acquired.
+    ///
+    /// The lease expires when no renewal has been observed for its duration. If none has been observed at all,
+    /// it also expires once its timestamp is older than its duration plus the tolerated clock skew.
     pub fn has_expired(&self, now: Now) -> bool {
         let Self { lease, changed_at, changes, .. } = *self;
         let is_long_expired =
@@ -216,8 +226,8 @@ impl LeaseObserver {
         lease.is_released || is_long_expired || now.mono.since(changed_at) >= lease.duration()
     }
 
-    /// Whether the lease has been renewed for longer than a deposed controller of the local cluster could renew
-    /// it, which implies that another cluster holds it.
+    /// Whether another cluster must hold the observed lease: it was renewed at least three times, and for
+    /// longer than a deposed controller of the local cluster could renew it.
     pub fn is_held_elsewhere(&self) -> bool {
         self.changes >= 3 && self.changed_at.since(self.started_at) >= STALE_RENEWAL_WINDOW
     }

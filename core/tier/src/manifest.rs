@@ -22,13 +22,15 @@ use std::ops::Range;
 const MANIFEST_TAG: EnvelopeTag = *b"HWls";
 const PAGE_TAG: EnvelopeTag = *b"HWpg";
 
-/// An entry of a manifest. It references either a chunk, or a manifest page together with the totals of all
-/// chunks below that page.
+/// An entry of a manifest, the tree that lists a partition's uploaded objects. It references either a chunk of
+/// record batches, or a page of older entries together with the totals of all chunks below that page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ManifestEntry {
-    /// The id of the chunk or page object.
+    /// The id of the object that the manifest entry references: a chunk of record batches, or a page of further
+    /// entries.
     pub id: ObjectId,
-    /// The entry's height in the manifest tree: 0 for a chunk. A page is higher than all of its entries.
+    /// The entry's height in the manifest tree: 0 for a chunk of record batches. A page of further entries is
+    /// higher than all of them.
     pub height: u8,
     /// The first offset that the entry covers. It equals the end offset of the preceding entry.
     pub start: Offset,
@@ -36,9 +38,11 @@ pub struct ManifestEntry {
     pub end: Offset,
     /// The total size of the record batches that the entry covers, in bytes.
     pub bytes: u64,
-    /// The size of the chunk's footer in bytes, or 0 for a page.
+    /// The size in bytes of the index at the end of the chunk object, or 0 if the entry references a manifest
+    /// page.
     pub footer_bytes: u64,
-    /// The number of chunks that the entry covers: 1 unless the entry is a page.
+    /// The number of chunks (objects of record batches) that the manifest entry covers: 1 unless it references
+    /// a page of further entries.
     pub chunks: u64,
     /// The largest record timestamp in the entry's range.
     pub max_timestamp: Timestamp,
@@ -48,12 +52,13 @@ pub struct ManifestEntry {
 }
 
 impl ManifestEntry {
-    /// Whether the entry references a chunk rather than a manifest page.
+    /// Whether the entry references a chunk of record batches rather than a page of further manifest entries.
     pub const fn is_chunk(&self) -> bool {
         self.height == 0
     }
 
-    /// Returns the name of the chunk or page object that the entry references.
+    /// Returns the name of the object that the manifest entry references: a chunk of record batches, or a page
+    /// of further entries.
     pub const fn name(&self, partition: TopicPartition) -> ObjectName {
         let kind = if self.is_chunk() { ObjectKind::Chunk } else { ObjectKind::ManifestPage };
         ObjectName { partition, id: self.id, kind }
@@ -64,7 +69,8 @@ impl ManifestEntry {
         self.bytes..self.bytes.saturating_add(self.footer_bytes)
     }
 
-    /// Builds the entry for a page `id` that contains `entries`, which must not be empty.
+    /// Builds the parent entry for the manifest page `id`, with the combined offset range and totals of the
+    /// page's `entries`. Panics if `entries` is empty.
     fn from_children(id: ObjectId, entries: &[Self]) -> Self {
         let first = Self { id, height: entries[0].height.saturating_add(1), footer_bytes: 0, ..entries[0] };
         entries[1..].iter().fold(first, |sum, entry| Self {
@@ -78,7 +84,8 @@ impl ManifestEntry {
     }
 }
 
-/// Returns the first entry whose end offset is greater than `offset`.
+/// Returns the first of the offset-ordered `entries` whose end offset is greater than `offset`, or `None` if
+/// there is none.
 pub fn entry_at(entries: &[ManifestEntry], offset: Offset) -> Option<&ManifestEntry> {
     entries.get(entries.partition_point(|entry| entry.end <= offset))
 }
@@ -112,10 +119,11 @@ impl ManifestPage {
     }
 }
 
-/// The root object of a partition's manifest, which lists the partition's chunks directly or through pages.
+/// The root object of the tree that lists a partition's uploaded chunks of record batches, directly or through
+/// pages of older entries.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
-    /// The root's entries, in offset order and without gaps.
+    /// The entries of the manifest's root object, in offset order and without gaps.
     pub entries: Vec<ManifestEntry>,
     /// The producer state and leader epochs as of the end offset of the last entry.
     pub producer_snapshot: ProducerSnapshot,
@@ -132,7 +140,8 @@ impl Manifest {
         sealed::seal(MANIFEST_TAG, self)
     }
 
-    /// Decodes the manifest that `pointer` references, and validates it against the pointer's offsets.
+    /// Decodes a manifest's root object, and validates it against the offsets in `pointer`, the entry in the
+    /// cluster metadata that references it.
     pub fn decode(bytes: &[u8], pointer: &ManifestPointer) -> Result<Self, FormatError> {
         let manifest: Self = sealed::open(MANIFEST_TAG, bytes)?;
         check_order(&manifest.entries)?;
@@ -149,8 +158,16 @@ impl Manifest {
         self.entries.iter().fold(0, |sum, entry| sum.saturating_add(entry.bytes))
     }
 
-    /// Appends a chunk whose batches have already been applied to the producer snapshot. Returns the entry and
-    /// encoded object of each page that this fills. The caller must upload those pages before the manifest.
+    /// Appends the entry of an uploaded chunk, whose batches the caller has already applied to
+    /// `producer_snapshot`.
+    ///
+    /// Whenever the root ends with `page_entries` entries of equal height, not counting its first entry, they
+    /// move into a new page. Returns the entry and encoded object of each new page. The caller must upload
+    /// those pages before the manifest.
+    ///
+    /// # Panics
+    /// If `page_entries` is below 2, if the chunk does not start where the last entry ends, or if the producer
+    /// snapshot does not end where the chunk ends.
     #[must_use]
     pub fn push(
         &mut self,
@@ -176,14 +193,15 @@ impl Manifest {
         }
     }
 
-    /// Replaces the first entry, which must reference `page`, with the entries of that page.
+    /// Replaces the manifest's first entry, which must reference `page`, with the entries of that page, so that
+    /// retention can remove them one by one. Panics if the first entry is a chunk.
     pub fn expand_first(&mut self, page: ManifestPage) {
         assert!(!self.entries[0].is_chunk(), "the first entry must be a page");
         self.entries.splice(..1, page.entries);
     }
 
-    /// Builds the pointer to this manifest when it is stored as object `id`. The manifest must contain a chunk
-    /// that ends after `start`.
+    /// Builds the summary that the cluster metadata keep for this manifest when it is stored as object `id`.
+    /// Panics unless the manifest starts with a chunk and ends after `start`.
     pub fn pointer(
         &self,
         id: ObjectId,

@@ -38,7 +38,8 @@ impl ObjectKind {
     }
 }
 
-/// The parsed name of a partition's chunk, manifest page or manifest.
+/// The parsed name of one of a partition's objects in the store: a chunk of record batches, or a part of the
+/// manifest that lists the chunks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ObjectName {
     pub partition: TopicPartition,

@@ -33,8 +33,9 @@ pub struct StoreOwner {
 }
 
 impl StoreOwner {
-    /// Returns the identity of the cluster with this metadata image, or `None` until its controller has
-    /// generated the store mark.
+    /// Returns the identity under which the cluster with this metadata image owns an object store. Returns
+    /// `None` until the image has a cluster id and the controller has generated the identity's random number
+    /// (`store_mark`).
     pub fn from_image(image: &MetadataImage) -> Option<Self> {
         Some(Self { cluster_id: image.cluster_id()?.to_owned(), mark: image.store_mark()? })
     }
@@ -51,8 +52,8 @@ pub struct OwnershipMarker {
     pub created_at: Timestamp,
 }
 
-/// Whether a store belongs to the local cluster, to another cluster or to none, according to its newest
-/// ownership marker.
+/// Whether an object store belongs to the local cluster, to another cluster or to none, according to the newest
+/// of the marker objects that name its owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OwnershipStatus {
     /// The newest ownership marker belongs to the local cluster.
@@ -81,7 +82,8 @@ impl OwnershipStatus {
         }
     }
 
-    /// Returns the generation under which the local cluster writes, or `None` if it does not own the store.
+    /// Returns the ownership generation in which the local cluster writes to the store, or `None` if it does
+    /// not own the store.
     pub const fn generation(&self) -> Option<u32> {
         match self {
             Self::Owned(marker) => Some(marker.generation),
@@ -89,8 +91,8 @@ impl OwnershipStatus {
         }
     }
 
-    /// Returns the generation that a restore must acquire: one above the newest marker's, or 0 if there is no
-    /// marker.
+    /// Returns the ownership generation that a restore must acquire to take over the store: one above the
+    /// current one, or 0 if the store has no owner.
     pub fn next_generation(&self) -> u32 {
         self.marker().map_or(0, |marker| marker.generation.saturating_add(1))
     }
@@ -155,8 +157,8 @@ fn parse_generation(object_name: &str) -> Option<u32> {
     (marker_name(generation) == object_name).then_some(generation)
 }
 
-/// Reads the store's newest ownership marker, if any. A caller that already knows a marker passes its
-/// generation to avoid a listing.
+/// Reads the store's newest ownership marker, the object that names the cluster that may write to it. Returns
+/// `None` if there is none. A caller that already knows a marker passes its generation to avoid a listing.
 pub async fn newest(
     store: &dyn Store,
     known_generation: Option<u32>,
@@ -175,8 +177,8 @@ pub async fn newest(
     newest_from(store, 0).await
 }
 
-/// Reads markers from generation `first` upwards until one is missing, and returns the last one. A missing
-/// marker at `first` itself is skipped, because it may have been deleted externally.
+/// Reads ownership markers from generation `first` upwards until one is missing, and returns the last one, if
+/// any. A missing marker at `first` itself is skipped, because it may have been deleted externally.
 async fn newest_from(store: &dyn Store, first: u32) -> Result<Option<OwnershipMarker>, OwnershipError> {
     let mut newest = None;
     for generation in first..=u32::MAX {
@@ -212,7 +214,8 @@ fn decode(generation: u32, bytes: &[u8]) -> Result<OwnershipMarker, OwnershipErr
     Ok(marker)
 }
 
-/// Whether the store contains the ownership marker of the generation after `generation`. Costs one request.
+/// Whether a later restore or reclaim has taken over the store: it contains the ownership marker of the
+/// generation after `generation`. Costs one request.
 pub async fn is_superseded(store: &dyn Store, generation: u32) -> Result<bool, StoreError> {
     let Some(next) = generation.checked_add(1) else { return Ok(false) };
     match store.get(&marker_name(next), None).await {
@@ -222,8 +225,9 @@ pub async fn is_superseded(store: &dyn Store, generation: u32) -> Result<bool, S
     }
 }
 
-/// Writes the ownership marker for `generation` unless it exists, and returns the resulting ownership status.
-/// Safe to retry after an error.
+/// Tries to make `owner` the owner of the store, by writing the ownership marker for `generation` unless it
+/// exists. Returns the resulting status, which is `Foreign` if another cluster wrote the newest marker. Safe to
+/// retry after an error.
 pub async fn acquire(
     store: &dyn Store,
     generation: u32,
@@ -241,8 +245,8 @@ pub async fn acquire(
     }
 }
 
-/// Whether `owner` may reclaim the store: the marker of its own generation is there, or the newest backup is
-/// its own, or there is no backup.
+/// Whether the cluster `owner` may take the store back. It may if the store holds its ownership marker for
+/// `image.restored_generation()`, if it wrote the newest backup, or if there is no backup.
 pub async fn can_reclaim(
     store: &dyn Store,
     owner: &StoreOwner,
@@ -262,15 +266,19 @@ pub async fn can_reclaim(
     Ok(StoreOwner::from_image(&writer).as_ref() == Some(owner))
 }
 
-/// Whether a store that the cluster switches to must already contain the objects of `pointer`. If not, the
-/// records are still on local disks, and the brokers upload them again.
+/// Whether a store that the cluster switches to must already contain a partition's uploaded objects, which
+/// `pointer` references.
+///
+/// False if the partition has no uploaded records. Also false if the objects are only a backup of logs that are
+/// still on local disks, and the metadata level lets brokers upload them again on request.
 pub fn is_required_in_store(image: &MetadataImage, pointer: &ManifestPointer) -> bool {
     pointer.has_records() && (pointer.kind != PointerKind::Saved || !image.supports_store_lease())
 }
 
 /// Tries to make the cluster the owner of a store, and returns the resulting status. The active controller
-/// calls this. It acquires an unused store, and rewrites the cluster's own marker if that was deleted. It never
-/// takes a store from another cluster.
+/// calls this. It acquires an unused store, and rewrites the cluster's own ownership marker if that was
+/// deleted. It never takes a store from another cluster. It returns `status` unchanged if the cluster's
+/// metadata do not support tiered storage yet, or lack its identity as an owner.
 ///
 /// Pass `may_be_unmounted` if the store is a directory that the cluster has used before. An empty directory may
 /// then be merely unmounted, and is no evidence that the data are lost.

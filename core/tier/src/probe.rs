@@ -9,15 +9,16 @@ use highwater_core::metadata::MetadataImage;
 use std::cmp::Reverse;
 use std::time::Duration;
 
-/// The timeout that callers apply to a store check. A forwarded request is resent after twice this duration.
+/// The timeout that callers apply to a check that an object store is usable. A forwarded request that waits for
+/// such a check is resent only after twice this duration.
 pub const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The name of the empty object that tests write permission. All nodes use the same name, so crashes leave at
 /// most one such object behind.
 pub const PROBE_OBJECT: &str = "probe";
 
-/// The number of most recently uploaded manifests that must exist in a new store. An outdated copy of the store
-/// lacks the newest ones.
+/// The number of partition manifests, most recently uploaded first, that are checked for existence before the
+/// cluster switches to another object store. An outdated copy of the store lacks the newest ones.
 const MANIFESTS_CHECKED: usize = 32;
 
 /// The reason why a cluster cannot switch to another object store.
@@ -65,8 +66,11 @@ pub async fn check_access(store: &dyn Store) -> Result<(), StoreError> {
     }
 }
 
-/// Checks that the cluster with this metadata image can switch to `store`, by verifying the store's owner,
-/// newest manifests and permissions.
+/// Checks that the cluster with this metadata image can switch to `store`.
+///
+/// The store must permit all required operations, and contain the cluster's most recently uploaded manifests.
+/// It may belong to another cluster only if this cluster has no user topics and no uploaded records, so that it
+/// can be restored from there.
 pub async fn check_change(store: &dyn Store, image: &MetadataImage) -> Result<(), StoreChangeError> {
     let newest = ownership::newest(store, None).await.map_err(StoreChangeError::Ownership)?;
     let status = match StoreOwner::from_image(image) {
@@ -98,7 +102,8 @@ pub async fn check_change(store: &dyn Store, image: &MetadataImage) -> Result<()
     Ok(check_access(store).await?)
 }
 
-/// Returns the object names of the most recently uploaded manifests among those that a new store must contain.
+/// Returns the object names of up to `MANIFESTS_CHECKED` partition manifests, newest first, among those that a
+/// store must contain before the cluster can switch to it.
 fn newest_manifests(image: &MetadataImage) -> Vec<String> {
     let mut manifests: Vec<_> = image
         .pointers()

@@ -9,10 +9,12 @@ use highwater_core::batch::crc32c;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-/// The envelope version that this release writes, which is also the newest that it can read.
+/// The version of the checksummed envelope around stored objects that this release writes, which is also the
+/// newest that it can read.
 const VERSION: u8 = 1;
 
-/// Identifies the type of an envelope's contents, so that one type is never decoded as another.
+/// Four bytes at the start of a stored object that identify the type of its contents, so that one type is never
+/// decoded as another.
 pub type EnvelopeTag = [u8; 4];
 
 /// The reason why bytes read from the object store cannot be decoded.

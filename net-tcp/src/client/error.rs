@@ -35,7 +35,7 @@ pub enum ClientError {
         told: BrokerAddress,
         /// The address at which the client reached the advertising broker.
         by: BrokerAddress,
-        /// The error from connecting to the advertised address.
+        /// The error that occurred when the client connected to the advertised address.
         why: Box<ClientError>,
     },
 }

@@ -10,7 +10,7 @@ pub use current::{EARLIEST, FoundOffset, LATEST};
 /// The result of an offset lookup for several partitions.
 #[derive(Debug, Default)]
 pub struct FoundOffsets {
-    /// The offsets of the partitions for which the lookup succeeded.
+    /// The offset found for each partition whose lookup succeeded.
     pub offsets: BTreeMap<Lane, FoundOffset>,
     /// The error that explains why other partitions are missing from `offsets`, or `None` if no lookup failed.
     pub failed: Option<ClientError>,

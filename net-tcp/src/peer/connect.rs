@@ -9,7 +9,8 @@ use std::fmt;
 use std::io;
 use tokio::time::timeout;
 
-/// The reason why an outgoing connection produced no hello reply.
+/// The reason why an outgoing connection to another node received no reply to its hello, the first message of
+/// the handshake.
 #[derive(Debug)]
 pub(super) enum ConnectError {
     /// The connection could not be established.
@@ -30,12 +31,13 @@ impl fmt::Display for ConnectError {
     }
 }
 
-/// A newly opened connection, together with the remote node's reply to the hello.
+/// A newly opened connection to another node, together with that node's handshake reply, which may be a
+/// rejection.
 pub(super) struct HandshakeResult<S> {
     pub(super) stream: S,
     pub(super) reply: HelloReply,
-    /// The addresses of other nodes that the remote node included in its reply. Empty except for discovery
-    /// hellos.
+    /// The addresses of other nodes that the remote node included in its handshake reply. Empty unless the
+    /// handshake was a discovery query to a bootstrap address.
     pub(super) peer_addresses: Vec<(BrokerId, PeerAddress)>,
 }
 

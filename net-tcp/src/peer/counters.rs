@@ -32,7 +32,8 @@ counters! {
     links_ended,
     /// The number of failed attempts to connect to a peer.
     dials_failed,
-    /// The number of handshakes that this node or the peer rejected.
+    /// The number of handshakes that this node or the peer rejected, including accepted connections that sent
+    /// no valid hello in time.
     hellos_refused,
     /// The number of connections closed because the peer sent a malformed frame.
     frames_corrupt,

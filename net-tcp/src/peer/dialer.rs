@@ -26,7 +26,7 @@ use tokio::time::{Instant, timeout};
 /// The reason why an attempt to dial a peer failed.
 #[derive(Debug)]
 enum DialError {
-    /// Connecting or the handshake failed, so no hello reply arrived.
+    /// Connecting or the handshake failed before the peer's handshake reply arrived.
     Connect(ConnectError),
     /// The handshake was rejected: by the peer if `by_peer` is true, and otherwise by this node.
     Rejected { rejection: HandshakeRejection, by_peer: bool },
@@ -60,7 +60,7 @@ impl DialError {
         matches!(self, Self::Connect(ConnectError::Io(error)) if error.kind() == io::ErrorKind::ConnectionRefused)
     }
 
-    /// Whether the error will persist until an operator fixes a configuration, so that a quick retry is
+    /// Whether this dial error will persist until an operator fixes a configuration, so that a quick retry is
     /// pointless.
     fn is_permanent(&self) -> bool {
         match self {
@@ -78,26 +78,28 @@ impl DialError {
     }
 }
 
-/// A dialer's state across attempts: the current backoff, the addresses that failed, and the errors already
-/// logged.
+/// The state that the task which dials a peer keeps across attempts: the current backoff, the addresses that
+/// failed, and the errors already logged.
 #[derive(Default)]
 struct RetryState {
     backoff: Duration,
-    /// The addresses that have failed in the current round of dial attempts.
+    /// The peer's addresses that have failed in the current round, which is one pass over all of its candidate
+    /// addresses.
     tried: Vec<PeerAddress>,
-    /// Whether an attempt in this round failed for a reason other than misconfiguration, so that a quick retry
-    /// may succeed.
+    /// Whether a dial attempt in the current pass over the peer's addresses failed for a reason other than
+    /// misconfiguration, so that a quick retry may succeed.
     has_transient_failure: bool,
     /// The last error logged for each address. A repetition of the same error is logged only at debug level.
     logged_errors: SortedMap<PeerAddress, String>,
-    /// The addresses that failed with a permanent error, each with the instant until which the dialer skips it.
-    /// Other addresses are still retried quickly.
+    /// The peer's addresses that failed with a permanent error, each with the instant until which dial attempts
+    /// skip it. If every address is skipped, the preferred one is dialed anyway.
     suspended_until: SortedMap<PeerAddress, Instant>,
 }
 
 impl RetryState {
-    /// Returns the addresses that the next attempt should skip: those that failed in this round, and those that
-    /// are suspended.
+    /// Returns the addresses that the next dial attempt should skip: those that already failed in the current
+    /// pass over the peer's addresses, and those suspended after a permanent error. Removes expired
+    /// suspensions.
     fn excluded_addresses(&mut self) -> Vec<PeerAddress> {
         let now = Instant::now();
         self.suspended_until.retain(|_, until| *until > now);
@@ -217,7 +219,8 @@ impl<D: Dial> TransportContext<D> {
         }
     }
 
-    /// Notifies a peer that accepted our hello that this node rejects its reply, and shuts the stream down.
+    /// Sends `rejection` to a peer that accepted this node's handshake but whose reply this node rejects, and
+    /// shuts the stream down. Ignores failures.
     async fn send_rejection(&self, stream: &mut D::Stream, rejection: &HandshakeRejection) {
         use tokio::io::AsyncWriteExt;
         let message = LinkMessage::Rejected(rejection.clone()).to_frame();
@@ -240,8 +243,11 @@ impl<D: Dial> TransportContext<D> {
         self.notify_link_event(peer, LinkEvent::Up);
     }
 
-    /// Returns the backoff to apply after an established connection has ended. A short-lived connection counts
-    /// as a failed attempt, so the backoff keeps growing.
+    /// Returns the delay before redialing after an established connection has ended.
+    ///
+    /// A rejection by the peer, except for a malformed frame, causes the long `rejection_backoff`. Otherwise a
+    /// connection that lasted for `stable_after` is redialed at once, and a shorter one counts as a failed
+    /// attempt, so the backoff keeps growing.
     fn backoff_after_disconnect(
         &self,
         retry: &RetryState,
@@ -259,7 +265,7 @@ impl<D: Dial> TransportContext<D> {
     }
 
     /// Records and logs a failed dial attempt, and returns the backoff before the next one. The backoff is zero
-    /// while untried addresses remain.
+    /// while untried addresses remain. A cancelled attempt is not recorded and has no backoff.
     fn record_failure(
         &self,
         target: &DialTarget,
@@ -317,8 +323,8 @@ impl<D: Dial> TransportContext<D> {
         self.counters.frames_lost.fetch_add(queue.clear() as u64, Relaxed);
     }
 
-    /// Handles the end of an established connection: removes it from the peer table, logs the reason, and
-    /// notifies the handler if it was a reset.
+    /// Removes an ended connection from the peer table and logs the reason. If the peer or the network ended
+    /// it, also sends `LinkEvent::Reset` to the node's frame handler.
     pub(super) fn handle_link_end(
         &self,
         accepted: &AcceptedHandshake,

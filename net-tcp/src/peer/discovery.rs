@@ -19,7 +19,8 @@ use std::time::Duration;
 enum DiscoveryError {
     Connect(ConnectError),
     Rejected(HandshakeRejection),
-    /// The remote node accepted the wildcard hello, although it should have rejected the hello with its own id.
+    /// The remote node accepted the discovery handshake. It should have rejected it, because only the rejection
+    /// carries the node's id.
     Unidentified,
 }
 
@@ -34,8 +35,8 @@ impl fmt::Display for DiscoveryError {
 }
 
 impl<D: Dial> TransportContext<D> {
-    /// Queries a bootstrap address, with backoff, until a node identifies itself. Then dials that node and the
-    /// peers that it reports.
+    /// Connects to a bootstrap address, retrying with backoff, until the node there reports its id or the
+    /// transport stops. Then dials that node and the peers that it reports, unless it is this node itself.
     pub(super) async fn discover(self: Arc<Self>, address: PeerAddress) {
         let (mut backoff, mut last_logged) = (Duration::ZERO, None);
         loop {

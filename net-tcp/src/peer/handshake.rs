@@ -8,7 +8,7 @@ use std::fmt;
 use std::io;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// The reason why the hello handshake failed.
+/// The reason why the handshake (a hello message and its reply) on a connection between nodes failed.
 #[derive(Debug)]
 pub(super) enum HandshakeError {
     /// The stream failed or ended during the handshake.
@@ -53,14 +53,14 @@ pub(super) async fn send_hello<S: Stream>(
     Ok((reply, peer_addresses))
 }
 
-/// Reads and decodes the hello that a dialing peer sends.
+/// Reads and decodes the hello, the first handshake message that a dialing peer sends.
 pub(super) async fn read_hello<S: Stream>(stream: &mut S) -> Result<Hello, HandshakeError> {
     let bytes = read_message(stream).await?;
     let (hello, _) = Hello::decode(&bytes)?.ok_or(HelloError::Malformed)?;
     Ok(hello)
 }
 
-/// Sends the reply to a hello, including the given addresses of other peers.
+/// Sends the reply to a peer's handshake message, including the given addresses of other peers.
 pub(super) async fn send_reply<S: Stream>(
     stream: &mut S,
     reply: &HelloReply,

@@ -36,7 +36,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The maximum number of steps that a link runs in one poll before it yields to other tasks.
+/// The maximum number of write-and-read cycles that a peer connection's task runs in one poll before it yields
+/// to other tasks.
 const STEPS_PER_POLL_MAX: usize = 64;
 
 /// The reason why a peer connection has ended or must end.
@@ -50,7 +51,8 @@ pub(super) enum LinkCloseReason {
     RejectedByPeer(HandshakeRejection),
     /// The socket failed.
     Io(io::ErrorKind),
-    /// The peer announced a frame length that is negative or above the limit of the connection's class.
+    /// The peer announced a frame length that is negative or above the limit of the connection's traffic class
+    /// (control or bulk).
     FrameLength(i32),
     /// The peer sent bytes that do not decode as a frame.
     Frame(FrameError),
@@ -62,7 +64,7 @@ pub(super) enum LinkCloseReason {
     Superseded,
     /// The peer's address changed or was removed.
     AddressChanged,
-    /// This node's transport is stopping.
+    /// This node's transport is stopping, or its frame handler has been dropped.
     Stopped,
 }
 
@@ -77,7 +79,8 @@ impl LinkCloseReason {
         matches!(self, Self::FrameLength(_) | Self::Frame(_))
     }
 
-    /// Returns the message to send to the peer before the connection closes, if this reason has one.
+    /// Returns the message that notifies the peer why the connection closes. Returns `None` unless this node is
+    /// stopping or has received a malformed frame.
     fn close_message(&self) -> Option<LinkMessage> {
         match self {
             Self::Stopped => Some(LinkMessage::Stopping),
@@ -112,7 +115,7 @@ impl fmt::Display for LinkCloseReason {
     }
 }
 
-/// The kinds of deadline that a link waits for.
+/// The kinds of deadline that a peer connection waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LinkTimeout {
     Close,
@@ -121,8 +124,8 @@ enum LinkTimeout {
     WriteStalled,
 }
 
-/// The state of a link that is closing: it sends its close message, and waits until `deadline` for the peer to
-/// close.
+/// The state of a peer connection that is closing: it sends its close message, if it has one, and waits until
+/// `deadline` for the peer to close.
 struct ClosingState {
     end: LinkCloseReason,
     deadline: Instant,
@@ -159,7 +162,7 @@ pub(super) struct PeerLink<T> {
 }
 
 impl<T: Stream> PeerLink<T> {
-    /// Creates a link over a stream that has completed the handshake.
+    /// Creates the state of a peer connection over a stream that has completed the handshake.
     pub(super) fn new<D: Dial>(
         shared: &Arc<TransportContext<D>>,
         stream: T,
@@ -216,8 +219,8 @@ impl<T: Stream> PeerLink<T> {
         Poll::Pending
     }
 
-    /// Runs one dequeue, write, read and timeout cycle. Returns `Pending` if nothing was read and no deadline
-    /// has passed.
+    /// Runs one cycle of the connection: dequeues frames, writes, reads and checks the timeouts. Returns
+    /// `Pending` if nothing was read and no deadline has passed, and an error once the connection has ended.
     fn step(&mut self, cx: &mut Context<'_>) -> Result<Poll<()>, LinkCloseReason> {
         let now = Instant::now();
         self.dequeue_frames(now);
@@ -229,8 +232,8 @@ impl<T: Stream> PeerLink<T> {
         Ok(progress)
     }
 
-    /// Registers the waker with the send queue, and returns whether the task can sleep. A closing link ignores
-    /// its queue, which would report forever that it is closed.
+    /// Registers the waker with the send queue, and returns whether the connection's task can sleep. A closing
+    /// connection ignores its queue, which would report forever that it is closed.
     fn try_park(&self, cx: &Context<'_>) -> bool {
         self.closing.is_some() || self.queue.park(cx.waker(), self.has_write_capacity())
     }
@@ -291,8 +294,8 @@ impl<T: Stream> PeerLink<T> {
         }
     }
 
-    /// Shuts down the write side of a closing link. Called once the write buffer, including the close message,
-    /// is flushed.
+    /// Shuts down the stream's write side if the connection is closing, and otherwise does nothing. Called once
+    /// the write buffer, including the close message, is flushed.
     fn shut_down(&mut self, cx: &mut Context<'_>) -> Result<(), LinkCloseReason> {
         let Some(closing) = self.closing.as_mut().filter(|closing| !closing.has_shut_down) else {
             return Ok(());
@@ -305,8 +308,8 @@ impl<T: Stream> PeerLink<T> {
         Ok(())
     }
 
-    /// Converts a stream failure into the link's close reason. A link that is already closing keeps its
-    /// original reason.
+    /// Converts a stream failure into the reason for closing the peer connection. A connection that is already
+    /// closing keeps its original reason.
     fn close_reason_for(&self, reason: &CloseReason) -> LinkCloseReason {
         match (&self.closing, reason) {
             (Some(closing), _) => closing.end.clone(),
@@ -338,8 +341,9 @@ impl<T: Stream> PeerLink<T> {
         Ok(Poll::Ready(()))
     }
 
-    /// Decodes all complete frames in the read buffer. Handles link messages here, and passes other frames to
-    /// the handler.
+    /// Decodes all complete frames in the read buffer, and passes them to the node's frame handler, except for
+    /// the transport's own messages (`LinkMessage`), which it applies itself. Returns an error if the
+    /// connection must close.
     fn deliver(&mut self) -> Result<(), LinkCloseReason> {
         loop {
             let bytes = match self.frames.next_frame() {
@@ -369,8 +373,8 @@ impl<T: Stream> PeerLink<T> {
         }
     }
 
-    /// Starts to close the link: stops accepting frames in both directions, and buffers the close message if
-    /// `end` has one.
+    /// Starts to close the connection: stops accepting frames in both directions, and buffers the message that
+    /// explains `close_reason` to the peer, if there is one.
     fn close(&mut self, end: LinkCloseReason, now: Instant) {
         self.queue.close(end.clone());
         let close_message = end.close_message();
@@ -381,7 +385,8 @@ impl<T: Stream> PeerLink<T> {
         self.closing = Some(ClosingState { end, deadline: now + linger, has_shut_down: false });
     }
 
-    /// Handles the earliest deadline if it has passed, and otherwise sets the timer for it.
+    /// Acts on the connection's earliest deadline if it has passed: buffers a keep-alive message and frees idle
+    /// buffers, or returns the reason for ending the connection. Otherwise sets the timer for that deadline.
     fn poll_timeouts(&mut self, cx: &mut Context<'_>, now: Instant) -> Result<Poll<()>, LinkCloseReason> {
         let (deadline, timeout) = self.next_timeout();
         if deadline > now {

@@ -40,8 +40,9 @@ impl<D: Dial> TransportContext<D> {
         }
     }
 
-    /// Reads the hello on an accepted connection, validates it and replies. Returns `None` if the handshake
-    /// fails or is rejected, or if the connection is evicted.
+    /// Reads the handshake message on an accepted connection, validates it and replies. Returns `None` if the
+    /// handshake fails or is rejected, if the transport stops, or if the connection is evicted to admit a newer
+    /// one.
     async fn accept_handshake<T: Stream>(
         self: &Arc<Self>,
         mut stream: T,
@@ -102,8 +103,9 @@ impl<D: Dial> TransportContext<D> {
         }
     }
 
-    /// Processes the listener address in a peer's hello. If this node was dialing the peer at other addresses,
-    /// it restarts the dialers with the new one.
+    /// Applies the listener address that a peer advertised in its handshake, if any, and reports it to the
+    /// frame handler on a control connection. If the peer has moved to an address at which this node was not
+    /// dialing it, restarts the dialer tasks.
     fn update_peer_address(self: &Arc<Self>, hello: &Hello) {
         let Some(address) = &hello.address else { return };
         if let Some(handler) = self.handler.upgrade()
@@ -118,8 +120,8 @@ impl<D: Dial> TransportContext<D> {
         }
     }
 
-    /// Logs and counts a rejected hello, and shuts the stream down gracefully so that the peer receives the
-    /// rejection.
+    /// Logs and counts a handshake that this node rejected, and shuts the stream down gracefully so that the
+    /// peer receives the rejection.
     async fn close_rejected<T: Stream>(
         &self,
         mut stream: T,
@@ -142,7 +144,8 @@ impl<D: Dial> TransportContext<D> {
         let _ = timeout(self.options.linger_timeout, stream.shutdown()).await;
     }
 
-    /// Runs the link of an accepted connection on the runtime of its class.
+    /// Serves an accepted peer connection until it ends: a control connection on the current task, and a bulk
+    /// connection on a new task on the bulk runtime.
     async fn start_accepted_link<T: Stream>(
         self: Arc<Self>,
         stream: T,

@@ -69,12 +69,13 @@ const POOLED_BUFFERS_MAX: usize = 8;
 pub struct TcpPeersConfig {
     /// This node's identity, cluster id and address, which it presents in handshakes.
     pub local: LocalPeer,
-    /// The receiver of incoming frames and link events. After the handler is dropped, each connection closes
-    /// when its next frame arrives.
+    /// The receiver of frames from other nodes, and of connection events. After the handler is dropped, each
+    /// connection closes when its next frame for the handler arrives.
     pub handler: Weak<dyn PeerHandler>,
-    /// The runtime for control connections, the listener and the handshakes of accepted connections.
+    /// The runtime for control connections (quorum traffic, heartbeats and registration), for the listener, and
+    /// for the handshakes of accepted connections.
     pub control: Handle,
-    /// The runtime for bulk connections.
+    /// The runtime for bulk connections, which carry replication and forwarded requests.
     pub bulk: Handle,
     /// The random seed for the jitter of reconnect backoffs.
     pub seed: u64,
@@ -95,7 +96,8 @@ pub struct TcpPeers<D: Dial> {
     shared: Arc<TransportContext<D>>,
 }
 
-/// The state shared by all tasks of a peer transport: its dialers, listener and links.
+/// The state shared by all tasks of the transport between nodes: the tasks that dial peers, accept connections
+/// and serve each connection.
 struct TransportContext<D> {
     dial: D,
     id: BrokerId,
@@ -244,7 +246,7 @@ impl<D: Dial> TransportContext<D> {
     }
 
     /// Returns the send queue for frames of `class` to node `to`, which is a loopback queue if `to` is this
-    /// node.
+    /// node. Fails if the transport is stopping, or if the peer is unknown or not connected.
     fn queue_to(&self, to: BrokerId, class: TrafficClass) -> Result<Arc<SendQueue>, SendError> {
         if self.is_stopping() {
             return Err(SendError::Stopped);
@@ -278,7 +280,8 @@ impl<D: Dial> TransportContext<D> {
         }
     }
 
-    /// Delivers the frames that the node sends to itself to its own handler, until the transport stops.
+    /// Delivers the frames of `class` that the node sends to itself to its own frame handler, until the
+    /// transport stops or the handler is dropped.
     async fn run_loopback(&self, class: TrafficClass) {
         let queue = &self.loopback_queues[class as usize];
         let identity = self.local().identity;
@@ -307,7 +310,8 @@ impl<D: Dial> TransportContext<D> {
         half + Duration::from_nanos(self.random.lock().next_u64() % spread)
     }
 
-    /// Logs a warning that a peer's hello was rejected, at most once a minute for each peer and reason.
+    /// Logs a warning that this node rejected a peer's handshake, at most once a minute for each peer and
+    /// reason.
     fn warn_rejected_peer(&self, peer: &PeerLabel<'_>, address: SocketAddr, reason: &str) {
         let now =
             CoreInstant::from_nanos(u64::try_from(self.started_at.elapsed().as_nanos()).unwrap_or(u64::MAX));
@@ -317,7 +321,8 @@ impl<D: Dial> TransportContext<D> {
         }
     }
 
-    /// Logs a warning about a peer's behaviour, unless the transport has used up its log budget.
+    /// Logs a warning about a peer's behaviour, unless the transport has exceeded its rate limit for such
+    /// warnings.
     fn warn_rate_limited(&self, message: fmt::Arguments<'_>) {
         if let Some(suppressed) = self.warning_budget.lock().try_acquire(Instant::now()) {
             tracing::warn!(suppressed, "{message}");
@@ -334,16 +339,16 @@ impl<D: Dial> PeerAddressSink for TransportContext<D> {
     }
 }
 
-/// A dialer task's handle to the peer that it connects to. The task ends when the peer table drops the matching
-/// `DialState`.
+/// Identifies the peer to which a dialer task keeps reconnecting, and holds the channels that cancel the task
+/// or end its backoff. The task ends when the peer table drops the matching `DialState`.
 #[derive(Clone)]
 struct DialTarget {
     peer: BrokerId,
-    /// A channel that closes to cancel the dialer when the peer gets a new address, is removed, or the
-    /// transport stops.
+    /// A channel that closes to cancel the task that dials a peer. It closes when the peer gets a new address
+    /// or is removed, or when the transport stops.
     cancelled: watch::Receiver<()>,
-    /// Interrupts the backoff between dial attempts when the peer connects to this node or an address for it is
-    /// reported.
+    /// Ends the backoff between dial attempts early, when the peer connects to this node or when this node
+    /// learns an address for it.
     retry_now: Arc<Notify>,
 }
 

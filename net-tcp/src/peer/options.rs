@@ -18,7 +18,7 @@ pub struct PeerOptions {
     /// The timeout for establishing a connection. A partitioned network drops packets silently, and a new
     /// attempt then succeeds sooner than the kernel's increasingly rare retransmissions.
     pub connect_timeout: Duration,
-    /// The timeout for receiving a hello or the reply to a hello.
+    /// The timeout for receiving a peer's handshake message (the hello), or the reply to this node's.
     pub hello_timeout: Duration,
     /// A connection sends a keep-alive message after it has written nothing for this duration.
     pub keep_alive_interval: Duration,
@@ -36,8 +36,8 @@ pub struct PeerOptions {
     /// The age at which a connection counts as stable. When a stable connection ends, the dialer reconnects
     /// without backoff.
     pub stable_after: Duration,
-    /// The maximum number of accepted connections that have not sent their hello yet. At the limit, a new
-    /// connection evicts one of them.
+    /// The maximum number of accepted connections that have not sent their handshake message yet. At the limit,
+    /// a new connection evicts one of them.
     pub pending_connections_max: usize,
     /// The maximum number of accepted connections, summed over all peers.
     pub accepted_max: usize,
@@ -45,7 +45,8 @@ pub struct PeerOptions {
     pub control_queue: QueueLimits,
     /// The send queue limits of each bulk connection.
     pub bulk_queue: QueueLimits,
-    /// The size of a link's write buffer, in bytes, at which the link stops dequeuing frames.
+    /// The size of a connection's write buffer, in bytes, at which the connection stops dequeuing frames from
+    /// its send queue.
     pub write_bytes_max: u64,
     /// The maximum number of bytes requested from a socket in one read.
     pub read_bytes_max: usize,

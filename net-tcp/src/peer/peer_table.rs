@@ -27,8 +27,8 @@ struct PeerEntry {
     dial_state: Option<DialState>,
     /// The peer's incarnation id at the time of this node's last successful dial.
     dialed_incarnation: Option<[u8; 16]>,
-    /// The address that the peer advertised in its hello, if this node did not know that address. It is
-    /// forwarded to other peers.
+    /// The address that the peer advertised in its handshake, if this node did not know that address. This node
+    /// forwards it to its other peers.
     moved_to: Option<PeerAddress>,
     /// The peer's established connections, oldest first.
     links: Vec<LinkEntry>,
@@ -46,11 +46,11 @@ struct DialState {
     /// is removed.
     _cancel_on_drop: watch::Sender<()>,
     retry_now: Arc<Notify>,
-    /// For each class, the send queue of the current dial attempt or outgoing connection. `None` during the
-    /// backoff between attempts.
+    /// For each traffic class, the send queue of the current dial attempt or outgoing connection. `None` during
+    /// the backoff between attempts.
     queues: [Option<Arc<SendQueue>>; 2],
-    /// For each class, whether the last dial attempt ended with an I/O error during the handshake, typically
-    /// because the peer closed the connection.
+    /// For each traffic class, whether the last dial attempt ended with an I/O error during the handshake,
+    /// typically because the peer closed the connection.
     is_handshake_aborted: [bool; 2],
 }
 
@@ -67,19 +67,21 @@ pub(super) struct DialAttempt {
     pub(super) address: PeerAddress,
     /// Whether the attempt uses the peer's preferred address, which was most recently reached or set.
     pub(super) is_preferred: bool,
-    /// Whether this attempt is the last of its round, because no other candidate address remains to be tried.
+    /// Whether no other candidate address of the peer remains to be tried, so that the dialer backs off if this
+    /// attempt fails.
     pub(super) is_last_in_round: bool,
     pub(super) queue: Arc<SendQueue>,
 }
 
 impl PeerTable {
-    /// Selects the send queue for frames of `class` to peer `to`.
+    /// Selects the send queue for frames of `class` to peer `to`. Fails if the peer is unknown or has no usable
+    /// connection.
     ///
-    /// The connection that this node dialed is preferred. An accepted connection is the fallback only if the
-    /// peer has no known address, or if this node has not yet dialed the peer's current incarnation. A peer
-    /// that restarts at a new address thus receives replies before it can announce that address. In other cases
-    /// there is no fallback, because frames stalled on one connection would arrive after later frames on the
-    /// other.
+    /// The connection that this node dialed is preferred, unless the last dial attempt was aborted during the
+    /// handshake. An accepted connection is usable only if the peer has no known address, or if this node has
+    /// not yet dialed the peer's current incarnation. A peer that restarts at a new address thus receives
+    /// replies before it can announce that address. In other cases there is no fallback, because frames stalled
+    /// on one connection would arrive after later frames on the other.
     pub(super) fn queue_to(&self, to: BrokerId, class: TrafficClass) -> Result<Arc<SendQueue>, SendError> {
         let peer = self.peers.get(&to).ok_or(SendError::UnknownPeer)?;
         let dialed = peer.dial_state.as_ref().and_then(|dialed| dialed.queues[class as usize].as_ref());
@@ -110,8 +112,12 @@ impl PeerTable {
         }
     }
 
-    /// Sets a peer's preferred address, or stops dialing the peer if `address` is `None`. If the address is
-    /// new, cancels the old dialers and returns the target for which the caller must spawn new ones.
+    /// Sets a peer's address, or stops dialing the peer if `address` is `None`. Does nothing after the
+    /// transport has stopped.
+    ///
+    /// A new address becomes the preferred one: the old dialer tasks are cancelled, and the caller must spawn
+    /// new ones for the returned target. An address that is already a candidate becomes the preferred one only
+    /// if there is no outgoing connection to the peer, and the result is `None`.
     pub(super) fn set_address(&mut self, id: BrokerId, address: Option<PeerAddress>) -> Option<DialTarget> {
         if self.is_stopped {
             return None;
@@ -173,8 +179,8 @@ impl PeerTable {
         self.peers.iter().filter_map(|(id, peer)| Some((*id, address(peer)?))).collect()
     }
 
-    /// Applies the address that a peer advertised in its hello. Returns the target for which the caller must
-    /// spawn dialers if the address replaces the preferred one.
+    /// Applies the address that a peer advertised in its handshake. If the address is new and replaces the
+    /// preferred one, returns the target for which the caller must spawn dialer tasks.
     ///
     /// Does nothing for a peer that this node does not dial. If this node already has an outgoing connection to
     /// the same incarnation, the address becomes only a fallback, because a peer's advertised address may be
@@ -227,9 +233,9 @@ impl PeerTable {
         }
     }
 
-    /// Starts a dial attempt at the first candidate address that is not in `tried`, or else at the preferred
-    /// address. From now on, frames for the peer wait in the attempt's queue. Returns `None` if `target` has
-    /// been cancelled.
+    /// Starts a dial attempt at the peer's first candidate address that is not in `excluded`, or else at its
+    /// preferred address. From now on, frames of `class` for the peer can wait in the attempt's queue. Returns
+    /// `None` if `target` has been cancelled.
     pub(super) fn start_dial(
         &mut self,
         target: &DialTarget,
@@ -259,14 +265,15 @@ impl PeerTable {
         }
     }
 
-    /// Returns the dial state that belongs to `target`. Returns `None` if the peer was removed, or if a new
-    /// address has replaced that state.
+    /// Returns the addresses and outgoing queues of the peer that `target` dials. Returns `None` if the peer
+    /// was removed, or if a new address has cancelled `target`.
     fn dial_state_mut(&mut self, target: &DialTarget) -> Option<&mut DialState> {
         let dial_state = self.peers.get_mut(&target.peer)?.dial_state.as_mut()?;
         Arc::ptr_eq(&dial_state.retry_now, &target.retry_now).then_some(dial_state)
     }
 
-    /// Validates an incoming hello, and registers the connection if the hello is accepted.
+    /// Validates a peer's incoming handshake, and registers the connection if it is accepted. Also rejects it
+    /// if the transport has stopped, or if `accepted_max` accepted connections already exist.
     pub(super) fn accept(
         &mut self,
         local: &LocalPeer,
@@ -285,9 +292,9 @@ impl PeerTable {
         Ok(accepted)
     }
 
-    /// Validates the reply to this node's hello. On success, registers the connection and makes its address the
-    /// preferred one. In an error, the flag is true if the peer rejected the handshake, and false if this node
-    /// did.
+    /// Validates the peer's reply to this node's handshake. On success, registers the connection and makes its
+    /// address the preferred one. In an error, the flag is true if the peer rejected the handshake, and false
+    /// if this node did.
     pub(super) fn accept_reply(
         &mut self,
         local: &LocalPeer,
@@ -308,7 +315,8 @@ impl PeerTable {
         Ok(accepted)
     }
 
-    /// Returns the identity on the newest connection with node `id`, or `None` if that node is not connected.
+    /// Returns the identity that node `id` presented on its newest connection, or `None` if that node is not
+    /// connected.
     fn connected_identity(&self, id: BrokerId) -> Option<PeerIdentity> {
         Some(self.peers.get(&id)?.links.last()?.peer)
     }
@@ -362,7 +370,8 @@ impl PeerTable {
         }
     }
 
-    /// Cancels all dialers and closes all connections. The table rejects new addresses and hellos afterwards.
+    /// Cancels all dialer tasks and closes all connections. Afterwards, the peer table ignores new addresses
+    /// and rejects incoming handshakes.
     pub(super) fn stop(&mut self) {
         self.is_stopped = true;
         for peer in self.peers.values_mut() {

@@ -28,6 +28,7 @@ impl From<Frame> for OutgoingFrame {
     }
 }
 
+/// The send queue of one peer connection, bounded by frame count and bytes.
 #[derive(Debug)]
 pub(super) struct SendQueue {
     limits: QueueLimits,
@@ -86,8 +87,8 @@ impl SendQueue {
     }
 
     /// Registers `waker` to be woken by the next `push` or `close`. Returns false instead if the queue is
-    /// closed, or if `wants_frames` is true and frames are queued. A link whose write buffer is full passes
-    /// false for `wants_frames`.
+    /// closed, or if `wants_frames` is true and frames are queued. A connection whose write buffer is full
+    /// passes false for `wants_frames`.
     pub(super) fn park(&self, waker: &Waker, wants_frames: bool) -> bool {
         let mut state = self.state.lock();
         if state.end.is_some() || (wants_frames && !state.frames.is_empty()) {
@@ -100,8 +101,8 @@ impl SendQueue {
         true
     }
 
-    /// Closes the queue, so that it rejects new frames and its connection ends with reason `end`. If the queue
-    /// is already closed, the first reason is kept.
+    /// Closes the queue, so that it rejects new frames and its connection ends with `close_reason`. If the
+    /// queue is already closed, the first reason is kept.
     pub(super) fn close(&self, end: LinkCloseReason) {
         let waker = {
             let mut state = self.state.lock();

@@ -8,7 +8,8 @@ use tokio::io::{AsyncWriteExt, DuplexStream};
 
 const LONG_REQUEST_BYTES: usize = 600_000;
 
-/// Writes `bytes` from a new task, so that the test does not block while the server is not reading.
+/// Writes `bytes` from a new task, so that the test does not block while the server is not reading. The task
+/// returns the client.
 fn spawn_send(
     mut client: RawClient<DuplexStream>,
     bytes: Vec<u8>,

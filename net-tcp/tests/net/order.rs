@@ -4,8 +4,8 @@
 use crate::common::*;
 use highwater_net_tcp::*;
 
-/// Sends one request for each of `apis` in a single write. The service holds each request until the test
-/// releases it by its index in start order.
+/// Opens a connection and sends one request for each API key in `apis`, in a single write. The mock service
+/// withholds each response until the test releases it, by the index at which the request started.
 async fn send_burst(harness: &ServerHarness, apis: &[i16]) -> RawClient<tokio::io::DuplexStream> {
     let mut client = harness.connect(1 << 16);
     let frames = (1..).zip(apis).flat_map(|(id, api)| frame(*api, 3, id, &[HOLD]));
@@ -13,8 +13,8 @@ async fn send_burst(harness: &ServerHarness, apis: &[i16]) -> RawClient<tokio::i
     client
 }
 
-/// Waits until `count` requests have started, yields so that more could start, and returns the correlation ids
-/// of all started requests.
+/// Waits until the mock service has received `count` requests whose responses it withholds, and returns the
+/// correlation ids of all such requests. Yields first, so that a request that wrongly starts early is included.
 async fn wait_for_started(harness: &ServerHarness, count: usize) -> Vec<i32> {
     harness.wait_until(|events| events.held.len() >= count).await;
     for _ in 0..20 {

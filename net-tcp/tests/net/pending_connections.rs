@@ -10,8 +10,9 @@ fn poll<T>(future: std::pin::Pin<&mut impl Future<Output = T>>) -> Poll<T> {
     future.poll(&mut Context::from_waker(Waker::noop()))
 }
 
-/// Admits a connection from `10.0.0.{host}` while all permits are in use, and returns the name of the evicted
-/// connection.
+/// Admits a connection called `name` from `10.0.0.{host}` while the listener is at its limit of unauthenticated
+/// connections. Asserts that exactly one connection in `permits` is evicted, replaces it with the new one, and
+/// returns its name.
 fn admit_and_evict(
     connections: &Arc<PendingConnections>,
     permits: &mut Vec<(&'static str, PendingConnectionPermit)>,

@@ -235,8 +235,8 @@ async fn lockstep_client_is_busy_polled_and_closed_when_idle() {
     assert!(matches!(harness.first_close_reason().await, CloseReason::Idle));
 }
 
-/// Uses a real socket, which the connection's task reads directly while it busy-polls. Covers complete,
-/// fragmented and large requests, and the disconnect.
+/// Tests a client that waits for each response before it sends the next request, so that the server busy-polls
+/// its real socket. Covers complete, fragmented and large requests, and the disconnect.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lockstep_client_may_fragment_requests_and_disconnect() {
     let limits = ServerLimits {

@@ -19,14 +19,14 @@ use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
-/// The API key of ordinary test requests. The first byte of the body is a command for the scripted service,
-/// such as `ECHO`.
+/// The API key of ordinary test requests. The first byte of the body is a command, such as `ECHO`, that selects
+/// how the mock service (`ScriptedService`) responds.
 pub const SCRIPT_API: i16 = 3;
 /// The highest supported version of `SCRIPT_API`. Its header is flexible from version 9.
 pub const VERSION_MAX: i16 = 12;
 
-/// The key of Produce. In the scripted service, its requests block later requests of other APIs until they
-/// complete.
+/// The API key of Produce. In the mock service, its requests block later requests of other APIs on the
+/// connection until they complete.
 pub const PRODUCE_API: i16 = 0;
 /// An API key whose requests block all later requests on the connection until they complete.
 pub const MUTATING_API: i16 = 19;
@@ -35,7 +35,8 @@ pub const MUTATING_API: i16 = 19;
 pub const ECHO: u8 = b'e';
 /// Scripted service command: leave the request pending until the test releases it.
 pub const HOLD: u8 = b'h';
-/// Scripted service command: respond to the held requests of all connections, and then to this request.
+/// Scripted service command: respond to the requests that `HOLD` left pending on all connections, and then to
+/// this request.
 pub const RELEASE: u8 = b'r';
 /// Scripted service command: complete the request without sending a response.
 pub const SILENT: u8 = b's';
@@ -43,7 +44,8 @@ pub const SILENT: u8 = b's';
 pub const CLOSE: u8 = b'c';
 /// Scripted service command: respond with an in-memory part whose length is the u32 after the command byte.
 pub const BYTES: u8 = b'b';
-/// Scripted service command: respond with a file part whose length is the u32 after the command byte.
+/// Scripted service command: respond with a file part whose length is the u32 after the command byte. Any
+/// further byte in the request makes the file one byte too short.
 pub const FILE: u8 = b'f';
 /// Scripted service command: respond, and mute the connection for the milliseconds in the u32 after the command
 /// byte.
@@ -74,7 +76,7 @@ pub fn table() -> ApiTable {
     ])
 }
 
-/// A fake file part whose byte at each position is given by `pattern_at`.
+/// A fake file range for a response body, whose byte at each position is given by `pattern_at`.
 pub struct PatternFile {
     pub len: u64,
     /// The number of bytes that reads can return. A value below `len` simulates a truncated file.
@@ -289,7 +291,8 @@ impl ServerHarness {
         self.service.with_events(|events| events.disconnected[0].1.clone())
     }
 
-    /// Responds with `body` to the held request at `index`, counted in order of arrival.
+    /// Responds with `body` to a request that the `HOLD` command left pending. `index` counts such requests in
+    /// order of arrival.
     pub fn release(&self, index: usize, body: &[u8]) {
         let (queue, slot, header) = self.service.with_events(|events| {
             let (queue, slot, header, _) = &events.held[index];

@@ -1,4 +1,4 @@
-//! Tests a link that has sent its close message to a peer that never closes the connection.
+//! Tests a node that has sent its close message to a peer that never closes the connection.
 
 use super::common::{RawPeer, node_config};
 use highwater_client::TcpDial;

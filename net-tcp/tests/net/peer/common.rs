@@ -25,7 +25,7 @@ use tokio::time::timeout;
 /// The timeout for every wait in these tests. It is long enough that reaching it means failure.
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A frame or link event that the transport delivered to a test node's handler.
+/// A frame, or a change in a peer's connectivity, that the transport delivered to a test node's handler.
 #[derive(Debug, PartialEq, Eq)]
 pub enum PeerEvent {
     Frame(PeerIdentity, TrafficClass, Frame),
@@ -130,7 +130,7 @@ impl TestNode {
         self.transport.try_send(to.id, class, frame)
     }
 
-    /// Waits for the next frame or link event.
+    /// Waits for the next frame or connectivity event that the transport delivers. Panics on timeout.
     pub async fn next_event(&mut self) -> PeerEvent {
         timeout(TEST_TIMEOUT, self.events.recv())
             .await
@@ -138,7 +138,7 @@ impl TestNode {
             .expect("the recorder is alive")
     }
 
-    /// Waits for the next received frame, skipping link events.
+    /// Waits for the next received frame, skipping connectivity events. Panics on timeout.
     pub async fn next_frame(&mut self) -> (PeerIdentity, TrafficClass, Frame) {
         loop {
             if let PeerEvent::Frame(from, class, frame) = self.next_event().await {
@@ -178,7 +178,7 @@ impl TestNode {
     }
 }
 
-/// Starts two nodes, and waits until each has dialed both of its connections to the other.
+/// Starts two nodes, and waits until each has dialed both of its connections (control and bulk) to the other.
 pub async fn connected_pair() -> (TestNode, TestNode) {
     let (mut one, mut two) = (node_config(1).start().await, node_config(2).start().await);
     one.add_peer(&two);
@@ -268,8 +268,8 @@ impl RawPeer {
         Self { stream: TcpStream::connect(node.socket_addr()).await.expect("the node is listening") }
     }
 
-    /// Connects to `node`, sends a hello with the identity in `config`, and returns the connection and the
-    /// reply.
+    /// Connects to `node`, sends a handshake message with the identity in `config`, and returns the connection
+    /// and the node's reply.
     pub async fn handshake(
         node: &TestNode,
         config: &TestNodeConfig,
@@ -303,7 +303,8 @@ impl RawPeer {
         }
     }
 
-    /// Reads the next frame, including link messages. Returns `None` when the connection ends.
+    /// Reads the next frame, including the transport's own messages such as keep-alives. Returns `None` when
+    /// the connection ends.
     pub async fn read_frame(&mut self) -> Option<Frame> {
         let length = timeout(TEST_TIMEOUT, self.stream.read_u32()).await.expect("a frame in time").ok()?;
         let mut bytes = vec![0; length as usize];
@@ -311,7 +312,8 @@ impl RawPeer {
         Some(FrameFormat::V1.decode(bytes.into()).expect("a frame"))
     }
 
-    /// Reads the next link message other than a keep-alive. Returns `None` when the connection ends.
+    /// Reads the transport's next own message (`LinkMessage`), skipping keep-alives. Returns `None` when the
+    /// connection ends, and panics on any other kind of frame.
     pub async fn read_link_message(&mut self) -> Option<LinkMessage> {
         loop {
             let message = LinkMessage::decode(&self.read_frame().await?)

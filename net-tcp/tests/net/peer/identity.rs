@@ -100,7 +100,8 @@ async fn new_incarnation_supersedes_the_previous_one() {
     assert_eq!(new.read_frame().await, Some(frame("to the living")));
 }
 
-/// Builds a hello from node 2 that offers `formats`, as a newer release would.
+/// Builds a handshake message from node 2 to node `to` that offers the frame format versions `formats`, as a
+/// newer release would.
 fn hello_with_formats(formats: FormatRange, to: BrokerId) -> Hello {
     let identity = PeerIdentity { id: BrokerId(2), incarnation: [1; 16], directory_id: [2; 16] };
     let local = LocalPeer { identity, cluster_id: Some("cluster".to_owned()), address: None };
@@ -128,7 +129,8 @@ async fn peer_without_a_common_format_is_rejected_with_the_supported_range() {
     raw_peer.wait_until_closed().await;
 }
 
-/// When the dialing node rejects the hello reply, it sends the reason to the node that accepted the connection.
+/// When the dialing node rejects the handshake reply, it sends the reason to the node that accepted the
+/// connection.
 #[tokio::test]
 async fn dialer_sends_the_reason_when_it_rejects_a_reply() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");

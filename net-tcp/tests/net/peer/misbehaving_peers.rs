@@ -10,8 +10,8 @@ use highwater_net_tcp::peer::PeerOptions;
 use std::time::Duration;
 use tokio::io::AsyncWriteExt;
 
-/// Completes a handshake with a new node and sends it `bytes`. Asserts that the node closes the link for a
-/// corrupt frame, and returns the link message that it sent.
+/// Completes a handshake with a new node and sends it `bytes`. Asserts that the node closes the connection
+/// because of a corrupt frame, and returns the close message that the node sent, if any.
 async fn send_malformed(class: TrafficClass, bytes: &[u8]) -> Option<LinkMessage> {
     let one = node_config(1).start().await;
     let (mut raw_peer, reply) = RawPeer::handshake(&one, &node_config(2), class).await;
