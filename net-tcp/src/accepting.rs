@@ -6,8 +6,8 @@ use std::io;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// How long a listener waits after a failed accept. The usual cause, too many open files, does not clear any
-/// faster.
+/// How long a listener waits after a failed accept before it tries again. The usual cause is too many open
+/// files, so an immediate retry would fail as well.
 pub const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 /// The minimum interval between two log messages about a persistent or recurring failure to accept connections.
 const LOG_INTERVAL: Duration = Duration::from_secs(30);

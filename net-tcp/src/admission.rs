@@ -34,8 +34,8 @@ impl Default for AdmissionControl {
     }
 }
 
-/// On a full server, new connections evict unauthenticated ones once those exceed the total number of
-/// connections divided by this value.
+/// When the server is at `max.connections`, a new connection may evict an unauthenticated one only if the
+/// unauthenticated connections number more than the total divided by this value.
 const UNAUTHENTICATED_SHARE_DIVISOR: usize = 4;
 
 /// A server's open connections, counted in total, per IP address and per listener, and its connection rate
@@ -59,7 +59,8 @@ struct ConnectionRateLimiter {
 }
 
 impl ConnectionRateLimiter {
-    /// Records a new connection, and returns how long accepting must pause to respect `per_second_max`.
+    /// Records a new connection, and returns how long accepting must pause to respect `per_second_max`. The
+    /// pause is at most one quota window, and zero if the rate is unlimited.
     fn record(&mut self, now: Instant, per_second_max: usize, window: QuotaWindow) -> Duration {
         if per_second_max == crate::limits::UNLIMITED {
             self.rate = None;
@@ -95,11 +96,14 @@ impl AdmissionControl {
         .await;
     }
 
-    /// Whether `listener` may accept a connection by evicting an unauthenticated one: the server is full, the
-    /// listener is not, and a large share of the connections is unauthenticated.
+    /// Whether `listener` may accept a connection by evicting an unauthenticated one. All of these must hold:
     ///
-    /// A small share is never evicted. Otherwise, with too many legitimate clients, each new connection would
-    /// abort the handshake of the previous one.
+    /// - The server is at its connection limit, and the listener is below its own.
+    /// - More than one connection, and more than a quarter of all connections, are unauthenticated.
+    /// - Every connection that was evicted earlier has closed.
+    ///
+    /// A few unauthenticated connections are never evicted. Otherwise, with too many legitimate clients, each
+    /// new connection would abort the handshake of the previous one.
     fn should_evict(&self, listener: &str, limits: &ServerLimits) -> bool {
         let Some(unauthenticated) = self.unauthenticated.occupancy() else { return false };
         let counts = self.counts();
@@ -189,8 +193,8 @@ impl AdmissionControl {
         }
     }
 
-    /// Wakes the tasks that wait on the connection counts so that they check again, for example after a limit
-    /// changed.
+    /// Wakes the tasks that wait for connection capacity or for all connections to close, so that they check
+    /// their condition again, for example after a limit changed.
     pub(crate) fn notify_waiters(&self) {
         self.capacity_changed.notify_waiters();
     }

@@ -31,8 +31,9 @@ pub enum CloseReason {
     FrameStalled,
     /// The client stopped reading its responses for too long.
     WriteStalled,
-    /// The service closed the connection for the given reason, such as a malformed request body or a failed
-    /// produce with `acks=0`.
+    /// The request handler (`Service`) or the server closed the connection for the given reason, such as a
+    /// malformed request body, a failed produce with `acks=0`, a failed TLS handshake or an authentication
+    /// timeout.
     Service(Cow<'static, str>),
     /// A file-backed part of a response could not be read.
     FilePart(io::ErrorKind),
@@ -81,7 +82,8 @@ impl fmt::Display for OtherProtocol {
 }
 
 impl CloseReason {
-    /// The number of `CloseReason` variants, and so the length of a table of counters indexed by `kind`.
+    /// The number of `CloseReason` variants, and so the length of a table of counters indexed by
+    /// `CloseReason::kind`.
     pub const KINDS: usize = 14;
 
     /// Returns this variant's index in a table of per-reason counters.
@@ -104,7 +106,8 @@ impl CloseReason {
         }
     }
 
-    /// Returns the metric label for the close reason with the index `kind`.
+    /// Returns the metric label for the close reason whose `CloseReason::kind` is `kind`. Panics unless `kind`
+    /// is less than `CloseReason::KINDS`.
     pub const fn kind_name(kind: usize) -> &'static str {
         const NAMES: [&str; CloseReason::KINDS] = [
             "peer_closed",

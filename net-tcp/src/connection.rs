@@ -37,11 +37,12 @@ use tokio::time::{Instant, Sleep, sleep_until};
 /// How long a closing connection may take to send its completed or nearly completed responses, for example
 /// after a protocol violation.
 const LINGER: Duration = Duration::from_secs(1);
-/// The number of bytes that a connection may receive in one poll before it yields to other tasks; the limit for
-/// sending is a multiple of it. Without a limit, a client that sends as fast as it is served would occupy a
-/// worker for as long as the runtime allows, which is tens of milliseconds.
+/// The number of bytes that a connection may receive in one poll of its task before it yields to other tasks;
+/// the limit for sending is four times as much. Without a limit, a client that sends as fast as it is served
+/// would occupy a worker thread for as long as the runtime allows, which is tens of milliseconds.
 pub(crate) const POLL_BYTES_MAX: usize = 256 << 10;
-/// The maximum number of non-blocking reads in one round of busy-polling for a client's next request.
+/// The maximum number of consecutive non-blocking reads with which a connection busy-polls for its client's
+/// next request before it yields to the runtime.
 const BUSY_POLL_READS_MAX: u32 = 16;
 /// How long a connection must be idle before it releases its buffers.
 const RELEASE_AFTER: Duration = Duration::from_secs(1);
@@ -66,19 +67,22 @@ pub(crate) struct ServerContext<S> {
     pub(crate) busy_poll_permits: Arc<BusyPollPermits>,
     pub(crate) yield_policy: Arc<YieldPolicy>,
     pub(crate) request_memory: Arc<RequestMemory>,
-    /// The origin of the server's clock, which timestamps requests.
+    /// The server's start time. Requests are timestamped with the time that has elapsed since then.
     pub(crate) started: Instant,
 }
 
 impl<S> ServerContext<S> {
-    /// Converts a tokio instant to the server's clock, which counts from `started`.
+    /// Converts a tokio instant to the core crate's `Instant`, which here counts nanoseconds since the server
+    /// started. Earlier instants map to zero.
     pub(crate) fn instant(&self, at: Instant) -> highwater_core::time::Instant {
         let nanos = at.saturating_duration_since(self.started).as_nanos();
         highwater_core::time::Instant::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
     }
 }
 
-/// The kinds of deadline that a connection waits for. `handle_deadline` defines the action for each.
+/// The timeouts and scheduled actions of a client connection. When one is due, `handle_deadline` closes the
+/// connection, resumes reading after a throttle, releases idle buffers, or checks whether a large request has
+/// stalled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum DeadlineKind {
     Close,
@@ -94,11 +98,13 @@ enum DeadlineKind {
 /// The state of a connection that accepts no more requests and closes once its responses are sent, or at a
 /// deadline.
 struct PendingClose {
-    /// Whether the connection stays open until the deadline even after all responses are sent.
+    /// Whether the closing connection stays open until its close deadline even after all responses are sent, so
+    /// that the client can read the last response before it sees the close.
     should_linger: bool,
     reason: CloseReason,
     deadline: Instant,
-    /// Whether the close waits for the replies to requests that the service is still processing.
+    /// Whether the closing connection also waits, until its close deadline, for the replies to requests that
+    /// the service is still processing. If `false`, those replies are discarded.
     should_await_replies: bool,
 }
 
@@ -115,17 +121,20 @@ pub(crate) struct ServerConnection<T, S: Service> {
     queue: ReplyQueue,
     headers: HeaderParser,
     frames: FrameReader,
-    /// Parsed requests that the service has not consumed yet.
+    /// Parsed requests that the request handler (`Service`) has not taken yet. The connection does not read
+    /// while any remain.
     pending: VecDeque<ServiceRequest>,
     order: RequestSequencer,
     output: ResponseWriter,
-    /// A scratch buffer for the replies collected from the queue, reused to avoid allocations.
+    /// A scratch buffer for the replies collected from the connection's `ReplyQueue`, reused to avoid
+    /// allocations.
     finished: Vec<Reply>,
     lockstep: LockstepDetector,
     /// The number of bytes received during the current poll of this task.
     poll_bytes: usize,
-    /// Present during a poll that was triggered by a reply. Dropping it at the end of the poll resumes the
-    /// connections that yielded to this one.
+    /// Present while this connection is polled because a reply woke it. Another connection, whose request
+    /// caused that reply, may be waiting so that this one writes its response first. Dropping the guard at the
+    /// end of the poll resumes such connections.
     wake_guard: Option<WokenConnection>,
     /// Registers the connection as unauthenticated and evictable. `None` once the client has authenticated.
     pending_permit: Option<PendingConnectionPermit>,
@@ -173,7 +182,8 @@ impl<T: Stream, S: Service> ServerConnection<T, S> {
         }
     }
 
-    /// Serves the connection until it closes. Returns its context and the reason for the close.
+    /// Serves the client connection until it closes. Returns the per-connection context, which the caller
+    /// passes to `Service::disconnected`, and the reason for the close.
     pub(crate) async fn run(mut self) -> (ConnCtx<S::State>, CloseReason) {
         let reason = poll_fn(|cx| {
             let polled = self.poll(cx);
@@ -233,15 +243,18 @@ impl<T: Stream, S: Service> ServerConnection<T, S> {
         }
     }
 
-    /// Whether this task should yield because the request just dispatched woke other connections, whose
-    /// responses should go out first. If so, arranges a wake-up. Applies only to a single small request,
-    /// because a pipelining client has more work to do.
+    /// Whether this connection's task should pause because its request woke other connections whose responses
+    /// should go out first, as a produce wakes a waiting fetch. `before` holds the wake counters from before
+    /// the request was dispatched. If `true`, the task is woken once one of those connections has been polled.
+    ///
+    /// Applies only to a single small request, because a pipelining client has more work to do.
     fn should_yield_to_woken(&self, before: WakeSnapshot, cx: &Context<'_>) -> bool {
         self.lockstep.has_single_small_request()
             && self.shared.yield_policy.register_waiter(before, cx.waker())
     }
 
-    /// Whether to busy-poll the socket, because the client's next request is likely to arrive sooner than
+    /// Whether to busy-poll the socket instead of parking the task: the connection is open, not throttled and
+    /// has no request or response in progress, and its `LockstepDetector` expects the next request sooner than
     /// parking and waking would take.
     fn should_busy_poll(&mut self, now: Instant) -> bool {
         let is_between_requests = self.output.is_empty()
@@ -279,8 +292,9 @@ impl<T: Stream, S: Service> ServerConnection<T, S> {
         self.shared.counters.bytes_in.fetch_add(n as u64, Relaxed);
     }
 
-    /// Collects completed replies and signals from the reply queue, and writes as much as the socket accepts.
-    /// An error closes the connection.
+    /// Collects completed replies and any close or shutdown signal from the connection's reply queue, and
+    /// writes as many response bytes as the socket accepts. Returns `Err` if the connection must close
+    /// immediately.
     fn send_responses(&mut self, cx: &mut Context<'_>, now: Instant) -> Result<(), CloseReason> {
         let (signal, wake_guard) = self.queue.take_completed(&mut self.finished);
         self.wake_guard = self.wake_guard.take().or(wake_guard);
@@ -347,8 +361,9 @@ impl<T: Stream, S: Service> ServerConnection<T, S> {
         }
     }
 
-    /// Starts a graceful shutdown: accepts no more requests, and closes once the service has replied to those
-    /// in progress, or at `deadline`.
+    /// Starts a graceful shutdown: accepts no more requests, drops those that the service has not taken yet,
+    /// and closes once the responses to the others are sent, or at `deadline`. Does nothing if the connection
+    /// is already closing.
     fn drain(&mut self, deadline: Instant) {
         if self.closing.is_none() {
             // The service never saw these requests, so their slots must be completed here.
@@ -364,8 +379,9 @@ impl<T: Stream, S: Service> ServerConnection<T, S> {
         }
     }
 
-    /// Stops accepting requests, and closes the connection within `LINGER`, after sending the responses that
-    /// are complete by then.
+    /// Stops reading requests, and closes the connection once its responses are sent, or after `LINGER` at the
+    /// latest. If `should_await_replies`, the requests that are already parsed are still served. Otherwise only
+    /// the responses that are already queued for writing are sent.
     fn start_closing(&mut self, reason: CloseReason, now: Instant, should_await_replies: bool) {
         if !should_await_replies {
             self.pending.clear();
@@ -374,8 +390,9 @@ impl<T: Stream, S: Service> ServerConnection<T, S> {
             Some(PendingClose { reason, deadline: now + LINGER, should_await_replies, should_linger: false });
     }
 
-    /// Parses complete frames within the in-flight limit and passes the requests to the service. Returns
-    /// whether the service consumed a request or the connection started closing.
+    /// Parses complete request frames, up to the limit of requests in flight, and passes them to
+    /// `Service::handle`. Does nothing while the connection is throttled. Returns whether the service took a
+    /// request or the connection started closing.
     fn dispatch_requests(&mut self, now: Instant) -> bool {
         if self.muted_until.is_some() {
             return false;
@@ -441,9 +458,10 @@ impl<T: Stream, S: Service> ServerConnection<T, S> {
         }
     }
 
-    /// Parses the header of a long frame before the body has arrived. An unsupported API closes the connection
-    /// before the rest is read. Otherwise the service may supply a filter that discards unneeded parts of the
-    /// body.
+    /// Parses the header of a request frame that exceeds `UNRESERVED_BYTES_MAX`, before the rest has arrived.
+    /// Fails for an unsupported API, TLS or HTTP, so that the connection closes without reading the rest.
+    /// Otherwise the service may supply a `RequestFilter` that discards unneeded parts of the body. Does
+    /// nothing unless such a frame is at the start of the read buffer.
     fn inspect_long_frame(&mut self) -> Result<(), CloseReason> {
         let Some(head) = self.frames.uninspected_head()? else { return Ok(()) };
         let head_bytes = head.len();
@@ -502,8 +520,9 @@ impl<T: Stream, S: Service> ServerConnection<T, S> {
         if self.login_phase().is_some() { 1 } else { self.limits.requests_in_flight_max.max(1) }
     }
 
-    /// Whether this connection was evicted to admit a newer one. Also updates its eviction rank, and releases
-    /// its permit once the client has authenticated, after which it cannot be evicted.
+    /// Returns whether this connection was evicted, while unauthenticated, to admit a newer one. If not,
+    /// records whether the client has sent data, which makes its eviction less likely, or exempts the
+    /// connection from eviction once the client has authenticated.
     fn is_evicted(&mut self, cx: &Context<'_>) -> bool {
         let Some(pending_permit) = &self.pending_permit else { return false };
         if pending_permit.poll_evicted(cx).is_ready() {
@@ -521,7 +540,9 @@ impl<T: Stream, S: Service> ServerConnection<T, S> {
         self.shared.service.login_phase(&self.ctx.state)
     }
 
-    /// Handles the earliest deadline if it has passed, and otherwise arms the timer for it.
+    /// If the connection's earliest deadline has passed, carries out its action; `Err` means that the
+    /// connection must close. Otherwise arms the timer for that deadline, and returns `Pending` until the timer
+    /// fires.
     fn poll_deadline(&mut self, cx: &mut Context<'_>, now: Instant) -> Poll<Result<(), CloseReason>> {
         let Some((deadline, kind)) = self.next_deadline() else { return Poll::Pending };
         if deadline <= now {
@@ -598,9 +619,10 @@ impl<T: Stream, S: Service> ServerConnection<T, S> {
 /// Schedules the current task to be polled again after all other ready tasks and pending socket events. The
 /// caller must then return `Poll::Pending`.
 ///
-/// Waking the task directly would notify a second worker every time; yielding does so only if that worker is
-/// asleep and no other worker is searching for work. A self-pipe, which notifies no worker, was tried: it used
-/// 1.4x less CPU for a lockstep client, but doubled its p99 and gained nothing end to end.
+/// Waking the task directly would notify a second worker thread every time; yielding does so only if that
+/// worker is asleep and no other worker is searching for work. A self-pipe, which notifies no worker, was
+/// tried: it used 1.4x less CPU for a client that sends one request at a time, but doubled its p99 and gained
+/// nothing end to end.
 pub(crate) fn yield_to_runtime(cx: &mut Context<'_>) {
     let first = pin!(tokio::task::yield_now()).poll(cx);
     assert!(first.is_pending(), "the first poll is the yield");

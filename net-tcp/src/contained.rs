@@ -19,8 +19,8 @@ pub fn contain_call<R>(label: &'static str, call: impl FnOnce() -> R) -> R {
     CONTAINED.sync_scope(label, call)
 }
 
-/// Returns the label of the contained task or call that is running on this thread. `None` means that a panic
-/// here is not contained.
+/// Returns the label of the enclosing `contain_task` or `contain_call`, which mark work whose panic must not
+/// terminate the process. Returns `None` if the current thread is not running such work.
 pub fn current_containment() -> Option<&'static str> {
     CONTAINED.try_with(|label| *label).ok()
 }

@@ -35,13 +35,14 @@ pub struct CountersSnapshot {
     pub bytes_in: u64,
     /// Bytes written to clients.
     pub bytes_out: u64,
-    /// The number of requests passed to the service.
+    /// The number of client requests that the request handler (`Service`) has taken for processing.
     pub requests: u64,
-    /// The number of request batches passed to the service. Requests per batch shows how well clients pipeline.
+    /// The number of calls in which the request handler (`Service`) took at least one request. The ratio of
+    /// `requests` to this count shows how well clients pipeline.
     pub batches: u64,
     /// The number of replies collected for writing, including those that send no response.
     pub replies: u64,
-    /// The number of replies that throttled, and therefore muted, their connection.
+    /// The number of replies that throttled their client, so that its connection paused reading (KIP-219).
     pub throttles: u64,
     /// The number of closed connections per reason, indexed by [`CloseReason::kind`].
     pub closed: [u64; CloseReason::KINDS],

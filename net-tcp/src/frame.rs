@@ -5,9 +5,9 @@
 //! already sent a frame of some size gets a buffer of that size up front, so that a busy producer's frames are
 //! read in place, without a second copy.
 //!
-//! A frame longer than [`FREE_BYTES`] is a *long frame*. Its header is inspected as soon as it arrives, so that
-//! the service can discard parts that it would reject anyway ([`RequestFilter`]). The rest is read once its memory is
-//! reserved ([`crate::memory`]).
+//! A frame longer than [`UNRESERVED_BYTES_MAX`] is a *long frame*. Its header is inspected as soon as it
+//! arrives, so that the service can discard parts that it would reject anyway ([`RequestFilter`]). The rest is
+//! read once its memory is reserved ([`crate::memory`]).
 
 use crate::close::{CloseReason, OtherProtocol};
 use crate::memory::{FREE_BYTES, MemoryReservation, RequestMemory, WaitTicket};
@@ -23,74 +23,82 @@ use tokio::time::Instant;
 
 /// The initial size of a connection's read buffer.
 const READ_BYTES_MIN: usize = 4 << 10;
-/// The largest buffer that is allocated up front for a frame because the connection has already sent a frame of
-/// that size.
+/// The largest read buffer that is allocated for a frame before its bytes arrive. Such an allocation also
+/// requires that the connection has already sent a frame of that size.
 const TRUSTED_BYTES_MAX: usize = 4 << 20;
-/// The read buffer size for a client whose requests are queuing up in the socket. It fits five 64 KiB batches,
-/// which then reach the log in one write.
+/// The read buffer size for a client whose requests are queuing up in the socket. It fits five produce requests
+/// with 64 KiB record batches, which the broker can then append to the log in one write.
 const BACKLOG_BUFFER_BYTES: usize = 384 << 10;
 const PREFIX_BYTES: usize = 4;
-/// The number of bytes of a long frame that must arrive before its header is inspected: API key, version and
-/// correlation id.
+/// The number of bytes of a large request (above `UNRESERVED_BYTES_MAX`) that must arrive before its header is
+/// first parsed: API key, version and correlation id.
 const HEAD_BYTES_MIN: usize = 8;
-/// The maximum number of bytes of a long frame that are inspected early. A longer header is parsed once the
-/// frame is complete.
+/// The maximum number of leading bytes of a large request (above `UNRESERVED_BYTES_MAX`) that are parsed as its
+/// header before the rest arrives. A longer header is parsed once the frame is complete.
 pub(crate) const HEAD_BYTES_MAX: usize = 1 << 10;
 /// The memory to reserve for a request that is decoded in full, as a multiple of its encoded size. Includes the
 /// encoded bytes (see [`highwater_protocol::Reader::memory_max`]).
 const DECODED_WEIGHT: u64 = 5;
-/// How many times the progress of a long frame is checked within its timeout.
+/// How many times, within the time that a large request may take to arrive, the connection checks whether that
+/// request has stalled.
 const PROGRESS_CHECKS: u32 = 20;
-/// The minimum number of bytes of a long frame that must arrive between two progress checks. For a small frame,
-/// the minimum is its length divided by `PROGRESS_CHECKS`, if that is less.
+/// The number of bytes of a large request that must arrive between two stall checks for it to count as
+/// progressing. The request's length divided by `PROGRESS_CHECKS` is enough if that is less.
 const PROGRESS_BYTES_MIN: usize = 32 << 10;
 
 /// Reads length-prefixed frames from a stream, and manages the read buffer and its memory reservations.
 #[derive(Debug)]
 pub(crate) struct FrameReader {
     buf: BytesMut,
-    /// The server's memory budget from which long frames reserve. Only client connections have one.
+    /// The server-wide memory budget (`queued.max.request.bytes`) from which a read buffer above
+    /// `UNRESERVED_BYTES_MAX` is reserved. `None` for connections between nodes, which reserve nothing.
     memory: Option<Arc<RequestMemory>>,
-    /// The reservation that covers `buf`, if the buffer exceeds the per-connection allowance `FREE_BYTES`.
+    /// The reservation from the server's request memory budget that covers the read buffer. `None` if the
+    /// buffer needs none, because it is within `UNRESERVED_BYTES_MAX` or the connection has no budget.
     reservation: Option<Arc<MemoryReservation>>,
-    /// The reservation for the full length of the frame that is being received.
+    /// The reservation from the server's request memory budget for the entire frame that is being received,
+    /// retained so that the buffer can grow again without reserving again.
     frame_reservation: Option<Arc<MemoryReservation>>,
     wait_ticket: Option<WaitTicket>,
     long_frame: Option<LongFrame>,
     frame_bytes_max: usize,
-    /// How long a long frame may take to arrive while other connections are waiting for memory.
+    /// How long a frame above `UNRESERVED_BYTES_MAX` may take to arrive while other connections are waiting for
+    /// request memory.
     long_frame_timeout: Duration,
     read_bytes_max: usize,
     /// The buffer space to offer to the next read when no frame of known length is in progress.
     read_bytes: usize,
-    /// The length of the longest frame received since the buffer was last released, capped at
-    /// [`TRUSTED_BYTES_MAX`]. Up to this size, a frame's buffer is allocated up front.
+    /// The largest frame length for which the read buffer is allocated before the bytes arrive: the length of
+    /// the longest frame received since the connection last released its buffer, capped at
+    /// [`PREALLOCATED_BYTES_MAX`].
     trusted_bytes: usize,
     /// Whether the last read filled a buffer of the maximum regular size, which suggests that more requests are
     /// queued in the socket.
     is_backlogged: bool,
-    /// Whether nothing has been read since the buffer was released. In this state, a buffer is allocated only
-    /// for the duration of a read attempt.
+    /// Whether the connection is new or has released its read buffer for being idle, and has read nothing
+    /// since. In this state, a buffer is allocated only for the duration of a read attempt.
     is_released: bool,
 }
 
-/// The state of a partially received frame that is longer than `FREE_BYTES` and whose header has been
-/// inspected.
+/// The progress of a partially received request frame that is longer than `UNRESERVED_BYTES_MAX`, from the
+/// moment at which its header was inspected. Used to discard unneeded parts of the body, and to detect a client
+/// that stalls while it holds request memory.
 struct LongFrame {
     announced_length: i32,
     filter: Option<Box<dyn RequestFilter>>,
     /// The position in the read buffer at which the request body starts.
     body_start: usize,
-    /// The number of upcoming bytes to discard on arrival, as the request filter decided.
+    /// The number of upcoming bytes of this request to drop on arrival, because the service's `RequestFilter`
+    /// does not need them.
     bytes_to_discard: usize,
-    /// The number of bytes received since the last progress check.
+    /// The number of bytes of this frame received since the last check whether it has stalled.
     received: usize,
     /// The time of the next check whether this frame has stalled while other connections wait for memory.
     next_check_at: Instant,
     /// The time after which the frame counts as stalled even if bytes are still arriving.
     deadline: Instant,
-    /// Whether the server paused reading since the last progress check. If so, the next check restarts the
-    /// frame's timeout.
+    /// Whether the server paused reading since the last check whether this frame has stalled. If so, the next
+    /// check restarts the frame's timeout, because the client did not cause the delay.
     was_paused: bool,
 }
 
@@ -131,14 +139,16 @@ impl FrameReader {
         }
     }
 
-    /// Makes the reader reserve long frames from the shared budget `memory`, and allows their headers to be
-    /// inspected before they are complete.
+    /// Makes the reader reserve memory for frames above `UNRESERVED_BYTES_MAX` from the server-wide budget
+    /// `memory`, and allows their headers to be inspected before they are complete. Such a frame must arrive
+    /// within `long_frame_timeout` if other connections are waiting for memory.
     pub(crate) fn with_shared_memory(self, memory: Arc<RequestMemory>, long_frame_timeout: Duration) -> Self {
         Self { memory: Some(memory), long_frame_timeout, ..self }
     }
 
     /// Reads once from `stream` into the buffer, and returns the number of bytes read. Zero means the end of
-    /// the stream.
+    /// the stream. Also returns `Pending` while the buffer cannot grow because the server's request memory is
+    /// exhausted.
     pub(crate) fn poll_read<S>(
         &mut self,
         cx: &mut Context<'_>,
@@ -174,8 +184,11 @@ impl FrameReader {
         self.buf.extend_from_slice(bytes);
     }
 
-    /// Returns the first bytes, after the length prefix, of an incomplete long frame that has not been
-    /// inspected yet. Returns `None` if there is no such frame, and an error if the bytes are TLS or HTTP.
+    /// Returns up to `HEAD_BYTES_MAX` leading bytes, after the length prefix, of an incomplete frame above
+    /// `UNRESERVED_BYTES_MAX`, so that the caller can parse its request header early.
+    ///
+    /// Returns `None` if there is no such frame, if fewer than `HEAD_BYTES_MIN` bytes have arrived, or if
+    /// `start_long_frame` was already called for it. Fails if the bytes are TLS or HTTP.
     pub(crate) fn uninspected_head(&self) -> Result<Option<Bytes>, CloseReason> {
         let Some(length) = self.length_prefix() else { return Ok(None) };
         let buffered = self.buf.len() - PREFIX_BYTES;
@@ -193,8 +206,9 @@ impl FrameReader {
         }
     }
 
-    /// Marks the current long frame as inspected and starts its timeout. `header_bytes` is the length of its
-    /// request header, and `filter` may discard parts of its body.
+    /// Starts the timeout of the large, incomplete frame at the start of the buffer, after the caller has
+    /// inspected its request header. `header_bytes` is the length of that header, and `filter` may discard
+    /// parts of the body. Panics if the buffer has no length prefix.
     pub(crate) fn start_long_frame(&mut self, header_bytes: usize, filter: Option<Box<dyn RequestFilter>>) {
         let announced_length = self.length_prefix().expect("the frame's head was inspected");
         let now = Instant::now();
@@ -212,8 +226,8 @@ impl FrameReader {
         self.apply_filter(self.buf.len());
     }
 
-    /// Returns the next complete frame, without its length prefix and any discarded parts, or `None` if more
-    /// bytes are needed.
+    /// Returns the next complete frame, without its length prefix and without the parts that a `RequestFilter`
+    /// discarded, or `None` if more bytes are needed. Fails if the frame's length is negative or too large.
     pub(crate) fn next_frame(&mut self) -> Result<Option<Bytes>, CloseReason> {
         let Some(frame_bytes) = self.frame_bytes()? else { return Ok(None) };
         if self.buf.len() < PREFIX_BYTES + frame_bytes || self.is_discarding() {
@@ -242,8 +256,8 @@ impl FrameReader {
         self.wait_ticket.is_some()
     }
 
-    /// Returns when to call `check_stalled` next, or `None` unless a long frame with a memory reservation is in
-    /// progress.
+    /// Returns when to call `check_stalled` next. Returns `None` unless a frame above `UNRESERVED_BYTES_MAX` is
+    /// partially received and the read buffer holds a memory reservation.
     pub(crate) fn next_check_at(&self) -> Option<Instant> {
         self.long_frame
             .as_ref()
@@ -251,8 +265,11 @@ impl FrameReader {
             .map(|long_frame| long_frame.next_check_at)
     }
 
-    /// Returns whether the current long frame has stalled or timed out while other connections are waiting for
-    /// memory, and schedules the next check. Call it at [`FrameReader::next_check_at`].
+    /// Checks the progress of the large frame that is being received, and schedules the next check. Call it at
+    /// [`FrameReader::next_check_at`].
+    ///
+    /// Returns `true`, meaning that the connection should close, if other connections are waiting for request
+    /// memory and the frame has either timed out or received too few bytes since the last check.
     pub(crate) fn check_stalled(&mut self, now: Instant) -> bool {
         let Some(long_frame) = &mut self.long_frame else { return false };
         if std::mem::take(&mut long_frame.was_paused) {
@@ -267,8 +284,8 @@ impl FrameReader {
         !is_progressing && self.is_memory_short()
     }
 
-    /// Records that the server paused reading, so that the delay does not count against the client's current
-    /// long frame.
+    /// Records that the server paused reading, so that a partially received large frame does not count as
+    /// stalled because of the pause.
     pub(crate) const fn mark_paused(&mut self) {
         if let Some(long_frame) = &mut self.long_frame {
             long_frame.was_paused = true;
@@ -310,7 +327,8 @@ impl FrameReader {
         !self.is_released
     }
 
-    /// Frees the buffer's spare capacity and resets its growth heuristics. Buffered bytes are preserved.
+    /// Frees the read buffer's spare capacity when the connection is idle, and makes the buffer grow from its
+    /// minimum size again. Buffered bytes are preserved.
     pub(crate) fn release(&mut self) {
         self.is_released = true;
         self.read_bytes = READ_BYTES_MIN;
@@ -323,8 +341,11 @@ impl FrameReader {
         self.buf.first_chunk::<PREFIX_BYTES>().map(|prefix| i32::from_be_bytes(*prefix))
     }
 
-    /// Returns the validated length of the frame at the start of the buffer, or `None` if its prefix has not
-    /// fully arrived. Fails if the length is negative or too large.
+    /// Returns the length of the frame at the start of the buffer, or `None` if its prefix has not fully
+    /// arrived. Fails if the length is negative or above the maximum frame size.
+    ///
+    /// On a client connection, an oversized length is tolerated until the start of the header has arrived, and
+    /// afterwards as long as a `RequestFilter` keeps the buffered bytes within the maximum.
     fn frame_bytes(&self) -> Result<Option<usize>, CloseReason> {
         let Some(length) = self.length_prefix() else { return Ok(None) };
         let Ok(bytes) = usize::try_from(length) else { return Err(CloseReason::FrameLength(length)) };
@@ -347,13 +368,15 @@ impl FrameReader {
         }
     }
 
-    /// Whether the next incoming bytes belong to a range that the request filter discards.
+    /// Whether the next incoming bytes belong to a part of the current request that the service's
+    /// `RequestFilter` has chosen to discard.
     fn is_discarding(&self) -> bool {
         self.long_frame.as_ref().is_some_and(|long_frame| long_frame.bytes_to_discard > 0)
     }
 
-    /// Applies the request filter to the newly received bytes, which start at buffer position `from`. Removes
-    /// discarded ranges from the buffer and reduces the length prefix accordingly.
+    /// Runs the current frame's `RequestFilter`, if any, on the newly received bytes, which start at buffer
+    /// position `from`. Removes the ranges that the filter discards from the buffer, and reduces the frame's
+    /// length prefix accordingly.
     fn apply_filter(&mut self, from: usize) {
         let Some(long_frame) = &mut self.long_frame else { return };
         let discarded = long_frame.bytes_to_discard.min(self.buf.len() - from);
@@ -418,8 +441,10 @@ impl FrameReader {
         Poll::Ready(())
     }
 
-    /// Switches to a buffer of `BACKLOG_BUFFER_BYTES`, which fits several short frames, if the memory budget
-    /// has spare capacity.
+    /// Switches to a read buffer of `BACKLOG_BUFFER_BYTES`, so that one read can fetch several requests that
+    /// are queued in the socket. Does nothing if the buffer already has a memory reservation, if the current
+    /// frame or the buffered data exceed `UNRESERVED_BYTES_MAX`, or if the server has no request memory to
+    /// spare.
     fn grow_for_backlog(&mut self) {
         let is_long = self
             .length_prefix()
@@ -434,8 +459,11 @@ impl FrameReader {
         }
     }
 
-    /// Grows the buffer to `capacity` bytes for a frame of `frame_size` bytes, prefix included. Growing beyond
-    /// `FREE_BYTES` requires a reservation for the entire frame, and may have to wait for it.
+    /// Grows the read buffer to `capacity` bytes for a frame of `frame_size` bytes, prefix included.
+    ///
+    /// On a client connection, growing beyond `UNRESERVED_BYTES_MAX` requires a memory reservation for the
+    /// entire frame. Without one, the buffer grows only to that limit, and once it is full this function
+    /// returns `Pending` until the memory is available.
     fn poll_grow(&mut self, cx: &Context<'_>, capacity: usize, frame_size: usize) -> Poll<()> {
         let buffered = self.buf.len();
         if self.buf.try_reclaim(capacity - buffered) {
@@ -448,8 +476,8 @@ impl FrameReader {
         let is_fully_decoded = self.long_frame.as_ref().is_some_and(|long_frame| long_frame.filter.is_none());
         let weight = if is_fully_decoded { DECODED_WEIGHT } else { 1 };
         let bytes = frame_size.min(PREFIX_BYTES + self.frame_bytes_max) as u64 * weight;
-        // A client must fill its free allowance before it can reserve, unless it has sent long frames before or
-        // half of this one.
+        // A client must send `UNRESERVED_BYTES_MAX` bytes before it can reserve, unless it has sent a frame of
+        // this size before or half of this one.
         let can_reserve = buffered >= FREE_BYTES || capacity == frame_size;
         let reservation = match self.frame_reservation.take().filter(|reservation| reservation.covers(bytes))
         {
@@ -484,7 +512,8 @@ impl FrameReader {
         }
     }
 
-    /// Shrinks the buffer to its contents, and releases the reservations if the contents fit in `FREE_BYTES`.
+    /// Shrinks the read buffer to its contents. Releases its memory reservations if the contents fit in
+    /// `UNRESERVED_BYTES_MAX`.
     fn shrink(&mut self) {
         let reservation = self.reservation.take().filter(|_| self.buf.len() > FREE_BYTES);
         if reservation.is_none() {

@@ -14,8 +14,9 @@ pub struct ServerLimits {
     /// (`queued.max.request.bytes`). A request that exceeds it is admitted only when no other memory is
     /// reserved.
     pub request_memory_max: u64,
-    /// How long a large request may take to arrive while other connections are waiting for request memory. A
-    /// request that makes no progress is aborted after a tenth of this time.
+    /// How long a large request may take to arrive while other connections are waiting for request memory.
+    /// After that, its connection is closed. If the request makes no progress, the connection is closed within
+    /// a tenth of this time.
     pub long_request_time_max: Duration,
     /// The maximum number of requests per connection that are waiting for their response. At the limit, the
     /// connection stops reading.
@@ -23,8 +24,8 @@ pub struct ServerLimits {
     /// The maximum size of completed but unsent responses per connection. At the limit, the connection stops
     /// reading and dispatching requests. A single response may exceed it.
     pub reply_bytes_unsent_max: u64,
-    /// The maximum regular size of the read buffer for pipelined small requests. A connection's buffer grows to
-    /// it only by filling smaller buffers.
+    /// The size up to which a connection's read buffer doubles while pipelined small requests keep filling it.
+    /// The buffer exceeds this size only for a larger request, or when requests queue up in the socket.
     pub read_buffer_bytes_max: usize,
     /// How long a connection may be idle, or stall in the middle of a frame, before it is closed
     /// (`connections.max.idle.ms`). A connection does not count as idle while the service is processing one of

@@ -15,16 +15,18 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The maximum gap between a response and the next request for that request to count as quick. It allows for
-/// two wake-ups.
+/// The maximum gap between a response and the client's next request for that request to count as quick. A
+/// series of quick requests makes the connection busy-poll. The value allows for two thread wake-ups.
 const QUICK_REQUEST_GAP: Duration = Duration::from_micros(150);
-/// The maximum size of a request or response that qualifies for busy-polling. Larger ones gain too little from
-/// it.
+/// The maximum size of a request or response after which a connection may busy-poll for the next request.
+/// Larger ones gain too little from it.
 pub(crate) const SMALL_BYTES: usize = 4 << 10;
-/// The minimum number of consecutive quick requests before a connection busy-polls.
+/// The initial and lowest number of consecutive requests that must each arrive within `QUICK_REQUEST_GAP` of
+/// the previous response before a connection busy-polls.
 const STREAK_MIN: u32 = 8;
-/// The upper bound on the required number of consecutive quick requests, which doubles whenever a busy-poll
-/// times out.
+/// The upper bound on the number of consecutive requests that must each arrive within `QUICK_REQUEST_GAP` of
+/// the previous response before a connection busy-polls. The required number doubles whenever a busy-poll times
+/// out.
 const STREAK_MAX: u32 = 8 << 10;
 
 /// Limits how many connections of a server may busy-poll at the same time.
@@ -95,7 +97,8 @@ impl LockstepDetector {
     }
 
     /// Records that a batch of `requests` requests is being dispatched, the first of which has a body of
-    /// `first_bytes` bytes.
+    /// `first_bytes` bytes. Anything but a single request of at most `SMALL_BYTES` ends the series of quick
+    /// requests that enables busy-polling.
     pub(crate) fn record_requests(&mut self, requests: usize, first_bytes: usize) {
         if requests == 1 && first_bytes <= SMALL_BYTES {
             self.phase = LockstepPhase::RequestReceived;
@@ -109,7 +112,8 @@ impl LockstepDetector {
         matches!(self.phase, LockstepPhase::RequestReceived)
     }
 
-    /// Records that `bytes` bytes of responses were written. A large write resets the detection.
+    /// Records that `bytes` bytes of responses were written. A write above `SMALL_BYTES` ends the series of
+    /// quick requests that enables busy-polling.
     pub(crate) fn record_write(&mut self, bytes: u64) {
         if bytes > SMALL_BYTES as u64 {
             self.reset();
@@ -122,7 +126,9 @@ impl LockstepDetector {
         self.permit = None;
     }
 
-    /// Records that request bytes arrived at `now`, and extends or resets the streak of quick requests.
+    /// Records that request bytes arrived at `now`, and ends any busy-poll. If they arrived within
+    /// `QUICK_REQUEST_GAP` of the previous response, extends the series of quick requests that enables
+    /// busy-polling; if they arrived later, resets it.
     pub(crate) fn record_read(&mut self, now: Instant) {
         if let LockstepPhase::ResponseSent(since) = self.phase {
             let is_quick = now.saturating_duration_since(since) <= QUICK_REQUEST_GAP;
@@ -134,8 +140,11 @@ impl LockstepDetector {
         self.permit = None;
     }
 
-    /// Returns whether the idle connection should busy-poll, because its next request is likely to arrive in a
-    /// moment. Acquires a permit if so, and doubles the required streak when a busy-poll times out.
+    /// Returns whether the idle connection should busy-poll for its next request. That requires enough
+    /// consecutive quick requests (within `QUICK_REQUEST_GAP` of a response), less than `wait_max` since the
+    /// last response, and one of the server's busy-poll permits, which this call acquires.
+    ///
+    /// When a busy-poll times out, doubles the number of quick requests that the next one requires.
     pub(crate) fn should_busy_poll(&mut self, now: Instant) -> bool {
         let since = match self.phase {
             LockstepPhase::Inactive => return false,

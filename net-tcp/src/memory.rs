@@ -1,9 +1,9 @@
 //! The server-wide memory budget for large incoming requests (`queued.max.request.bytes`).
 //!
-//! A request of up to [`FREE_BYTES`] needs no reservation. For a longer one, the connection reserves the full
-//! length before it reads more, so that every started request can complete; otherwise many partial requests
-//! could deadlock waiting for each other. The reservation is released when the last slice of the request's
-//! buffer is dropped. A connection that cannot reserve waits, and reads nothing while it waits.
+//! A request of up to [`UNRESERVED_BYTES_MAX`] needs no reservation. For a longer one, the connection reserves
+//! the full length before it reads more, so that every started request can complete; otherwise many partial
+//! requests could deadlock waiting for each other. The reservation is released when the last slice of the
+//! request's buffer is dropped. A connection that cannot reserve waits, and reads nothing while it waits.
 //!
 //! The oldest and the newest waiter are served alternately. No waiter starves, and a client that sends its
 //! request at once does not queue after thousands that stalled in the middle of theirs. Stalled connections
@@ -19,8 +19,8 @@ use tokio::time::Instant;
 
 /// The read buffer size that each connection may use without a memory reservation.
 pub(crate) const FREE_BYTES: usize = 128 << 10;
-/// Optional reservations are granted only while the total reserved memory stays within the budget divided by
-/// this value.
+/// Memory for an optional larger read buffer, which only improves throughput, is granted only while the total
+/// reserved memory stays within the request memory budget divided by this value.
 const SPARE_SHARE_DIVISOR: u64 = 8;
 /// The minimum interval between two warnings that request memory is exhausted.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
@@ -41,7 +41,9 @@ struct MemoryBudget {
     reserved: u64,
     /// The connections that are waiting for memory, in arrival order.
     waiters: VecDeque<MemoryWaiter>,
-    /// Whether the newest waiter is served next. Otherwise the oldest is.
+    /// Whether the connection that began to wait for memory last is served next. Otherwise the one that has
+    /// waited longest is. The two alternate, so that no connection starves and a new request need not wait for
+    /// a long queue.
     is_newest_next: bool,
     ticket_next: u64,
     last_warned_at: Option<Instant>,
@@ -61,14 +63,15 @@ impl MemoryBudget {
         self.reserved == 0 || self.reserved.saturating_add(bytes) <= self.bytes_max
     }
 
-    /// Returns the waker of the waiter that is served next, if its reservation fits now.
+    /// Returns the waker of the connection whose turn it is to reserve request memory. Returns `None` if no
+    /// connection is waiting or its reservation does not fit yet.
     fn next_waker(&self) -> Option<Waker> {
         let next = if self.is_newest_next { self.waiters.back() } else { self.waiters.front() };
         next.filter(|next| self.has_capacity(next.bytes)).map(|next| next.waker.clone())
     }
 
-    /// Whether the waiter at `index` in the queue is served next. `None` means a connection that has not joined
-    /// the queue yet.
+    /// Whether it is the turn of the connection at `index` in the wait queue to reserve memory; the oldest and
+    /// the newest waiter alternate. An `index` of `None` means a connection that has not joined the queue yet.
     fn is_next(&self, index: Option<usize>) -> bool {
         match (index, self.is_newest_next) {
             (Some(index), true) => index + 1 == self.waiters.len(),
@@ -140,8 +143,9 @@ impl RequestMemory {
         })
     }
 
-    /// Reserves `bytes` for an optional buffer, without waiting. Succeeds only while most of the budget remains
-    /// free for large requests, which cannot do without it.
+    /// Reserves `bytes` for an optional larger read buffer, without waiting. Returns `None` if any connection
+    /// is waiting for memory, or if more than an eighth of the budget would be reserved, so that the rest
+    /// remains for large requests.
     pub(crate) fn try_reserve_spare(self: &Arc<Self>, bytes: u64) -> Option<MemoryReservation> {
         let mut budget = self.budget.lock();
         let is_spare = budget.waiters.is_empty()

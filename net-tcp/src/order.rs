@@ -10,13 +10,14 @@ use crate::reply::{ReplyQueue, ReplySlot};
 /// Specifies which later requests on the same connection must wait until a request has its reply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum RequestBarrier {
-    /// No later request waits. The request changes nothing, or its handler preserves the order itself.
+    /// No later request on the connection waits for this request's reply, because this request changes nothing
+    /// or its handler preserves the order itself.
     #[default]
     None,
-    /// Later requests of other APIs wait. Requests of the same API proceed, because they take effect in order
-    /// anyway.
+    /// Later requests of other APIs on the connection wait for this request's reply. Requests of the same API
+    /// proceed, because they take effect in order anyway.
     OtherApis,
-    /// All later requests on the connection wait.
+    /// All later requests on the connection wait for this request's reply.
     AllRequests,
 }
 
@@ -26,8 +27,8 @@ pub(crate) struct RequestSequencer {
     mutations: Option<InFlightMutations>,
 }
 
-/// The mutating requests in flight on a connection: a single request, or consecutive requests of one API in the
-/// slots `first..=last`.
+/// The state-changing requests of a connection that may block later requests until they have their replies: a
+/// single request, or consecutive requests of one API at the positions `first..=last` of the response order.
 #[derive(Debug)]
 struct InFlightMutations {
     api_key: i16,
@@ -37,8 +38,9 @@ struct InFlightMutations {
 }
 
 impl RequestSequencer {
-    /// Whether the next request, with `api_key`, may start. If not, the reply queue wakes the connection once
-    /// it may.
+    /// Whether the connection's next request, with `api_key`, may start, because no earlier state-changing
+    /// request that blocks it is still waiting for its reply. If not, `replies` wakes the connection once it
+    /// may.
     pub(crate) fn can_start(&mut self, api_key: i16, replies: &ReplyQueue) -> bool {
         let Some(mutations) = &self.mutations else { return true };
         if mutations.barrier == RequestBarrier::OtherApis && mutations.api_key == api_key {
@@ -51,7 +53,8 @@ impl RequestSequencer {
         is_complete
     }
 
-    /// Records that a request has started. [`RequestSequencer::can_start`] must have allowed it.
+    /// Records that the request in `slot` has started, so that later requests wait for its reply as `barrier`
+    /// specifies. [`RequestSequencer::can_start`] must have allowed the request.
     pub(crate) fn record_start(&mut self, api_key: i16, slot: ReplySlot, barrier: RequestBarrier) {
         match &mut self.mutations {
             _ if barrier == RequestBarrier::None => {}

@@ -55,21 +55,22 @@ impl BufferPool {
     }
 }
 
-/// A part of a response that is queued and has not been staged for writing yet.
+/// A part of a response that waits in a connection's output queue and has not been prepared for a socket write
+/// yet.
 enum QueuedPart {
     Length(i32),
     Bytes(Bytes),
     File { part: Arc<dyn FilePart>, pos: u64 },
 }
 
-/// A part of a response that is staged for the next write to the socket.
+/// A part of a response that is prepared (staged) for the next write to the socket.
 enum StagedSegment {
     /// The byte range `from..to` of the connection's write buffer.
     Buffered { from: usize, to: usize },
     /// A large response part that is written by reference, without a copy.
     Shared(Bytes),
-    /// The remainder of a file part from `pos`, which the stream sends with sendfile. It is always the only
-    /// segment in the stage.
+    /// The remainder of a file-backed response part from `pos`, which the stream sends with sendfile. No other
+    /// segment shares its write.
     File { part: Arc<dyn FilePart>, pos: u64 },
 }
 
@@ -79,7 +80,8 @@ pub(crate) struct ResponseWriter {
     stage: VecDeque<StagedSegment>,
     buffer: Vec<u8>,
     buffered: usize,
-    /// The total number of unwritten bytes, both queued and staged.
+    /// The total number of response bytes, including length prefixes, that have not been written to the socket
+    /// yet.
     bytes: u64,
     needs_flush: bool,
     pool: Arc<BufferPool>,
@@ -217,8 +219,9 @@ impl ResponseWriter {
         Poll::Ready(Ok(()))
     }
 
-    /// Reads from the file part at the front of the queue into the free space of the write buffer. Returns
-    /// `true` if nothing more can be staged before the next write.
+    /// Reads from the file-backed response part at the front of the output queue into the free space of the
+    /// write buffer, and adds those bytes to the next socket write. Returns `true` if that write should happen
+    /// now, because the buffer is full, or because other data is ready while the file is still loading.
     fn poll_read_file(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<bool>> {
         if self.buffer.len() < LARGE_BUFFER_BYTES {
             self.enlarge_buffer();
@@ -246,8 +249,8 @@ impl ResponseWriter {
         }
     }
 
-    /// Stages a small response part by copying it into the write buffer. Returns `false` if it does not fit in
-    /// the current stage.
+    /// Adds a small response part to the next socket write by copying it into the write buffer, which grows if
+    /// necessary. Returns `false`, and copies nothing, if the buffer would exceed `LARGE_BUFFER_BYTES`.
     fn copy_in(&mut self, bytes: &[u8]) -> bool {
         let needed = self.buffered + bytes.len();
         if needed > self.buffer.len() {
@@ -280,7 +283,8 @@ impl ResponseWriter {
         self.buffered = 0;
     }
 
-    /// Appends the next `n` bytes of the write buffer to the stage.
+    /// Adds the `n` bytes that were just placed at the end of the write buffer's contents to `stage`, the list
+    /// of segments for the next socket write.
     fn stage_buffered(&mut self, n: usize) {
         let from = self.buffered;
         self.buffered += n;
@@ -327,7 +331,8 @@ impl ResponseWriter {
         }
     }
 
-    /// Removes `n` written bytes from the front of the stage.
+    /// Consumes the `n` bytes that the socket accepted from `stage`, the segments prepared for the current
+    /// write. Panics if `n` exceeds the unwritten bytes.
     fn advance(&mut self, mut n: usize) {
         assert!(n as u64 <= self.bytes, "the stream reported more bytes written than were offered");
         self.bytes -= n as u64;

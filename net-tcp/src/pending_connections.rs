@@ -61,8 +61,9 @@ struct ConnectionTable {
     next_id: u64,
     connections: BTreeMap<u64, TrackedConnection>,
     evictable: BTreeMap<IpAddr, BTreeSet<EvictionRank>>,
-    /// One entry per IP address in `evictable`: its number of evictable connections and its lowest rank. The
-    /// last entry identifies the next connection to evict.
+    /// Ranks the IP addresses for eviction. Each entry holds an address's number of evictable connections, the
+    /// rank of the connection that it would lose first, and the address. The last entry identifies the next
+    /// connection to evict.
     eviction_order: BTreeSet<(usize, Reverse<EvictionRank>, IpAddr)>,
     /// The number of evicted connections that have not closed yet.
     evictions_in_progress: usize,
@@ -99,8 +100,9 @@ impl ConnectionTable {
         });
     }
 
-    /// Marks the next connection in the eviction order as evicted, and wakes its task. Returns its IP address,
-    /// or `None` if no connection is evictable.
+    /// Marks one connection as evicted, and wakes its task so that it closes. Chooses the IP address with the
+    /// most evictable connections, and of those the oldest that has sent nothing, or else the oldest. Returns
+    /// the address, or `None` if no connection is evictable.
     fn evict(&mut self) -> Option<IpAddr> {
         let (_, Reverse(EvictionRank { id, .. }), host) = *self.eviction_order.last()?;
         self.set_status(id, EvictionStatus::Evicted);
@@ -123,8 +125,9 @@ impl PendingConnections {
         })
     }
 
-    /// Accepts the next connection from `listener` and acquires a permit for it. Logs failed accepts and
-    /// retries them after a backoff.
+    /// Accepts the next connection from `listener`, and acquires a permit that counts it against the port's
+    /// connection limit. At the limit, evicts a connection or waits. Logs failed accepts and retries them after
+    /// a backoff.
     pub async fn accept<L: Listen>(
         self: &Arc<Self>,
         listener: &mut L,
@@ -199,7 +202,8 @@ impl PendingConnections {
         self.state.lock().capacity_warnings.record_failure(Instant::now())
     }
 
-    /// Returns the number of permits in use, or `None` while an evicted connection has not closed yet.
+    /// Returns the number of connections that hold a permit. Returns `None` while an evicted connection has not
+    /// closed yet, so that callers wait for it instead of evicting another.
     pub(crate) fn occupancy(&self) -> Option<usize> {
         let state = self.state.lock();
         (state.evictions_in_progress == 0).then(|| state.connections.len())

@@ -131,25 +131,28 @@ struct ReplyQueueInner {
     state: Mutex<ReplyQueueState>,
     /// The total size of the responses that are complete but not yet written to the socket.
     bytes_unsent: AtomicU64,
-    /// Whether a queued reply will throttle, and therefore mute, the connection.
+    /// Whether a queued reply throttles the client (KIP-219). While set, the service receives no further
+    /// requests from this connection.
     throttled: AtomicBool,
 }
 
 #[derive(Default)]
 struct ReplyQueueState {
-    /// The slot number of the first entry in `slots`.
+    /// The position in the connection's response order (`ReplySlot`) of the oldest request whose reply has not
+    /// been collected, which is the first entry in `slots`.
     first: u64,
     /// One entry per request whose reply the connection has not collected yet, in request order. An entry is
     /// `None` until its reply is submitted.
     slots: VecDeque<Option<Reply>>,
     signal: Option<ConnectionSignal>,
-    /// The inclusive range of slots that must have their replies before the next request may start. `None` if
-    /// no request is blocked.
+    /// The first and last `ReplySlot` of the earlier requests that must all have their replies before the
+    /// connection's next request may start. `None` if no request is blocked.
     awaited: Option<(ReplySlot, ReplySlot)>,
     closed: bool,
     /// The waker of the connection's task. `Some` if and only if the task is parked.
     parked: Option<Waker>,
-    /// The yield policy's guard, stored when the parked task is woken and until that task collects it.
+    /// Set when this queue wakes the parked connection task, until that task collects it. Other connections may
+    /// wait for this guard to drop, so that the woken connection writes its response first.
     wake_guard: Option<WokenConnection>,
 }
 
@@ -160,7 +163,8 @@ impl ReplyQueueState {
             || self.is_awaited_range_complete()
     }
 
-    /// Whether a request is blocked on a range of slots, and all of those slots now have their replies.
+    /// Whether the connection's next request is waiting for the replies to earlier requests, and all of those
+    /// replies have now been submitted.
     fn is_awaited_range_complete(&self) -> bool {
         self.awaited.is_some_and(|(first, last)| self.is_range_complete(first, last))
     }
@@ -239,7 +243,8 @@ impl ReplyQueue {
         }
     }
 
-    /// Allocates the reply slot for the connection's next request.
+    /// Appends an entry for the connection's next request to the response order, and returns the `ReplySlot`
+    /// under which its reply must be submitted.
     pub(crate) fn open_slot(&self) -> ReplySlot {
         let mut state = self.lock();
         state.slots.push_back(None);
@@ -260,8 +265,11 @@ impl ReplyQueue {
         self.lock().slots.len()
     }
 
-    /// Moves the completed replies at the front of the queue to `finished`. Returns the pending close or drain
-    /// signal, if any, and the yield policy's guard if the queue woke the task.
+    /// Moves the replies that can be sent now, those with no unanswered request before them, to `completed`.
+    /// Returns the pending close or shutdown signal, if any.
+    ///
+    /// If this queue woke the connection's task, also returns a guard. The task must drop it after its poll, to
+    /// resume the connections that waited for it to write first.
     pub(crate) fn take_completed(
         &self,
         finished: &mut Vec<Reply>,
@@ -279,8 +287,9 @@ impl ReplyQueue {
         (state.signal.take(), state.wake_guard.take())
     }
 
-    /// Registers `waker` to be woken by the next sendable reply, signal or unblocked request. Returns `false`,
-    /// without parking, if one is already pending.
+    /// Registers `waker` to be woken when a reply can be sent, a close or shutdown is signalled, or a request
+    /// that waited for earlier replies may start. Returns `false`, without registering, if one of these has
+    /// already happened.
     pub(crate) fn park(&self, waker: &Waker) -> bool {
         let mut state = self.lock();
         if state.has_pending_events() {
@@ -303,13 +312,14 @@ impl ReplyQueue {
         self.shared.bytes_unsent.fetch_sub(bytes, Relaxed);
     }
 
-    /// Whether a queued reply will throttle, and therefore mute, the connection.
+    /// Whether a queued reply throttles the client (KIP-219), in which case no further requests of this
+    /// connection should be handled.
     pub(crate) fn is_throttled(&self) -> bool {
         self.shared.throttled.load(Relaxed)
     }
 
-    /// Clears the throttle flag once the connection has been muted, so that the next throttling reply can set
-    /// it again.
+    /// Records that the connection has applied a throttling reply and paused reading, so that `is_throttled`
+    /// returns `false` until another such reply is queued.
     pub(crate) fn clear_throttled(&self) {
         self.shared.throttled.store(false, Relaxed);
     }

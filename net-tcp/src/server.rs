@@ -29,7 +29,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// The maximum number of large write buffers that the server retains for reuse.
 const POOLED_BUFFERS_MAX: usize = 16;
-/// The maximum number of rejected connections that are logged per second. Further rejections are only counted.
+/// The maximum number of connections dropped because of `max.connections.per.ip` that are logged per second.
+/// Further ones are only counted.
 const REJECTIONS_LOGGED_PER_SECOND_MAX: u32 = 20;
 
 /// Serves one [`Service`] on any number of listeners. Cheap to clone; all clones refer to the same server.
@@ -94,8 +95,8 @@ impl<S: Service> Server<S> {
         &self.inner.shared.counters
     }
 
-    /// Replaces the server's limits. Per-connection limits apply only to new connections; server-wide limits
-    /// apply immediately.
+    /// Replaces the server's limits. Per-connection limits apply only to new connections. Server-wide limits
+    /// apply immediately, except for `lockstep_connections_max`, which is fixed when the server is created.
     pub fn update_limits(&self, limits: ServerLimits) {
         self.inner.shared.request_memory.resize(limits.request_memory_max);
         *self.inner.limits.lock() = Arc::new(limits);

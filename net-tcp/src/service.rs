@@ -44,8 +44,9 @@ pub struct ConnCtx<T> {
     /// The service's own state for the connection, such as the client software, fetch sessions and the
     /// principal.
     pub state: T,
-    /// Set by the service to stop reading from the connection for this duration without informing the client.
-    /// With [`crate::Reply::throttled`], by contrast, a client that honours the throttle time would also wait.
+    /// Set by the request handler to stop reading from the connection for this duration without informing the
+    /// client. The server resets it to `None` when it applies the pause. With [`crate::Reply::throttled`], by
+    /// contrast, a client that honours the throttle time would also wait.
     pub pause: Option<Duration>,
 }
 
@@ -79,7 +80,7 @@ pub struct ServiceRequest {
     /// The undecoded request body, as a slice of the connection's read buffer. Copy any bytes that must be
     /// retained for long, because a slice keeps the entire buffer alive.
     pub body: Bytes,
-    /// The time at which the request's last byte was read, on the server's clock.
+    /// The time at which the connection parsed the complete request, measured from the server's start.
     pub received_at: Instant,
     /// Specifies which later requests on the connection must wait for this request's reply.
     pub(crate) barrier: RequestBarrier,
@@ -192,9 +193,9 @@ pub trait Service: Send + Sync + 'static {
         None
     }
 
-    /// Handles a connection's buffered requests. They arrive as a batch, so that one lock or one append can
-    /// serve many. Every request taken from the batch must receive exactly one [`crate::Reply`], during this
-    /// call or at any later time.
+    /// Processes the requests that one connection has buffered, and submits their replies to `replies`. The
+    /// requests arrive as a batch, so that one lock or one append can serve many. Every request taken from the
+    /// batch must receive exactly one [`crate::Reply`], during this call or at any later time.
     fn handle(&self, conn: &mut ConnCtx<Self::State>, batch: &mut RequestBatch<'_>, replies: &ReplyQueue);
 
     /// Called when a connection has closed. Any outstanding replies to it will be dropped.

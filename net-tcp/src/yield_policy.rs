@@ -40,15 +40,17 @@ impl YieldPolicy {
         WakeSnapshot { woken: self.woken.load(Relaxed), polled: self.polled.load(SeqCst) }
     }
 
-    /// Records that a parked connection is about to be woken. That connection drops the returned guard after
-    /// its next poll.
+    /// Records that a reply is about to wake a parked connection. That connection drops the returned guard
+    /// after its next poll, which resumes the connections that paused to let it write its response first.
     pub(crate) fn record_wake(self: &Arc<Self>) -> WokenConnection {
         self.woken.fetch_add(1, Relaxed);
         WokenConnection(self.clone())
     }
 
-    /// Registers `waker` to be woken once a woken connection has been polled. Returns `false`, without
-    /// registering, if no connection was woken since `snapshot` or one has already been polled since then.
+    /// Lets the calling connection pause until a connection that its request woke has had a chance to write its
+    /// response: registers `waker` to be woken once any woken connection has been polled. Returns `false`,
+    /// without registering, if no connection was woken since `snapshot` or one has already been polled since
+    /// then.
     pub(crate) fn register_waiter(&self, snapshot: WakeSnapshot, waker: &Waker) -> bool {
         if self.woken.load(Relaxed) == snapshot.woken {
             return false;
@@ -83,7 +85,7 @@ impl YieldPolicy {
 }
 
 /// A guard held for a connection that a reply has woken. Dropping it, after the connection's poll, resumes the
-/// connections that yielded.
+/// connections that paused to let it write its response first.
 #[derive(Debug)]
 pub(crate) struct WokenConnection(Arc<YieldPolicy>);
 

@@ -1,4 +1,5 @@
-//! Server-side TLS on a blocking socket, for the baseline ("floor") server of `highwater bench`.
+//! Server-side TLS on a blocking socket. `highwater bench` uses it for the minimal ("floor") server against
+//! which it compares a broker.
 
 use crate::socket::{READ_BYTES, WRITE_BYTES};
 use crate::tls::TlsContext;

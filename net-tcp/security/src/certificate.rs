@@ -145,8 +145,8 @@ pub(crate) fn has_common_name(parsed: &X509Certificate<'_>, host: &str) -> bool 
     }
 }
 
-/// Whether a certificate may issue other certificates. A trust store entry that may not is trusted only for
-/// itself.
+/// Whether a certificate is a CA, that is, may issue other certificates. A trust store entry that is not a CA
+/// is trusted only when a peer presents that very certificate.
 pub(crate) fn is_authority(parsed: &X509Certificate<'_>) -> bool {
     // Version 1 has no CA flag. Both old root certificates and client certificates use it, but only roots are
     // self-issued.

@@ -16,9 +16,10 @@ const KEYS_TRIED_MAX: usize = 8;
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum TokenError {
     Malformed,
-    /// The token's header lists critical extensions in `crit`. No extension is supported.
+    /// The JSON Web Token's header has a `crit` field, which lists extensions that a verifier must understand.
+    /// No extension is supported.
     Critical,
-    /// The provider has no key that matches the token's key id and algorithm.
+    /// The identity provider has no key that matches the JSON Web Token's key id and algorithm.
     NoKey {
         id: Option<String>,
         algorithm: String,

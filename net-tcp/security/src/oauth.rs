@@ -17,11 +17,11 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
-/// The minimum interval between two early downloads of the key set, regardless of how many tokens refer to an
-/// unknown key.
+/// The minimum time between a download of the identity provider's keys and an early repeat, which a failed
+/// download or a token that matches no key triggers. A shorter configured refresh interval takes precedence.
 const DOWNLOAD_INTERVAL_MIN: Duration = Duration::from_secs(10);
-/// The interval between download attempts while no keys are loaded. It is short because no client can
-/// authenticate until then.
+/// The interval between attempts to download the identity provider's keys while none are loaded. It is short
+/// because no OAUTHBEARER client can authenticate until then.
 const INITIAL_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The location from which an OAuth key set or token is read: a local file or an HTTP(S) URL.
@@ -74,7 +74,8 @@ pub struct JwksValidator {
     keys: RwLock<Vec<JsonWebKey>>,
     interval: Duration,
     last_load_at: Mutex<Instant>,
-    /// Whether the keys should be downloaded early, because a token matched no key or the last download failed.
+    /// Whether the identity provider's keys should be downloaded before the refresh interval ends, because no
+    /// key verified a token's signature or the last download failed.
     is_outdated: AtomicBool,
     audiences: Vec<String>,
     issuer: Option<String>,
@@ -205,9 +206,11 @@ impl BearerValidator for JwksValidator {
     }
 }
 
-/// Returns the key to which the token's `KEY_CLAIM` claim binds it, or `None` if the claim is absent. A `null`
-/// or empty claim is an error: providers emit these for accounts that lack the attribute, and such a token must
-/// not be treated as unbound.
+/// Returns the record key to which an OAuth token restricts its holder, taken from the claim named `KEY_CLAIM`,
+/// or `None` if the claim is absent.
+///
+/// Fails unless the claim is a non-empty string or an integer. Providers emit `null` or an empty string for
+/// accounts that lack the attribute, and such a token must not be treated as unrestricted.
 fn bound_key(claims: &Value) -> Result<Option<String>, String> {
     match claims.get(KEY_CLAIM) {
         None => Ok(None),
@@ -225,7 +228,8 @@ pub(crate) struct TokenEndpoint {
     source: ProviderEndpoint,
     credentials: Secret,
     scope: Option<String>,
-    /// The most recent token and the time until which it is reused, which is half of its lifetime.
+    /// The OAuth token that the identity provider issued last, and the instant until which the client reuses
+    /// it: halfway through the token's lifetime.
     cached: Mutex<Option<(Secret, Instant)>>,
 }
 

@@ -57,8 +57,9 @@ impl TlsContext {
         }
     }
 
-    /// Walks up the certificate chain by issuer name, and describes the first unsupported key, unsupported
-    /// signature algorithm or issuer that is not a CA. Returns `None` if it finds no such cause.
+    /// Looks for the reason why the certificate `leaf` was rejected. Walks up its chain by issuer name, and
+    /// describes the first issuer that has an unsupported key, has signed with an unsupported algorithm, or is
+    /// not a CA. Returns `None` if it finds no such issuer.
     fn cause_in_chain(&self, leaf: &X509Certificate<'_>, issuers: &[CertificateDer<'_>]) -> Option<String> {
         let candidates = self.trusted.iter().chain(issuers.iter().take(CHAIN_MAX));
         let candidates = Vec::from_iter(candidates.filter_map(|der| parse(der).ok()));

@@ -55,7 +55,7 @@ impl PublicKey {
         is_for_this_key && algorithm.verify_signature(&self.bits, message, signature).is_ok()
     }
 
-    /// Whether the certificate `der` carries a valid signature for this public key, made with one of
+    /// Whether the certificate `der` was signed by the private key that belongs to this public key, with one of
     /// `algorithms`.
     pub(crate) fn has_issued(&self, der: &[u8], algorithms: &[&dyn SignatureVerificationAlgorithm]) -> bool {
         let parts = yasna::parse_der(der, |reader| {

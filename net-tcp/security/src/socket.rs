@@ -23,7 +23,8 @@ const LINGER: Duration = Duration::from_millis(200);
 pub(crate) const READ_BYTES: usize = 120 << 10;
 /// The maximum amount of data that rustls encrypts and buffers for one write system call.
 pub(crate) const WRITE_BYTES: usize = 256 << 10;
-/// The minimum size of a read that marks a connection as busy. Equals one full TLS record.
+/// The minimum number of bytes in one socket read for a TLS connection to count as busy. A busy connection
+/// retains its read buffer while it waits for more data. Equals one full TLS record.
 const BUSY_BYTES_MIN: usize = 16 << 10;
 
 /// The TCP stream below TLS, with a read buffer because rustls reads only 4 KiB at a time. An idle connection
@@ -32,8 +33,8 @@ struct BufferedTcpStream {
     /// The TCP socket. `None` only while the socket is being moved to another runtime.
     stream: Option<TcpStream>,
     read_buffer: BytesMut,
-    /// Whether the last read was large. If so, the buffer stays allocated for the next read, until
-    /// [`Stream::release`] is called.
+    /// Whether the last socket read returned at least `BUSY_BYTES_MIN` bytes. If so, `read_buffer` stays
+    /// allocated while the stream waits for more data, until [`Stream::release`] is called.
     is_busy: bool,
 }
 
@@ -186,7 +187,8 @@ impl MaybeTlsStream {
         }
     }
 
-    /// Waits for the first incoming bytes and returns whether they start with `start`. Does not consume them.
+    /// Completes any TLS handshake, waits for the first incoming bytes, and returns whether they start with
+    /// `start`. Does not consume them. Returns `false` if fewer than `N` bytes have arrived by then.
     pub async fn starts_with<const N: usize>(&mut self, start: [u8; N]) -> io::Result<bool> {
         std::future::poll_fn(|cx| self.poll_ready(cx)).await?;
         let mut first = [0; N];

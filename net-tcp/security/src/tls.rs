@@ -28,11 +28,12 @@ const VERSIONS_VALIDATED: &str = "loading has checked that a cipher fits a versi
 /// trusted issuer is not sufficient, because clients may have the same issuer.
 #[derive(Clone, Debug, Default)]
 pub struct NodeTrustPolicy {
-    /// The principals in `super.users`. A certificate that maps to one of them is accepted as a node's.
+    /// The principals in `super.users`. A TLS peer whose certificate maps to one of them is accepted as a node
+    /// of the cluster.
     pub principals: Vec<String>,
-    /// The controllers' host names. A certificate that is valid for one of them is accepted as a node's. Filled
-    /// only without ACLs, when every client has all permissions anyway, because a client's certificate may list
-    /// such a host too.
+    /// The controllers' host names. A TLS peer whose certificate is valid for one of them is accepted as a node
+    /// of the cluster. A client's certificate may list such a host too, so this list is filled only without
+    /// ACLs, when every client has all permissions anyway.
     pub hosts: Vec<String>,
     /// Whether nodes authenticate to each other with SASL. If so, the connecting node needs no client
     /// certificate.
@@ -173,8 +174,8 @@ impl TlsContext {
         self.identity.as_ref()?.0.cert.first()
     }
 
-    /// Verifies this endpoint's own certificate as a peer with the same trust store would. Succeeds if there is
-    /// no certificate or the trust store is empty.
+    /// Verifies this endpoint's own certificate as a peer with the same trust store would, to detect a
+    /// misconfiguration before peers connect. Succeeds if there is no certificate or the trust store is empty.
     fn verify_own_certificate(self: &Arc<Self>) -> Result<(), String> {
         let Some((key, origin)) = self.identity.as_ref().filter(|_| !self.trusted.is_empty()) else {
             return Ok(());
@@ -262,8 +263,9 @@ impl TlsContext {
     }
 }
 
-/// Returns the issuer names for the server's certificate request. A Java client presents only a certificate
-/// whose chain contains one of these issuers.
+/// Returns the issuer names for the server's TLS certificate request: the subject of each CA in `trusted`, and
+/// the issuer of each other certificate. A Java client presents only a certificate whose chain contains one of
+/// these issuers. Returns an empty list, which allows any issuer, if the names exceed 24 KiB.
 fn issuer_names(trusted: &[CertificateDer<'_>]) -> Vec<DistinguishedName> {
     // Java rejects handshake messages above 32 KiB. An empty list allows the client to present any certificate.
     const BYTES_MAX: usize = 24 << 10;

@@ -79,7 +79,9 @@ impl HandshakeVerifier {
         self.reject(der, &reason, error)
     }
 
-    /// Verifies that the certificate chains to the trust store and is valid for `usage`.
+    /// Verifies that the certificate `der` chains to the trust store through the intermediate certificates
+    /// `issuers`, and is valid for `usage`. A certificate that is itself in the trust store only has to be
+    /// within its validity period.
     fn verify_chain(
         &self,
         usage: CertificateUsage,
@@ -109,8 +111,9 @@ impl HandshakeVerifier {
         }
     }
 
-    /// Maps a trusted certificate to a user name. On connections between nodes, fails unless the certificate
-    /// identifies a node.
+    /// Maps a trusted certificate to a user name with `ssl.principal.mapping.rules`. For a client, fails if no
+    /// rule matches. On connections between nodes, falls back to the distinguished name, and fails unless the
+    /// certificate identifies a node of the cluster.
     fn authenticated_user(&self, der: &CertificateDer<'_>) -> Result<String, Error> {
         let reject = |reason: &str| self.reject(der, reason, Fault::ApplicationVerificationFailure);
         let subject =
@@ -149,8 +152,8 @@ impl HandshakeVerifier {
         }
     }
 
-    /// Replaces a TLS error wrapped in an I/O error with a readable `ClientError::Security`. Returns socket
-    /// errors unchanged.
+    /// If `error` wraps a rustls error, returns an I/O error that wraps a readable `ClientError::Security`
+    /// instead. Returns other errors unchanged.
     pub(crate) fn explain_io_error(&self, error: io::Error) -> io::Error {
         let Some(cause) = error.get_ref().and_then(|inner| inner.downcast_ref()) else { return error };
         io::Error::new(

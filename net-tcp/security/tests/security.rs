@@ -216,8 +216,8 @@ fn load_usual(name: &str, role: TlsRole, version: &str) -> Arc<TlsContext> {
     load(&format!("usual/{name}.pem"), role, &[USUAL_TRUST, ("ssl.enabled.protocols", version)]).unwrap()
 }
 
-/// Only a CA may issue certificates, including X.509 version 1 certificates. The server's own certificate is
-/// version 1 and has its host in the common name.
+/// Checks that a TLS peer's certificate is rejected if its issuer is not a CA, including for X.509 version 1
+/// certificates. The server's own certificate is version 1 and has its host in the common name.
 #[tokio::test]
 async fn only_authorities_can_issue_version_1_certificates() {
     for version in ["TLSv1.2", "TLSv1.3"] {

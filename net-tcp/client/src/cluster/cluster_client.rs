@@ -200,7 +200,8 @@ impl ClusterClient {
     }
 
     /// Returns a connection to any broker, with that broker's address. If an attempt takes longer than
-    /// `NEXT_CONNECT_DELAY`, the next candidate is tried in parallel, and the first connection wins.
+    /// `NEXT_CONNECT_DELAY`, the next broker is tried in parallel, and the first connection wins. Fails once
+    /// the attempts to all known and bootstrap addresses have failed.
     fn any_with_address(&self) -> ClientFuture<'_, (BrokerAddress, Connection)> {
         Box::pin(async move {
             let mut candidates = self.state().candidates(&self.inner.bootstrap).into_iter();
@@ -427,8 +428,9 @@ impl ClusterClient {
         }
     }
 
-    /// Fails with [`ClientError::WrongAddress`] if no broker is reachable at its advertised address. The
-    /// producer calls this before it queues records that would otherwise wait for a long timeout.
+    /// Tests one advertised broker address if only bootstrap addresses have worked so far. Fails with
+    /// [`ClientError::WrongAddress`] if no broker is reachable at its advertised address, and ignores all other
+    /// errors. The producer calls this before it queues records that would otherwise wait for a long timeout.
     pub(crate) fn check_addresses(&self) -> ClientFuture<'_, ()> {
         Box::pin(async move {
             let unverified = self.state().unverified_address();
@@ -466,9 +468,10 @@ impl ClusterClient {
         self.inner.dial.connect(address, options).await
     }
 
-    /// Converts a failure to connect to `advertised` into [`ClientError::WrongAddress`] if a broker responds at
-    /// a bootstrap address while none of the advertised addresses is reachable. Retrying cannot fix that.
-    /// Otherwise returns `error` unchanged.
+    /// Diagnoses a failure to connect to the broker address `advertised`. Returns
+    /// [`ClientError::WrongAddress`], which retrying cannot fix, if a bootstrap connection is open while none
+    /// of the advertised addresses is reachable. Otherwise, and for a TLS or SASL error, returns `error`
+    /// unchanged.
     async fn diagnose_connect_error(&self, advertised: &BrokerAddress, error: ClientError) -> ClientError {
         let suspect =
             self.state().suspect_address(advertised).filter(|_| !matches!(error, ClientError::Security(_)));

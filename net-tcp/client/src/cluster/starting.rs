@@ -8,9 +8,11 @@ use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{MetadataRequest, MetadataResponse};
 
 impl ClusterClient {
-    /// Returns the first Metadata response from a broker that has finished starting, with that broker's
-    /// address. If every responding broker is still starting, a request with an empty topic list returns such a
-    /// broker's response, and any other request fails with a retriable error.
+    /// Sends `request` to one broker after another, and returns the first Metadata response that lists brokers
+    /// or has a top-level error, with its sender's address. A broker that is still starting lists no brokers.
+    ///
+    /// If every responding broker is still starting, a request with an empty topic list returns such a broker's
+    /// response, and any other request fails with a retriable error.
     pub(super) async fn fetch_metadata(
         &self,
         request: &MetadataRequest,

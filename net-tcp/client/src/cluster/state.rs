@@ -23,8 +23,8 @@ pub(super) struct ClusterState {
     /// that is isolated from the cluster still responds with stale metadata, which must not replace newer
     /// metadata (KIP-320).
     pub(super) newest_partitions: BTreeMap<(Uuid, PartitionIndex), Partition>,
-    /// Counts how often cached metadata turned out to be stale. Each increment rotates the candidate list, so
-    /// that the next request goes to another broker.
+    /// Counts how often cached metadata turned out to be stale. Each increment rotates the order in which the
+    /// client tries brokers, so that the next Metadata request goes to another broker.
     pub(super) stale_count: usize,
     pub(super) connections: BTreeMap<BrokerAddress, Connection>,
     /// The time and error of the first failed connection attempt since the last successful one. `None` if no
@@ -54,8 +54,9 @@ impl ClusterState {
     /// Returns broker addresses in the order in which to try them: connected brokers first, then the others,
     /// with outdated and unresponsive brokers moved to the end.
     ///
-    /// Both groups rotate with `stale_count`. A single connection may lead to an isolated broker, so it goes
-    /// after the others on every second rotation.
+    /// The connected and the other brokers are each rotated by `stale_count`, which grows whenever cached
+    /// metadata proves stale. If only one broker is connected, it may be isolated from the cluster, so it goes
+    /// after the others while `stale_count` is odd.
     pub(super) fn candidates(&mut self, bootstrap: &[BrokerAddress]) -> Vec<BrokerAddress> {
         self.connections.retain(|_, connection| !connection.is_closed());
         let mut connected: Vec<_> = self.connections.keys().cloned().collect();
@@ -89,16 +90,16 @@ impl ClusterState {
         self.connections.get(address).filter(|connection| !connection.is_closed()).cloned()
     }
 
-    /// Whether a request to `current` can fail over: neither `current` nor at least one other known broker is
-    /// marked unresponsive.
+    /// Whether a request to the broker at `current` can fail over to another broker: `current` is not marked
+    /// unresponsive, and at least one other known or bootstrap address is not marked either.
     pub(super) fn has_alternative(&self, current: &BrokerAddress, bootstrap: &[BrokerAddress]) -> bool {
         let mut others = self.brokers.values().chain(bootstrap);
         !self.unresponsive.contains(current)
             && others.any(|address| address != current && !self.unresponsive.contains(address))
     }
 
-    /// Records in `waits` which partitions of the response's topics have no leader, and clears the waits of
-    /// partitions that have one.
+    /// Updates `waits`, the client's report of what it is waiting for, for the topics in `response`: adds each
+    /// partition that has no leader, and removes each partition that has one.
     pub(super) fn record_leader_waits(&mut self, response: &MetadataResponse) {
         for topic in response.topics.iter().filter_map(|topic| self.topics.get(topic.name.as_ref()?)) {
             for (index, partition) in &topic.partitions {
@@ -114,8 +115,8 @@ impl ClusterState {
         }
     }
 
-    /// Returns the address of an open connection if no open connection uses an advertised address, that is, if
-    /// only bootstrap addresses have worked so far.
+    /// Returns the address of an open connection if only bootstrap addresses have worked so far. Returns `None`
+    /// if no connection is open, or if any open connection uses an address that a broker advertises.
     fn reachable_unadvertised_address(&self) -> Option<&BrokerAddress> {
         let is_advertised =
             |address: &BrokerAddress| self.brokers.values().any(|advertised| advertised == address);

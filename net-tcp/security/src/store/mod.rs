@@ -150,8 +150,9 @@ impl CertificateStore {
         Ok(())
     }
 
-    /// Returns the store's single private key with its certificate chain, leaf first. The store may list the
-    /// certificates in any order.
+    /// Returns the key store's private key with its certificate chain, leaf first. The store may list the
+    /// certificates in any order. Fails unless the store has exactly one private key, of a supported type, and
+    /// a certificate for that key.
     pub(crate) fn identity(&self) -> Result<CertifiedKey, String> {
         let key = match &self.keys[..] {
             [key] => any_supported_type(key)
