@@ -97,14 +97,15 @@ impl Broker {
         &self.server
     }
 
-    /// Shuts the broker down cleanly. Transfers partition leadership to other brokers, sends the pending
-    /// responses, flushes all logs and marks the data directory as cleanly closed.
+    /// Shuts the broker down cleanly. Transfers partition leadership to other brokers if controlled shutdown is
+    /// enabled, updates the backup if there is one, sends the pending responses and flushes all logs. Marks the
+    /// data directory as cleanly closed, unless a partition is offline or the logs were never opened.
     pub async fn shutdown(self) -> Result<(), LogError> {
-        // The backup, the leadership transfer and the lingering together normally take less than the 10 seconds
-        // after which Docker kills a container.
+        // The backup, the leadership transfer and the wait for librdkafka consumers together normally take less
+        // than the 10 seconds after which Docker kills a container.
         let deadline = self.node.clock().mono() + HAND_OVER_TIME_MAX;
-        // A leader must upload before it transfers leadership. A single node remains the leader, so it can back
-        // up after its last client has disconnected.
+        // A leader must upload its records to the object store before it transfers leadership. A single node
+        // remains the leader, so it can back up after its last client has disconnected.
         let transfers_leadership = self.node.membership().can_hand_over();
         if transfers_leadership {
             self.node.backups().back_up_before_stop().await;

@@ -1,4 +1,4 @@
-//! The broker: request handlers, cells, storage and replication. The `highwater` program and the full-node
+//! The broker: request handlers, partitions, storage and replication. The `highwater` program and the full-node
 //! simulator run the same code.
 //!
 //! **This crate is internal.** `docs/stability.md` covers only the items needed to start a [`broker::Broker`].

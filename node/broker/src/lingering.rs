@@ -12,7 +12,8 @@ use crate::view::NodeView;
 use highwater_core::time::Instant;
 use std::time::Duration;
 
-/// The time allowed for a consumer to discover the new leaders, connect and authenticate.
+/// The time that a stopping broker allows its librdkafka consumers to discover the new leaders, connect to them
+/// and authenticate.
 const RECONNECT_TIME: Duration = Duration::from_secs(2);
 /// The longest time that librdkafka waits before it retries a broker after a failed connection attempt
 /// (`reconnect.backoff.max.ms`).
@@ -41,8 +42,9 @@ pub(crate) async fn linger(view: &NodeView, presence: &BrokerPresence, clock: &C
     }
 }
 
-/// Returns the time by which a consumer should have connected to another broker. `latest_return` is when a
-/// broker last became active again, since the consumer may still be backing off from that broker.
+/// Returns the time by which a stopping broker's consumers should have connected to another broker.
+/// `latest_return` is when any broker last became active again. A consumer may back off from that broker for up
+/// to [`BACKOFF_MAX`], which extends the wait.
 fn linger_deadline(now: Instant, latest_return: Option<Instant>) -> Instant {
     let reachable_at = latest_return.map_or(now, |returned| now.max(returned + BACKOFF_MAX));
     reachable_at + RECONNECT_TIME

@@ -78,8 +78,8 @@ pub struct Node {
     replicas: Arc<LocalReplicas>,
     disk_watch: Arc<DiskMonitor>,
     replication: Arc<Replication>,
-    /// The offset below which the metadata has been fully applied: local replicas exist and have their roles.
-    /// The published image can be ahead of this offset.
+    /// The metadata log offset below which this node has fully applied all records: local replicas exist and
+    /// have their roles. The image that [`Node::image`] returns can be ahead of this offset.
     applied_offset: watch::Sender<Offset>,
     controller: Arc<ControllerCell>,
     membership: Arc<BrokerMembership>,
@@ -98,8 +98,8 @@ pub struct Node {
     counters: Arc<NodeCounters>,
     request_latencies: RequestLatencies,
     disk_meter: Arc<DiskMeter>,
-    /// The runtime on which request handlers spawn tasks. A forwarded request may be served on a thread that
-    /// has no runtime of its own.
+    /// The Tokio runtime on which request handlers spawn tasks. A forwarded request may be served on a thread
+    /// that has no runtime of its own.
     runtime: tokio::runtime::Handle,
     random_state: AtomicU64,
     workers: Mutex<Vec<WorkerHandle>>,
@@ -349,8 +349,8 @@ impl Node {
         self.background_tasks.lock().push(query_task);
     }
 
-    /// Starts the uploader for tiered storage. It runs even if no object store is configured, because a tiered
-    /// topic needs the uploader to delete records.
+    /// Starts the worker and the task that upload records to tiered storage. They run even if no object store
+    /// is configured, because a tiered topic cannot delete records without them.
     fn start_uploads(&self) {
         let shell = &self.shell;
         let uploads = UploadDriver::new(
@@ -413,7 +413,8 @@ impl Node {
         self.background_tasks.lock().extend(tasks);
     }
 
-    /// Returns the component that serves on-demand backup requests.
+    /// Returns the component that requests backups to the object store: on an operator's command, before a
+    /// shutdown and before a topic is deleted.
     pub(crate) const fn backups(&self) -> &Arc<BackupRequests> {
         &self.backups
     }
@@ -434,7 +435,8 @@ impl Node {
         self.config.roles
     }
 
-    /// Returns this process's registration with the active controller.
+    /// Returns the component that registers this broker with the active controller and sends its heartbeats and
+    /// ISR changes.
     pub const fn membership(&self) -> &Arc<BrokerMembership> {
         &self.membership
     }
@@ -480,7 +482,8 @@ impl Node {
         self.runtime.spawn(task);
     }
 
-    /// Returns the clock, timers, workers and other I/O services that the node's cells share.
+    /// Returns the services that all partitions of this node share: clock, timers, workers, peer connections
+    /// and storage.
     pub const fn shell(&self) -> &Arc<PartitionShell> {
         &self.shell
     }
@@ -495,14 +498,14 @@ impl Node {
         &self.fetches
     }
 
-    /// Returns the tracker that records whether this broker serves clients yet, and since when other brokers
-    /// have been inactive.
+    /// Returns the tracker that records whether the controller has unfenced this process yet, and when brokers
+    /// became inactive or active again.
     pub(crate) const fn presence(&self) -> &Arc<BrokerPresence> {
         &self.presence
     }
 
-    /// Updates the record of active brokers from `image`. Must run before the image is published, so that the
-    /// broker already serves clients when the metadata shows it as active.
+    /// Records which brokers are active in `image`, including this process. Must run before the image is
+    /// published, so that this broker already serves clients when the metadata shows it as active.
     fn update_presence(&self, image: &MetadataImage) {
         let is_active = image.broker(self.id()).is_some_and(|own| own.is_active());
         self.presence.observe(
@@ -517,8 +520,8 @@ impl Node {
         &self.scratches
     }
 
-    /// Returns the component that forwards requests to the active controller and tracks them until they are
-    /// answered.
+    /// Returns the component that forwards requests to the active controller and tracks them until their
+    /// responses arrive.
     pub const fn forwarder(&self) -> &Arc<Forwarder> {
         &self.forwarder
     }
@@ -528,14 +531,15 @@ impl Node {
         &self.shares
     }
 
-    /// Whether share groups may be served: the cluster has enabled their feature, or the metadata is too stale
-    /// to rule that out.
+    /// Whether this node serves share group requests: the cluster has enabled the share groups feature, or this
+    /// node's metadata is too stale to rule that out.
     pub(crate) fn can_serve_share_groups(&self) -> bool {
         self.is_feature_possibly_enabled(crate::start::features::SHARE_VERSION)
     }
 
-    /// Whether `feature` is enabled, or the metadata is too stale to show that it is disabled. Uncertainty
-    /// counts as enabled because clients treat the rejection as fatal.
+    /// Whether the cluster feature `feature` has a level above 0, or this node's metadata is too stale to show
+    /// that it is disabled. Uncertainty counts as enabled because clients treat an "unsupported" error as
+    /// fatal.
     pub(crate) fn is_feature_possibly_enabled(&self, feature: &str) -> bool {
         let is_metadata_current = self.security.has_current_metadata();
         self.image().level(feature) > 0 || !(is_metadata_current || self.controller.is_active())
@@ -551,7 +555,8 @@ impl Node {
         &self.data_dir
     }
 
-    /// Returns this node's cell of the metadata quorum and the controller.
+    /// Returns this node's member of the metadata quorum, which acts as the active controller while it leads
+    /// the quorum.
     pub const fn controller(&self) -> &Arc<ControllerCell> {
         &self.controller
     }
@@ -561,7 +566,8 @@ impl Node {
         &self.security
     }
 
-    /// Returns the component that relays calls between the HTTP ports of different nodes.
+    /// Returns the component through which this node's HTTP server exchanges calls with the HTTP servers of
+    /// other nodes.
     #[doc(hidden)]
     pub const fn calls(&self) -> &Arc<PeerCalls> {
         &self.calls
@@ -572,7 +578,7 @@ impl Node {
         &self.schemas
     }
 
-    /// Returns the mirrors that copy from other clusters.
+    /// Returns the service that runs the mirrors, which copy topics from other clusters into this one.
     pub fn mirrors(&self) -> &Arc<MirrorService> {
         &self.mirrors.0
     }
@@ -619,8 +625,8 @@ impl Node {
         usize::try_from(self.broker_config().fetch_bytes_max).unwrap_or(0)
     }
 
-    /// Returns this node's id and static settings, which supply the defaults when the controller plans a
-    /// change.
+    /// Returns this node's id and static settings. The controller takes its defaults from them when it turns a
+    /// request into metadata records.
     pub fn plan_context(&self) -> PlanContext<'_> {
         self.view.plan_context()
     }
@@ -653,8 +659,8 @@ impl Node {
         }
     }
 
-    /// Stores the cluster id from the metadata in the data directory and the peer transport. Halts the node if
-    /// the data directory rejects the id.
+    /// Stores the cluster id from the metadata in the data directory, and passes it to the transport for
+    /// connections to other nodes. Halts the node if the data directory fails to accept the id.
     fn join_cluster(&self, cluster_id: &str) {
         match self.data_dir.join_cluster(cluster_id) {
             Ok(()) => self.shell.peers.transport().set_cluster_id(cluster_id),
@@ -696,15 +702,16 @@ impl Node {
         }
     }
 
-    /// Stops uploads, backups and garbage collection, waits until these tasks no longer use the data directory,
-    /// and releases the object store lease.
+    /// Stops the tasks that use the object store (uploads, backups and garbage collection), waits until they no
+    /// longer use the data directory, and releases the lease for writing to the store.
     pub(crate) async fn stop_store_tasks(&self) {
         self.store_tasks.shut_down().await;
         self.backups.release_lease().await;
     }
 
-    /// Shuts the node down cleanly: answers all waiters, flushes the logs, writes the checkpoints and marks the
-    /// data directory as cleanly closed.
+    /// Shuts the node down cleanly: completes all requests that wait on a partition or the controller, stops
+    /// the workers, flushes the logs and writes the checkpoints. Marks the data directory as cleanly closed,
+    /// unless a partition is offline or the logs were never opened.
     ///
     /// Blocks the calling thread. Client connections must already be closed or closing.
     pub fn shutdown(&self) -> Result<(), LogError> {
@@ -803,8 +810,9 @@ impl ControllerHost for Node {
         self.forwarder.send_ready_responses();
     }
 
-    /// Called when this node becomes the active controller. The first controller to be elected bootstraps the
-    /// cluster.
+    /// Called when this node becomes the active controller. Writes the cluster id, the initial feature levels
+    /// and the configured first users if the cluster still needs them. Then records the voters' addresses,
+    /// rechecks who owns the object store, and refreshes the mirrors.
     fn on_elected(&self) {
         let cluster_id = self.data_dir.cluster_id().unwrap_or_else(|| new_cluster_id(&self.config.seed));
         let features = crate::start::features::FINALIZED;
@@ -829,8 +837,8 @@ impl ControllerHost for Node {
         self.shell.bucket.recheck_ownership();
     }
 
-    /// Records the first fatal error. The owner of the node waits in [`Node::halted`], then stops the node and
-    /// reports the reason.
+    /// Records `reason` as the node's fatal error, unless one is already recorded. The program that started the
+    /// node waits in [`Node::halted`], then stops the node and reports the reason.
     fn halt(&self, reason: String) {
         self.halt_reason
             .send_if_modified(|halted| halted.is_none().then(|| *halted = Some(reason)).is_some());
@@ -840,8 +848,8 @@ impl ControllerHost for Node {
 /// The number of workers for client reads that may block on the disk.
 const CLIENT_READ_WORKERS: usize = 4;
 
-/// How long a node searches for the quorum at its known addresses before it falls back to the bootstrap
-/// servers.
+/// How long a starting node searches for the metadata quorum at the voters' known addresses before it queries
+/// the bootstrap servers.
 const QUORUM_DISCOVERY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How long a clean shutdown waits for pending client responses, and then again for outstanding flushes.

@@ -14,9 +14,9 @@ use std::sync::Arc;
 /// The state of one partition replica in the [`PartitionTable`].
 #[derive(Clone, Debug)]
 pub enum PartitionEntry {
-    /// The log is open and the partition serves requests.
+    /// The replica's log is open and the partition serves requests.
     Online(Arc<Partition>),
-    /// The log failed to open. Holds the error message.
+    /// The replica's log failed to open. Holds the error message.
     Offline(Arc<str>),
     /// The log is corrupt and may be replaced with another replica's copy. Holds a description of the damage,
     /// and the partition if it was online when the damage was detected.
@@ -53,8 +53,9 @@ impl PartitionTable {
         self.maps.write()
     }
 
-    /// Looks up the partition that a request names. If the partition is unknown or not online, returns the
-    /// error code that Kafka would send.
+    /// Looks up the local replica of the partition that a request names. Fails with `UnknownTopicOrPartition`
+    /// or `UnknownTopicId` if this node has no such replica, and with `KafkaStorageError` if the replica is
+    /// offline or corrupt.
     pub fn find(&self, topic: TopicRef<'_>, partition: i32) -> Result<Arc<Partition>, ErrorCode> {
         let maps = self.read();
         let topic_id = match topic {
@@ -91,7 +92,8 @@ impl PartitionTable {
         self.read().partitions.get(&id).cloned()
     }
 
-    /// Inserts or replaces the entry for partition `id` of `topic`, and clears the partition's disk-full mark.
+    /// Inserts or replaces the entry for partition `id` of `topic`, and removes the partition from the set of
+    /// logs that are waiting for free disk space.
     pub fn insert(&self, topic: &Arc<str>, id: TopicPartition, entry: PartitionEntry) {
         let mut maps = self.write();
         maps.names.insert(topic.clone(), id.topic_id);
@@ -104,8 +106,9 @@ impl PartitionTable {
         maps.partitions.insert(id, entry);
     }
 
-    /// Marks an online partition as corrupt, so that another replica can replace it. Does nothing if the
-    /// partition has been removed or reopened in the meantime.
+    /// Marks an online partition as corrupt, so that its log can be replaced with another replica's copy. Does
+    /// nothing if `partition` is no longer the table's online entry, for example because it was removed or
+    /// reopened.
     pub(crate) fn mark_corrupt(&self, partition: &Arc<Partition>, reason: &str) {
         let mut maps = self.write();
         if let Some(entry) = maps.partitions.get_mut(&partition.id())
@@ -147,7 +150,8 @@ impl PartitionTable {
         self.read().corrupt.iter().copied().collect()
     }
 
-    /// Marks a partition whose log must be reopened once the disk has free space again.
+    /// Records that the log of partition `id` must be reopened once the disk has free space again. Does nothing
+    /// if the partition is not in the table.
     pub(crate) fn mark_disk_full(&self, id: TopicPartition) {
         let mut maps = self.write();
         if maps.partitions.contains_key(&id) {

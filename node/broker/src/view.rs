@@ -56,8 +56,8 @@ impl NodeView {
         &self.static_config
     }
 
-    /// Returns this node's id and static settings, which supply the defaults when the controller plans a
-    /// change.
+    /// Returns this node's id and static settings. The controller takes its defaults from them when it turns a
+    /// request into metadata records.
     pub(crate) const fn plan_context(&self) -> PlanContext<'_> {
         PlanContext { node: self.id, static_config: &self.static_config }
     }
@@ -116,8 +116,8 @@ impl NodeView {
         self.broker_config.subscribe()
     }
 
-    /// Returns the epoch of this process's registration. Before the registration it returns -1, which no node
-    /// accepts.
+    /// Returns the broker epoch that the controller assigned to this process. Before the process has
+    /// registered, returns -1, which no node accepts.
     pub fn broker_epoch(&self) -> BrokerEpoch {
         BrokerEpoch(self.epoch.load(Ordering::Acquire))
     }

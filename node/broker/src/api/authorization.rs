@@ -44,8 +44,8 @@ use std::time::Duration;
 
 pub(crate) use highwater_core::security::Operation;
 
-/// One request's access to the broker, restricted by the client's permissions. A request that has to wait keeps
-/// a clone.
+/// A request handler's access to the broker, restricted by the client's permissions. A request that completes
+/// asynchronously keeps a clone.
 #[derive(Clone, Debug)]
 pub(crate) struct BrokerAccess {
     node: Arc<Node>,
@@ -87,8 +87,9 @@ impl BrokerAccess {
         Err(resource.0.authorization_error())
     }
 
-    /// Like [`BrokerAccess::check`], for a topic given by name or id. For a restricted client, an id that is
-    /// not in the metadata yet fails with `UnknownTopicId`, even if the topic appears a moment later.
+    /// Authorizes `operation` on a topic given by name or id. A denial is logged and counted. If ACLs restrict
+    /// the client, an id that is not in the metadata yet fails with `UnknownTopicId`, even if the topic appears
+    /// a moment later.
     pub(super) fn check_topic(&self, operation: Operation, topic: TopicRef<'_>) -> Result<(), ErrorCode> {
         match topic {
             _ if !self.is_restricted() => Ok(()),
@@ -115,7 +116,7 @@ impl BrokerAccess {
     }
 
     /// Clears the bits of an `authorizedOperations` field for the operations that the client may not perform on
-    /// `resource` (KIP-430).
+    /// `resource` (KIP-430). Clears all operations if the client may not describe the resource.
     pub(super) fn restrict_authorized_operations(&self, operations: &mut i32, resource: Resource<'_>) {
         let is_hidden = *operations > 0 && !self.is_allowed(Operation::Describe, resource);
         for operation in Operation::ALL {
@@ -146,8 +147,8 @@ impl BrokerAccess {
         self.node.partition_table().find(topic, index)
     }
 
-    /// Returns access to the metadata without any check. The handler must authorize each topic that it shows or
-    /// changes.
+    /// Returns access to the cluster metadata without checking any ACL. The handler must authorize each topic
+    /// that it returns or changes.
     pub(super) fn metadata(&self) -> MetadataAccess<'_> {
         MetadataAccess(&self.node)
     }
@@ -190,7 +191,8 @@ impl BrokerAccess {
     }
 
     /// Allocates an id for an idempotent producer. The client needs `Write` on at least one topic, or
-    /// `IdempotentWrite` on the cluster.
+    /// `IdempotentWrite` on the cluster. Fails with `CoordinatorLoadInProgress` while this broker waits for its
+    /// next block of ids.
     pub(super) fn allocate_producer_id(&self) -> Result<ProducerId, ErrorCode> {
         if self.permissions.as_ref().is_some_and(|permissions| !permissions.can_write_any_topic()) {
             self.cluster(Operation::IdempotentWrite)?;
@@ -198,8 +200,8 @@ impl BrokerAccess {
         ClusterAccess(&self.node).allocate_producer_id().ok_or(ErrorCode::CoordinatorLoadInProgress)
     }
 
-    /// Returns the sessions, cells and persisted state of share groups. The handler must already have
-    /// authorized the group and its topics.
+    /// Returns the service that holds the share sessions and share partitions, and reaches their persisted
+    /// state. Checks no ACL: the handler must already have authorized the group and its topics.
     pub(super) fn shares(&self) -> &Arc<ShareService> {
         self.node.shares()
     }
@@ -299,7 +301,8 @@ impl BrokerAccess {
         self.node.controller().silence().as_millis() > 3 * u128::from(session_ms)
     }
 
-    /// Whether this broker's lease is valid, so that no other broker can have been elected leader in its place.
+    /// Whether this broker holds its lease, which guarantees that the controller has not moved the broker's
+    /// partition leaderships to other brokers.
     pub(super) fn has_lease(&self) -> bool {
         self.node.membership().has_lease()
     }
@@ -314,13 +317,13 @@ impl BrokerAccess {
         self.node.shell().should_log(subject)
     }
 
-    /// Whether the internal topic of this kind of coordinator has been created.
+    /// Whether the coordinator's internal topic `topic`, such as `__consumer_offsets`, exists in the metadata.
     pub(super) fn has_coordinator_topic(&self, topic: &CoordinatorTopic) -> bool {
         self.node.image().topic(topic.name).is_some()
     }
 
-    /// Whether another broker leads `partition`, or will lead it as soon as the controller learns that this
-    /// broker's disk is full.
+    /// Whether another broker leads `partition`, or an in-sync replica on a healthy disk could take over once
+    /// the controller learns that this broker's disk is full.
     pub(super) fn can_hand_over(&self, partition: &Partition) -> bool {
         self.node.image().has_alternative_leader(partition.id(), self.node.id())
     }
@@ -354,7 +357,8 @@ impl<'a> RequestCall<'a> {
         self.broker.coordinator(operation, kind, key)
     }
 
-    /// Authorizes `operation` on the cluster. On denial, rejects the entire request and returns `None`.
+    /// Authorizes `operation` on the cluster, and returns this request together with access to the cluster. On
+    /// denial, sends an error response for the entire request and returns `None`.
     pub(super) fn authorize_cluster(self, operation: Operation) -> Option<(Self, ClusterAccess<'a>)> {
         match self.broker.cluster(operation) {
             Ok(cluster) => return Some((self, cluster)),
@@ -363,8 +367,8 @@ impl<'a> RequestCall<'a> {
         None
     }
 
-    /// Returns the call together with the metadata and the delegation token settings. If delegation tokens are
-    /// disabled on this node, rejects the entire request and returns `None`.
+    /// Returns this request together with the metadata and the delegation token settings. If delegation tokens
+    /// are disabled on this node, sends an error response for the entire request and returns `None`.
     pub(super) fn require_delegation_tokens(self) -> Option<(Self, MetadataAccess<'a>, TokenSettings)> {
         let (metadata, node) = (self.metadata(), &self.broker.node);
         match TokenSettings::from_settings(node.security().settings(&node.image(), self.listener())) {
@@ -393,8 +397,9 @@ impl<'a> RequestCall<'a> {
         is_node
     }
 
-    /// Returns the call if this node is the active controller. Otherwise forwards a client's request to the
-    /// active controller, or answers an already forwarded request with "not controller", and returns `None`.
+    /// Returns this request for local handling if this node is the active controller. Otherwise returns `None`
+    /// after forwarding a client's request to the active controller, or after replying "not controller" to an
+    /// already forwarded request.
     pub(super) fn forward_unless_active_controller(self) -> Option<Self> {
         if self.broker.node.controller().is_active() {
             return Some(self);
@@ -422,8 +427,8 @@ impl<'a> RequestCall<'a> {
         self.broker.node.creations().create_then(&client, names, move || respond(responder));
     }
 
-    /// Returns a closure that creates topics in the background on the client's behalf. The controller checks
-    /// the client's permissions.
+    /// Returns a closure that creates the missing internal topics of a streams group in the background, on the
+    /// client's behalf. The controller checks the client's permissions.
     pub(super) fn topic_creator(&self) -> impl FnOnce(Vec<CreatableTopic>) + Send + use<> {
         let (node, conn) = (self.broker.node.clone(), self.conn.info.clone());
         let (principal, client_id) = (self.caller.principal().to_owned(), self.caller.client_id().cloned());
@@ -469,8 +474,8 @@ impl<'a> MetadataAccess<'a> {
         self.0.controller().silence()
     }
 
-    /// Queries the partitions' leaders for the number of records that remain in each backlog. `callback`
-    /// receives one result per partition, with `None` if the backlog is unknown.
+    /// Queries the partitions' leaders for each backlog, that is, the records that a group has not finished in
+    /// a partition. `callback` receives one result per partition, which is `None` if the backlog is unknown.
     pub(super) fn query_backlogs(
         self,
         backlogs: Vec<(TopicPartition, BacklogOffsets)>,
@@ -479,11 +484,12 @@ impl<'a> MetadataAccess<'a> {
         query_backlogs(self.0.shares().states(), (self.0.view(), self.0.shell()), backlogs, callback);
     }
 
-    /// Submits a request's `plan` to the controller, and sends the response once the planned records are
-    /// committed and applied.
+    /// Has the controller run `plan`, which computes a request's metadata records and response. Sends the
+    /// response once the records are committed and applied, or reports that this node is not the active
+    /// controller.
     ///
-    /// If the request's deadline has passed before a busy controller gets to it, the plan is skipped. The
-    /// client no longer waits for it, and other requests do.
+    /// If the request's deadline passes before a busy controller runs `plan`, the request times out without a
+    /// change, so that it does not delay requests whose clients are still waiting.
     pub(super) fn plan<R>(
         self,
         responder: Responder,
@@ -517,12 +523,14 @@ pub(super) struct CoordinatorAccess<'a> {
 }
 
 impl CoordinatorAccess<'_> {
-    /// Returns the broker that runs the coordinator, if its partition has a leader.
+    /// Returns the broker that coordinates this group or transactional id, or `None` if the coordinator's
+    /// internal topic does not exist or its partition has no leader.
     pub(super) fn broker(self) -> Option<BrokerId> {
         self.kind.leader_for_key(&self.node.image(), self.key).map(|(_, leader)| leader)
     }
 
-    /// Returns the partition of the internal topic that hosts the coordinator, on whichever broker.
+    /// Returns the partition of the internal topic that stores this group or transactional id, whichever broker
+    /// leads it. Returns `None` if the topic does not exist.
     pub(super) fn partition(self) -> Option<TopicPartition> {
         self.kind.partition_for_key(&self.node.image(), self.key)
     }
@@ -546,7 +554,8 @@ impl CoordinatorAccess<'_> {
         self.node.view().share_group_config(self.key)
     }
 
-    /// Returns the metadata image together with this group's settings, which the function `config` extracts.
+    /// Returns the metadata image and the effective settings that the coordinator needs for this consumer or
+    /// streams group. `config` computes the settings from the broker's and the group's configuration.
     pub(super) fn environment(
         self,
         config: fn(&ConfigLayers<'_>, &ConfigMap) -> AssignedGroupConfig,
@@ -597,8 +606,9 @@ impl<'a> ClusterAccess<'a> {
         log_dir(self.0, request.topics, request.include_activity)
     }
 
-    /// Creates a coordinator's internal topic and then calls `respond`. Runs on the active controller, when
-    /// another node or this node needs the topic for a client.
+    /// Creates a coordinator's internal topic and then calls `respond`, even if the creation failed, which is
+    /// logged. Runs on the active controller, when any node needs the topic for a client. If this node is no
+    /// longer the active controller, reports that instead of calling `respond`.
     pub(super) fn create_internal_topic(
         self,
         responder: Responder,

@@ -11,7 +11,8 @@ use highwater_protocol::messages::{
     DescribeClusterRequest, UnregisterBrokerRequest, UnregisterBrokerResponse, UpdateFeaturesRequest,
 };
 
-/// Handles DescribeCluster.
+/// Handles DescribeCluster: responds with the cluster id, the controller and the brokers, from this node's
+/// metadata.
 pub(super) fn describe(call: RequestCall<'_>, request: &DescribeClusterRequest) {
     let metadata = call.metadata();
     let image = metadata.image();
@@ -21,7 +22,8 @@ pub(super) fn describe(call: RequestCall<'_>, request: &DescribeClusterRequest) 
     call.responder.send(&response);
 }
 
-/// Handles UnregisterBroker.
+/// Handles UnregisterBroker: removes a broker's registration from the metadata. Requires `Alter` on the
+/// cluster.
 pub(super) fn unregister_broker(call: RequestCall<'_>, request: &UnregisterBrokerRequest) {
     let Some((call, cluster)) = call.authorize_cluster(Alter) else { return };
     let id = BrokerId(request.broker_id);
@@ -36,7 +38,8 @@ pub(super) fn unregister_broker(call: RequestCall<'_>, request: &UnregisterBroke
     });
 }
 
-/// Handles UpdateFeatures.
+/// Handles UpdateFeatures: changes the cluster's feature levels, or changes none if any update is invalid.
+/// Requires `Alter` on the cluster.
 pub(super) fn update_features(call: RequestCall<'_>, mut request: UpdateFeaturesRequest) {
     let Some((call, cluster)) = call.authorize_cluster(Alter) else { return };
     if call.responder.version() == 0 {

@@ -27,8 +27,9 @@ const fn acl_resource(resource_type: i8, name: &str) -> Resource<'_> {
     }
 }
 
-/// Authorizes a change of `settings`. If the change enables tiering for a topic, also checks that the object
-/// store can be used.
+/// Authorizes a change of `settings` on the config resource `name`. If the change enables tiered storage for a
+/// topic, also checks that the cluster's object store permits that. The error is the resource's entry for the
+/// response.
 fn check_change<'a>(
     call: &RequestCall<'_>,
     resource_type: i8,
@@ -178,7 +179,8 @@ pub(super) fn alter_incrementally(call: RequestCall<'_>, mut request: Incrementa
     probe_stores_then_plan(call, &preview, plan);
 }
 
-/// Handles ListConfigResources (KIP-1142).
+/// Handles ListConfigResources: lists the resources that have settings, such as topics and brokers (KIP-1142).
+/// Requires `DescribeConfigs` on the cluster.
 pub(super) fn list_resources(call: RequestCall<'_>, request: &ListConfigResourcesRequest) {
     let Some((call, cluster)) = call.authorize_cluster(DescribeConfigs) else { return };
     let image = cluster.metadata().image();

@@ -16,7 +16,9 @@ use highwater_protocol::messages::{
 };
 use highwater_protocol::topics::TopicRef;
 
-/// Handles DeleteRecords.
+/// Handles DeleteRecords: advances the log start offset of each requested partition. Responds once the in-sync
+/// replicas have followed or the request has timed out, and the new offsets are persisted. Internal topics are
+/// rejected.
 pub(super) fn handle(call: RequestCall<'_>, request: DeleteRecordsRequest) {
     let collector = ResponseCollector::new();
     let mut topics = Vec::with_capacity(request.topics.len());
@@ -74,7 +76,8 @@ impl PartialResponse for PendingDeleteRecords {
         *slot = partition_result(slot.partition_index, result);
     }
 
-    /// Persists the new log start offsets on a thread that may block, and then sends the response.
+    /// Persists the new log start offsets on a thread that may block, and then sends the response. If the write
+    /// fails, each successful partition gets `KafkaStorageError` instead.
     fn finish(self) {
         let Self { broker, responder, topics } = self;
         let recovery_points = broker.data_dir().recovery_points().clone();

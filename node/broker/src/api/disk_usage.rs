@@ -13,8 +13,10 @@ use highwater_protocol::topics::TopicRef;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// Describes the node's log directory with the partitions in `topics`, or with all partitions if `topics` is
-/// `None`.
+/// Builds the DescribeLogDirs result for the node's log directory: the disk's total and usable space, and the
+/// sizes of the online partitions in `topics`, or of all online partitions if `topics` is `None`.
+/// `include_activity` adds Highwater's own fields: traffic counters, and the high watermark and tiered storage
+/// status of each partition that this node leads.
 pub fn log_dir(
     node: &Node,
     topics: Option<Vec<DescribableLogDirTopic>>,

@@ -8,7 +8,8 @@ use highwater_protocol::messages::{
     AlterPartitionReassignmentsRequest, ElectLeadersRequest, ListPartitionReassignmentsRequest,
 };
 
-/// Handles ElectLeaders.
+/// Handles ElectLeaders: has the controller run preferred or unclean leader elections for the requested
+/// partitions. Requires `Alter` on the cluster.
 pub(super) fn elect(call: RequestCall<'_>, mut request: ElectLeadersRequest) {
     let Some((call, cluster)) = call.authorize_cluster(Alter) else { return };
     if call.responder.version() == 0 {
@@ -20,7 +21,8 @@ pub(super) fn elect(call: RequestCall<'_>, mut request: ElectLeadersRequest) {
         .plan(call.responder, |controller, context| controller.plan_elect_leaders(context, &request));
 }
 
-/// Handles AlterPartitionReassignments.
+/// Handles AlterPartitionReassignments: has the controller start, change or cancel the reassignment of each
+/// requested partition. Requires `Alter` on the cluster.
 pub(super) fn reassign(call: RequestCall<'_>, request: AlterPartitionReassignmentsRequest) {
     let Some((call, cluster)) = call.authorize_cluster(Alter) else { return };
     cluster
@@ -28,7 +30,8 @@ pub(super) fn reassign(call: RequestCall<'_>, request: AlterPartitionReassignmen
         .plan(call.responder, |controller, context| controller.plan_alter_reassignments(context, &request));
 }
 
-/// Handles ListPartitionReassignments.
+/// Handles ListPartitionReassignments: responds with the ongoing reassignments of the requested partitions, or
+/// of all partitions. Requires `Describe` on the cluster.
 pub(super) fn list_reassignments(call: RequestCall<'_>, request: &ListPartitionReassignmentsRequest) {
     let Some((call, cluster)) = call.authorize_cluster(Describe) else { return };
     let image = cluster.metadata().image();

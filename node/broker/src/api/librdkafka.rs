@@ -32,11 +32,13 @@ use std::time::Duration;
 /// The first librdkafka version, as (major, minor), that drops brokers which Metadata no longer lists.
 const DROPS_BROKERS_SINCE: (u32, u32) = (2, 10);
 
-/// How long Metadata responses keep listing a fenced broker to affected producers. Kafka lists a dead broker
-/// for the same time with its default `broker.session.timeout.ms`.
+/// How long Metadata responses keep listing a fenced broker to transactional producers of librdkafka 2.10 or
+/// later, which can hang if their group coordinator disappears from the list. Kafka lists a dead broker for the
+/// same time with its default `broker.session.timeout.ms`.
 pub(super) const FENCED_BROKER_LISTING_TIME: Duration = Duration::from_secs(9);
 
-/// A producer counts as stuck if it has not ended its transaction this long after AddOffsetsToTxn.
+/// How long after AddOffsetsToTxn a librdkafka producer may leave its transaction open before the broker checks
+/// whether it is stuck on a departed group coordinator. Also the interval between these checks.
 const STUCK_AFTER: Duration = Duration::from_secs(3);
 
 /// How long librdkafka caches an unused coordinator (`metadata.max.age.ms`). After this time, no producer can
@@ -59,8 +61,9 @@ fn library_version(version: &str) -> Option<(u32, u32)> {
     Some((numbers.next()?.parse().ok()?, numbers.next()?.parse().ok()?))
 }
 
-/// Whether the client is librdkafka 2.10 or later, and so has the bugs. An unparsable version counts as
-/// affected, because the bugs cost more than the workarounds.
+/// Whether the client is librdkafka 2.10 or later, which can hang after it drops a broker that Metadata no
+/// longer lists (librdkafka#5511, librdkafka#5476). An unparsable librdkafka version counts as affected,
+/// because the bugs cost more than the workarounds.
 fn is_affected_version(name: &str, version: &str) -> bool {
     is_librdkafka(name, version)
         && library_version(version).is_none_or(|number| number >= DROPS_BROKERS_SINCE)
@@ -72,7 +75,8 @@ pub(super) struct LibrdkafkaWorkarounds {
     /// The connection's reply queue, used to close the connection. `None` for a forwarded request.
     replies: Option<ReplyQueue>,
     is_affected: bool,
-    /// Whether the connection has carried a request that only a transactional producer sends.
+    /// Whether the client is an affected version of librdkafka, and has sent a request on this connection that
+    /// only a transactional producer sends.
     is_transactional: bool,
     /// The timer that detects a stuck producer. The timer queue holds only a weak reference, so clearing this
     /// field cancels the timer.
@@ -89,13 +93,15 @@ impl LibrdkafkaWorkarounds {
         Self { replies: Some(replies.clone()), ..Self::default() }
     }
 
-    /// Whether Metadata responses should list the brokers that were fenced within
-    /// [`FENCED_BROKER_LISTING_TIME`].
+    /// Whether Metadata responses on this connection should list the brokers that were fenced within
+    /// [`FENCED_BROKER_LISTING_TIME`]. True for a transactional producer of librdkafka 2.10 or later.
     pub(super) const fn should_list_fenced_brokers(&self) -> bool {
         self.is_transactional
     }
 
-    /// Updates the workaround state from a request that arrived on the connection.
+    /// Inspects a request that arrived on the connection. Detects affected librdkafka versions from
+    /// ApiVersions. For those, records whether the client is a consumer or a transactional producer, and starts
+    /// or cancels the timer that detects a stuck producer.
     pub(super) fn observe_request(
         &mut self,
         presence: &Arc<BrokerPresence>,
@@ -172,8 +178,10 @@ impl StuckProducerWatchdog {
         watchdog
     }
 
-    /// Whether a broker that became inactive at `departure` could be the coordinator on which the producer is
-    /// stuck.
+    /// Whether a broker that became inactive at `departure` could be the group coordinator for which the
+    /// monitored producer is still waiting. If the producer's TxnOffsetCommit has reached a coordinator, only a
+    /// departure since AddOffsetsToTxn counts. Otherwise an earlier departure counts too, within
+    /// [`COORDINATOR_CACHE_TIME`].
     fn can_be_stuck_on(&self, departure: Instant) -> bool {
         if self.commit.has_arrived() {
             // The producer has reached a live coordinator, which may have left before it responded.

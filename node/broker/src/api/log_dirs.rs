@@ -22,7 +22,9 @@ pub(super) fn describe(call: RequestCall<'_>, request: DescribeLogDirsRequest) {
     call.responder.send(&DescribeLogDirsResponse { results: vec![result], ..Default::default() });
 }
 
-/// Handles AlterReplicaLogDirs.
+/// Handles AlterReplicaLogDirs without moving anything, because a node has only one log directory. A partition
+/// succeeds only if the request names that directory and this node's replica is online. Requires `Alter` on the
+/// cluster.
 pub(super) fn alter(call: RequestCall<'_>, request: &AlterReplicaLogDirsRequest) {
     let (image, denial, broker) =
         (call.metadata().image(), call.broker.cluster(Alter).err(), call.broker.with_cluster_override(Alter));

@@ -18,15 +18,17 @@ use highwater_protocol::messages::{
 
 const DENIED: ErrorCode = ErrorCode::TopicAuthorizationFailed;
 
-/// Handles Metadata. If the request auto-creates topics, the response waits briefly for them.
+/// Handles Metadata: responds with the brokers and with the requested topics and their partition leaders, as
+/// far as the client may describe them. If the request auto-creates topics, the response waits briefly for
+/// them.
 pub(super) fn handle(call: RequestCall<'_>, request: MetadataRequest) {
     let version = call.responder.version();
     let list_fenced = call.conn.state.workarounds.should_list_fenced_brokers();
     let MetadataLookup { mut response, mut auto_create } =
         build_response(call.broker, call.listener(), &request, version, list_fenced);
     if call.is_from_client() && !call.broker.presence().has_been_unfenced() {
-        // Only Highwater's own client gets this far. The empty broker list tells it that the broker is
-        // starting.
+        // A starting broker serves Metadata only to Highwater's own client, which recognizes from the empty
+        // broker list that the broker is starting.
         response.brokers.clear();
         make_missing_topics_retriable(&mut response);
         auto_create.clear();
@@ -47,7 +49,7 @@ pub(super) fn handle(call: RequestCall<'_>, request: MetadataRequest) {
 }
 
 /// Replaces "unknown topic" errors with `LeaderNotAvailable`, which clients retry. Until the controller has
-/// admitted a starting broker, the broker's metadata may be stale, so it cannot know that a topic is missing.
+/// unfenced a starting broker, the broker's metadata may be stale, so it cannot know that a topic is missing.
 fn make_missing_topics_retriable(response: &mut MetadataResponse) {
     for topic in &mut response.topics {
         if matches!(topic.error_code, ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId) {
@@ -111,9 +113,10 @@ fn build_response(
     lookup
 }
 
-/// Removes from a Metadata response what the client may not see. A topic that the client may not describe is
-/// omitted from a listing. If the request names such a topic, the error is the same whether or not the topic
-/// exists.
+/// Removes the topics and authorized operations for which the client lacks permission from a Metadata response.
+/// A listing of all topics omits those that the client may not describe. A named topic that the client may not
+/// describe, or may not auto-create, gets an authorization error and is not created. The error does not reveal
+/// whether the topic exists.
 fn hide_unauthorized(
     broker: &BrokerAccess,
     request: &MetadataRequest,
@@ -149,7 +152,8 @@ fn hide_unauthorized(
     });
 }
 
-/// Handles DescribeTopicPartitions (KIP-966).
+/// Handles DescribeTopicPartitions: responds with one page of the partitions of the requested topics, or of all
+/// topics that the client may describe (KIP-966).
 pub(super) fn describe_topic_partitions(call: RequestCall<'_>, mut request: DescribeTopicPartitionsRequest) {
     let (broker, metadata) = (call.broker, call.metadata());
     let (image, mut denied) = (metadata.image(), Vec::new());

@@ -30,7 +30,8 @@ pub(super) const RANGE: ApiRange = ApiRange {
 pub(super) const ADVERTISED: ApiVersion =
     ApiVersion { api_key: KEY, min_version: VERSION, max_version: VERSION };
 
-/// Handles Mirror.
+/// Handles Mirror, Highwater's own request that carries a `highwater mirror` command. Forwards the request to
+/// the active controller, which authorizes the command and passes it to the mirror service.
 pub(super) fn handle(call: RequestCall<'_>) {
     let Some(call) = call.forward_unless_active_controller() else { return };
     let request = match MirrorRequest::from_bytes(&call.raw.body, VERSION) {

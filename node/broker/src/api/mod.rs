@@ -1,7 +1,7 @@
 //! Handlers for Kafka requests, with one module per family of APIs. [`NodeService`] decodes each request and
 //! dispatches it to its handler.
 //!
-//! Handlers run on the connection's own task and never block. A request that cannot be answered immediately (a
+//! Handlers run on the connection's own task and never block. A request that cannot complete immediately (a
 //! waiting fetch, a join, a commit that must become durable) keeps its [`Responder`], and the component that
 //! completes the request sends the response.
 
@@ -76,7 +76,8 @@ pub struct ConnState {
     permissions: Option<Arc<ConnectionPermissions>>,
     /// The SASL authentication state. Present only on a listener that uses SASL.
     session: Option<Box<SaslSession>>,
-    /// The user on whose behalf a node's internal client sends requests, for example a user of the web UI.
+    /// The user on whose behalf this connection sends requests, for example a user of the web UI. `None` unless
+    /// the connection belongs to a node's internal client that impersonates a user.
     ui_user: Option<UiUser>,
     audit: audit::ConnectionAuditState,
     /// The client's software name and version (KIP-511), if the client sent them in ApiVersions.
@@ -85,7 +86,8 @@ pub struct ConnState {
     workarounds: librdkafka::LibrdkafkaWorkarounds,
     /// Slows this connection's produce requests down while the disk cannot keep up.
     pacer: ProducerPacer,
-    /// Produce requests that were read together. They stay queued until the last one has been validated.
+    /// The produce requests that the connection read in one batch. They stay queued until the last one has been
+    /// validated, and are then appended together.
     produces: produce::ProduceQueue,
     /// The connection's waiting fetch requests, which are cancelled when the connection closes.
     fetches: Vec<Arc<fetch::PendingFetch>>,
@@ -126,7 +128,8 @@ impl ConnState {
         self.principal = principal;
     }
 
-    /// Returns the sender of a request, as the audit log records it.
+    /// Returns the identity of a request's sender for the audit log: the impersonated user if there is one, and
+    /// otherwise the connection's client.
     fn actor(&self, conn: &ConnInfo, header: &RequestHeader) -> AuditActor {
         match &self.ui_user {
             Some(ui_user) => ui_user.actor(),
@@ -134,7 +137,7 @@ impl ConnState {
         }
     }
 
-    /// Keeps a waiting fetch alive until it is answered or the connection closes.
+    /// Keeps a waiting fetch alive until its response is sent or the connection closes.
     fn track_fetch(&mut self, pending: Arc<fetch::PendingFetch>) {
         self.fetches.retain(|fetch| !fetch.is_finished());
         self.fetches.push(pending);
@@ -142,7 +145,7 @@ impl ConnState {
 }
 
 impl ConnState {
-    /// Keeps a waiting ShareFetch request alive until it is answered or the connection closes.
+    /// Keeps a waiting ShareFetch request alive until its response is sent or the connection closes.
     fn track_share_fetch(&mut self, pending: Arc<share::PendingShareFetch>) {
         self.share_fetches.retain(|fetch| !fetch.is_finished());
         self.share_fetches.push(pending);
@@ -218,8 +221,9 @@ impl NodeService {
         Self { node, table: Arc::new(table) }
     }
 
-    /// Handles a SchemaRegistry request. This API is Highwater's own and bypasses [`BrokerAccess`], because the
-    /// registry does its own authorization.
+    /// Handles a SchemaRegistry request, Highwater's own API that carries a REST call for the schema registry.
+    /// Rejects the request if the connection has not completed a required SASL authentication. Checks no ACLs,
+    /// because the registry does its own authorization.
     fn handle_schemas(&self, conn: &mut ConnCtx<ConnState>, request: ServiceRequest, replies: &ReplyQueue) {
         let received_at = request.received_at + self.node.clock().skipped();
         if let Some(session) = &mut conn.state.session
@@ -241,8 +245,8 @@ impl NodeService {
             return self.handle_schemas(conn, request, replies);
         }
         let ServiceRequest { slot, header, body, received_at, .. } = request;
-        // The connection took the timestamp from the system clock, so add the time that the node's clock has
-        // skipped.
+        // The connection took the timestamp from the system clock, so add the time by which a test has
+        // fast-forwarded the node's clock.
         let received_at = received_at + self.node.clock().skipped();
         let key =
             forward::responder_api_key(header.api_key).expect("the API table contains only declared keys");
@@ -419,7 +423,7 @@ impl Service for NodeService {
             self.handle_request(conn, request, replies);
         }
         // No request of another API can have overtaken the queued produce requests: `ordering_barrier` delays
-        // such requests until the produce requests are answered.
+        // such requests until the produce requests have their responses.
         conn.state.produces.append();
     }
 
@@ -440,8 +444,8 @@ impl Service for NodeService {
 /// Returns which later requests on the connection must wait for the response to a request of API `key`, so that
 /// they observe its effect.
 ///
-/// Group and offset requests delay no other requests. Their coordinator answers them in order from its own
-/// decisions, once those are committed.
+/// Group requests, including offset commits and offset fetches, delay no other requests. Their coordinator
+/// decides them in order, and responds once its decisions are committed.
 const fn ordering_barrier(key: ApiKey) -> RequestBarrier {
     match key {
         // A search by timestamp runs on a worker, and must not see what later requests write or delete.
@@ -452,8 +456,8 @@ const fn ordering_barrier(key: ApiKey) -> RequestBarrier {
     }
 }
 
-/// Whether the controller plans metadata records for requests of API `key`. Excludes voter changes, which have
-/// their own deadline, and DescribeQuorum, which changes nothing.
+/// Whether requests of API `key` run on the active controller and are turned into metadata records. Excludes
+/// voter changes, which have their own deadline, and DescribeQuorum, which changes nothing.
 const fn is_planned_by_controller(key: ApiKey) -> bool {
     forward::is_for_controller(key)
         && !matches!(key, ApiKey::DescribeQuorum | ApiKey::AddRaftVoter | ApiKey::RemoveRaftVoter)

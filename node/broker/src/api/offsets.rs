@@ -34,12 +34,14 @@ use std::time::Duration;
 /// The special ListOffsets timestamp that selects the record with the largest timestamp (KIP-734).
 const MAX_TIMESTAMP: i64 = -3;
 
-/// How long a ListOffsets request waits for the object store if it needs only the age of a cold record. The
-/// wait is short because an interactive user is waiting.
+/// How long a ListOffsets request without a timestamp search waits for the object store. Such a request needs
+/// the store only to report the age of a record, which is Highwater's own extension. The wait is short because
+/// the caller is interactive.
 const AGE_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// Handles ListOffsets. A request that needs more than the logs' start and end offsets runs on a read worker,
-/// which may block on the disk.
+/// Handles ListOffsets: responds with the offset for each requested timestamp. A request that searches by
+/// timestamp or needs a record's age runs on a read worker, which may block on the disk. Other requests
+/// complete immediately.
 pub(super) fn list(call: RequestCall<'_>, request: ListOffsetsRequest) {
     let requested = || request.topics.iter().flat_map(|topic| &topic.partitions);
     let has_search =
@@ -58,7 +60,8 @@ pub(super) fn list(call: RequestCall<'_>, request: ListOffsetsRequest) {
     job.finish(Ok(()));
 }
 
-/// A ListOffsets request in progress. Each step resolves one partition.
+/// A ListOffsets request in progress. It resolves one partition per call of `step`, so that a read worker can
+/// interleave it with other requests.
 struct ListOffsetsJob {
     broker: BrokerAccess,
     responder: Responder,
@@ -67,16 +70,18 @@ struct ListOffsetsJob {
     topics: Vec<ListOffsetsTopicResponse>,
     /// The partition indexes that occur more than once in the current topic of the request.
     duplicates: SortedSet<i32>,
-    /// The part of the request's budget of batch header reads, [`HEADER_READS_MAX`], that is still unused.
+    /// How many more batch headers this request may read to measure backlogs, the records after a given offset.
+    /// Starts at [`HEADER_READS_MAX`].
     batch_budget: usize,
     /// The time at which the request stops waiting for the object store.
     deadline: Instant,
-    /// The partitions that are waiting for the object store, keyed by watch index. Until they are resolved,
-    /// their entries in the response hold a timeout error.
+    /// The partitions whose lookup is waiting for an object store read, with the progress of each timestamp
+    /// search. The key is the index that the read's completion passes to `wake`. Until a partition is resolved,
+    /// its entry in the response is a placeholder.
     waiting: SortedMap<usize, (PartitionPosition, TimeSearch)>,
     last_watch_index: usize,
-    /// The receiver of watch and timer events. Created when the first partition has to wait for the object
-    /// store.
+    /// Resumes this request when an object store read completes, and ends it at the deadline. Created when the
+    /// first partition has to wait for the object store.
     waker: Option<Arc<ListOffsetsWaker>>,
 }
 
@@ -90,17 +95,18 @@ struct PartitionPosition {
 /// A partition, and the object store read that must complete before the partition's offset can be returned.
 type AwaitedStoreRead = (Arc<Partition>, ColdReadGoal);
 
-/// Resumes a parked ListOffsets request when an object store read completes, and sends its response when the
-/// deadline expires.
+/// Resumes a ListOffsets request that is waiting for the object store when a read completes, and sends the
+/// request's response when its deadline expires.
 #[derive(Default)]
 struct ListOffsetsWaker(Mutex<ListOffsetsWakerState>);
 
 #[derive(Default)]
 struct ListOffsetsWakerState {
-    /// The indexes of the watches that have fired and have not been processed yet.
+    /// The keys in `ListOffsetsJob::waiting` of the partitions whose object store read has ended, and whose
+    /// lookup has not been retried yet.
     fired: Vec<usize>,
-    /// The request while it is not running on a worker. The request and the waker keep each other alive until
-    /// the next watch fires or the deadline expires.
+    /// The ListOffsets request while it waits for the object store and occupies no worker. The request and its
+    /// waker keep each other alive until a read ends or the deadline expires.
     parked: Option<ListOffsetsJob>,
     is_expired: bool,
     is_timer_armed: bool,
@@ -151,8 +157,9 @@ impl ListOffsetsJob {
         }
     }
 
-    /// Returns the response entry for one partition. If the lookup needs the object store, registers a watch
-    /// and returns a timeout error as a placeholder.
+    /// Returns the ListOffsets response entry for one partition. If the lookup needs the object store, arranges
+    /// a retry for when the read ends, and returns a placeholder: a timeout error, or the offset without the
+    /// record's age if only the age is missing.
     fn resolve_partition(
         &mut self,
         position: PartitionPosition,
@@ -223,8 +230,8 @@ impl ListOffsetsJob {
         Ok((response, goal.flatten().map(|goal| (partition, goal))))
     }
 
-    /// Retries the lookup of one partition whose watch has fired. Returns `false` if no watch has fired or the
-    /// deadline has expired.
+    /// Retries the offset lookup of one partition whose object store read has ended. Returns `false` if there
+    /// is no such partition or the request's deadline has expired.
     fn retry_woken_partition(&mut self) -> bool {
         let Some(waker) = &self.waker else { return false };
         let mut state = waker.0.lock();
@@ -238,8 +245,8 @@ impl ListOffsetsJob {
         true
     }
 
-    /// Releases the worker and stores the request in `waker` until a watch fires or the deadline expires. If
-    /// either has already happened, resumes or responds immediately.
+    /// Releases the worker and stores this ListOffsets request in `waker` until an object store read ends or
+    /// the deadline expires. If either has already happened, resumes or responds immediately.
     fn park(self, waker: &Arc<ListOffsetsWaker>) {
         let mut state = waker.0.lock();
         if !std::mem::replace(&mut state.is_timer_armed, true) {
@@ -345,7 +352,8 @@ const fn is_timestamp_supported(timestamp: i64, version: i16) -> bool {
     }
 }
 
-/// Handles OffsetForLeaderEpoch.
+/// Handles OffsetForLeaderEpoch: responds with the end offset of the requested leader epoch in each partition.
+/// Requires `Describe` on the topic or `ClusterAction` on the cluster.
 pub(super) fn for_leader_epoch(call: RequestCall<'_>, request: OffsetForLeaderEpochRequest) {
     let broker = call.broker.with_cluster_override(ClusterAction);
     let mut topics = Vec::with_capacity(request.topics.len());

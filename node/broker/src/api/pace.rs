@@ -3,20 +3,23 @@
 use highwater_core::time::Instant;
 use std::time::Duration;
 
-/// The shortest pause. Timers cannot measure a shorter pause, so its time is carried over to the next one.
+/// The shortest pause that is imposed on a producer. Timers cannot measure a shorter pause, so its time is
+/// carried over to the next one.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
-/// Paces one producer. Each write adds a debt, measured as the time that its bytes cost, and elapsed time
-/// repays the debt. A small producer therefore never pauses because of large ones.
+/// Slows down one producer's connection while the disk cannot keep up. Each write adds a debt, measured as the
+/// time that its bytes cost, and elapsed time repays the debt. Each connection has its own debt, so a small
+/// producer never pauses because of large ones.
 #[derive(Debug, Default)]
 pub(super) struct ProducerPacer {
     repaid_at: Instant,
 }
 
 impl ProducerPacer {
-    /// Adds `cost`, the time charged for the bytes just produced, to the producer's debt. Returns how long the
-    /// producer must pause, or `None` if the debt is below [`PAUSE_MIN`].
+    /// Adds `cost`, the time charged for the bytes just produced, to the producer's debt, which is capped at
+    /// [`PAUSE_MAX`]. Returns the debt as the time for which the producer must pause, or `None` if it is below
+    /// [`PAUSE_MIN`].
     pub(super) fn charge(&mut self, now: Instant, cost: Duration) -> Option<Duration> {
         self.repaid_at = (self.repaid_at.max(now) + cost).min(now + PAUSE_MAX);
         let debt = Duration::from_nanos(self.repaid_at.as_nanos() - now.as_nanos());

@@ -17,7 +17,8 @@ use highwater_protocol::messages::{
 use highwater_protocol::{ErrorCode, Uuid};
 use std::time::Duration;
 
-/// Handles DescribeQuorum. Only partition 0 of the metadata topic can be described.
+/// Handles DescribeQuorum: responds with the metadata quorum's leader and the replication progress of its
+/// voters and observers. Only partition 0 of the metadata topic can be described.
 pub(super) fn describe(call: RequestCall<'_>, request: &DescribeQuorumRequest) {
     let Some((call, cluster)) = call.authorize_cluster(Describe) else { return };
     let controller = cluster.controller();
@@ -131,16 +132,16 @@ fn is_valid_voter_key(id: i32, directory_id: Uuid) -> bool {
     id >= 0 && directory_id != Uuid::default()
 }
 
-/// Returns how long a new voter may take to catch up: the request's timeout, capped so that the wait ends
-/// before a forwarded request would time out.
+/// Returns how long a new voter may take to catch up with the metadata log: `timeout_ms`, but at most four
+/// fifths of `request.timeout.ms`, so that the wait ends before a forwarded request would time out.
 fn catch_up_timeout(broker: &BrokerAccess, timeout_ms: i32) -> Duration {
     let forwarded_ms = broker.broker_config().request_timeout_ms / 5 * 4;
     Duration::from_millis(u64::try_from(timeout_ms.min(forwarded_ms)).unwrap_or(0))
 }
 
-/// Handles AddRaftVoter. The voter's endpoint is the peer listener with which the node has registered; the
-/// request's listeners are used only if there is no such endpoint. The response waits until the new voter has
-/// caught up or the request times out.
+/// Handles AddRaftVoter: adds a node to the voters of the metadata quorum. The voter's endpoint is the peer
+/// listener with which the node has registered; the request's listeners are used only if there is no such
+/// endpoint. The response waits until the new voter has caught up or the request times out.
 pub(super) fn add_voter(call: RequestCall<'_>, request: AddRaftVoterRequest) {
     let Some((call, cluster)) = call.authorize_cluster(Alter) else { return };
     let responder = call.responder;
@@ -194,7 +195,8 @@ pub(super) fn add_voter(call: RequestCall<'_>, request: AddRaftVoterRequest) {
     });
 }
 
-/// Handles RemoveRaftVoter.
+/// Handles RemoveRaftVoter: removes the voter with the given node id and directory id from the metadata quorum.
+/// The last voter cannot be removed. Requires `Alter` on the cluster.
 pub(super) fn remove_voter(call: RequestCall<'_>, request: &RemoveRaftVoterRequest) {
     let Some((call, cluster)) = call.authorize_cluster(Alter) else { return };
     let responder = call.responder;

@@ -33,11 +33,13 @@ pub(super) const RANGE: ApiRange = ApiRange {
 pub(super) const ADVERTISED: ApiVersion =
     ApiVersion { api_key: KEY, min_version: VERSION, max_version: VERSION };
 
-/// A voter that has not fetched within this time counts as not running.
+/// A voter of the metadata quorum that has not fetched within this time is reported to `highwater restore` as
+/// offline.
 const VOTER_FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Handles Restore. The request carries a backup command, the metadata to restore, or an empty payload that
-/// asks for a summary of this cluster.
+/// Handles Restore, Highwater's own request, on the active controller. Depending on the payload, runs a backup
+/// command, restores metadata from a backup, or, if the payload is empty, responds with a summary of this
+/// cluster.
 pub(super) fn handle(call: RequestCall<'_>) {
     let Some(call) = call.forward_unless_active_controller() else { return };
     let authorize = |operation| {
@@ -129,11 +131,11 @@ fn decode_restoration(
     Ok(restoration)
 }
 
-/// Responds with a summary of this cluster as the target of a restore, including the store's ownership marker
-/// and the absent nodes.
+/// Responds with a summary of this cluster as the target of a restore. The summary includes the offline nodes
+/// and the ownership marker, the object that records which cluster may write to the object store.
 fn send_target_summary(cluster: ClusterAccess<'_>, responder: Responder) {
-    // The command may just have written the store's ownership marker. It repeats the request until this node
-    // has seen the marker.
+    // `highwater restore` may just have written the store's ownership marker. It repeats the request until this
+    // node has seen the marker.
     cluster.bucket().recheck_ownership();
     let marker = cluster
         .bucket()
@@ -159,8 +161,8 @@ fn send_target_summary(cluster: ClusterAccess<'_>, responder: Responder) {
     );
 }
 
-/// Returns the voters that are not running. A voter that has never started is not among the registered brokers,
-/// but may be intended as a broker.
+/// Returns the voters that have not fetched from the quorum's leader within [`VOTER_FETCH_TIMEOUT`]. The broker
+/// registrations alone would miss a voter that has never started, although it may be intended as a broker.
 fn offline_voters(cluster: ClusterAccess<'_>) -> Vec<BrokerId> {
     let voters = cluster.controller().status().map(|status| status.voters).unwrap_or_default();
     // The quorum leader reports the current time as its own fetch time.

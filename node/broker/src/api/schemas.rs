@@ -24,7 +24,8 @@ pub(super) const RANGE: ApiRange = ApiRange {
 pub(super) const ADVERTISED: ApiVersion =
     ApiVersion { api_key: KEY, min_version: VERSION, max_version: VERSION };
 
-/// Handles a SchemaRegistry request. The client must already be authenticated if its listener requires
+/// Handles SchemaRegistry, Highwater's own request: runs the REST call that it carries on a new task, and
+/// responds with the HTTP status and body. The client must already be authenticated if its listener requires
 /// authentication.
 pub(super) fn handle(
     schemas: &Arc<SchemaRegistryService>,

@@ -1,10 +1,10 @@
-//! Decides which requests a starting broker answers before the controller has admitted it to the cluster.
+//! Decides which requests a starting broker serves before the controller has unfenced it.
 //!
 //! Until then, the broker's metadata may be as stale as its disk: it may list no brokers, name old leaders, or
 //! lack an existing topic. Clients trust such responses, and librdkafka then forgets all its broker addresses
 //! (librdkafka#5301). The broker therefore closes the connection, and the client tries another broker or
-//! retries, as it would with a Kafka broker whose port is not open yet. The broker answers only the requests
-//! that an operator needs to find out why it is waiting.
+//! retries, as it would with a Kafka broker whose port is not open yet. The broker serves only the requests
+//! that an operator needs to diagnose the delay, and those that it passes to the active controller.
 
 use crate::forward;
 use highwater_core::ids::BrokerId;
@@ -13,7 +13,8 @@ use highwater_protocol::{ApiKey, RequestBody};
 /// The prefix of the software name that Highwater's commands and client library send in ApiVersions.
 const OWN_SOFTWARE: &str = "highwater";
 
-/// Whether a starting broker answers this request before the controller has admitted it to the cluster.
+/// Whether a starting broker serves this request before the controller has unfenced it. For any other request,
+/// the broker closes the connection, because its metadata may be stale.
 pub(super) fn is_allowed_during_startup(key: ApiKey, request: &RequestBody) -> bool {
     match request {
         // Other clients would consider the broker ready, and their next requests would fail. Old clients send
@@ -27,7 +28,7 @@ pub(super) fn is_allowed_during_startup(key: ApiKey, request: &RequestBody) -> b
         RequestBody::SaslHandshake(_)
         | RequestBody::SaslAuthenticate(_)
         | RequestBody::DescribeLogDirs(_) => true,
-        // The active controller answers these requests, and its metadata is current.
+        // The active controller handles these requests, and its metadata is current.
         _ => forward::is_for_controller(key),
     }
 }

@@ -32,8 +32,9 @@ pub(super) fn is_store_access_setting(setting: &str) -> bool {
     )
 }
 
-/// If `settings` newly enable tiering for `topic` and the object store cannot be used now, returns the reason.
-/// Otherwise returns `None`.
+/// Returns the reason to reject `settings` if they newly enable `remote.storage.enable` for `topic` and the
+/// cluster's object store does not permit that. Otherwise returns `None`, also if the store is only temporarily
+/// unavailable.
 pub(super) fn tiering_rejection<'a>(
     call: &RequestCall<'_>,
     topic: &str,
@@ -53,11 +54,12 @@ pub(super) fn tiering_rejection<'a>(
     call.metadata().bucket().topic_tiering_rejection(&image)
 }
 
-/// Probes each new object store configuration that a change of broker settings would produce, and submits
-/// `plan` to the controller if all of them work. Otherwise rejects the request.
+/// Tests each new object store configuration that a change of broker settings would produce. If all of them
+/// work, has the controller run `plan`, which computes the request's metadata records and response. Otherwise
+/// rejects the request with `InvalidConfig`.
 ///
 /// `preview` returns the records for the request's broker changes and ignores `validate_only`, so that a dry
-/// run probes the store too.
+/// run tests the store too.
 pub(super) fn probe_stores_then_plan<R>(
     call: RequestCall<'_>,
     preview: &dyn Fn(&Controller, PlanContext<'_>) -> Vec<Record>,
@@ -88,7 +90,7 @@ pub(super) fn probe_stores_then_plan<R>(
 }
 
 /// Returns the distinct object store settings that brokers would have after `records`, where they differ from
-/// the current ones. This node's static settings stand in for those of the other brokers.
+/// the current ones. The static settings of the other brokers are unknown, so this node's are used instead.
 fn changed_store_settings(
     image: &MetadataImage,
     records: &[Record],

@@ -18,7 +18,9 @@ use std::time::Duration;
 
 const DENIED: ErrorCode = ErrorCode::TopicAuthorizationFailed;
 
-/// Handles CreateTopics.
+/// Handles CreateTopics: has the controller create the topics, and responds once they are committed. First
+/// rejects the topics that the client may not create or that cannot use tiered storage as requested, and all
+/// topics if the client has exceeded its controller mutation quota.
 pub(super) fn create(call: RequestCall<'_>, mut request: CreateTopicsRequest) {
     let creator = call.broker.with_cluster_override(Create);
     let mut denied = Vec::from_iter(
@@ -82,7 +84,9 @@ pub(super) fn create(call: RequestCall<'_>, mut request: CreateTopicsRequest) {
     });
 }
 
-/// Handles DeleteTopics.
+/// Handles DeleteTopics: has the controller delete the topics that the client may delete, unless the client has
+/// exceeded its controller mutation quota. If a topic is backed up to the object store, first updates its
+/// backup.
 pub(super) fn delete(call: RequestCall<'_>, mut request: DeleteTopicsRequest) {
     let image = call.metadata().image();
     let denied =
@@ -165,7 +169,8 @@ fn remove_unauthorized_deletions(
     denied
 }
 
-/// Handles CreatePartitions.
+/// Handles CreatePartitions: has the controller add partitions to the topics that the client may alter, unless
+/// the client has exceeded its controller mutation quota.
 pub(super) fn create_partitions(call: RequestCall<'_>, mut request: CreatePartitionsRequest) {
     let image = call.metadata().image();
     let denied = Vec::from_iter(

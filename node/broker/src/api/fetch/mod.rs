@@ -1,10 +1,12 @@
 //! The handler for Fetch (1). It determines the partitions from the request or its fetch session (KIP-227), and
 //! responds immediately or after a wait.
 //!
-//! The [cell](highwater_core::cell::FetchCell) decides what to read and how long the fetch waits.
+//! [`FetchCell`](highwater_core::cell::FetchCell), a state machine without I/O, decides what to read and how
+//! long the fetch waits.
 //!
 //! The handler never copies records. A partition returns ranges of its segment files, and the connection sends
-//! them when the client is ready to receive. Cold records are slices of blocks in the node's cache.
+//! them when the client is ready to receive. Records from the object store are slices of blocks in the node's
+//! cache.
 
 mod pending;
 mod response;
@@ -30,7 +32,8 @@ const TOPIC_IDS_SINCE: i16 = 13;
 /// The first Fetch version that carries the consumer's rack (KIP-392).
 const RACKS_SINCE: i16 = 11;
 
-/// Handles Fetch.
+/// Handles Fetch: resolves the fetch session and reads the requested partitions. Responds immediately if
+/// possible. Otherwise the fetch waits for more records until its deadline, and the connection keeps it alive.
 pub(super) fn handle(call: RequestCall<'_>, request: &FetchView) {
     let now = call.broker.clock().mono();
     let isolation = match request.isolation_level {

@@ -1,5 +1,6 @@
-//! The shell around a fetch's cell. [`PendingFetch`] locks the cell, reads from the partitions, sets watches
-//! and timers, and sends the response.
+//! Performs the I/O for a fetch. The state machine [`FetchCell`] decides what to read and when to respond.
+//! [`PendingFetch`] locks it, reads from the partitions, registers watches (one-time notifications that a
+//! partition has more to read), sets timers, and sends the response.
 
 use super::response::{self, FetchedBatches, topic_ref};
 use super::unchecked::{FetchCheckJob, UncheckedRead};
@@ -25,12 +26,12 @@ use highwater_tier::cold::{ColdLog, ReaderId};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
-/// Limits the cold data in one fetch response to about the memory for cold reads divided by this number. The
-/// client might never read the response, which would pin that memory.
+/// Limits the object store data in one fetch response to about the node's memory budget for object store reads
+/// divided by this number. The client might never read the response, which would pin that memory.
 const COLD_MEMORY_DIVISOR: usize = 4;
 
-/// A fetch request that has not been answered yet. Its connection keeps it alive; watches and timers hold only
-/// weak references.
+/// A fetch request whose response has not been sent yet. Its connection keeps it alive; partitions and timers
+/// hold only weak references.
 #[derive(Debug)]
 pub(crate) struct PendingFetch {
     broker: BrokerAccess,
@@ -54,12 +55,12 @@ struct PendingFetchState {
     has_waited_for_store: bool,
 }
 
-/// The status of a fetch after a step of its cell. A fetch starts as `Waiting`, and becomes `Finished` when it
-/// is answered or cancelled.
+/// Whether a fetch is still waiting. A fetch starts as `Waiting`, and becomes `Finished` when its response is
+/// ready or it is cancelled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PendingFetchStatus {
     Waiting,
-    /// The fetch has been answered or cancelled.
+    /// The fetch's response is ready, or the fetch has been cancelled.
     Finished,
 }
 
@@ -99,7 +100,9 @@ impl PendingFetch {
         self.step(|cell| cell.advance(&mut &*self, self.weak_self.clone()))
     }
 
-    /// Runs one step of the cell under the lock, and carries out the step's effects after releasing the lock.
+    /// Runs `step` on the fetch's state machine, [`FetchCell`], under the lock. After releasing the lock,
+    /// carries out the resulting actions: sends the response if it is ready, updates the registrations for
+    /// partition notifications, and sets a timer.
     fn step(
         &self,
         step: impl FnOnce(&mut FetchCell<SharedFetchSession, FetchedBatches>) -> PendingFetchStep,
@@ -115,7 +118,7 @@ impl PendingFetch {
         } else {
             PendingFetchStatus::Finished
         };
-        // The client asked to wait for new records, so that wait does not count as latency. A wait for the
+        // The client requested the wait for new records, so that wait does not count as latency. A wait for the
         // object store does count.
         state.has_waited_for_store |= step.expire_at.is_some();
         if !state.has_waited_for_store
@@ -137,8 +140,8 @@ impl PendingFetch {
         status
     }
 
-    /// Registers a watch on a partition. The caller must not hold a lock, because the watch may fire
-    /// immediately.
+    /// Registers a one-time notification that wakes this fetch, or its session, when `partition` meets
+    /// `condition`. The caller must not hold a lock, because the notification may fire immediately.
     fn watch(&self, WatchRequest { partition, condition, watch_key }: WatchRequest<Arc<Partition>>) {
         let waker = Arc::new(match &self.session {
             Some(session) => FetchWaker::Session(session.clone(), watch_key),
@@ -216,7 +219,8 @@ impl PendingFetch {
         self.state.lock().responder.is_none()
     }
 
-    /// Cancels the fetch and removes its watches. Called when the connection closes.
+    /// Cancels the fetch without a response, and removes its registrations for partition notifications. Called
+    /// when the connection closes.
     pub(crate) fn cancel(&self) {
         let mut state = self.state.lock();
         state.responder = None;
@@ -238,8 +242,10 @@ impl FetchHost for &PendingFetch {
         self.broker.partition(Read, topic_ref(&requested.topic), requested.partition.0)
     }
 
-    /// Returns a preferred read replica in the consumer's rack if this broker is in another rack. Selects the
-    /// replica with the highest log end offset, like Kafka's `RackAwareReplicaSelector`.
+    /// Returns the replica to which the consumer should be redirected: the one in the consumer's rack with the
+    /// highest log end offset, like Kafka's `RackAwareReplicaSelector`. Returns `None` if rack-aware selection
+    /// is disabled, the consumer has no rack, this broker is in its rack, or no replica there can serve
+    /// `offset`.
     fn preferred_replica(&self, partition: &Arc<Partition>, offset: Offset) -> Option<BrokerId> {
         let rack = self.rack.as_deref()?;
         if !self.broker.broker_config().is_selector_rack_aware {
@@ -289,8 +295,8 @@ impl DeadlineHandler for PendingFetch {
     }
 }
 
-/// The target to notify when a partition's watch fires: either a fetch session, whose watches outlive its
-/// requests, or a fetch without a session.
+/// The target to notify when a watched partition has more to read: either a fetch session, whose registrations
+/// outlive its requests, or a fetch without a session.
 enum FetchWaker {
     Session(SharedFetchSession, (FetchSlot, WatchNumber)),
     Fetch(Weak<PendingFetch>, (FetchSlot, WatchNumber)),

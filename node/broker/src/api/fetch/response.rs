@@ -28,18 +28,20 @@ use std::time::Duration;
 #[derive(Debug, Default)]
 pub(crate) struct FetchedBatches {
     pub(super) regions: Vec<FileRegion>,
-    /// Batches from the object store. A cold read fills this field instead of `regions`.
+    /// The batches that were read from the object store. Such a read fills this field instead of `regions`, the
+    /// ranges of local segment files.
     pub(super) cold: Bytes,
     pub(super) aborted: Vec<AbortedTxn>,
-    /// Present until the batches have passed their integrity check. Holds the parameters for repeating the
-    /// read.
+    /// The parameters for repeating the read if the fetched batches turn out to be damaged. `None` once the
+    /// batches have passed their integrity check, or if they need none.
     pub(super) unchecked: Option<Box<UncheckedRead>>,
     /// The topic's traffic counters, which count the batches when they are sent. `None` if there are no
     /// batches.
     traffic: Option<Arc<TopicTraffic>>,
 }
 
-/// Converts the result of a read from the local log into the form that the fetch cell expects.
+/// Converts the result of a read from the local log into a [`PartitionRead`], the form that the fetch state
+/// machine collects for the response.
 pub(super) fn partition_read(
     partition: &Partition,
     fetched: PlannedFetch,
@@ -58,7 +60,8 @@ pub(super) fn partition_read(
     }
 }
 
-/// Converts the result of a read from the object store into the form that the fetch cell expects.
+/// Converts the result of a read from the object store into the same form as a read from the local log, which
+/// the fetch state machine collects for the response.
 pub(super) fn cold_read(
     partition: &Partition,
     read: PartitionRead<ColdBatches>,
@@ -212,8 +215,9 @@ fn finish(responder: Responder, writer: FetchResponseWriter<FetchResponsePart>, 
     send_parts(responder, writer.finish(&Vec::new()), throttle);
 }
 
-/// Sends a response frame that consists of several parts. The first part must contain the frame's length prefix
-/// and header.
+/// Sends a response frame that consists of several parts, or closes the connection if `frame_parts` is an
+/// encoding error. Panics unless the first part is in memory; it must contain the frame's length prefix and
+/// header.
 pub(in crate::api) fn send_parts(
     responder: Responder,
     frame_parts: Result<Vec<FetchResponsePart>, EncodeError>,

@@ -15,8 +15,8 @@ use highwater_core::replica::{ConsumerFetchParams, Isolation};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The parameters of a read that returned unchecked batches, kept so that the read can be repeated if the
-/// batches are damaged.
+/// The parameters of a read whose batches have not passed their integrity check yet, kept so that the read can
+/// be repeated if the batches are damaged.
 #[derive(Debug)]
 pub(super) struct UncheckedRead {
     pub(super) partition: Arc<Partition>,
@@ -24,15 +24,15 @@ pub(super) struct UncheckedRead {
     pub(super) limit: ReadLimit,
 }
 
-/// A worker job that verifies the unchecked batches of a completed fetch, one partition per step, and then
-/// sends the response.
+/// A worker job that checks the integrity of a completed fetch's unverified batches, one partition per step,
+/// and then sends the response.
 pub(super) struct FetchCheckJob {
     pub(super) broker: BrokerAccess,
     pub(super) responder: Responder,
     pub(super) reply: ClientFetchReply<FetchedBatches>,
     pub(super) isolation: Isolation,
     pub(super) throttle: Duration,
-    /// The number of the reply's partitions that have been processed so far.
+    /// The number of partitions in the fetch's reply that the integrity check has processed so far.
     pub(super) checked: usize,
 }
 

@@ -152,7 +152,8 @@ fn query_coordinator<Q: CoordinatorRequest>(
     }
 }
 
-/// Handles ConsumerGroupHeartbeat.
+/// Handles ConsumerGroupHeartbeat (KIP-848): authorizes the group and the subscribed topics, and passes the
+/// heartbeat to the group's coordinator, which responds with the member's epoch and assignment.
 pub(in crate::api) fn consumer_heartbeat(call: RequestCall<'_>, request: ConsumerGroupHeartbeatRequest) {
     let topics = request.subscribed_topic_names.iter().flatten();
     match heartbeat_context(
@@ -179,8 +180,9 @@ pub(super) fn reject_consumer_heartbeat(responder: Responder, (error_code, error
     responder.send(&ConsumerGroupHeartbeatResponse { error_code, error_message, ..Default::default() });
 }
 
-/// Passes a consumer heartbeat to its coordinator. If the coordinator needs the topics that match a pattern, a
-/// worker finds them and submits the heartbeat again.
+/// Passes a ConsumerGroupHeartbeat request to the group's coordinator and sends its response. If the
+/// coordinator first needs the topics that match the subscription pattern, a worker finds them and submits the
+/// heartbeat again.
 pub(super) fn submit_consumer_heartbeat(
     broker: &BrokerAccess,
     context: HeartbeatContext,
@@ -197,7 +199,9 @@ pub(super) fn submit_consumer_heartbeat(
     });
 }
 
-/// Handles StreamsGroupHeartbeat.
+/// Handles StreamsGroupHeartbeat (KIP-1071): authorizes the group and the topology's topics, and passes the
+/// heartbeat to the group's coordinator. Creates the internal topics that the coordinator reports as missing in
+/// the background.
 pub(in crate::api) fn streams_heartbeat(call: RequestCall<'_>, request: StreamsGroupHeartbeatRequest) {
     let topics = request.topology.iter().flat_map(StreamsTopology::topics);
     match heartbeat_context(
@@ -230,8 +234,8 @@ pub(in crate::api) fn streams_heartbeat(call: RequestCall<'_>, request: StreamsG
     }
 }
 
-/// Queries the coordinators of the groups in `order`, and passes their descriptions to `callback` in that
-/// order.
+/// Sends the request that `make_request` builds to the local coordinators of the group ids in `order`, and
+/// passes each group's description or error to `callback`, in the same order.
 fn describe_groups<Q, G: Send + 'static>(
     broker: &BrokerAccess,
     order: Vec<String>,
@@ -262,8 +266,8 @@ fn authorized_operations_for(broker: &BrokerAccess, group_id: &str, all: i32, ar
     operations
 }
 
-/// Handles ConsumerGroupDescribe. A group that uses a topic which the client may not describe is reported as an
-/// error.
+/// Handles ConsumerGroupDescribe: responds with the members and assignments of each group. A group that is
+/// assigned a topic which the client may not describe is reported as an error.
 pub(in crate::api) fn consumer_describe(call: RequestCall<'_>, request: ConsumerGroupDescribeRequest) {
     let (broker, responder) = (call.broker.clone(), call.responder);
     let authorize = move |group: ConsumerGroup| {
@@ -297,8 +301,8 @@ pub(in crate::api) fn consumer_describe(call: RequestCall<'_>, request: Consumer
     });
 }
 
-/// Handles StreamsGroupDescribe. A group whose topology uses a topic which the client may not describe is
-/// reported as an error.
+/// Handles StreamsGroupDescribe: responds with the members and topology of each group. A group whose topology
+/// uses a topic which the client may not describe is reported as an error.
 pub(in crate::api) fn streams_describe(call: RequestCall<'_>, request: StreamsGroupDescribeRequest) {
     let (broker, responder) = (call.broker.clone(), call.responder);
     let authorize = move |group: DescribedStreamsGroup| {

@@ -1,5 +1,5 @@
-//! Handlers for group requests. Each handler passes its request to the group's coordinator, which runs in the
-//! cell of the group's partition of `__consumer_offsets`.
+//! Handlers for group requests. Each handler passes its request to the group's coordinator, which runs on the
+//! leader of the group's partition of `__consumer_offsets`.
 //!
 //! The first FindCoordinator request creates that topic. A request that names several groups is split by
 //! partition, and [`collect`] merges the replies.
@@ -47,8 +47,8 @@ use std::sync::Arc;
 /// Handles FindCoordinator for groups and transactions. The first request creates the coordinator's internal
 /// topic.
 ///
-/// In Kafka, only brokers look up share coordinators, so that key type is supported only in requests from other
-/// Highwater nodes.
+/// In Kafka, only brokers look up share coordinators. Here that key type never returns a coordinator; a node
+/// sends it only to have `__share_group_state` created.
 pub(super) fn find_coordinator(call: RequestCall<'_>, request: FindCoordinatorRequest) {
     let is_supported = match request.key_type {
         key_type::SHARE => !call.responder.is_client() && call.broker.can_serve_share_groups(),
@@ -122,8 +122,8 @@ fn find_coordinator_response(
     }
 }
 
-/// The kind of client software. Clients differ in which response tells them that transactions are not
-/// supported.
+/// The kind of client software that sent a FindCoordinator request. When transactions are disabled, each kind
+/// needs a different response to report that to its application.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ClientSoftware {
     /// A client from before KIP-511, which sends no software name.
@@ -206,8 +206,8 @@ fn locate_coordinator(
     }
 }
 
-/// Like [`query_coordinator`], for requests that require a non-empty group id. Every broker rejects an empty id
-/// with `InvalidGroupId`, since no coordinator owns it.
+/// Passes `request` to a group's local coordinator like [`query_coordinator`], for requests that require a
+/// non-empty group id. Every broker rejects an empty id with `InvalidGroupId`, since no coordinator owns it.
 fn query_named_group<Q>(
     coordinator: Result<authorization::CoordinatorAccess<'_>, ErrorCode>,
     request: Q,
@@ -238,7 +238,8 @@ fn query_coordinator<Q>(
     }
 }
 
-/// Handles JoinGroup.
+/// Handles JoinGroup: passes the request to the group's coordinator, which responds when the member has joined
+/// the next generation. A session timeout outside the broker's limits is rejected immediately.
 pub(super) fn join(call: RequestCall<'_>, request: JoinGroupRequest) {
     let group_id = request.group_id.clone();
     let coordinator = call.coordinator(Read, &OFFSETS, &group_id);
@@ -262,7 +263,8 @@ pub(super) fn join(call: RequestCall<'_>, request: JoinGroupRequest) {
     query_named_group(coordinator, coordinator_request, call.responder, identity);
 }
 
-/// Handles SyncGroup.
+/// Handles SyncGroup: passes the request to the group's coordinator, which responds with the member's
+/// assignment.
 pub(super) fn sync(call: RequestCall<'_>, request: SyncGroupRequest) {
     let group_id = request.group_id.clone();
     let coordinator_request = SyncGroup(call.responder.version(), request);
@@ -274,7 +276,8 @@ pub(super) fn sync(call: RequestCall<'_>, request: SyncGroupRequest) {
     );
 }
 
-/// Handles Heartbeat.
+/// Handles Heartbeat: passes the request to the group's coordinator, which renews the member's session and
+/// reports whether the group is rebalancing.
 pub(super) fn heartbeat(call: RequestCall<'_>, request: HeartbeatRequest) {
     let group_id = request.group_id.clone();
     let coordinator_request = Heartbeat(call.broker.metadata().image(), request);
@@ -286,7 +289,8 @@ pub(super) fn heartbeat(call: RequestCall<'_>, request: HeartbeatRequest) {
     );
 }
 
-/// Handles LeaveGroup.
+/// Handles LeaveGroup: passes the request to the group's coordinator, which removes the named members from the
+/// group.
 pub(super) fn leave(call: RequestCall<'_>, request: LeaveGroupRequest) {
     let group_id = request.group_id.clone();
     let coordinator_request = LeaveGroup(call.responder.version(), request);
@@ -303,6 +307,8 @@ pub(super) fn leave(call: RequestCall<'_>, request: LeaveGroupRequest) {
 type GroupsByPartition = (Vec<(Arc<Partition>, Vec<String>)>, Vec<(String, ErrorCode)>);
 
 /// Authorizes `operation` on each group, and finds the local partition that hosts the group's coordinator.
+/// Returns the group ids per partition, and separately the groups that are unauthorized or have no local
+/// partition, each with its error.
 fn route_by_partition(broker: &BrokerAccess, operation: Operation, groups: Vec<String>) -> GroupsByPartition {
     let mut groups_by_partition: SortedMap<TopicPartition, (Arc<Partition>, Vec<String>)> = SortedMap::new();
     let mut rejected = Vec::new();
@@ -333,7 +339,9 @@ fn sort_in_request_order<T>(results: &mut [T], order: &[String], group_id: impl 
     results.sort_by_cached_key(|result| indexes.get(group_id(result)).copied());
 }
 
-/// Handles DescribeGroups.
+/// Handles DescribeGroups: queries each group's local coordinator and responds with the descriptions in request
+/// order. A consumer or streams group that uses a topic which the client may not describe is reported as an
+/// error.
 pub(super) fn describe(call: RequestCall<'_>, mut request: DescribeGroupsRequest) {
     let order = std::mem::take(&mut request.groups);
     let (routed, rejected) = route_by_partition(call.broker, Describe, order.clone());

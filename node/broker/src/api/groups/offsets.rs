@@ -32,7 +32,8 @@ use std::sync::Arc;
 /// The first version of OffsetCommit and OffsetFetch that identifies topics by id.
 const TOPIC_IDS_SINCE: i16 = 10;
 
-/// Handles OffsetCommit.
+/// Handles OffsetCommit: passes the offsets of existing partitions that the client may read to the group's
+/// coordinator. The response also has an error for each of the other partitions.
 pub(in crate::api) fn offset_commit(call: RequestCall<'_>, mut request: OffsetCommitRequest) {
     if let Err(code) = call.coordinator(Read, &OFFSETS, &request.group_id) {
         let topics = request.topics.iter().map(|topic| commit_error_topic(topic, code)).collect();
@@ -136,7 +137,9 @@ fn merge<T, K: Ord>(topics: &mut Vec<T>, rejected: Vec<T>, key: impl Fn(&T) -> K
     }
 }
 
-/// Handles OffsetFetch, which names one group before version 8 and several groups from then on.
+/// Handles OffsetFetch: responds with each group's committed offsets for the requested partitions, or for all
+/// topics that the client may describe. The request names one group before version 8, and several groups from
+/// then on.
 pub(in crate::api) fn offset_fetch(call: RequestCall<'_>, request: OffsetFetchRequest) {
     let image = call.metadata().image();
     let version = call.responder.version();
@@ -202,8 +205,9 @@ pub(in crate::api) fn offset_fetch(call: RequestCall<'_>, request: OffsetFetchRe
     }
 }
 
-/// Returns the local partition that hosts the group's coordinator. Fails if this broker has lost its lease,
-/// because another broker may coordinate the group by now.
+/// Returns the local partition that hosts the group's coordinator, for reading committed offsets. Fails if the
+/// client may not describe the group or no local replica is online. Also fails if this broker's lease from the
+/// controller is not valid, because another broker may have become the coordinator and accepted newer commits.
 fn leased_coordinator_partition(broker: &BrokerAccess, group_id: &str) -> Result<Arc<Partition>, ErrorCode> {
     let partition = broker.coordinator(Describe, &OFFSETS, group_id)?.local_partition()?;
     match can_serve_offsets(broker.has_lease()) {
@@ -260,8 +264,9 @@ fn fetch_error_topic(topic: &OffsetFetchRequestTopics, error_code: ErrorCode) ->
     OffsetFetchResponseTopics { name: topic.name.clone(), topic_id: topic.topic_id, partitions }
 }
 
-/// Whether the offsets belong to the topic that currently has this name, and not to a deleted predecessor
-/// (OF-06). Also fills in the topic's id.
+/// Sets the id in `topic` to that of the topic that currently has its name, and returns whether the offsets
+/// belong to that topic. Returns `false` for the offsets of a deleted topic, which must not apply to a new
+/// topic of the same name (OF-06). Offsets that were stored without a topic id count as current.
 fn is_current(image: &MetadataImage, topic: &mut OffsetFetchResponseTopics) -> bool {
     let Some(known) = image.topic(&topic.name) else { return false };
     let id = Uuid(known.id.0);
@@ -308,7 +313,8 @@ fn offset_fetch_response(mut groups: Vec<OffsetFetchResponseGroup>, version: i16
     }
 }
 
-/// Handles OffsetDelete (KIP-496).
+/// Handles OffsetDelete: has the group's coordinator delete the committed offsets of the requested partitions
+/// (KIP-496). Partitions that do not exist or that the client may not read get an error.
 pub(in crate::api) fn offset_delete(call: RequestCall<'_>, mut request: OffsetDeleteRequest) {
     let image = call.metadata().image();
     let mut rejected = Vec::new();

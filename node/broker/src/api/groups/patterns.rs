@@ -24,7 +24,7 @@ pub(super) struct PatternMatchJob {
 pub(super) enum PatternMatchState {
     Uncompiled(String),
     Matching(PatternMatcher),
-    /// The pattern failed to compile. Holds the error message.
+    /// The consumer's subscription pattern is not a valid regular expression. Holds the error message.
     Invalid(String),
 }
 

@@ -24,7 +24,8 @@ use highwater_protocol::messages::{
 };
 use std::convert::identity;
 
-/// Handles ShareGroupHeartbeat. The first member's heartbeat creates the internal topic `__share_group_state`.
+/// Handles ShareGroupHeartbeat: authorizes the group and the subscribed topics, and passes the heartbeat to the
+/// group's coordinator. First creates the internal topic `__share_group_state` if it is missing.
 pub(in crate::api) fn heartbeat(call: RequestCall<'_>, request: ShareGroupHeartbeatRequest) {
     if !call.broker.can_serve_share_groups() {
         return call.responder.send(&ShareGroupHeartbeatResponse {
@@ -56,8 +57,8 @@ pub(in crate::api) fn heartbeat(call: RequestCall<'_>, request: ShareGroupHeartb
     with_state_topic(call, move |responder| submit_heartbeat(&broker, context, request, responder));
 }
 
-/// Creates `__share_group_state` if it is missing, and calls `respond` once the topic exists or the wait times
-/// out.
+/// Calls `respond` once `__share_group_state` exists. If the topic is missing, requests its creation first, and
+/// also calls `respond` if that fails or times out.
 pub(super) fn with_state_topic(call: RequestCall<'_>, respond: impl FnOnce(Responder) + Send + 'static) {
     match !call.broker.has_coordinator_topic(&SHARE_STATE) {
         true => call.create_topics_then(vec![SHARE_STATE.name.to_owned()], respond),
@@ -81,7 +82,9 @@ fn submit_heartbeat(
     );
 }
 
-/// Handles ShareGroupDescribe.
+/// Handles ShareGroupDescribe: queries each group's local coordinator and responds with the members and
+/// assignments in request order. A group that is assigned a topic which the client may not describe is reported
+/// as an error.
 pub(in crate::api) fn describe(call: RequestCall<'_>, request: ShareGroupDescribeRequest) {
     let order = request.group_ids.clone();
     let (routed, rejected) = route_by_partition(call.broker, Describe, request.group_ids);

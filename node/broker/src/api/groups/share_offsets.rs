@@ -30,7 +30,8 @@ use highwater_protocol::{ErrorCode, Uuid};
 /// The start offset and lag that are reported when a share group has no value for a partition.
 const UNKNOWN_OFFSET: i64 = -1;
 
-/// Handles DescribeShareGroupOffsets.
+/// Handles DescribeShareGroupOffsets: responds with each share group's persisted start offset and lag for the
+/// requested partitions, or for all partitions that have state and that the client may describe.
 pub(in crate::api) fn describe(call: RequestCall<'_>, request: DescribeShareGroupOffsetsRequest) {
     let responder = call.responder;
     let order: Vec<String> = request.groups.iter().map(|group| group.group_id.clone()).collect();
@@ -207,8 +208,9 @@ fn offset_change_error(group_id: &str, members: Result<usize, ErrorCode>) -> Opt
     members.err().map(|code| (code, reason))
 }
 
-/// Handles AlterShareGroupOffsets. Creates the group if it does not exist, so that its first member starts at
-/// the given offsets.
+/// Handles AlterShareGroupOffsets: resets the start offsets of a share group that has no members. Creates the
+/// group if it does not exist and the request names an existing, authorized topic, so that the group's first
+/// member starts at the given offsets.
 pub(in crate::api) fn alter(call: RequestCall<'_>, request: AlterShareGroupOffsetsRequest) {
     if !call.broker.can_serve_share_groups() {
         let rejection = (ErrorCode::UnsupportedVersion, NOT_FINALIZED.to_owned());
@@ -354,7 +356,8 @@ fn notify_leaders(broker: &BrokerAccess, changed: Vec<ShareKey>, callback: impl 
     }
 }
 
-/// Handles DeleteShareGroupOffsets.
+/// Handles DeleteShareGroupOffsets: deletes a share group's persisted state for the requested topics, and
+/// notifies the partitions' leaders. Fails if the group has members.
 pub(in crate::api) fn delete(call: RequestCall<'_>, request: DeleteShareGroupOffsetsRequest) {
     let (broker, responder) = (call.broker.clone(), call.responder);
     query_member_count(call.broker, Operation::Delete, &request.group_id.clone(), move |members| {
@@ -396,7 +399,8 @@ pub(in crate::api) fn delete(call: RequestCall<'_>, request: DeleteShareGroupOff
 }
 
 /// Deletes a share group's persisted state for `topics`, or for all topics if `None`, and notifies the leaders
-/// of the share partitions in `keys`. `callback` receives the error code of the deletion.
+/// of the share partitions in `keys`. `callback` receives the deletion's error code, which is `ErrorCode::None`
+/// on success.
 fn delete_state(
     broker: &BrokerAccess,
     group_id: String,
@@ -413,8 +417,9 @@ fn delete_state(
 
 /// Deletes the persisted state of each of `groups` that is a share group without members.
 ///
-/// `callback` receives two lists: the groups whose deletion can proceed, including all groups that were
-/// skipped, and the groups whose state could not be deleted, each with its error.
+/// `callback` receives two lists: the groups that DeleteGroups can now pass to their coordinators, including
+/// all groups that are not empty share groups, and the groups whose state could not be deleted, each with its
+/// error.
 pub(super) fn delete_state_of_empty_groups(
     broker: &BrokerAccess,
     groups: Vec<String>,

@@ -21,7 +21,9 @@ const IMPLICIT_ADD_OFFSETS_SINCE: i16 = 5;
 /// The first TxnOffsetCommit version that identifies topics by id instead of by name (KIP-1319).
 const TOPIC_IDS_SINCE: i16 = 6;
 
-/// Handles TxnOffsetCommit.
+/// Handles TxnOffsetCommit: authorizes the transactional id, the group and the topics, and has the group's
+/// coordinator commit the offsets as part of the producer's transaction. They take effect when the transaction
+/// commits.
 pub(in crate::api) fn txn_offset_commit(call: RequestCall<'_>, mut request: TxnOffsetCommitRequest) {
     let (version, id) = (call.responder.version(), std::mem::take(&mut request.transactional_id));
     let transaction = transactions::authorize_transaction(&call, &id, IMPLICIT_ADD_OFFSETS_SINCE);
