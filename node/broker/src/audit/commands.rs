@@ -1,5 +1,5 @@
 //! Describes Highwater's own Mirror and Restore requests for the audit log. Their payloads are opaque in the
-//! protocol schema, so `Transcript` cannot decode them.
+//! protocol schema, so `MessageTranscript` cannot render them.
 
 use super::AuditOutcome;
 use bytes::Bytes;
@@ -15,8 +15,8 @@ use serde_json::{Value, json};
 /// not been authorized yet.
 const COMMAND_BYTES_MAX: usize = 1 << 20;
 
-/// Returns the change that a Mirror request attempts as JSON, or `None` if it changes nothing. Omits the
-/// mirror's client settings, which contain its password.
+/// Returns the change that a Mirror request attempts as JSON, or `None` if the request is read-only or
+/// malformed. Omits the mirror's client settings, which contain its password.
 pub(super) fn describe_mirror_request(body: &Bytes) -> Option<Value> {
     use mirror::MirrorControlRequest::*;
     let request = MirrorRequest::from_bytes(body, MirrorRequest::VERSION).ok()?;
@@ -56,8 +56,8 @@ fn definition(name: &str, mirror: &Mirror) -> Value {
     })
 }
 
-/// Returns the change that a Restore request attempts as JSON, or `None` if it changes nothing. Only counts the
-/// metadata records, because they contain credentials.
+/// Returns the change that a Restore request attempts as JSON, or `None` if the request is read-only or
+/// malformed. Gives only the number of metadata records, because they contain credentials.
 pub(super) fn describe_restore_request(body: &Bytes) -> Option<Value> {
     use backup::BackupControlRequest::*;
     if body.len() > COMMAND_BYTES_MAX {
@@ -81,8 +81,9 @@ pub(super) fn describe_restore_request(body: &Bytes) -> Option<Value> {
     }
 }
 
-/// Describes a command that this node does not decode by its size. It still needs a line, because the
-/// controller may execute it, for example if it comes from a later release.
+/// Returns JSON with only the size of a Mirror or Restore request whose command is too large or unknown to this
+/// node. The request still needs an audit line, because the controller may execute it, for example if it comes
+/// from a later release.
 fn describe_undecoded(body: &Bytes) -> Value {
     json!({ "unread_bytes": body.len() })
 }

@@ -79,8 +79,9 @@ impl AuditOutcome {
 pub(crate) struct AuditLine {
     actor: AuditActor,
     action: &'static str,
-    /// The request as JSON, with secrets removed. `response` has the same format.
+    /// The request as JSON, with secrets removed.
     request: String,
+    /// The response as JSON, with secrets removed. `None` if the audit line omits the response.
     response: Option<String>,
     /// The outcome to log. `None` suppresses the line.
     outcome: Option<AuditOutcome>,
@@ -124,7 +125,8 @@ impl Drop for AuditLine {
     }
 }
 
-/// Writes the audit line for a change that the web UI denies itself, and that therefore reaches no broker.
+/// Writes the audit line for a change request that the web UI itself denies, and that therefore reaches no
+/// broker.
 pub fn log_web_ui_denial(user: &crate::security::UiUser, request: &serde_json::Value) {
     let mut line = AuditLine::new(user.actor(), "WebUI", request.to_string());
     line.outcome = Some(AuditOutcome::Denied);

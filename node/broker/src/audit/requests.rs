@@ -44,12 +44,16 @@ pub(crate) struct ConnectionAuditState {
     /// Whether the connection acts for a web UI user. If so, all its Produce and OffsetCommit requests are
     /// audited.
     is_web_ui: bool,
-    /// The hash of the group id in the latest commit from outside a group. `commit_count` counts the
-    /// consecutive commits to that group, and `last_commit_at` is the time of the latest.
+    /// The hash of the group id in the connection's latest OffsetCommit from a non-member. Used to detect a
+    /// series of commits to one group, which indicates a consumer and not an offset reset.
     commit_group_hash: u64,
+    /// The number of consecutive non-member commits to one group, each at most [`COMMIT_PAUSE_MAX`] after the
+    /// previous one.
     commit_count: u32,
+    /// The time of the connection's latest OffsetCommit from a non-member.
     last_commit_at: Instant,
-    /// The hash of the latest mirror or backup command. Clients resend such a command until it completes.
+    /// The hash of the connection's latest mirror or backup command. Clients resend such a command until it
+    /// completes, and repeats that are still running get no audit line.
     last_command_hash: Option<u64>,
 }
 
@@ -69,8 +73,8 @@ impl ConnectionAuditState {
         }
     }
 
-    /// Counts an OffsetCommit, and returns whether it looks like an offset reset by a tool rather than a
-    /// consumer's commit.
+    /// Counts an OffsetCommit, and returns whether it looks like an offset reset by a tool: it comes from a
+    /// non-member, and is among the first [`CONSUMER_COMMIT_THRESHOLD`] of a series of commits to one group.
     fn track_commit(&mut self, raw: &RawRequest, now: Instant) -> bool {
         let Some(group) = non_member_commit_group(raw).map(digest) else { return false };
         let continues_series =
@@ -113,7 +117,7 @@ impl ConnectionAuditState {
         }))
     }
 
-    /// Starts the audit line for the automatic creation of a topic.
+    /// Starts the audit line for the automatic creation of a topic. Returns `None` if auditing is disabled.
     pub(crate) fn start_auto_create_line(
         actor: AuditActor,
         raw: &RawRequest,
@@ -199,8 +203,9 @@ pub(crate) struct PendingAuditLine {
 }
 
 impl PendingAuditLine {
-    /// Derives the outcome from the response and writes the audit line, unless the line is redundant. `frame`
-    /// starts with the response header.
+    /// Derives the outcome from the response and writes the audit line. `frame` starts with the response
+    /// header. Writes nothing for a dry run that was not denied, a repeated command that is still running, or a
+    /// failed automatic topic creation.
     pub(crate) fn finish(mut self, frame: &Bytes) {
         let outcome = self.decode_outcome(frame).unwrap_or(AuditOutcome::Unknown);
         // Tools validate a change before they make it, so a denied dry run may be the only trace of an attempt.

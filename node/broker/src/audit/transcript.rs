@@ -33,8 +33,8 @@ const HIDDEN: &str = "[hidden]";
 /// A request or response rendered as JSON, with the facts that determine its audit outcome.
 #[derive(Debug, Default)]
 pub(super) struct MessageTranscript {
-    /// The message as JSON, truncated shortly after [`TEXT_BYTES_MAX`] bytes. The other fields cover the entire
-    /// message.
+    /// The message as JSON, truncated shortly after [`TEXT_BYTES_MAX`] bytes. The rest of a longer message is
+    /// still decoded for its error codes.
     pub(super) json: String,
     /// The distinct error codes in the message.
     pub(super) errors: Vec<ErrorCode>,
@@ -153,7 +153,8 @@ impl<'a> Transcriber<'a> {
         }
         self.is_in_omitted_field = was_omitted;
         self.put(&'}');
-        // A successful outer error code says nothing about nested parts that have their own error codes.
+        // A successful outer error code does not imply success for nested parts that have their own error
+        // codes.
         let is_innermost = self.codes_read == codes_before + 1;
         self.transcript.has_success |= is_innermost && own_code == Some(ErrorCode::None);
         self.skip_tagged_fields()
@@ -256,8 +257,8 @@ impl<'a> Transcriber<'a> {
     }
 }
 
-/// Whether a setting's value may appear in the audit log. The value of an unknown setting is hidden, because
-/// the name may be a misspelt password setting.
+/// Whether a setting's value may appear in the audit log: the setting is known and not sensitive, and the value
+/// is not a URL that may contain credentials. An unknown name may be a misspelt password setting.
 fn is_public(name: &str, value: &str) -> bool {
     let is_url_with_credentials = value.contains("://") && value.contains(['@', '?']);
     if is_url_with_credentials || name.len() > STRING_BYTES_MAX {

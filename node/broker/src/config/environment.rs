@@ -63,7 +63,9 @@ pub(super) enum VariableSource {
     Highwater,
 }
 
-/// Returns the convention under which a variable is a setting, or `None` if the variable is not a setting.
+/// Returns the naming convention that an environment variable follows. Returns `None` if it has neither the
+/// `HIGHWATER_` nor the `KAFKA_` prefix, or is known not to be a setting. Does not check that the setting
+/// exists.
 pub(super) fn variable_source(variable: &str, value: &str) -> Option<VariableSource> {
     let source = match (variable.strip_prefix(HIGHWATER_PREFIX), variable.strip_prefix(KAFKA_PREFIX)) {
         (Some(_), _) => VariableSource::Highwater,
@@ -92,8 +94,8 @@ pub(super) fn setting_name(variable: &str) -> String {
     name
 }
 
-/// Whether Kubernetes injected the variable to announce a service. A service named `kafka` yields
-/// `KAFKA_SERVICE_HOST`, `KAFKA_PORT=tcp://...` and others in every container.
+/// Whether Kubernetes injected the variable to announce a service, and it does not also name a broker setting.
+/// A service named `kafka` yields `KAFKA_SERVICE_HOST`, `KAFKA_PORT=tcp://...` and others in every container.
 fn is_kubernetes_service_variable(variable: &str, value: &str) -> bool {
     let has = |part: &str| variable.contains(part);
     let is_link = variable.ends_with("_SERVICE_HOST")

@@ -5,7 +5,7 @@
 //! | --- | --- |
 //! | one client listener | the listener moves to that address and keeps its name |
 //! | several client listeners | the one with the same port moves, else PLAINTEXT, else the first; the others are not opened |
-//! | only an advertised address | it is still advertised, because whoever starts a container knows its external address |
+//! | only an advertised address | it is still advertised, because it is usually a container's external address |
 //! | an advertised address with `listeners`, in the same file or both in variables | it belongs to that listener's address, and is dropped with it |
 //!
 //! Controller listeners are unchanged. Each configured address that is dropped causes a warning with the
@@ -18,7 +18,8 @@ use highwater_host::{CLIENT_PORT, HostPort};
 
 const LISTENERS: &str = "listeners";
 const ADVERTISED: &str = "advertised.listeners";
-/// The listener name that applies when the configuration names none.
+/// The listener name that applies when the configuration names none. Also the name of the plaintext security
+/// protocol.
 const DEFAULT_LISTENER: &str = "PLAINTEXT";
 
 /// One `NAME://HOST:PORT` entry of `listeners` or `advertised.listeners`, as configured.
@@ -85,7 +86,8 @@ impl ConfigLoader {
     }
 
     /// Applies `--advertise HOST:PORT`, optionally prefixed with a listener name, which sets the address
-    /// advertised to that listener's clients.
+    /// advertised to that listener's clients. Without a prefix it applies to the only client listener, or else
+    /// to PLAINTEXT; if there are several and none is PLAINTEXT, it records an error.
     #[must_use]
     pub fn advertise(mut self, address: &str) -> Self {
         let (clients, _) = self.endpoints(LISTENERS);
@@ -168,8 +170,9 @@ impl ConfigLoader {
         chosen.map_or_else(|| DEFAULT_LISTENER.to_owned(), |endpoint| endpoint.name.clone())
     }
 
-    /// Returns the listener called `name` if `listeners` and `advertised.listeners` come from the same source,
-    /// so that the advertised address belongs to it.
+    /// Returns the entry of `listeners` called `name`, but only if the settings `listeners` and
+    /// `advertised.listeners` come from the same source, such as one file. The advertised address then belongs
+    /// to that entry, and must be dropped if `--listen` moves it.
     fn listener_configured_with<'a>(
         &self,
         name: &str,

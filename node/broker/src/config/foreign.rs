@@ -4,8 +4,8 @@
 use super::toml_file;
 use std::path::Path;
 
-/// Identifies the kind of file that `text` is, with advice for the user. Returns `None` if the kind is
-/// uncertain.
+/// Describes what kind of file `text` is (YAML, a client's settings and so on), with advice, for the error
+/// about a configuration file without broker settings. Returns `None` if the kind is not recognized.
 pub(super) fn describe_format(text: &str, path: &Path) -> Option<&'static str> {
     let text = text.trim_start();
     let lines = || text.lines().filter(|line| !line.trim().is_empty() && !line.trim_start().starts_with('#'));

@@ -1,4 +1,4 @@
-//! Parses the settings of the HTTP port for records.
+//! Parses the settings of the HTTP API for producing and consuming records.
 
 use super::effective;
 use highwater_core::config::{ConfigMap, parse_long, split_list};
@@ -6,13 +6,14 @@ use std::time::Duration;
 
 const ORIGINS: &str = "highwater.http.origins";
 
-/// The limits, timeouts and allowed origins of the HTTP port for records. They cannot change while the node
-/// runs.
+/// The limits, timeouts and allowed CORS origins of the HTTP API for producing and consuming records. They
+/// cannot change while the node runs.
 #[derive(Clone, Debug)]
 pub struct HttpSettings {
-    /// The allowed origins, from `highwater.http.origins`, in the form that browsers send.
+    /// The CORS origins allowed by `highwater.http.origins`, normalized to the form of a browser's `Origin`
+    /// header. `*` allows all.
     origins: Vec<String>,
-    /// The maximum size of a request, from `highwater.http.max.request.bytes`.
+    /// The maximum size of an HTTP request in bytes, from `highwater.http.max.request.bytes`.
     pub request_bytes_max: usize,
     /// The timeout of a request, from `highwater.http.request.timeout.ms`.
     pub request_timeout: Duration,
@@ -49,13 +50,13 @@ impl HttpSettings {
         }
     }
 
-    /// Whether web pages of this origin may use the port.
+    /// Whether CORS allows web pages from `origin` to use the HTTP API for records.
     pub fn allows_origin(&self, origin: &str) -> bool {
         self.origins.iter().any(|allowed| allowed == "*" || allowed.eq_ignore_ascii_case(origin))
     }
 
-    /// Whether every website can use the port. Allowing `null` is enough, because any page can assume that
-    /// origin in a sandboxed frame.
+    /// Whether CORS allows every website to use the HTTP API for records. Allowing `null` is enough, because
+    /// any page can assume that origin in a sandboxed frame.
     pub(super) fn allows_any_site(&self) -> bool {
         self.allows_origin("null")
     }

@@ -12,15 +12,17 @@ const MAPPING_RULES: [&str; 1] = ["ssl.principal.mapping.rules"];
 /// client listeners.
 #[derive(Clone, Debug, Default)]
 pub struct HttpAccess {
-    /// The listener name under which the port can have its own `ssl` settings.
+    /// The listener name (`ADMIN`, `SCHEMAS` or `HTTP`) under which the HTTP port can have its own `ssl`
+    /// settings.
     pub port: &'static str,
     /// Whether a client without a password, token or certificate is rejected. If not, the client acts as
     /// `User:ANONYMOUS`.
     pub needs_login: bool,
     /// The client listeners whose users may authenticate at this port.
     pub listeners: Vec<String>,
-    /// The listener whose trust store the port uses to request client certificates. `None` if the port has its
-    /// own `ssl.client.auth`, or no listener requests certificates.
+    /// The listener whose trust store the HTTP port uses to request client certificates; this is the port's own
+    /// listener name if it overrides the trust store. `None` if the port has its own `ssl.client.auth` or no
+    /// client listener requests certificates, and always for the web UI.
     pub trust_store_listener: Option<String>,
 }
 
@@ -28,9 +30,11 @@ pub struct HttpAccess {
 /// can change while the node runs.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct AuthMethods<'a> {
-    /// The listeners whose passwords and tokens are sufficient on their own.
+    /// The client listeners whose passwords and tokens authenticate a user at the HTTP port without a client
+    /// certificate.
     pub(crate) credentials: Vec<&'a str>,
-    /// The listeners whose passwords and tokens are accepted only together with a client certificate.
+    /// The client listeners whose passwords and tokens the HTTP port accepts only together with a client
+    /// certificate.
     pub(crate) certified_credentials: Vec<&'a str>,
     /// Whether a client certificate alone authenticates a user.
     pub(crate) accepts_certificate: bool,
@@ -69,8 +73,8 @@ impl HttpAccess {
         }
     }
 
-    /// Returns the access table's description, with advice, for a port that accepts no authentication method at
-    /// all.
+    /// Returns the operator-facing description of who may connect to an HTTP port that accepts no
+    /// authentication method at all, with advice on fixing its settings.
     pub(crate) fn locked_out_description(&self) -> String {
         format!(
             "nobody, until it requests the certificates that the listeners require: remove its own listener.name.{}.ssl.client.auth \
@@ -132,7 +136,8 @@ impl AuthMethods<'_> {
         self.accepts_certificate || !self.certified_credentials.is_empty()
     }
 
-    /// Describes the credentials that a client must present.
+    /// Describes the credentials that a client must present, for use in messages. Meaningful only if at least
+    /// one method is accepted.
     pub(crate) fn description(&self) -> &'static str {
         match (self.credentials.is_empty(), self.accepts_certificate) {
             (false, false) => "a password or a token",
@@ -151,8 +156,9 @@ fn client_auth(listener: ListenerSettings<'_>) -> ClientAuth {
 mod tests {
     use super::*;
 
-    /// Returns the listeners whose passwords are accepted without a certificate, the listeners whose passwords
-    /// need a certificate, and whether a certificate alone is sufficient.
+    /// Returns the authentication methods of the schema registry's port under the given protocol map and
+    /// settings (`@` abbreviates `listener.name.`): the listeners whose passwords are accepted without a
+    /// certificate, those whose passwords need one, and whether a certificate alone is sufficient.
     fn accepted(protocols: &str, settings: &str) -> (String, String, bool) {
         let mut fixed = ConfigMap::new();
         fixed.insert("listener.security.protocol.map".to_owned(), protocols.to_owned());

@@ -61,8 +61,8 @@ fn listener_with_client_auth(variable: &str) -> Option<&str> {
 type SaslAccount = (String, String);
 
 impl ConfigLoader {
-    /// Derives settings from the container images' variables. All other settings must already have been
-    /// collected.
+    /// Derives listeners, TLS stores and SASL users from environment variables, as the startup scripts of
+    /// Kafka's container images do. All other settings must already have been collected.
     pub(super) fn apply_image_conventions(&mut self) {
         self.derive_listeners();
         let variables = std::mem::take(&mut self.image_variables);
@@ -81,8 +81,9 @@ impl ConfigLoader {
         }
     }
 
-    /// Derives `listeners` from `KAFKA_ADVERTISED_LISTENERS` as Apache's and Confluent's images do: without
-    /// `KAFKA_LISTENERS`, they listen at each advertised port on all interfaces.
+    /// Derives `listeners` from `KAFKA_ADVERTISED_LISTENERS` as Apache's and Confluent's images do: each
+    /// advertised port is bound on all interfaces. Keeps a `listeners` value from a variable or flag, and one
+    /// from a file that has every advertised listener.
     fn derive_listeners(&mut self) {
         let origin = SettingOrigin::Environment(ADVERTISED_VARIABLE.to_owned());
         let Some((text, actual_origin)) = self.settings.get("advertised.listeners") else { return };
@@ -260,7 +261,8 @@ impl ConfigLoader {
     }
 }
 
-/// Builds a JAAS entry with the node's own account and the users of the PLAIN mechanism.
+/// Builds a `PlainLoginModule` JAAS entry from `own`, the account with which the node logs in, and `users`, the
+/// accounts that it accepts.
 fn jaas_entry(own: Option<&SaslAccount>, users: &[SaslAccount]) -> String {
     let mut entry = "org.apache.kafka.common.security.plain.PlainLoginModule required".to_owned();
     if let Some((name, password)) = own {

@@ -22,6 +22,7 @@ pub enum PortKind {
     Clients(String),
     /// The peer listener, to which other nodes connect.
     Nodes,
+    /// The web UI, on the admin port.
     WebUi,
     /// Metrics and health checks, which share the admin port with the web UI.
     Metrics,
@@ -50,7 +51,8 @@ impl Serialize for PortKind {
     }
 }
 
-/// One row of the [`ListenerAccessTable`]: who may connect to a port, and with which permissions.
+/// One row of the [`ListenerAccessTable`]: who may connect to one of the node's ports, and with which
+/// permissions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct PortAccess {
     /// The service that the port provides.
@@ -94,7 +96,8 @@ pub struct ListenerAccessTable {
     pub schemas: HttpAccess,
     /// The authentication rules of the HTTP port for records.
     pub http: HttpAccess,
-    /// Whether at least one client listener requires authentication, or ACLs are enabled.
+    /// Whether at least one client listener requires authentication, or ACLs are enabled. If so, ports that
+    /// allow anonymous access cause a warning.
     has_client_restrictions: bool,
 }
 
@@ -108,7 +111,8 @@ pub const HTTP_LISTENER: &str = "HTTP";
 const EVERYTHING: &str = "everything";
 
 impl ListenerAccessTable {
-    /// Derives the table from all other fields of the configuration.
+    /// Derives each port's authentication requirements and permissions from the node's configuration. Ignores
+    /// `config.access`, in which the caller stores the result.
     pub(super) fn from_config(config: &NodeConfig) -> Self {
         let fixed = &config.fixed;
         let has_acls = Authorizer::from_config(fixed).is_some();
@@ -159,7 +163,8 @@ impl ListenerAccessTable {
         self.rows.iter().find(|access_row| access_row.port == *port)
     }
 
-    /// Records the address that a port was actually bound to.
+    /// Records the address that a port was actually bound to, for display. Does nothing if the port is
+    /// disabled.
     pub fn set_bound_address(&mut self, port: &PortKind, address: impl fmt::Display) {
         if let Some(access_row) = self.rows.iter_mut().find(|access_row| access_row.port == *port) {
             access_row.address = address.to_string();
@@ -267,7 +272,8 @@ fn http_row(
     acl_governed_row(fixed, port, address.to_string(), has_tls, required_credentials)
 }
 
-/// Builds the row of a port on which each user has their own permissions, according to the ACLs.
+/// Describes who may connect to a client listener or HTTP port, where the ACLs decide each user's permissions.
+/// `required_credentials` is `None` if the port accepts anonymous clients.
 fn acl_governed_row(
     fixed: &ConfigMap,
     port: PortKind,
@@ -331,7 +337,7 @@ fn admin_has_tls(fixed: &ConfigMap) -> bool {
 
 fn ui_users(fixed: &ConfigMap, listeners: Vec<String>) -> Option<HttpAccess> {
     // Health probes share this port, and a certificate request could fail their handshakes. So the port
-    // requests client certificates only if its own `ssl.client.auth` says so.
+    // requests client certificates only if its own `ssl.client.auth` enables that.
     let access =
         HttpAccess { port: ADMIN_LISTENER, needs_login: true, listeners, trust_store_listener: None };
     let methods = access.auth_methods(ListenerSettings::fixed(fixed, ADMIN_LISTENER));

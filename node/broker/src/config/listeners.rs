@@ -41,7 +41,7 @@ pub(super) fn parse(settings: RawListenerSettings<'_>) -> Result<Vec<Listener>, 
     // A controller listener has no default port.
     let port = |name: &str| (!is_controller(name)).then_some(CLIENT_PORT);
     let listeners = endpoints(LISTENERS, settings.listeners, port)?;
-    // An advertised address without a port gets port 0, which stands for the listener's own port.
+    // An advertised address without a port gets port 0, which means the listener's own port.
     let advertised = endpoints(ADVERTISED, settings.advertised, |_| Some(0))?;
     let is_known = |name: &String| listeners.iter().any(|(known, _)| known == name);
     if let Some((name, _)) = advertised.iter().find(|(name, _)| !is_known(name)) {
@@ -67,8 +67,9 @@ pub(super) fn parse(settings: RawListenerSettings<'_>) -> Result<Vec<Listener>, 
     Ok(clients)
 }
 
-/// Parses a list of `NAME://HOST:PORT` entries into listener names and addresses. `port` returns the default
-/// port for a listener's entry, or `None` if the entry must have a port.
+/// Parses a list of `NAME://HOST:PORT` entries into upper-case listener names and addresses. `port` returns the
+/// default port for a listener's entry, or `None` if the entry must have a port. Rejects duplicate names and,
+/// in `listeners`, duplicate addresses.
 pub(super) fn endpoints(
     setting: &'static str,
     text: &str,

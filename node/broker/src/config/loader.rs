@@ -14,8 +14,8 @@ const JAVA_OPTIONS: &str = "KAFKA_OPTS";
 /// The maximum size of a configuration file. A larger file was almost certainly passed by mistake.
 const FILE_BYTES_MAX: usize = 1 << 20;
 
-/// The length from which an unknown name without dots is assumed to be a stray line of a PEM key. It is shorter
-/// than a PEM line and longer than any word in a setting's name.
+/// The length from which an unknown setting name without dots is assumed to be a stray line of a PEM key, and
+/// is kept out of the log. It is shorter than a PEM line and longer than any word in a setting's name.
 const PEM_LINE_BYTES: usize = 32;
 /// The maximum number of unknown names listed in the error about a file without broker settings.
 const REPORTED_UNKNOWN_MAX: usize = 5;
@@ -32,7 +32,8 @@ pub struct ConfigLoader {
     pub(super) dropped_advertised: SortedMap<String, String>,
     /// The `-DNAME=VALUE` options in `KAFKA_OPTS`.
     pub(super) java_properties: ConfigMap,
-    /// The variables from which the container images' scripts derive security settings.
+    /// The security variables of Kafka's container images, such as `KAFKA_CLIENT_USERS`, by name. `finish`
+    /// derives TLS and SASL settings from them.
     pub(super) image_variables: ConfigMap,
 }
 
@@ -53,7 +54,8 @@ impl ConfigLoader {
         if is_toml { self.toml(&text, path) } else { self.properties(&text, path) }
     }
 
-    /// Adds the text of a `.properties` file.
+    /// Adds the settings in the text of a `.properties` file; unknown names cause warnings. Fails on a syntax
+    /// error, or if the file has entries but none is a broker setting.
     pub(crate) fn properties(mut self, text: &str, path: &Path) -> Result<Self, ConfigError> {
         let reject = |reason: String| Err(ConfigError(vec![format!("{}: {reason}", path.display())]));
         let parsed = properties::parse(text);
@@ -90,7 +92,8 @@ impl ConfigLoader {
         Ok(self)
     }
 
-    /// Adds the text of a TOML file.
+    /// Adds the settings in the text of a TOML file. Fails if the text cannot be parsed; unknown names are
+    /// reported later, by [`ConfigLoader::finish`].
     pub(crate) fn toml(mut self, text: &str, path: &Path) -> Result<Self, ConfigError> {
         let entries = toml_file::parse(text)
             .map_err(|error| ConfigError(vec![format!("{}: {error}", path.display())]))?;
@@ -139,8 +142,8 @@ impl ConfigLoader {
         self
     }
 
-    /// Reads the system properties in `KAFKA_OPTS`. Like Kafka's scripts, splits at whitespace regardless of
-    /// quotes.
+    /// Records the Java system properties in `KAFKA_OPTS`, and takes the path of the JAAS file from
+    /// `java.security.auth.login.config`. Like Kafka's scripts, splits at whitespace regardless of quotes.
     fn add_java_options(&mut self, options: &str) {
         for option in options.split_whitespace() {
             if let Some((name, value)) = option.strip_prefix("-D").and_then(|option| option.split_once('=')) {
@@ -213,7 +216,8 @@ impl ConfigLoader {
 }
 
 impl SettingOrigin {
-    /// Whether both origins belong to the same source, so that neither is meant to override the other.
+    /// Whether two settings come from the same source, so that neither is meant to override the other: the same
+    /// file, environment variables of the same convention (`HIGHWATER_` or `KAFKA_`), or the command line.
     pub(super) fn is_same_source(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::File(path, _), Self::File(other, _)) => path == other,

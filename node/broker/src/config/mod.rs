@@ -102,12 +102,12 @@ enum SettingError {
     Address { setting: String, reason: String },
 }
 
-/// The address of the admin port, which serves metrics, health checks and the web UI.
+/// Selects where the admin port listens, if at all. The port serves metrics, health checks and the web UI.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AdminListener {
-    /// Listen on loopback, at the default port or, if that is in use, at a free port.
+    /// Bind the admin port on loopback, at the default port number or, if that is in use, at a free one.
     Default,
-    /// Listen at exactly this address, with no fallback.
+    /// Bind the admin port at exactly this address, with no fallback.
     At(HostPort),
     /// The admin port is disabled.
     None,
@@ -133,11 +133,14 @@ pub struct NodeConfig {
     pub admin_may_write: bool,
     /// The schema registry's address, from `highwater.schemas.listener`. `None` if disabled.
     pub schemas: Option<HostPort>,
-    /// The address of the HTTP port for records, from `highwater.http.listener`. `None` if disabled.
+    /// The address of the HTTP API for producing and consuming records, from `highwater.http.listener`. `None`
+    /// if disabled.
     pub http: Option<HostPort>,
     /// The bind address for connections from other nodes, from `highwater.peer.listener`.
     pub peer: HostPort,
-    /// The address that other nodes use to reach this node, from `highwater.peer.advertised.listener`.
+    /// The address that other nodes use to reach this node, from `highwater.peer.advertised.listener`, Kafka's
+    /// advertised controller listener, or this node's entry in the voter list. `None` if none of them gives
+    /// one.
     pub peer_advertised: Option<HostPort>,
     /// The statically configured controllers, from `controller.quorum.voters`.
     pub voters: Vec<InitialController>,
@@ -254,8 +257,9 @@ impl ConfigLoader {
         Ok(config.with_access_table())
     }
 
-    /// Returns the address of a port that only brokers open. On a controller-only node the setting causes a
-    /// warning and not an error, because controllers often share the brokers' file.
+    /// Returns the address that `setting` gives for a port that only brokers open. Returns `None` if the port
+    /// is disabled, the address is invalid (recording an error), or the node is not a broker. The last case is
+    /// only a warning, because controllers often share the brokers' file.
     fn broker_only_listener(
         &mut self,
         fixed: &ConfigMap,
@@ -271,7 +275,8 @@ impl ConfigLoader {
         Some(address)
     }
 
-    /// Validates each setting individually. Returns the canonical values and their origins.
+    /// Validates each loaded setting individually, recording errors and warnings in the loader. Returns the
+    /// canonical values and their origins, by setting name.
     fn validate_settings(&mut self) -> (ConfigMap, SortedMap<String, SettingOrigin>) {
         let settings = std::mem::take(&mut self.settings);
         let mut fixed = ConfigMap::new();
@@ -338,13 +343,15 @@ fn ignored_settings_warning(ignored: &[(String, SettingOrigin)]) -> Option<Strin
     }
 }
 
-/// Returns a setting's unvalidated text: the configured value, else the default, else the empty string.
+/// Returns a broker setting's unvalidated text: the configured value, else the default, else the empty string.
+/// Panics if a default is needed and `name` is not a defined setting.
 fn effective_text<'a>(settings: &'a SortedMap<String, (String, SettingOrigin)>, name: &str) -> &'a str {
     let default = || BROKER.definition(name).expect("the setting is defined").default.unwrap_or_default();
     settings.get(name).map_or_else(default, |(text, _)| text)
 }
 
-/// Returns a setting's effective value: the configured value, else the default.
+/// Returns a broker setting's configured value, else its default, else `None`. Panics if a default is needed
+/// and `name` is not a defined setting.
 fn effective<'a>(fixed: &'a ConfigMap, name: &str) -> Option<&'a str> {
     let default = || BROKER.definition(name).expect("the setting is defined").default;
     fixed.get(name).map(String::as_str).or_else(default)
@@ -412,8 +419,12 @@ fn optional_listener(fixed: &ConfigMap, setting: &str) -> Result<Option<HostPort
     host_port(fixed, setting)
 }
 
-/// Returns the bind address and the advertised address of the peer listener. Uses Highwater's peer settings if
-/// present, and otherwise Kafka's controller listener.
+/// Returns the bind address and the advertised address of the listener for connections from other nodes.
+/// `voter` is this node's entry in `controller.quorum.voters`.
+///
+/// Binds to `highwater.peer.listener` if it is set, else to Kafka's controller listener, else to the default.
+/// As an exception, a controller listener from the environment overrides a setting from a file if `voter` has
+/// its port.
 fn peer_addresses(
     fixed: &ConfigMap,
     origins: &SortedMap<String, SettingOrigin>,
@@ -449,7 +460,8 @@ fn peer_addresses(
     Ok((bind, address("highwater.peer.advertised.listener")?.or(advertised).or(own_voter)))
 }
 
-/// Resolves a broker setting's effective value, ignoring dynamic settings.
+/// Resolves a broker setting's effective value, ignoring dynamic settings. `empty` must be an empty map, which
+/// is used for the dynamic layers.
 fn static_value<'a>(
     static_config: &'a ConfigMap,
     empty: &'a ConfigMap,

@@ -13,24 +13,27 @@ use highwater_core::transport::PEER_LISTENER;
 pub(super) const TLS: &str = "highwater.peer.tls";
 pub(super) const LOGIN: &str = "highwater.peer.login";
 
-/// How strictly a node enforces a security feature (TLS or SASL authentication) on peer connections. Nodes at
-/// adjacent levels can connect to each other.
+/// How strictly a node enforces a security feature (TLS or SASL authentication) on connections between nodes.
+/// Nodes at adjacent levels can connect to each other, so a rolling restart can raise the level by one step.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum EnforcementLevel {
-    /// The node neither accepts nor uses the feature.
+    /// The node neither accepts nor uses the security feature (TLS or SASL) on connections with other nodes.
     #[default]
     None,
-    /// The node accepts connections with and without the feature, and connects without it.
+    /// The node accepts connections from other nodes with and without the security feature (TLS or SASL), and
+    /// connects without it.
     Accepted,
-    /// The node accepts connections with and without the feature, and connects with it.
+    /// The node accepts connections from other nodes with and without the security feature (TLS or SASL), and
+    /// connects with it.
     Preferred,
-    /// The node rejects connections that do not use the feature.
+    /// The node rejects connections from other nodes that do not use the security feature (TLS or SASL).
     Required,
 }
 
 impl EnforcementLevel {
-    /// Reads the level from Highwater's `setting`. If that is unset, the level is `Required` if Kafka's
-    /// settings imply the feature, and otherwise `None`.
+    /// Reads the enforcement level from `setting`, which is `highwater.peer.tls` or `highwater.peer.login`. If
+    /// that is unset, returns `Required` if `is_implied` (Kafka's listener settings enable the feature), and
+    /// otherwise `Self::None`.
     fn from_config(fixed: &ConfigMap, setting: &str, is_implied: bool) -> Self {
         match effective(fixed, setting) {
             None if !is_implied => Self::None,
@@ -45,9 +48,10 @@ impl EnforcementLevel {
 /// The SASL account with which a node authenticates to other nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeAccount {
-    /// The `username` option of the JAAS entry.
+    /// The user name with which this node authenticates to other nodes, from the JAAS entry's `username`
+    /// option.
     pub user: String,
-    /// The `password` option of the JAAS entry.
+    /// The password with which this node authenticates to other nodes, from the JAAS entry's `password` option.
     pub password: Secret,
     /// The SCRAM hash function. Nodes use SCRAM even if the settings specify PLAIN, so that the password is
     /// never sent.
@@ -83,7 +87,8 @@ pub(super) struct KafkaListener<'a> {
 }
 
 impl KafkaListener<'_> {
-    /// The peer listener, whose settings apply if neither of Kafka's internal listeners requires security.
+    /// Highwater's listener for connections between nodes, whose settings apply if neither Kafka's controller
+    /// listener nor its inter-broker listener requires security.
     const PEER: Self = Self {
         name: PEER_LISTENER,
         protocol: SecurityProtocol { has_tls: false, has_sasl: false },

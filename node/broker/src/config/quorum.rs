@@ -1,5 +1,5 @@
-//! Parses `controller.quorum.voters` and `controller.quorum.bootstrap.servers`, which tell a node where to find
-//! the metadata quorum.
+//! Parses `controller.quorum.voters` and `controller.quorum.bootstrap.servers`, which give the addresses of the
+//! metadata quorum.
 //!
 //! Kafka's controllers are reached at a listener in `controller.listener.names`. Highwater's nodes communicate
 //! through `highwater.peer.listener`, which defaults to the first of those listeners.
@@ -30,7 +30,7 @@ pub(super) fn voters(fixed: &ConfigMap) -> Result<Vec<InitialController>, String
 }
 
 /// Checks, as Kafka does, that the node is among the configured voters if and only if it has the controller
-/// role. Called only if the id and the roles are both set explicitly.
+/// role. An empty voter list always passes. Called only if the id and the roles are both set explicitly.
 pub(super) fn check_roles(id: BrokerId, roles: Roles, voters: &[InitialController]) -> Result<(), String> {
     let is_voter = voters.iter().any(|voter| voter.id == id);
     let voter_list = InitialController::join(voters);
@@ -45,8 +45,8 @@ pub(super) fn check_roles(id: BrokerId, roles: Roles, voters: &[InitialControlle
     }
 }
 
-/// Returns the bind address and advertised address of the first controller listener, which serves as the peer
-/// listener unless that is configured explicitly.
+/// Returns the bind address and advertised address of the first listener in `controller.listener.names`, which
+/// is the default for connections between nodes. `None` if there is no such name, or `listeners` lacks it.
 pub(super) fn controller_listener(fixed: &ConfigMap) -> Result<Option<(HostPort, Option<HostPort>)>, String> {
     let text = |name| effective(fixed, name).unwrap_or_default();
     let names: Vec<String> =

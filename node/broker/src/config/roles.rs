@@ -3,7 +3,7 @@
 use highwater_core::config::split_list;
 use std::fmt;
 
-/// The roles that a node has in its cluster. At least one of the two is set.
+/// Whether a node is a broker, a controller or both, from `process.roles`. It has at least one role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Roles {
     /// Whether the node serves clients and hosts partitions.

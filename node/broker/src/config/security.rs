@@ -11,8 +11,9 @@ use highwater_core::transport::PEER_LISTENER;
 pub(super) const JAAS_FILE: &str = "highwater.sasl.jaas.file";
 const JAAS_BYTES_MAX: usize = 1 << 20;
 
-/// Copies each SASL listener's section of the JAAS file into its settings, and validates the SASL settings of
-/// the client listeners. `java_properties` fills the file's placeholders.
+/// Copies each SASL listener's section of the JAAS file into its `sasl.jaas.config` setting, unless that is
+/// already set, and validates the SASL settings of the client listeners. `java_properties` fills the file's
+/// placeholders.
 pub(super) fn prepare_sasl(
     fixed: &mut ConfigMap,
     listeners: &[Listener],
@@ -71,8 +72,8 @@ pub(super) fn check_secrets(fixed: &ConfigMap) -> Result<(), String> {
     Ok(())
 }
 
-/// Returns a warning for each HTTP port without TLS that accepts credentials that a listener otherwise protects
-/// with TLS.
+/// Returns a warning for the schema registry's port and for the HTTP port for records if that port lacks TLS,
+/// although a client listener protects SASL credentials with TLS.
 fn cleartext_credential_warnings(config: &NodeConfig) -> Vec<String> {
     let encrypts_credentials = config.listeners.iter().any(|listener| {
         let protocol = ListenerSettings::fixed(&config.fixed, &listener.name).protocol();

@@ -10,8 +10,9 @@ use highwater_core::sorted::SortedMap;
 /// The two settings for the data directory, highest precedence first.
 const DATA_DIRS: [&str; 2] = ["log.dirs", "log.dir"];
 
-/// Returns a warning for each setting that is shadowed by a synonym with a different value from a source of
-/// equal or lower precedence.
+/// Returns a warning for each setting that has no effect because a stronger synonym is set, as
+/// `log.retention.ms` overrides `log.retention.hours`. Omits the warning if the values are equal, or if the
+/// synonym comes from a higher-precedence source and so is expected to win.
 pub(super) fn shadowed_setting_warnings(
     settings: &SortedMap<String, (String, SettingOrigin)>,
 ) -> Vec<String> {

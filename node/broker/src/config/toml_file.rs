@@ -8,7 +8,8 @@ use toml_parser::{ParseError, Source};
 /// The maximum nesting depth of TOML arrays and inline tables. No setting needs deep nesting.
 const DEPTH_MAX: u32 = 16;
 
-/// Parses all entries into dotted names and values in Kafka's text format.
+/// Parses a TOML file into pairs of dotted setting name and value in Kafka's text format, with arrays joined by
+/// commas.
 pub(super) fn parse(text: &str) -> Result<Vec<(String, String)>, String> {
     let table = text.parse::<toml::Table>().or_else(|error| {
         let Some(text) = with_qualified_names(text) else { return Err(error) };
@@ -141,7 +142,8 @@ mod tests {
         assert!(parse("a = 1979-05-27").is_err());
         assert!(parse("a = [{b = 1}]").is_err());
     }
-    /// TOML requires a name to be either a value or a table, which users who write settings do not expect.
+    /// Checks that one setting's name may be a prefix of another's. Plain TOML requires a name to be either a
+    /// value or a table, which users who write settings do not expect.
     #[test]
     fn name_may_be_a_prefix_of_another() {
         for form in [

@@ -4,8 +4,9 @@
 use super::SettingOrigin;
 use highwater_core::config::{SettingDefinition, SettingType};
 
-/// Returns a warning if `value` appears to include a trailing comment or surrounding quotes that its source
-/// does not strip.
+/// Returns a warning if `value`, from a `.properties` file or an environment variable, appears to include a
+/// trailing comment or surrounding quotes, which those sources do not strip. Passwords and `.rules` settings
+/// are exempt.
 pub(super) fn value_warning(
     value: &str,
     definition: &SettingDefinition,

@@ -97,13 +97,15 @@ pub(super) fn to_peer_address(endpoint: &Endpoint) -> PeerAddress {
     PeerAddress { host: endpoint.host.clone(), port: endpoint.port }
 }
 
-/// Whether the settings name another node that may have a copy of the metadata.
+/// Whether another node may have a copy of the metadata: bootstrap servers are configured, or an initial
+/// controller other than this node.
 pub(super) fn has_other_controllers(setup: &ControllerSetup<'_>) -> bool {
     setup.has_bootstrap_servers || setup.initial_controllers.iter().any(|other| other.id != setup.node_id)
 }
 
-/// Returns the configured voters. Excludes this node if it replaces a damaged replica, regardless of the
-/// settings.
+/// Returns the voters to assume until the metadata log records a voter set: the configured controllers, or this
+/// node alone if it bootstraps its own cluster. Excludes this node if `is_replacement`, that is, if it took a
+/// new identity after its metadata were damaged.
 pub(super) fn voters(setup: &ControllerSetup<'_>, me: ReplicaKey, is_replacement: bool) -> VoterSet {
     let configured = configured_voters(setup, me);
     let others = configured.iter().filter(|(id, _)| *id != me.id || !is_replacement);

@@ -12,10 +12,11 @@ pub(super) struct QuorumEventLogger {
     followed: Option<(BrokerId, LeaderEpoch)>,
     /// Whether a rejected vote has been logged in this election. Candidates repeat their requests.
     has_logged_vote_rejection: bool,
-    /// Whether it has been logged that the controller mistakes this node for the replica on its lost disk. The
-    /// controller repeats its announcements to that replica.
+    /// Whether the warning has been logged that a peer addresses this node by the directory id of a disk that
+    /// it has lost. The controller repeats such messages, so only the first is logged.
     has_logged_foreign_directory: bool,
-    /// The most recently logged node of a rival quorum.
+    /// The node most recently reported for belonging to a different recovery of the lost quorum. Suppresses
+    /// repeated errors about that node.
     rival: Option<BrokerId>,
 }
 
@@ -58,27 +59,30 @@ impl QuorumEventLogger {
 pub(super) enum CommittedBy {
     /// This node is the active controller, and committed the records itself.
     ThisController,
-    /// This node has just become the active controller, which commits the records that its predecessors left.
+    /// This node has just become the active controller, and its election commits the records that earlier
+    /// controllers appended.
     Election,
-    /// This node follows another controller.
+    /// This node learned of the commit as a follower of another controller.
     OtherController,
-    /// This node knows of no controller.
+    /// This node learned of the commit while it knew of no controller, for example during startup.
     NoController,
 }
 
-/// The offset up to which the metadata log is history and is not logged. A starting node applies the end of its
-/// log again, and must not log the elections in it as if they were happening now.
+/// The metadata offset up to which changes count as history, and are not reported in this node's server log. A
+/// starting node applies the end of its metadata log again, and must not report the elections in it as if they
+/// were happening now.
 #[derive(Debug, Default)]
 pub(super) struct HistoryBoundary {
     end: AtomicI64,
-    /// Whether this process has been up to date with a controller. If so, the records that it inherits at an
-    /// election are recent, and may not have been logged yet.
+    /// Whether this process has already seen a commit while a controller was known. If so, the uncommitted
+    /// records that it inherits when it is elected are recent, and should be reported in the server log.
     was_up_to_date: AtomicBool,
 }
 
 impl HistoryBoundary {
-    /// Records that the log is committed up to `end`. Called under the quorum's lock, before the records are
-    /// applied.
+    /// Records that the metadata log is committed up to `end`, and excludes those changes from the server log
+    /// unless this node committed them as the controller or inherited them in a failover. Called under the
+    /// quorum's lock, before the records are applied.
     pub(super) fn record_commit(&self, end: Offset, by: CommittedBy) {
         let is_history = match by {
             CommittedBy::ThisController => false,
@@ -93,8 +97,8 @@ impl HistoryBoundary {
         }
     }
 
-    /// Whether the records that end at offset `end` are newer than the history boundary, and so should be
-    /// logged.
+    /// Whether the metadata changes that end at offset `end` should be reported in the server log, because they
+    /// were neither replayed after a restart nor committed by another controller.
     pub(super) fn is_recent(&self, end: Offset) -> bool {
         end.0 > self.end.load(Ordering::Acquire)
     }

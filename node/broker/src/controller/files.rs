@@ -1,4 +1,5 @@
-//! Implements the quorum cell's `MetadataLog` trait on top of the log and snapshot files.
+//! Implements `MetadataLog`, the trait through which the quorum's state machine accesses storage, on top of the
+//! log and snapshot files.
 
 use super::recovery::QuorumPaths;
 use super::snapshot_schedule::SnapshotSchedule;

@@ -1,5 +1,5 @@
-//! The controller cell, which combines the metadata quorum's machine, its log, and the controller that plans
-//! changes to the metadata.
+//! Runs a node's member of the metadata quorum. [`ControllerCell`] combines, under one lock, the quorum's Raft
+//! state machine, its log, and the controller that plans changes to the metadata.
 //!
 //! ```text
 //!  submit(plan) ─▶ Controller plans ─▶ Quorum appends ─▶ log ─▶ flush, followers ─▶ Committed ─▶ ControllerHost::apply ─▶ reply
@@ -7,11 +7,11 @@
 //! ```
 //!
 //! Every node has a [`ControllerCell`]. On the quorum's leader it plans changes; on the other nodes it follows
-//! the log, and applies committed records in the same way. The jobs worker applies the consequences of
-//! committed records in order: it opens and deletes partitions and applies settings. Replies are sent only
-//! afterwards, so a client that learns of a topic finds its leaders serving.
+//! the log, and applies committed records in the same way. The node's background jobs worker applies the
+//! consequences of committed records in order: it opens and deletes partitions and applies settings. Replies
+//! are sent only afterwards, so a client that learns of a topic finds its leaders serving.
 //!
-//! [`highwater_core::cell::quorum`] decides the effects of each step. This module is its shell:
+//! [`highwater_core::cell::quorum`] decides what to do about each event. This module performs the I/O:
 //!
 //! - `state`: the state under the lock
 //! - `files`: access to the metadata log
@@ -75,8 +75,9 @@ use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// The maximum number of steps in which a sole voter elects itself at startup. It only has to leave its old
-/// epoch, campaign and store its vote, so more steps would indicate a loop.
+/// The maximum number of state machine steps in which the only voter of a metadata quorum elects itself at
+/// startup. It only has to leave its old epoch, campaign and store its vote, so more steps would indicate a
+/// loop.
 const SOLE_VOTER_STEPS_MAX: usize = 8;
 
 /// The time without contact to any controller after which a node considers its metadata stale. A new controller
@@ -86,18 +87,21 @@ const STALE_AFTER: Duration = Duration::from_secs(2);
 /// The value of `ControllerCell::leader` when no leader is known.
 const NO_LEADER: i32 = -1;
 
-/// When to send the reply to a plan that contains no records.
+/// When the controller replies to a request that changes no metadata, and so appends no records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ReplyTiming {
-    /// Reply without waiting for the jobs worker, because a heartbeat must not wait for disk I/O.
+    /// Reply without waiting for the node to apply earlier committed metadata, because a broker's heartbeat
+    /// must not wait for disk I/O.
     Immediate,
-    /// Reply after the jobs worker has applied all committed records.
+    /// Reply after the node has applied all committed metadata, so that the client's next request sees it.
     AfterApply,
 }
 
-/// The callbacks through which a [`ControllerCell`] acts on its node.
+/// The callbacks through which the metadata quorum member ([`ControllerCell`]) notifies its node of committed
+/// metadata, controller changes and fatal errors.
 pub trait ControllerHost: Send + Sync {
-    /// Applies committed metadata to the node. Called on the jobs worker, in commit order.
+    /// Applies committed metadata to the node, for example by opening partitions. Called on the background jobs
+    /// worker, in commit order.
     fn apply(&self, committed: &CommittedMetadata);
 
     /// Reports that this node has become the active controller. Called after all earlier records have been
@@ -120,9 +124,11 @@ pub struct ControllerCell {
     host: Weak<dyn ControllerHost>,
     disk_notifier: WorkerNotifier,
     cell: CellLock<ControllerState>,
-    /// Whether this node is the active controller. Like `leader`, it is mirrored outside the lock so that
-    /// readers need not lock.
+    /// Whether this node is the active controller. A copy of the quorum's state, so that readers need not take
+    /// the lock.
     is_active: AtomicBool,
+    /// The id of the quorum's leader, or `NO_LEADER`. A copy of the quorum's state, so that readers need not
+    /// take the lock.
     leader: AtomicI32,
     history_boundary: HistoryBoundary,
     is_checking_snapshot: AtomicBool,
@@ -157,7 +163,8 @@ pub(crate) struct ControllerSetup<'a> {
     pub(crate) now: Now,
 }
 
-/// The controller during node startup. Nothing runs concurrently with it, so several plans can share one flush.
+/// A node's metadata quorum member during startup, before it has timers or peers. Nothing runs concurrently
+/// with it, so several metadata changes can share one flush.
 pub(crate) struct StartingController {
     state: ControllerState,
     /// The number of damaged quorum files found during this startup.
@@ -232,8 +239,8 @@ impl StartingController {
         self.state.cell.controller().image()
     }
 
-    /// Runs `plan` and appends its records. The next plan sees them, but nothing else does until
-    /// [`StartingController::commit`].
+    /// Runs `plan`, which computes a metadata change, appends the resulting records, and returns the plan's
+    /// response. Later plans see the records, but nothing else does until [`StartingController::commit`].
     pub(crate) fn append<R>(
         &mut self,
         now: Now,
@@ -260,8 +267,8 @@ impl StartingController {
         Ok(())
     }
 
-    /// Converts the starting controller into the cell of a running node. The cell receives no peer messages
-    /// until [`ControllerCell::start`].
+    /// Ends the startup phase, and returns the [`ControllerCell`] that runs the metadata quorum member from now
+    /// on. It receives no peer messages until [`ControllerCell::start`].
     pub(crate) fn run(
         self,
         shell: Arc<PartitionShell>,
@@ -290,8 +297,8 @@ fn leader_of(state: &ControllerState) -> i32 {
 }
 
 impl ControllerCell {
-    /// Registers the cell for peer messages and timers, and gives the transport the voters' addresses. Returns
-    /// the disk worker, which the caller must start.
+    /// Connects this metadata quorum member to peer messages and timers, and gives the transport the voters'
+    /// addresses. Returns the worker that persists votes and flushes the log, which the caller must start.
     pub(crate) fn start(&self, initial: &[InitialController]) -> Arc<QuorumDiskWorker> {
         for controller in initial {
             self.shell.peers.set_configured_address(controller.id, controller.address());
@@ -313,8 +320,8 @@ impl ControllerCell {
         self.is_active.load(Ordering::Acquire)
     }
 
-    /// Whether this node should log these committed changes for operators, because they are recent and no other
-    /// controller has logged them.
+    /// Whether this node should report these committed metadata changes in its server log. `false` for changes
+    /// that it replays after a restart or receives from another controller, which has reported them already.
     pub(crate) fn should_log(&self, committed: &CommittedMetadata) -> bool {
         self.history_boundary.is_recent(committed.image.offset())
     }
@@ -327,14 +334,15 @@ impl ControllerCell {
         }
     }
 
-    /// Returns the image of all committed metadata. The node's view lags behind this image until the jobs
-    /// worker has applied all of it.
+    /// Returns the image of all committed metadata, or `None` if the lock is poisoned. It can be ahead of the
+    /// image from which the node serves requests, which is updated in the background.
     pub(crate) fn committed_image(&self) -> Option<Arc<MetadataImage>> {
         self.cell.lock().ok().map(|state| state.cell.controller().image().clone())
     }
 
-    /// Returns the previous leader whose silence led to this node's election. `None` if this node does not
-    /// lead, was handed the leadership, or found the previous leader's process dead.
+    /// Returns the previous quorum leader if this node was elected because that leader stopped responding.
+    /// `None` if this node does not lead, was handed the leadership, or found the previous leader's process
+    /// dead.
     pub fn silent_predecessor(&self) -> Option<BrokerId> {
         self.cell.lock().ok().and_then(|state| state.cell.quorum().silent_predecessor())
     }
@@ -346,49 +354,52 @@ impl ControllerCell {
         self.cell.lock().is_ok_and(|state| state.cell.quorum().has_leader_lease(now))
     }
 
-    /// Returns how long this node has been unable to learn of new metadata; see [`Quorum::staleness`].
+    /// Returns how long this node may have been missing new metadata; up to a second is normal. See
+    /// [`Quorum::staleness`]. Returns `Duration::MAX` if the lock is poisoned.
     pub fn silence(&self) -> Duration {
         let now = self.shell.control_clock().mono();
         self.cell.lock().map_or(Duration::MAX, |state| state.cell.quorum().staleness(now))
     }
 
-    /// Returns [`ControllerCell::silence`] if it has lasted so long that the metadata about other nodes may be
-    /// outdated, and otherwise `None`.
+    /// Returns how long this node may have been missing new metadata, or `None` if that is less than the two
+    /// seconds after which its metadata count as stale.
     pub fn staleness(&self) -> Option<Duration> {
         Some(self.silence()).filter(|silence| *silence >= STALE_AFTER)
     }
 
-    /// Returns this node's view of the quorum, or `None` if the cell's lock is poisoned.
+    /// Returns the metadata quorum's status as this node knows it, or `None` if the lock is poisoned.
     pub fn status(&self) -> Option<QuorumStatus> {
         let now = self.shell.control_clock().mono();
         self.cell.lock().ok().map(|state| state.cell.quorum().describe(now))
     }
 
-    /// Returns the latest voter set, whether or not it is committed.
+    /// Returns the metadata quorum's latest voter set, whether or not it is committed. The set is empty if the
+    /// lock is poisoned.
     pub fn voters(&self) -> VoterSet {
         self.cell.lock().map(|state| state.cell.quorum().voters().clone()).unwrap_or_default()
     }
 
-    /// Returns the highest quorum epoch that this node has seen.
+    /// Returns the highest quorum epoch that this node has seen, or `None` if the lock is poisoned.
     pub fn epoch(&self) -> Option<LeaderEpoch> {
         self.cell.lock().ok().map(|state| state.cell.quorum().epoch())
     }
 
-    /// Calls `inspector` with the quorum and its log under one lock, for oracles that compare them (O39).
-    /// Returns `None` if the lock is poisoned.
+    /// Calls `inspector` with the quorum's state machine and its log under one lock, so that the simulator can
+    /// check Raft's safety properties (O39). Returns `None` if the lock is poisoned.
     pub fn inspect<R>(&self, inspector: impl FnOnce(&Quorum, &Log) -> R) -> Option<R> {
         let state = self.cell.lock().ok()?;
         Some(inspector(state.cell.quorum(), &state.files.log))
     }
 
-    /// Returns the number of plans and voter changes that wait for a commit (O43).
+    /// Returns the number of metadata changes and voter changes whose callers wait for a commit. The simulator
+    /// checks that none is pending when the cluster is idle (O43).
     pub fn waiter_count(&self) -> usize {
         self.cell.lock().map_or(0, |state| state.cell.waiter_count())
     }
 
-    /// Runs `plan` and appends its records. Calls `on_reply` with the plan's response once those records, and
-    /// all records that the plan was based on, are committed (CQ-11), and the plan's own records are applied on
-    /// this node.
+    /// Runs `plan`, which computes a metadata change, and appends the resulting records. Calls `on_reply` with
+    /// the plan's response once those records, and all records that the plan was based on, are committed
+    /// (CQ-11: no reply before the commit), and the plan's own records are applied on this node.
     ///
     /// `on_reply` receives [`NotController`] if this node is not the active controller, or loses that role
     /// before the commit. If the metadata log fails, `on_reply` is never called, because the node is about to
@@ -401,9 +412,10 @@ impl ControllerCell {
         self.submit_with(ReplyTiming::Immediate, plan, on_reply);
     }
 
-    /// Like [`ControllerCell::submit`], but always waits until all committed records are applied on this node,
-    /// so that the client's next request sees the state that the reply describes. A plan without records may
-    /// depend on records that are committed but not yet applied, such as a predecessor's.
+    /// Runs `plan` for a client's request and appends its records, like [`ControllerCell::submit`]. Calls
+    /// `on_reply` only after all committed records are applied on this node, even if the plan has no records of
+    /// its own: it may depend on unapplied ones, such as a previous controller's. The client's next request
+    /// then sees the state that the reply describes.
     pub(crate) fn submit_for_client<R: Send + 'static>(
         &self,
         plan: impl FnOnce(&Controller) -> Plan<R>,
@@ -453,7 +465,7 @@ impl ControllerCell {
     }
 
     /// Returns an error message if a new voter at `endpoints` and the existing voters could not reach each
-    /// other after a restart of all nodes.
+    /// other after a restart of all nodes, because one has a loopback address and another does not.
     pub(crate) fn voter_reachability_error(&self, id: BrokerId, endpoints: &[Endpoint]) -> Option<String> {
         reachability::reachability_error(&self.voters(), id, endpoints)
     }
@@ -503,7 +515,9 @@ impl ControllerCell {
         }
     }
 
-    /// Runs `step` under the cell's lock, then carries out its effects.
+    /// Runs `step` on the quorum's state under the lock, then carries out what it requests: applies committed
+    /// records, wakes the disk worker, arms the timer, and sends messages and replies. Also starts a snapshot
+    /// if one is due. Stops the node if the lock is poisoned.
     fn run_step(&self, step: impl FnOnce(&mut ControllerState, Now) -> ControllerStepOutput) {
         let now = self.shell.control_clock().now();
         let mut state = match self.cell.lock() {
@@ -557,7 +571,9 @@ impl ControllerCell {
         }
     }
 
-    /// Submits the committed records, and the replies that waited for them, to the jobs worker.
+    /// Takes the newly committed metadata from `output`, and queues a background job that applies it to the
+    /// node, reports an election, and then sends the waiting replies. Must be called under the quorum's lock,
+    /// to preserve the commit order.
     fn queue_committed(&self, output: &mut ControllerStepOutput) {
         let (committed, ready) =
             (std::mem::take(&mut output.committed), std::mem::take(&mut output.replies_after_apply));
@@ -638,8 +654,8 @@ impl ControllerCell {
         });
     }
 
-    /// Removes the segments and snapshots before the metadata log's new start offset, after persisting that
-    /// offset.
+    /// Queues a background job that persists the metadata log's new start offset, and then removes the segments
+    /// and snapshots before it.
     fn remove_before_log_start(&self) {
         let weak_self = self.weak_self.clone();
         self.shell.jobs.submit(move || {
@@ -657,7 +673,8 @@ impl ControllerCell {
         });
     }
 
-    /// Gives the transport the addresses of the other voters.
+    /// Gives the peer transport the addresses of the other voters. For a voter without a recorded address, the
+    /// active controller writes the address that the voter has announced to the metadata log.
     fn register_voter_addresses(&self, voters: &VoterSet) {
         for (id, voter) in voters.iter().filter(|(id, _)| *id != self.node_id) {
             if let Some(endpoint) = voter.endpoints.first() {

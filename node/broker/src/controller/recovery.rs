@@ -34,8 +34,10 @@ impl QuorumPaths {
     }
 }
 
-/// Opens the quorum's files. Repairs damage if another node may have a copy or the lost data are not needed,
-/// and counts each repair in `repairs`.
+/// Opens the vote file, metadata log and snapshot, and restores the quorum's state from them. Counts each
+/// repair in `repairs`. A damaged vote file is rewritten, with a new replica identity unless this node is the
+/// only voter. A damaged log is set aside and fetched again if another node may have a copy, and is otherwise
+/// an error.
 pub(super) fn open(setup: &ControllerSetup<'_>, repairs: &mut u64) -> Result<ControllerState, MetadataError> {
     let (disk, path) = (&*setup.data_dir.context().disk, setup.data_dir.path());
     let read_vote = || vote_file::read(disk, path).map_err(MetadataError::Vote);
@@ -161,7 +163,7 @@ struct ReplayBase {
     start: SnapshotId,
     snapshot: Option<SnapshotId>,
     image: MetadataImage,
-    /// The voters, if the snapshot records them.
+    /// The voter set recorded in the snapshot. `None` if there is no snapshot, or it records no voters.
     voters: Option<VoterSet>,
     bootstrap: VoterSet,
 }

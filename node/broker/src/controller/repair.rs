@@ -87,8 +87,9 @@ pub(super) fn set_aside(data_dir: &DataDir) -> Result<PathBuf, MetadataError> {
     Ok(to)
 }
 
-/// Gives the node a new replica identity, which has no vote, and sets the metadata log aside. The log is kept
-/// if only the vote file is damaged.
+/// Handles damaged metadata by giving the node a new directory id in the quorum, which cannot vote until it has
+/// caught up. Also renames the metadata log to `metadata.N-damaged` so that it is fetched again, unless only
+/// the vote file is damaged.
 pub(super) fn become_new_replica(
     setup: &ControllerSetup<'_>,
     damage: &MetadataError,

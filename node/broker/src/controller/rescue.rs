@@ -74,8 +74,8 @@ pub struct RescuePlan {
 }
 
 impl RescuePlan {
-    /// Reads the data directory and plans the recovery. Changes no more than a normal startup would, which
-    /// truncates a torn batch.
+    /// Reads a stopped node's data directory and plans how to make the node the only voter of a new quorum.
+    /// Changes the directory no more than a normal startup would, which truncates a torn batch.
     pub fn plan(data_dir: &DataDir, id: BrokerId, now: Timestamp) -> Result<Self, RescueError> {
         let vote = match vote_file::read(&*data_dir.context().disk, data_dir.path()) {
             Err(error) if !vote_file::is_damage(&error) => return Err(MetadataError::Vote(error).into()),
@@ -121,7 +121,8 @@ impl RescuePlan {
         })
     }
 
-    /// Makes the node the only voter. The change is durable when this function returns.
+    /// Applies the recovery: writes a metadata snapshot in which this node is the only voter, after setting a
+    /// damaged log aside. The change is durable when this function returns.
     pub fn execute(&self, data_dir: &DataDir) -> Result<(), RescueError> {
         let (disk, path) = (&*data_dir.context().disk, data_dir.path());
         let log_dir = repair::log_dir(path);
@@ -145,8 +146,9 @@ impl RescuePlan {
     }
 }
 
-/// Salvages the current metadata log, or a set-aside damaged log if that reaches a higher offset, which happens
-/// when the node never obtained a better copy.
+/// Reads the intact metadata from the current metadata log and from each damaged log that an earlier repair set
+/// aside, and returns the copy that reaches the highest offset. A set-aside log wins if the node never caught
+/// up after the repair.
 fn longest_copy(data_dir: &DataDir, now: Timestamp) -> Result<SalvagedMetadata, MetadataError> {
     let (disk, path) = (&*data_dir.context().disk, data_dir.path());
     let mut longest = salvage::read_metadata(disk, &repair::log_dir(path))?;
@@ -178,8 +180,8 @@ fn local_partitions(data_dir: &DataDir) -> Result<Vec<LocalPartitionLog>, LogErr
     Ok(partitions)
 }
 
-/// Returns the other voters according to the metadata. If damage has erased them, returns the controllers with
-/// which the directory was formatted.
+/// Returns the lost quorum's voters other than `me`, with their addresses if known. If the salvaged metadata
+/// name no voters, uses the controllers with which the directory was formatted.
 fn other_voters(
     data_dir: &DataDir,
     salvaged: &SalvagedMetadata,

@@ -14,7 +14,8 @@ use highwater_core::time::Timestamp;
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// The maximum size of a metadata log segment that is salvaged.
+/// The maximum size of a metadata log segment that quorum recovery reads into memory. A larger segment counts
+/// as damaged.
 const SEGMENT_BYTES_MAX: u64 = 4 << 30;
 
 /// The intact metadata in one log directory, whether committed or not.
@@ -23,13 +24,15 @@ pub(super) struct SalvagedMetadata {
     pub(super) image: MetadataImage,
     pub(super) voters: VoterSet,
     pub(super) last_epoch: LeaderEpoch,
-    /// The timestamp of the last batch; `None` if only a snapshot was read.
+    /// The timestamp of the last replayed metadata batch; `None` if no batch was replayed.
     pub(super) changed_at: Option<Timestamp>,
-    /// The damaged file at which reading stopped before the end of the log, if any.
+    /// The segment at which reading stopped because of damage or a gap, or an unreadable snapshot that is newer
+    /// than the salvaged metadata. `None` if no damage was found.
     pub(super) damaged: Option<PathBuf>,
 }
 
-/// Reads the newest intact snapshot in `dir`, and replays the batches after it.
+/// Reads the newest intact snapshot in `dir`, and replays the batches after it up to the first damage, which
+/// the result reports. Fails if `dir` cannot be listed or an intact batch cannot be decoded.
 pub(super) fn read_metadata(disk: &dyn Disk, dir: &Path) -> Result<SalvagedMetadata, MetadataError> {
     let mut salvaged = SalvagedMetadata {
         image: MetadataImage::default(),
@@ -73,8 +76,8 @@ pub(super) fn read_metadata(disk: &dyn Disk, dir: &Path) -> Result<SalvagedMetad
 }
 
 impl SalvagedMetadata {
-    /// Replays the segment's batches that continue the image. Returns `false` if it stopped at a gap or at
-    /// damage.
+    /// Applies a segment's batches to the salvaged metadata image, skipping those that it already covers.
+    /// Returns `false` if it stopped at an offset gap or at damage.
     fn replay_segment(&mut self, bytes: &Bytes) -> Result<bool, MetadataError> {
         let mut position = 0;
         for batch in LogBatch::split(bytes.clone()).map_while(Result::ok) {

@@ -75,7 +75,8 @@ pub(super) fn remove_parts(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Writes a snapshot of `image`, whose offset must be `id.end`. The file is durable when this function returns.
+/// Writes a snapshot of `image`. The file is durable when this function returns. Panics if the image's offset
+/// is not `id.end`.
 pub(super) fn write(
     disk: &dyn Disk,
     dir: &Path,

@@ -10,8 +10,9 @@ use std::io;
 use std::sync::atomic::Ordering;
 
 impl ControllerCell {
-    /// Verifies the snapshot `id` on the jobs worker, because a follower has started to download it. Only one
-    /// check runs at a time.
+    /// Verifies the snapshot `id` in the background, because a follower has started to download it. If it is
+    /// damaged and this node is the active controller, writes a new one from memory. Does nothing while another
+    /// check is running.
     pub(super) fn check_snapshot(&self, id: SnapshotId) {
         if self.is_checking_snapshot.swap(true, Ordering::AcqRel) {
             return;

@@ -34,7 +34,8 @@ pub(super) struct SnapshotSchedule {
     config: SnapshotConfig,
     /// The bytes appended after the end of the last snapshot.
     bytes: u64,
-    /// The part of `bytes` that the snapshot being written covers. `None` if no snapshot is being written.
+    /// The number of bytes appended between the previous snapshot and the start of the one being written; they
+    /// stop counting towards the next snapshot if it succeeds. `None` if no snapshot is being written.
     in_progress_bytes: Option<u64>,
     /// The time of the last snapshot; initially the time at which the node started.
     last_snapshot_at: Instant,
@@ -60,8 +61,8 @@ impl SnapshotSchedule {
         !is_blocked && (is_old || self.bytes >= self.config.bytes_max)
     }
 
-    /// Returns the time at which a snapshot becomes due without further appends. `None` if it never does, or
-    /// one is being written.
+    /// Returns the time at which a snapshot becomes due by age or as a retry. `None` if time alone will not
+    /// trigger one, or one is being written.
     pub(super) fn due_at(&self) -> Option<Instant> {
         if self.in_progress_bytes.is_some() {
             return None;

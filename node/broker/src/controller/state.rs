@@ -1,5 +1,5 @@
-//! The state under the controller cell's lock: the quorum cell, its files, and the pending work for the disk
-//! worker.
+//! The state under the lock of `ControllerCell`: the metadata quorum's state machine, its files, and the
+//! pending work for the disk worker.
 
 use super::event_log::QuorumEventLogger;
 use super::files::MetadataFiles;
@@ -14,26 +14,30 @@ use highwater_core::time::{ArmedDeadline, Instant, Now};
 use std::fmt;
 use std::io;
 
-/// Delivers a plan's result once its records are committed and applied, or once this node can no longer
-/// determine the outcome.
+/// Delivers the result of a metadata change once its records are committed and applied, or `NotController` once
+/// this node can no longer determine the outcome.
 pub(super) type CommitCallback = Box<dyn FnOnce(Result<Offset, NotController>) + Send>;
 /// Delivers the result of adding or removing a voter.
 pub(super) type VoterChangeCallback = Box<dyn FnOnce(Result<(), VoterChangeError>) + Send>;
-/// The effects of a quorum step, which the shell carries out after it releases the lock.
+/// The actions that the metadata quorum requests after handling one event, such as messages to send, committed
+/// records to apply and replies. `ControllerCell` carries them out.
 pub(super) type ControllerStepOutput = quorum::QuorumStepOutput<CommitCallback, VoterChangeCallback>;
 
-/// The quorum cell, its files and its pending disk work, all protected by the `ControllerCell`'s lock.
+/// The mutable state of a node's metadata quorum member: the Raft state machine with the controller, its files
+/// and its pending disk work. The lock in `ControllerCell` protects it.
 pub(super) struct ControllerState {
     pub(super) cell: QuorumCell<CommitCallback, VoterChangeCallback>,
     pub(super) files: MetadataFiles,
-    /// Whether the quorum machine has requested a flush of the metadata log.
+    /// Whether the quorum has requested a flush of the metadata log that the disk worker has not started yet.
     pub(super) needs_flush: bool,
-    /// The vote that the quorum machine has requested to be persisted, until the disk worker takes it.
+    /// The vote that the quorum needs persisted, until the disk worker takes it.
     pub(super) pending_vote: Option<VoteRecord>,
-    /// The replacement directory id to preserve in the vote file; see [`VoteState::replica`].
+    /// The node's directory id in the quorum, if a repair has made it differ from the data directory's id.
+    /// Every write of the vote file must preserve it; see [`VoteState::replica`].
     replica: Option<DirectoryId>,
     event_logger: QuorumEventLogger,
-    /// Tracks the earliest timer that is armed for the cell.
+    /// The earliest timer that is armed for the quorum's timeouts and the next snapshot, so that no redundant
+    /// timer is armed.
     pub(super) alarm: ArmedDeadline,
 }
 
@@ -60,7 +64,8 @@ impl ControllerState {
         }
     }
 
-    /// Records the disk work that a step requested and logs its events, then returns the step's output.
+    /// Remembers the log flush and the vote that `output` requests, for the disk worker, and logs its quorum
+    /// events. Returns `output` unchanged.
     fn record_effects(&mut self, output: ControllerStepOutput) -> ControllerStepOutput {
         self.needs_flush |= output.should_flush;
         self.pending_vote = output.vote_to_store.or(self.pending_vote);
@@ -71,19 +76,22 @@ impl ControllerState {
         output
     }
 
-    /// Passes an input to the quorum machine, and returns the effects to carry out outside the lock.
+    /// Passes an event to the quorum's Raft state machine, and returns the actions that the caller must carry
+    /// out.
     pub(super) fn step(&mut self, now: Now, input: QuorumInput) -> ControllerStepOutput {
         let output = self.cell.step(now, &mut self.files, input);
         self.record_effects(output)
     }
 
-    /// Handles the expiry of one of the quorum machine's deadlines.
+    /// Runs the quorum's expired timeouts, which may start an election, retry a request or resign the
+    /// leadership. Returns the actions that the caller must carry out.
     pub(super) fn on_deadline(&mut self, now: Now) -> ControllerStepOutput {
         let output = self.cell.handle_timeout(now, &mut self.files);
         self.record_effects(output)
     }
 
-    /// Appends a plan's records. `on_commit` later receives the result.
+    /// Appends the records of a metadata change to the log. `on_commit` receives the result once they are
+    /// committed, or the leadership is lost.
     pub(super) fn submit(
         &mut self,
         now: Now,
@@ -94,7 +102,7 @@ impl ControllerState {
         self.record_effects(output)
     }
 
-    /// Appends a plan's records during startup, without a callback.
+    /// Appends the records of a metadata change during startup, when no caller waits for the commit.
     pub(super) fn propose(&mut self, now: Now, records: Vec<Record>) -> ControllerStepOutput {
         let (_, output) = self.cell.propose(now, &mut self.files, records);
         self.record_effects(output)
@@ -103,9 +111,8 @@ impl ControllerState {
     /// Returns whether the disk worker should flush the log now, and if so clears the request.
     ///
     /// A log that has failed is never flushed again (ST-01). While an append is still in flight, no flush can
-    /// cover it; its completion notifies the worker again. The machine requests another flush whenever one
-    /// falls short of the log's end, so without these checks the worker would spin and never stop with its
-    /// node.
+    /// cover it; its completion notifies the worker again. The quorum requests another flush whenever one falls
+    /// short of the log's end, so without these checks the worker would spin and never stop with its node.
     pub(super) fn take_flush_request(&mut self) -> bool {
         if self.files.log.poisoned().is_some() {
             self.needs_flush = false;
@@ -113,12 +120,13 @@ impl ControllerState {
         self.files.log.pending().is_none() && std::mem::take(&mut self.needs_flush)
     }
 
-    /// Reports a completed flush of the metadata log to the quorum machine.
+    /// Reports to the quorum how far the metadata log is flushed, which may commit records.
     pub(super) fn on_flushed(&mut self, now: Now) -> ControllerStepOutput {
         self.step(now, QuorumInput::Flushed { through: self.files.log.flushed_through() })
     }
 
-    /// Reports to the quorum that a peer's host refuses connections.
+    /// Handles a refused connection to `peer`. If an earlier connection to it was reset, its process has died,
+    /// and the quorum is notified that the link is down.
     pub(super) fn on_link_refused(&mut self, now: Now, peer: BrokerId) -> ControllerStepOutput {
         let output = self.cell.handle_connection_refused(now, &mut self.files, peer);
         self.record_effects(output)
@@ -129,7 +137,8 @@ impl ControllerState {
         self.record_effects(output)
     }
 
-    /// Handles the result of loading a snapshot that was fetched from the leader.
+    /// Passes a snapshot that was fetched from the leader to the quorum, which resets its log and metadata
+    /// image to it. If `loaded` is an error, logs a warning, and the quorum fetches the snapshot again.
     pub(super) fn on_snapshot_installed(
         &mut self,
         now: Now,
@@ -144,7 +153,8 @@ impl ControllerState {
         self.record_effects(output)
     }
 
-    /// Handles the result of writing a snapshot, and schedules a retry after a failure.
+    /// Reports a newly written metadata snapshot to the quorum, so that it can advance the log's start offset.
+    /// After a failure, logs the error and schedules a retry instead.
     pub(super) fn on_snapshot_written(
         &mut self,
         now: Now,
@@ -170,8 +180,9 @@ impl ControllerState {
         self.files.snapshots.due_at().filter(|_| self.cell.can_take_snapshot())
     }
 
-    /// Returns the snapshot to write now, if enough bytes or time have accumulated since the last one, and
-    /// marks it as in progress.
+    /// Returns the metadata snapshot to write now, and marks it as in progress. Returns `None` unless there are
+    /// new committed records, enough bytes or time have accumulated, and no snapshot is in progress or awaiting
+    /// a retry.
     pub(super) fn start_snapshot_if_due(&mut self, now: Now) -> Option<SnapshotToWrite> {
         if !self.cell.can_take_snapshot() || !self.files.snapshots.is_due(now.mono) {
             return None;

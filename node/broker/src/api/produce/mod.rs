@@ -43,7 +43,9 @@ const ABORTABLE_SINCE: i16 = 11;
 /// The first Produce version for which the broker adds the partition to the transaction implicitly (KIP-890).
 const IMPLICIT_ADD_SINCE: i16 = 12;
 
-/// Validates a Produce request and adds it to its connection's `ProduceQueue`.
+/// Serves Produce: validates the batches and adds the request to its connection's `ProduceQueue`, which appends
+/// them and responds. The batches of a transactional request bypass the queue and go straight to their
+/// partitions.
 pub(super) fn handle(mut call: RequestCall<'_>, request: &ProduceView) {
     let acks = match request.acks {
         0 | 1 => Acks::Leader,
@@ -131,15 +133,16 @@ struct OpenProduce {
 }
 
 impl OpenProduce {
-    /// Creates the waiter that later delivers the result of the partition at position `index` in the response.
+    /// Creates the callback through which a partition delivers its result later, and makes the response wait
+    /// for it. `index` is the partition's position in the response.
     fn waiter(&mut self, index: usize) -> PartitionWaiter {
         let collector = self.collector.get_or_insert_with(ResponseCollector::new).clone();
         collector.expect_one();
         PartitionWaiter::Produce(Box::new(move |result| collector.complete((index, result))))
     }
 
-    /// Records the result of the partition at position `index` in the response. `None` means that a waiter
-    /// delivers it later.
+    /// Records the result of the partition at position `index` in the response. Does nothing for `None`, which
+    /// means that the partition delivers its result later through a callback.
     fn record_result(&mut self, index: usize, immediate_result: Option<Result<ProduceResult, ProduceError>>) {
         let Some(result) = immediate_result else { return };
         if result.is_err() {
@@ -169,12 +172,13 @@ enum BatchRejection {
     DiskFull,
     /// Transactions are not enabled in the cluster.
     TransactionsDisabled,
-    /// The topic is the target of this mirror, so clients may not write to it.
+    /// The topic is being copied from another cluster by this mirror, so clients may not write to it.
     Mirror(MirrorRole),
     Batch(BatchError),
 }
 
-/// Looks up the partition and validates the batch, without taking the partition's lock.
+/// Authorizes the write, looks up the partition, checks that it accepts writes, and validates the batch, all
+/// without taking the partition's lock.
 fn prepare(
     call: &RequestCall<'_>,
     partition_data: &RequestPartition<'_, PartitionProduceData>,
@@ -356,7 +360,8 @@ fn error_message_for(code: ErrorCode, broker: BrokerId) -> Option<String> {
     Some(text.to_owned())
 }
 
-/// Sends the response to a Produce request, applying its `acks` mode and throttle time.
+/// Sends the response to a Produce request, with its throttle time. With acks=0 it sends nothing, and closes
+/// the connection if a partition failed.
 #[derive(Debug)]
 struct ProduceResponder {
     responder: Responder,

@@ -1,5 +1,5 @@
-//! Queues the Produce requests that one connection has read together, so that all batches for one partition
-//! reach the partition in one step and its log in one write.
+//! Queues the Produce requests that one connection has read together, so that the batches for one partition are
+//! appended under one acquisition of its lock and in one write to its log.
 //!
 //! The queue is empty whenever the connection's task is suspended, so a request never waits here for the next
 //! request.
@@ -11,8 +11,9 @@ use highwater_core::replica::Acks;
 use highwater_core::time::Instant;
 use std::sync::Arc;
 
-/// The number of queued batch bytes at which the queue is appended immediately. A batch that the broker has
-/// recompressed may be far larger than its request.
+/// The total size in bytes at which the queued batches are appended immediately, even in the middle of a
+/// request. The request size is no bound, because a batch that the broker has recompressed may be far larger
+/// than its request.
 const BYTES_MAX: usize = 1 << 20;
 /// The maximum number of batches appended during one acquisition of a partition's lock.
 const STEP_BATCHES_MAX: usize = 256;
@@ -52,7 +53,8 @@ struct ResultSlot {
 
 impl ProduceQueue {
     /// Queues a batch of `produce`, which must be the request that [`ProduceQueue::push_request`] adds next.
-    /// `index` is the position of the batch's result in the response.
+    /// `index` is the position of the batch's result in the response. Drains the queue if it has reached
+    /// [`BYTES_MAX`] bytes.
     pub(super) fn push_batch(
         &mut self,
         produce: &mut OpenProduce,
@@ -109,8 +111,8 @@ impl OpenRequests<'_> {
     }
 }
 
-/// Submits each run of consecutive batches for the same partition in one step, of at most [`STEP_BATCHES_MAX`]
-/// batches.
+/// Submits batches to their partitions and records the results in `requests`. Consecutive batches for the same
+/// partition share one acquisition of its lock, up to [`STEP_BATCHES_MAX`] at a time.
 fn submit_batches(batches: impl Iterator<Item = QueuedBatch>, mut requests: OpenRequests<'_>) {
     let mut batches = batches.peekable();
     while let Some(QueuedBatch { slot, partition, batch, acks }) = batches.next() {

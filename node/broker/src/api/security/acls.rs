@@ -18,7 +18,7 @@ fn reject_without_authorizer(call: RequestCall<'_>) {
     call.reject(ErrorCode::SecurityDisabled, reason);
 }
 
-/// Serves DescribeAcls.
+/// Serves DescribeAcls: responds with the ACLs that match the request's filter, grouped by resource.
 pub(in crate::api) fn describe(call: RequestCall<'_>, request: DescribeAclsRequest) {
     let Some((call, cluster)) = call.authorize_cluster(Describe) else { return };
     let filter = match AclFilter::from_describe_request(request) {
@@ -45,7 +45,8 @@ pub(in crate::api) fn describe(call: RequestCall<'_>, request: DescribeAclsReque
     call.responder.send(&DescribeAclsResponse { resources: resources.collect(), ..Default::default() });
 }
 
-/// Serves CreateAcls.
+/// Serves CreateAcls: has the controller add the ACLs to the metadata, and logs a warning for each new ACL that
+/// will probably never apply.
 pub(in crate::api) fn create(call: RequestCall<'_>, request: CreateAclsRequest) {
     let Some((call, cluster)) = call.authorize_cluster(Alter) else { return };
     if !call.broker.has_acls() {
@@ -64,7 +65,7 @@ pub(in crate::api) fn create(call: RequestCall<'_>, request: CreateAclsRequest) 
     });
 }
 
-/// Serves DeleteAcls.
+/// Serves DeleteAcls: has the controller remove the ACLs that match the request's filters.
 pub(in crate::api) fn delete(call: RequestCall<'_>, request: DeleteAclsRequest) {
     let Some((call, cluster)) = call.authorize_cluster(Alter) else { return };
     if !call.broker.has_acls() {

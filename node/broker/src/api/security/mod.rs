@@ -24,8 +24,8 @@ pub(super) fn handshake(call: RequestCall<'_>, request: &SaslHandshakeRequest) {
     call.responder.send(&SaslHandshakeResponse { error_code, mechanisms: Vec::new() });
 }
 
-/// Serves SaslAuthenticate on a listener without SASL. Only the node's own client may use it, to act on behalf
-/// of a [`UiUser`].
+/// Serves SaslAuthenticate on a listener without SASL. The node's in-process client sends it to make its
+/// connection act as a [`UiUser`], such as a user of the web UI. Any other caller receives ILLEGAL_SASL_STATE.
 pub(super) fn authenticate(mut call: RequestCall<'_>, request: &SaslAuthenticateRequest) {
     if UiUser::decode(&request.auth_bytes).is_some_and(|user| call.impersonate(user)) {
         return call.responder.send(&SaslAuthenticateResponse::default());

@@ -39,7 +39,8 @@ fn split_principal(principal: &str) -> (String, String) {
     (kind.to_owned(), name.to_owned())
 }
 
-/// Serves CreateDelegationToken.
+/// Serves CreateDelegationToken: has the controller create a token, and responds with its id and HMAC. Creating
+/// a token for another owner requires the CreateTokens permission on that user.
 pub(in crate::api) fn create(call: RequestCall<'_>, request: CreateDelegationTokenRequest) {
     let Some((call, metadata, settings)) = call.require_delegation_tokens() else { return };
     let requester = call.caller.principal();
@@ -81,7 +82,8 @@ pub(in crate::api) fn create(call: RequestCall<'_>, request: CreateDelegationTok
     });
 }
 
-/// Serves RenewDelegationToken.
+/// Serves RenewDelegationToken: has the controller renew the token with the given HMAC, and responds with the
+/// new expiry time.
 pub(in crate::api) fn renew(call: RequestCall<'_>, request: &RenewDelegationTokenRequest) {
     change_expiry(
         call,
@@ -95,7 +97,8 @@ pub(in crate::api) fn renew(call: RequestCall<'_>, request: &RenewDelegationToke
     );
 }
 
-/// Serves ExpireDelegationToken.
+/// Serves ExpireDelegationToken: has the controller expire the token with the given HMAC, at once or after the
+/// requested period, and responds with the expiry time.
 pub(in crate::api) fn expire(call: RequestCall<'_>, request: &ExpireDelegationTokenRequest) {
     change_expiry(
         call,
@@ -127,7 +130,8 @@ fn change_expiry<R: Message + Clone + Send + 'static>(
     });
 }
 
-/// Serves DescribeDelegationToken. The response contains the tokens' HMACs, which are their passwords.
+/// Serves DescribeDelegationToken: responds with the unexpired tokens that match the owner filter and that the
+/// caller may see. The response contains the tokens' HMACs, which are their passwords.
 pub(in crate::api) fn describe(call: RequestCall<'_>, request: DescribeDelegationTokenRequest) {
     let Some((call, metadata, settings)) = call.require_delegation_tokens() else { return };
     let owner_filter = request.owners.map(|owners| {

@@ -11,7 +11,8 @@ use highwater_protocol::messages::{
     DescribeUserScramCredentialsResponse, DescribeUserScramCredentialsResult,
 };
 
-/// Serves DescribeUserScramCredentials. Lists all users if the request names none.
+/// Serves DescribeUserScramCredentials: responds with each user's SCRAM mechanisms and iteration counts. Lists
+/// all users if the request names none.
 pub(in crate::api) fn describe(call: RequestCall<'_>, request: DescribeUserScramCredentialsRequest) {
     let Some((call, cluster)) = call.authorize_cluster(Describe) else { return };
     let image = cluster.metadata().image();
@@ -47,7 +48,8 @@ pub(in crate::api) fn describe(call: RequestCall<'_>, request: DescribeUserScram
         .send(&DescribeUserScramCredentialsResponse { results: results.collect(), ..Default::default() });
 }
 
-/// Serves AlterUserScramCredentials.
+/// Serves AlterUserScramCredentials: has the controller store or delete users' SCRAM credentials in the
+/// metadata.
 pub(in crate::api) fn alter(call: RequestCall<'_>, request: &AlterUserScramCredentialsRequest) {
     let Some((call, cluster)) = call.authorize_cluster(Alter) else { return };
     let random = random_text().as_str().into();

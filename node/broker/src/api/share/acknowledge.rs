@@ -20,7 +20,8 @@ use highwater_protocol::messages::{
 use highwater_protocol::{ErrorCode, Uuid};
 use std::sync::Arc;
 
-/// Serves a ShareAcknowledge.
+/// Serves ShareAcknowledge: submits the member's acknowledgements to the share partitions, and responds when
+/// all have a result. Ends the share session if this is its final request.
 pub(in crate::api) fn acknowledge(mut call: RequestCall<'_>, request: ShareAcknowledgeRequest) {
     let reject = |responder: Responder, error_code: ErrorCode, message: Option<&str>| {
         responder.send(&ShareAcknowledgeResponse {

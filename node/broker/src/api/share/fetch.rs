@@ -15,7 +15,9 @@ use std::time::Duration;
 /// The value of `share_acquire_mode` that makes `max_records` a strict limit (KIP-1206).
 const RECORD_LIMIT: i8 = 1;
 
-/// Serves a ShareFetch.
+/// Serves ShareFetch: updates the member's share session, submits the acknowledgements in the request, and
+/// acquires records, waiting up to `max_wait_ms` for them. A session's final request and a request that renews
+/// locks acquire nothing.
 pub(in crate::api) fn fetch(mut call: RequestCall<'_>, request: ShareFetchRequest) {
     let reject = |call: RequestCall<'_>, error_code: ErrorCode, message: Option<&str>| {
         let error_message = message.map(str::to_owned);

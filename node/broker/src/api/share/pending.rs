@@ -1,5 +1,6 @@
-//! The shell around a `ShareFetchCell`. It owns the cell's lock and connects the cell to the share partitions,
-//! the deadline timer and the client's connection.
+//! Runs a ShareFetch request until it has its response. `ShareFetchCell` is the state machine that decides when
+//! to read and respond; this module owns its lock and connects it to the share partitions, the deadline timer
+//! and the client's connection.
 
 use super::response::{self, ShareFetchRecords};
 use crate::api::authorization::BrokerAccess;
@@ -18,8 +19,8 @@ use highwater_core::time::Instant;
 use highwater_protocol::ErrorCode;
 use std::sync::{Arc, Weak};
 
-/// A ShareFetch request that awaits its response. Its connection keeps it alive; share partition cells and
-/// timers hold only weak references.
+/// A ShareFetch request that awaits its response. Its connection keeps it alive; share partitions and timers
+/// hold only weak references.
 #[derive(Debug)]
 pub(crate) struct PendingShareFetch {
     weak_self: Weak<Self>,
@@ -74,7 +75,8 @@ impl PendingShareFetch {
         is_finished
     }
 
-    /// Reads the partitions, and sends the response if the fetch can complete.
+    /// Tries to acquire records from the partitions. If the fetch can complete, charges the fetch quota and
+    /// sends the response.
     fn advance(&self) {
         let Some((responder, mut results)) = self.params.advance(&mut &*self) else { return };
         let bytes = results.values().map(|result| result.records.size_bytes()).sum();
@@ -104,8 +106,9 @@ impl PendingShareFetch {
         self.cell.lock().is_finished()
     }
 
-    /// Stops acquiring records and responds as soon as the acknowledgement results are known. Called when the
-    /// member waits for the response to a later request, or has ended its session with that request.
+    /// Stops acquiring records and responds as soon as the acknowledgement results are known. Called when a
+    /// later request on the same connection would otherwise wait behind this fetch, because responses are sent
+    /// in request order.
     pub(crate) fn complete_early(&self) {
         self.cell.lock().supersede();
         self.advance();

@@ -62,7 +62,8 @@ pub(super) fn leader_hint(
     })
 }
 
-/// Returns the endpoints of the brokers in `leaders` for clients of `listener`, without duplicates.
+/// Returns the endpoints of the brokers in `leaders` for clients of `listener`, without duplicates. Omits
+/// brokers that are unknown or lack that listener.
 pub(super) fn endpoints(
     image: &MetadataImage,
     listener: &str,

@@ -26,7 +26,8 @@ const BATCHED_SINCE: i16 = 4;
 /// The first AddPartitionsToTxn version whose senders understand TRANSACTION_ABORTABLE.
 const ABORTABLE_SINCE: i16 = 5;
 
-/// Serves AddPartitionsToTxn.
+/// Serves AddPartitionsToTxn: has the coordinator add partitions to a producer's transaction, or only verify
+/// that they are in it. The batched versions, which brokers send, require the ClusterAction permission.
 pub(in crate::api) fn add_partitions(call: RequestCall<'_>, request: AddPartitionsToTxnRequest) {
     let (broker, version, responder) = (call.broker, call.responder.version(), call.responder);
     if version < BATCHED_SINCE {

@@ -54,7 +54,8 @@ pub(in crate::api) fn list(call: RequestCall<'_>, request: &ListTransactionsRequ
     }
 }
 
-/// Serves DescribeTransactions.
+/// Serves DescribeTransactions: collects each transactional id's state from its coordinator on this broker, and
+/// omits the topics that the caller may not describe.
 pub(in crate::api) fn describe(call: RequestCall<'_>, request: DescribeTransactionsRequest) {
     // Deduplicate the ids, because a description may be far larger than the id that requests it.
     let (ids, responder) = (SortedSet::from_iter(request.transactional_ids), call.responder);

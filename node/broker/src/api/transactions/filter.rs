@@ -1,5 +1,5 @@
 //! Filters the transactional ids of a ListTransactions response by the request's pattern (KIP-1152). The
-//! matching runs in time slices, shared with other patterns.
+//! matching runs on background workers in time slices, so that a costly pattern does not block other patterns.
 
 use crate::api::Responder;
 use crate::api::authorization::BrokerAccess;
@@ -9,8 +9,9 @@ use highwater_core::pattern::Pattern;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{ListTransactionsResponse, ListTransactionsResponseTransactionState};
 
-/// Removes the transactional ids that do not match the pattern `text` in the background, then sends the
-/// response.
+/// Filters the transactions in `response` on a background worker, keeping the ids that match the regular
+/// expression `text`, and then sends it. Sends an error instead if the pattern is invalid or too slow, or the
+/// workers are busy.
 pub(super) fn send_matching(
     broker: BrokerAccess,
     text: String,
@@ -33,7 +34,8 @@ pub(super) fn send_matching(
 struct TransactionalIdFilterTask {
     broker: BrokerAccess,
     text: String,
-    /// The compiled form of `text`. `None` until the first step compiles it.
+    /// The compiled regular expression that transactional ids must match. `None` until the first call of `step`
+    /// compiles it from `text`.
     pattern: Option<Pattern>,
     unchecked: std::vec::IntoIter<ListTransactionsResponseTransactionState>,
     response: ListTransactionsResponse,

@@ -1,4 +1,4 @@
-//! Handles requests to the coordinator of a transactional id, which runs in the cell of the id's
+//! Handles requests to the coordinator of a transactional id, which runs on the leader of the id's
 //! `__transaction_state` partition.
 //!
 //! This file contains InitProducerId (22), EndTxn (26), and the code that all requests of transactional
@@ -29,7 +29,8 @@ use highwater_protocol::messages::{
 
 /// The first InitProducerId version whose clients understand PRODUCER_FENCED (KIP-588).
 const INIT_FENCED_SINCE: i16 = 4;
-/// The first version of the other transaction requests whose clients understand PRODUCER_FENCED (KIP-588).
+/// The first version of AddPartitionsToTxn, AddOffsetsToTxn and EndTxn whose clients understand PRODUCER_FENCED
+/// (KIP-588).
 const FENCED_SINCE: i16 = 2;
 /// The first EndTxn version whose response contains the producer's next epoch (KIP-890).
 const NEXT_EPOCH_SINCE: i16 = 5;
@@ -66,8 +67,10 @@ pub(super) const fn producer(id: i64, epoch: i16) -> ProducerIdAndEpoch {
     ProducerIdAndEpoch { id: ProducerId(id), epoch: ProducerEpoch(epoch) }
 }
 
-/// Authorizes a write to the transactional id and returns the context for a transactional append. The check
-/// happens here because the partition's cell later contacts the coordinator on the request's behalf.
+/// Checks that the caller may write to the transactional id, and returns the context for a transactional
+/// append. The check is needed here because the partition later contacts the coordinator without the caller's
+/// identity. Request versions from `implicit_add_since` add the partition to the transaction implicitly
+/// (KIP-890).
 pub(super) fn authorize_transaction<'a>(
     call: &RequestCall<'_>,
     id: &'a str,
@@ -124,8 +127,9 @@ fn send_to_coordinator<Q: CoordinatorRequest>(
     }
 }
 
-/// Requests a producer's next epoch from the transaction coordinator. Repeats the request with an unused
-/// producer id if the coordinator needs one.
+/// Sends an InitProducerId or EndTxn operation, built by `make_request`, to the transaction coordinator, and
+/// calls `on_reply` with the producer's resulting id and epoch. If the coordinator needs a new producer id,
+/// allocates one and repeats the request with it.
 fn request_next_epoch<Q: CoordinatorRequest<Reply = Result<ProducerIdAndEpoch, ErrorCode>>>(
     broker: &BrokerAccess,
     id: &str,
@@ -151,7 +155,8 @@ fn request_next_epoch<Q: CoordinatorRequest<Reply = Result<ProducerIdAndEpoch, E
     });
 }
 
-/// Serves InitProducerId for a transactional id.
+/// Serves InitProducerId for a transactional id: responds with the producer id and new epoch that the
+/// transaction coordinator assigns.
 pub(super) fn init(call: RequestCall<'_>, id: &str, request: &InitProducerIdRequest) {
     let params = InitProducerParams {
         previous_producer: Some(producer(request.producer_id, request.producer_epoch))
@@ -177,8 +182,8 @@ pub(super) fn init(call: RequestCall<'_>, id: &str, request: &InitProducerIdRequ
     request_next_epoch(call.broker, id, move |id, unused_id| Init(id, params.clone(), unused_id), respond);
 }
 
-/// Serves EndTxn. The broker responds when the decision is committed to the transaction log; the markers may be
-/// written later.
+/// Serves EndTxn, which commits or aborts a transaction. The broker responds when the decision is committed to
+/// the transaction log; the markers may be written later.
 pub(super) fn end(call: RequestCall<'_>, request: &EndTxnRequest) {
     let responder = call.responder;
     let params = EndTxnParams {
