@@ -1,5 +1,5 @@
-//! Reads and writes the file `quorum-state`, which holds the replica's epoch and vote. Both must survive every
-//! crash.
+//! Reads and writes the file `quorum-state`, which holds this node's epoch and vote in the metadata quorum.
+//! Both must survive every crash.
 //!
 //! ```text
 //!  "HWQS" │ version u8 │ postcard of vote, committed, and perhaps replica │ CRC-32C of everything before, big-endian
@@ -30,8 +30,8 @@ pub(super) struct VoteState {
     /// An offset below which all metadata records are known to be committed, so that the next startup need not
     /// wait to learn that from the leader.
     pub(super) committed: Offset,
-    /// The node's directory id in the quorum, if a repair has made it differ from the data directory's id.
-    /// Earlier releases neither write nor read this field.
+    /// The directory id that identifies this node in the metadata quorum, if a repair has made it differ from
+    /// the data directory's id; otherwise `None`. Earlier releases neither write nor read this field.
     pub(super) replica: Option<DirectoryId>,
 }
 
@@ -40,7 +40,8 @@ pub(super) fn is_damage(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::InvalidData
 }
 
-/// Reads the vote file. Returns `None` if it does not exist.
+/// Reads the vote file. Returns `None` if it does not exist, and an error if it is damaged or a newer release
+/// wrote it.
 pub(super) fn read(disk: &dyn Disk, data_dir: &Path) -> io::Result<Option<VoteState>> {
     let path = data_dir.join(QUORUM_STATE_FILE);
     let bytes = match read_all(disk, &path, BYTES_MAX) {
@@ -68,7 +69,8 @@ pub(super) fn read(disk: &dyn Disk, data_dir: &Path) -> io::Result<Option<VoteSt
     }
 }
 
-/// Replaces the vote file. The new contents are durable when this function returns.
+/// Replaces the vote file atomically or, if the disk is full, overwrites it in place. The new contents are
+/// durable when this function returns `Ok`.
 pub(super) fn write(disk: &dyn Disk, data_dir: &Path, state: VoteState) -> io::Result<()> {
     let mut bytes = MAGIC.to_vec();
     bytes.push(VERSION);

@@ -7,19 +7,21 @@ use highwater_core::quorum::{ReplicaKey, ReplicaStatus};
 use highwater_core::sorted::SortedSet;
 use std::time::Duration;
 
-/// The time after which a voter that has not caught up with the log counts as missing. A healthy voter catches
-/// up several times a second.
+/// The time after which the active controller regards a voter that has not caught up with the metadata log as
+/// unable to vote. A healthy voter catches up several times a second.
 const VOTER_LAG_MAX: Duration = Duration::from_secs(2);
 
 impl ControllerCell {
-    /// Returns this node's identity in the quorum, or `None` if the cell's lock is poisoned.
+    /// Returns this node's identity in the metadata quorum, or `None` if a panic has poisoned the controller's
+    /// lock.
     pub fn replica_key(&self) -> Option<ReplicaKey> {
         self.cell.lock().ok().map(|state| state.cell.quorum().local_key())
     }
 
-    /// Returns the nodes that should be voters but cannot vote now. Only the active controller is in contact
-    /// with every voter. Other nodes know only about their own vote, votes that are being transferred to a new
-    /// disk, and voters whose brokers are fenced.
+    /// Returns the nodes that should be voters of the metadata quorum but cannot vote now. Only the active
+    /// controller is in contact with every voter. Other nodes know only about their own vote, former voters
+    /// that wait to rejoin the quorum, and voters whose brokers host replicas but are not active. The set is
+    /// empty if the controller's lock is poisoned.
     pub fn missing_votes(&self) -> SortedSet<BrokerId> {
         let now = self.shell.control_clock().mono();
         let Ok(state) = self.cell.lock() else { return SortedSet::new() };

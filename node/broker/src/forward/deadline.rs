@@ -17,8 +17,8 @@ use std::time::Duration;
 /// the query blocks the client's later requests.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns the timeout that a request specifies. Returns `None` if the request has no timeout or a non-positive
-/// one, which clients send to leave the choice to the broker.
+/// Returns the timeout that a request specifies, or `QUERY_TIMEOUT` for DescribeQuorum. Returns `None` if the
+/// request has no timeout or a non-positive one, which clients send to leave the choice to the broker.
 pub(super) fn requested_timeout(request: &RequestBody) -> Option<Duration> {
     let ms = match request {
         RequestBody::CreateTopics(request) => request.timeout_ms,

@@ -62,7 +62,7 @@ const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 /// add fields only at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct ForwardRequest {
-    /// The id that the controller echoes in its `ForwardReply`.
+    /// The id that matches a forwarded request with its reply. The controller echoes it in its `ForwardReply`.
     correlation: u64,
     api_key: i16,
     api_version: i16,
@@ -92,10 +92,12 @@ enum ForwardResult {
     Response {
         /// How long the client's connection must be muted (KIP-219).
         throttle_ms: u32,
-        /// The response reflects the metadata below this offset.
+        /// The metadata offset below which the response reflects all changes. The forwarding node defers the
+        /// response until it has applied them, for at most `APPLY_TIMEOUT`.
         offset: Offset,
     },
-    /// The receiving node is not the active controller.
+    /// The node that received the forwarded request is not the active controller, so the forwarding node must
+    /// resend the request.
     NotController,
     /// The request was rejected without a response, so the client's connection must be closed.
     Rejected { reason: String },
@@ -203,7 +205,7 @@ impl fmt::Debug for Forwarder {
 
 impl Forwarder {
     /// Returns the number of requests that wait for the active controller, or for the metadata that their
-    /// response reflects (O43).
+    /// response reflects. The simulator checks that no request is pending in an idle cluster (O43).
     pub fn pending_count(&self) -> usize {
         self.cell.lock().map_or(0, |state| state.pending.count() + state.deferred.len())
     }
@@ -238,7 +240,8 @@ impl Forwarder {
         forwarder
     }
 
-    /// Sends a client's request to the active controller, immediately or as soon as a controller is known.
+    /// Sends a client's request to the active controller, immediately or as soon as a controller is known. If
+    /// `PENDING_REQUESTS_MAX` requests are already pending, fails the request at once, as if it had timed out.
     pub(crate) fn forward(&self, conn: &ConnInfo, principal: &str, raw: &RawRequest, responder: Responder) {
         let now = self.now();
         let timeout = self.request_timeout(deadline::decode_request(&raw.body, responder.header()).as_ref());
@@ -275,8 +278,8 @@ impl Forwarder {
         self.process_pending();
     }
 
-    /// Returns the timeout of an administrative request: the timeout in the request, or `request.timeout.ms` if
-    /// it has none.
+    /// Returns the timeout of an administrative request: the timeout in the request if it is positive, a short
+    /// fixed one for DescribeQuorum, and otherwise the broker's `request.timeout.ms`.
     pub(crate) fn request_timeout(&self, request: Option<&RequestBody>) -> Duration {
         let default_ms = || u64::try_from(self.view.broker_config().request_timeout_ms).unwrap_or(0);
         request.and_then(deadline::requested_timeout).unwrap_or_else(|| Duration::from_millis(default_ms()))
@@ -286,8 +289,8 @@ impl Forwarder {
         self.shell.clock.mono()
     }
 
-    /// Handles a possible change of the active controller: resends the requests that were not sent to the
-    /// current controller.
+    /// Resends the pending requests that were not sent to the current active controller. Call this whenever the
+    /// active controller may have changed.
     pub(crate) fn controller_changed(&self) {
         let controller = self.controller.active_controller();
         let now = self.now();

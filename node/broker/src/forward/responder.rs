@@ -44,9 +44,10 @@ enum ResponseTarget {
     Client { replies: ReplyQueue, slot: ReplySlot },
     /// The node that forwarded the request.
     Peer(Box<PeerResponder>),
-    /// This node itself, which sent an internal request to the controller.
+    /// This node itself, which sent an internal request to the controller and receives the response through a
+    /// callback.
     Node(ResponseCallback),
-    /// Another responder, which is used only if the request has not timed out yet.
+    /// A wrapped responder, which receives the response only if the request has not timed out yet.
     WithDeadline(Arc<DeadlineResponder>),
 }
 
@@ -112,8 +113,8 @@ impl Responder {
         }
     }
 
-    /// Whether the client is connected directly to this node. Only such requests are forwarded, so a request is
-    /// never forwarded twice.
+    /// Whether the request comes from a client that is connected directly to this node, and has not timed out.
+    /// Only such requests are forwarded, so a request is never forwarded twice.
     pub(crate) fn is_client(&self) -> bool {
         match &self.target {
             ResponseTarget::Client { .. } => true,
@@ -193,8 +194,9 @@ impl Responder {
         }
     }
 
-    /// Returns how long the client must be throttled for the handler time that this request used. Call it only
-    /// once, and only when sending a frame that the caller encodes itself.
+    /// Charges the request handler's time to the client's request quota, and returns how long the client must
+    /// be throttled (zero without such a quota). Call it only once, and only when sending a frame that the
+    /// caller encodes itself.
     pub(crate) fn handler_throttle(&self) -> Duration {
         self.handler_time.as_ref().map_or(Duration::ZERO, |time| time.charge())
     }
@@ -222,8 +224,8 @@ impl Responder {
         }
     }
 
-    /// Whether a response is no longer needed, because the client's connection has closed or the request has
-    /// timed out.
+    /// Whether a response is no longer needed, because the connection of a directly connected client has closed
+    /// or the request has timed out.
     pub fn is_closed(&self) -> bool {
         match &self.target {
             ResponseTarget::Client { replies, .. } => replies.is_closed(),
@@ -239,8 +241,8 @@ impl Responder {
         self.send_throttled(body, Duration::ZERO);
     }
 
-    /// Reports to the requester that this node is no longer the active controller. A directly connected client
-    /// is disconnected.
+    /// Reports to the requester that this node is no longer the active controller. A forwarding node then
+    /// resends the request, whereas a directly connected client is disconnected.
     pub(crate) fn not_controller(self) {
         match self.target {
             ResponseTarget::Client { .. } => self.reject(NotController.to_string()),
@@ -259,7 +261,8 @@ impl Responder {
     }
 
     /// Sends the response immediately and mutes the connection for `throttle` (KIP-219). The caller must also
-    /// set that throttle time in `body`.
+    /// set that throttle time in `body`. If the request quota demands a longer throttle time, that time
+    /// replaces `throttle` in both places.
     pub(crate) fn send_throttled(self, body: &(impl Message + Clone), throttle: Duration) {
         let handler_throttle = self.handler_throttle();
         if handler_throttle <= throttle {

@@ -7,13 +7,16 @@ use highwater_core::ids::TopicPartition;
 use highwater_core::time::Timestamp;
 use std::sync::Arc;
 
-/// The maximum number of partition checkpoints in one write to the `MetaStore`.
+/// The maximum number of partition checkpoints in one write to the `MetaStore`, the node's key-value store of
+/// rebuildable state.
 const SNAPSHOTS_PER_BATCH: usize = 1000;
 
-/// The `MetaStore` key of the time at which the node was last running.
+/// The key under which the node's key-value store (`MetaStore`) holds the wall-clock time at which the node was
+/// last running. The next start compares it with the clock to detect a jump.
 pub const TIME_KEY: &[u8] = b"clock/counted";
 
-/// The checkpoints of a node's partitions, stored in the node's `MetaStore`.
+/// The checkpoints of a node's partitions, stored in the node's key-value store (`MetaStore`). Each holds a
+/// partition's producer state and leader epochs, so that the next start need not replay the entire log.
 #[derive(Clone, Debug)]
 pub struct Checkpoints {
     store: Arc<dyn MetaStore>,
@@ -44,8 +47,8 @@ impl Checkpoints {
         }
     }
 
-    /// Stores the checkpoints of `partitions`. Writes them in batches, because each write may wait for the
-    /// device.
+    /// Builds and stores the checkpoints of `partitions`, and skips partitions that cannot build one now.
+    /// Writes them in batches, because each write may wait for the disk. A failed write is only logged.
     pub(crate) fn put<'a>(&self, partitions: impl Iterator<Item = &'a Arc<Partition>>) {
         let mut puts = partitions.filter_map(|partition| {
             let snapshot = partition.checkpoint().ok()??;
@@ -62,8 +65,8 @@ impl Checkpoints {
         }
     }
 
-    /// Returns the time at which the node was last running, if it was stored. Without it, the node trusts its
-    /// wall clock.
+    /// Returns the wall-clock time at which the node was last running. Returns `None` if the time is missing or
+    /// unreadable; the node then trusts its wall clock without checking it for a jump.
     pub(crate) fn last_run_time(&self) -> Option<Timestamp> {
         let stored = self.store.get(TIME_KEY);
         let bytes = stored

@@ -20,7 +20,7 @@ use std::sync::{Arc, Weak};
 /// The log cleaner's progress through the current round over all compacted logs. It is empty between rounds.
 #[derive(Debug, Default)]
 pub(crate) struct Cleaner {
-    /// The partitions that the current round has yet to visit.
+    /// The partitions that the current round of compaction, which visits every compacted log, has yet to visit.
     pending: VecDeque<Weak<Partition>>,
     pass: Option<CompactionPass>,
 }
@@ -33,13 +33,13 @@ struct CompactionPass {
 }
 
 impl Cleaner {
-    /// Whether a compaction round is in progress.
+    /// Whether a round of compaction over all compacted logs is in progress.
     pub(crate) fn is_busy(&self) -> bool {
         self.pass.is_some() || !self.pending.is_empty()
     }
 
-    /// Runs one time slice of compaction, and starts a new round if none is in progress. Returns whether the
-    /// round has more work.
+    /// Runs one time slice of compaction. If no round over all compacted logs is in progress, starts one first.
+    /// Returns whether that round has more work.
     pub(crate) fn clean(&mut self, context: &MaintenanceContext) -> bool {
         let view = &context.view;
         if !self.is_busy() {
@@ -69,8 +69,8 @@ impl Cleaner {
         self.is_busy()
     }
 
-    /// Plans a compaction pass over the next pending log that needs one. Returns `None` at the end of the
-    /// round.
+    /// Plans a compaction pass over the next pending log that needs one. Returns `None` when no pending log
+    /// remains.
     fn next_pass(&mut self, context: &MaintenanceContext) -> Option<CompactionPass> {
         let keys_max = keys_max(&context.view.broker_config());
         while let Some(weak) = self.pending.pop_front() {
@@ -78,7 +78,7 @@ impl Cleaner {
             if partition.is_compaction_blocked() {
                 continue;
             }
-            // The log of a failed cell is left unchanged.
+            // If the partition has panicked, its log is left unchanged.
             if let Ok(Some(cleaning)) =
                 partition.plan_cleaning(keys_max, CompactionConditions::new(context, &partition))
             {
@@ -105,8 +105,8 @@ fn keys_max(config: &BrokerConfig) -> usize {
 }
 
 impl CompactionPass {
-    /// Runs one step of the pass, and returns whether the pass is complete. Holds the cell's lock only to swap
-    /// segments, not while reading and writing.
+    /// Compacts about `step_bytes` of the log, and returns whether the compaction pass is complete. Holds the
+    /// partition's lock only to swap segments, not while reading and writing.
     fn step(&mut self, partition: &Partition, step_bytes: u64) -> Result<bool, LogError> {
         let broken = |broken: CellPoisoned| LogError::Poisoned { cause: broken.to_string() };
         match self.cleaning.step(step_bytes)? {
@@ -138,8 +138,8 @@ fn log_failure(partition: &Partition, error: &LogError) {
 /// The node-level facts that the planning of a compaction pass needs in addition to the replica's state.
 #[derive(Clone, Copy, Debug)]
 struct CompactionConditions {
-    /// Whether the metadata shows all replicas in the ISR, and this node is still in contact with the
-    /// controller.
+    /// Whether the metadata show all replicas in the ISR, and this node holds its lease from the controller,
+    /// without which the metadata may be stale.
     is_isr_full: bool,
     is_clock_trusted: bool,
     ageing_time: Timestamp,
@@ -157,8 +157,9 @@ impl CompactionConditions {
         }
     }
 
-    /// Whether every replica has all records that are committed locally. A leader uses its own ISR, because it
-    /// learns of a shrink before the node's metadata does.
+    /// Whether all replicas are in the ISR, and thus have all records that are committed locally. A leader uses
+    /// its own ISR, because it learns of a shrink before the node's metadata do. Always `false` for an offline
+    /// replica.
     fn are_all_in_sync(self, replica: &Replica) -> bool {
         match replica.role() {
             ReplicaRole::Leader(leader) => leader.isr().len() == leader.replicas().len(),

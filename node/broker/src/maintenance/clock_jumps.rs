@@ -8,7 +8,8 @@ use highwater_core::time::Timestamp;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A node that restarts within this time of its last stop trusts its wall clock.
+/// The longest downtime after which a restarted node trusts its wall clock. The interval at which the node
+/// stores the time is added to it. A longer gap counts as a clock jump.
 const TRUSTED_DOWNTIME_MAX: Duration = Duration::from_secs(600);
 
 /// The maintenance worker's state for detecting and logging jumps of the wall clock.
@@ -20,8 +21,9 @@ pub(super) struct ClockJumpMonitor {
 }
 
 impl ClockJumpMonitor {
-    /// Checks the wall clock for a jump, and logs any change. The first call also compares the clock with the
-    /// time that the previous process stored, which it did once per `store_interval`.
+    /// Checks the wall clock for a jump, and logs when a jump is detected, reverted or accepted. The first call
+    /// also compares the clock with the time that the node's previous process stored, which it did once per
+    /// `store_interval`.
     pub(super) fn poll(&mut self, context: &MaintenanceContext, store_interval: Duration) {
         let clock = &context.shell.clock;
         let wait = context.view.broker_config().maintenance.clock_jump_wait;
@@ -60,8 +62,8 @@ impl ClockJumpMonitor {
         }
     }
 
-    /// Warns, once per clock jump, if records that retention has just retained would have expired according to
-    /// the wall clock.
+    /// Warns, once per clock jump, if retention keeps records only because the node does not trust its wall
+    /// clock, by which they have expired.
     pub(super) fn warn_if_retention_delayed(
         &mut self,
         context: &MaintenanceContext,
@@ -85,8 +87,8 @@ impl ClockJumpMonitor {
     }
 }
 
-/// Stores the current time for the node's next start. It reaches the device with the next flush of the
-/// checkpoints.
+/// Stores the current time, so that the node's next start can detect a clock jump. The time reaches the disk
+/// with the next flush of the checkpoints.
 pub(super) fn store_time(context: &MaintenanceContext) {
     context.checkpoints.put_last_run_time(context.shell.clock.time_to_persist());
 }
@@ -95,7 +97,7 @@ fn would_delete(partition: &Partition, wall: Timestamp) -> bool {
     let has_expired = partition.with_replica_and_log(|replica, log| {
         replica.leader_epoch().is_some() && log.retention_log_start(replica.high_watermark(), wall).is_some()
     });
-    // A failed cell deletes nothing.
+    // A partition that has panicked deletes nothing.
     has_expired.unwrap_or(false)
 }
 

@@ -45,7 +45,8 @@ impl DiskMonitor {
             let is_reopening = Arc::new(AtomicBool::new(false));
             let mut poll_at = clock.mono() + POLL_INTERVAL;
             loop {
-                // Wake early to report a full disk immediately, while the spare space lasts.
+                // Wake early to report a full disk immediately, while the released spare space still lets
+                // writes succeed.
                 clock.before(Some(poll_at), spare_space.changed()).await;
                 let Some(monitor) = monitor.upgrade() else { return };
                 let image = monitor.view.image();
@@ -106,8 +107,8 @@ impl DiskMonitor {
         });
     }
 
-    /// Whether a disk report is useful: the cluster's feature level supports it, and there are other brokers to
-    /// move leaders to.
+    /// Whether reporting a full or stalled disk to the controller is useful: the cluster's feature level
+    /// supports such reports, and there are other brokers to move leaders to.
     fn may_report(&self, image: &MetadataImage) -> bool {
         image.supports_disk_health() && !is_only_broker(image, self.view.id())
     }
@@ -135,8 +136,9 @@ struct StallDetector {
 }
 
 impl StallDetector {
-    /// Records one poll, at which the oldest pending disk operation had been running for `waited`. `limit` is
-    /// the stall threshold.
+    /// Records one check of the disk, at which the oldest pending operation had been running for `waited`. A
+    /// stall starts when `waited` reaches `limit`, and ends once `waited` has stayed below half of `limit` for
+    /// a period of `limit`.
     fn observe(&mut self, waited: Duration, limit: Duration) {
         let is_responsive = waited < limit / 2;
         self.responsive_for =

@@ -6,8 +6,8 @@
 //!
 //! A sync every few MB would slow producers down, and a sync for every small log would keep the device busy. So
 //! only logs that have grown are watched, and a busy log is synced at most once every few seconds. A log's
-//! bytes are written back to the device before the flusher is asked to sync it, because producers with
-//! `highwater.acks.durable` must wait for each of the flusher's syncs.
+//! bytes are written back to the device before the flusher (the worker that syncs logs) receives the sync
+//! request, because producers with `highwater.acks.durable` must wait for each of the flusher's syncs.
 
 use crate::maintenance::worker::MaintenanceContext;
 use crate::partition::{LogGrowth, Partition};
@@ -20,10 +20,10 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// A log that is never idle is flushed once it has grown by this multiple of
-/// `highwater.checkpoint.grown.bytes`, and `BUSY_POLLS` polls have passed.
+/// `highwater.checkpoint.grown.bytes`, provided that its growth has been checked at least `BUSY_POLLS` times.
 const BUSY_GROWTH_FACTOR: u64 = 64;
-/// The minimum number of polls between two flushes of a log that is never idle, so that a short burst causes no
-/// sync. An unfinished flush is also requested again after this many polls.
+/// The minimum number of periodic growth checks (polls) between two flushes of a log that is never idle, so
+/// that a short burst causes no sync. An unfinished flush is also requested again after this many polls.
 const BUSY_POLLS: u32 = 5;
 
 /// The maximum number of bytes in one writeback request to the device.
@@ -51,28 +51,28 @@ struct WatchedLog {
     stage: FlushStage,
 }
 
-/// The progress of a watched log towards a new recovery point.
+/// The progress of a growing log towards a new recovery point.
 ///
 /// A log starts in `Growing`. When it is idle or has grown much, it is written back and enters `Flushing`. When
 /// the flush completes, the recovery point is stored, and the log returns to `Growing` or is no longer watched.
 /// A flush that does not complete is repeated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum FlushStage {
-    /// The log may still be growing. Holds its end offset at the last poll, and the number of polls that found
-    /// it longer.
+    /// The log may still be growing. `end` is its end offset at the last periodic check (`None` before the
+    /// first), and `polls` counts the checks so far.
     Growing { end: Option<Offset>, polls: u32 },
-    /// The flusher was asked to sync the log up to the offset `through`, `polls` polls ago.
+    /// A sync of the log up to the offset `through` was requested `polls` periodic checks ago.
     Flushing { through: Offset, polls: u32 },
 }
 
-/// The file regions of one log that must be written back before the flusher syncs the log.
+/// The file regions of one log whose writeback must start before the log is synced, so that the sync is short.
 #[derive(Debug)]
 struct PendingWriteback {
     partition: Weak<Partition>,
     regions: VecDeque<FileRegion>,
 }
 
-/// The action that a poll chooses for a watched log.
+/// The action that a periodic check chooses for a growing log, in order to advance its recovery point.
 #[derive(Debug, PartialEq, Eq)]
 enum FlushDecision {
     Wait(FlushStage),
@@ -105,8 +105,9 @@ impl FlushStage {
 }
 
 impl RecoveryPointAdvancer {
-    /// Runs the writeback and the poll that are due. Returns the partitions whose recovery point and checkpoint
-    /// must be stored now.
+    /// Starts the next writeback of unflushed bytes and, if the periodic check is due, checks the growing logs.
+    /// Returns the partitions whose flush has completed, so that the caller must store their recovery points
+    /// and checkpoints.
     pub(super) fn run_due_work(&mut self, context: &MaintenanceContext, now: Instant) -> Vec<Arc<Partition>> {
         let grown = context.shell.grown.take().into_iter();
         self.watched.extend(grown.map(|partition| WatchedLog { partition, stage: FlushStage::INITIAL }));
@@ -118,7 +119,8 @@ impl RecoveryPointAdvancer {
         self.poll_logs(context.shell.grown.bytes_min())
     }
 
-    /// Returns the time at which the next writeback or poll is due, or `None` if no log is watched.
+    /// Returns the time at which the next writeback or the next check of the growing logs is due, or `None` if
+    /// no log awaits either.
     pub(super) fn next_deadline(&self, now: Instant) -> Option<Instant> {
         if !self.writing.is_empty() {
             return Some(now + QUEUE_INTERVAL);
@@ -148,8 +150,8 @@ impl RecoveryPointAdvancer {
         flushed
     }
 
-    /// Starts the writeback of the next part of a log, if the device's queue has space. After the log's last
-    /// part, asks the flusher to sync the log.
+    /// Starts the writeback of the next part of a log, if the device's queue has space or the wait for space
+    /// has reached `QUEUE_WAIT_MAX`. After the log's last part, requests a sync of the log.
     fn write_back_next_part(&mut self, writeback: &Writeback, now: Instant) {
         let Some(writing) = self.writing.front_mut() else { return };
         if let Some(region) = writing.regions.front_mut() {
@@ -184,8 +186,8 @@ impl RecoveryPointAdvancer {
 mod tests {
     use super::*;
 
-    /// Returns the index of the poll at which a log is first flushed, if it grows by `growths[i]` bytes before
-    /// poll `i`. Each record counts as one byte.
+    /// Returns the index of the periodic check (poll) at which a log is first flushed, if it grows by
+    /// `growths[i]` bytes before poll `i`, or `None` if it is never flushed. Each record counts as one byte.
     fn first_flush_poll(growths: &[u64]) -> Option<usize> {
         let (mut stage, mut bytes) = (FlushStage::INITIAL, 0);
         growths.iter().position(|more| {

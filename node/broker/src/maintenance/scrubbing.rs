@@ -37,13 +37,13 @@ pub(crate) struct Scrubber {
 struct ScrubberState {
     /// The time at which the next scrub pass starts.
     next_pass: Option<Instant>,
-    /// The partitions that the current pass has yet to read.
+    /// The partitions that the current scrub pass over all logs has yet to read.
     pending: VecDeque<Weak<Partition>>,
     current: Option<(Weak<Partition>, SegmentScrub)>,
 }
 
 impl Scrubber {
-    /// Creates a scrubber for the partitions in `view`.
+    /// Creates a scrubber for this node's partitions, which it looks up in `view`.
     pub(crate) fn new(shell: Arc<PartitionShell>, view: Arc<NodeView>) -> Self {
         Self { shell, view, state: Mutex::default(), notifier: WorkerNotifier::new() }
     }
@@ -140,7 +140,7 @@ impl ScrubberState {
 }
 
 /// Starts a scrub of the partition's first sealed segment at or after `from`. Returns `None` if there is none,
-/// the cell has failed, or the log is deleted.
+/// the partition has panicked, or the log is deleted.
 fn next_segment(partition: &Partition, from: Offset) -> Option<SegmentScrub> {
     partition.with_log(|log| if log.is_deleted() { None } else { log.scrub(from) }).ok().flatten()
 }

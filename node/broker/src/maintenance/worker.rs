@@ -32,7 +32,7 @@ const DIR_REMOVALS_MAX: usize = 500;
 /// The parts of a node that background maintenance operates on.
 #[derive(Debug)]
 pub struct MaintenanceContext {
-    /// The clock, workers and queues that the node's partition cells share.
+    /// The clock, workers and queues that all partitions of the node share.
     pub shell: Arc<PartitionShell>,
     /// The node's view of the metadata, settings and partitions.
     pub view: Arc<NodeView>,
@@ -139,8 +139,9 @@ impl MaintenanceState {
             .max(Duration::from_millis(1))
     }
 
-    /// While the disk is full, periodically tries to restore the spare space. Returns the time of the next
-    /// attempt, or `None` if the disk is not full.
+    /// While the disk is full, periodically tries to recreate the spare space: a reserve file that was removed
+    /// so that in-flight writes could complete. Returns the time of the next attempt, or `None` if the disk is
+    /// not full.
     fn restore_spare_space(&mut self, context: &MaintenanceContext, now: Instant) -> Option<Instant> {
         let spare_space = context.data_dir.spare_space();
         if !std::mem::replace(&mut self.is_notifier_registered, true) {
@@ -153,8 +154,7 @@ impl MaintenanceState {
         (!spare_space.has_free_space()).then_some(self.restore_at)
     }
 
-    /// Logs once when the free space falls below the low-water mark, and once when it rises above the mark
-    /// again.
+    /// Logs once when the disk becomes nearly full, and once when it has enough free space again.
     fn check_free_space(&mut self, context: &MaintenanceContext) {
         match context.data_dir.is_low_on_space() {
             // A full disk has already been reported more prominently.
@@ -190,7 +190,7 @@ impl ExpiredSegments {
         let time = context.shell.clock.ageing_time();
         let mut has_advanced = false;
         for partition in partitions {
-            // A failed cell retains its files.
+            // A partition that has panicked retains its files.
             has_advanced |= partition.apply_retention(time).unwrap_or(false);
         }
         let has_expired =
@@ -220,7 +220,7 @@ impl ExpiredSegments {
                 tracing::warn!(topic = %partition.topic(), %error, "failed to remove the files of deleted segments");
                 false
             }
-            // No expired segment remains, or the cell has failed.
+            // No expired segment remains, or the partition has panicked.
             Ok(Ok(None)) | Err(_) => false,
         });
         self.remove_at = next;
@@ -243,9 +243,10 @@ struct PendingRemoval {
 }
 
 impl DeletedLogQueue {
-    /// Queues newly deleted logs, and removes the directories whose delay has passed. The delay lets current
-    /// readers finish. As in Kafka it is the broker's `log.segment.delete.delay.ms`, because the topic's own
-    /// setting may no longer exist.
+    /// Queues newly deleted logs, and removes up to `DIR_REMOVALS_MAX` directories that are due, in queue
+    /// order. A log that may have readers is due only after a delay, which lets them finish. As in Kafka the
+    /// delay is the broker's `log.segment.delete.delay.ms`, because the topic's own setting may no longer
+    /// exist. A failed removal is retried after the same delay.
     fn remove_due(&mut self, context: &MaintenanceContext, now: Instant) {
         let later = now + interval(context.view.broker_config().log_delete_delay_ms);
         for DeletedLog { dir, may_have_readers } in context.data_dir.take_deleted() {
@@ -272,10 +273,12 @@ impl DeletedLogQueue {
     }
 }
 
+/// Converts a setting in milliseconds into a duration of at least 1 ms.
 fn interval(ms: i64) -> Duration {
     Duration::from_millis(u64::try_from(ms).unwrap_or(0).max(1))
 }
 
+/// Writes the recovery points and log start offsets of all logs to disk. Logs a failure and returns `false`.
 fn write_recovery_points(context: &MaintenanceContext) -> bool {
     match context.data_dir.recovery_points().write() {
         Ok(()) => true,

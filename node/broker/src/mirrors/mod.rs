@@ -46,13 +46,15 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// The version of mirror frames. The message in a frame's payload has its own version.
+/// The version of the frames in which the mirror tasks of this cluster's nodes exchange messages. The message
+/// in a frame's payload has its own version.
 const VERSION: u8 = 0;
 
 /// The maximum number of open transactions that are reported to a mirror for one partition.
 const OPEN_TRANSACTIONS_MAX: usize = 100;
 
-/// The mirrors of this node, and the handler for mirror frames from other nodes.
+/// This node's mirror service, which copies topics from other clusters. It also handles the mirror frames from
+/// other nodes of this cluster.
 #[derive(Debug)]
 pub(crate) struct NodeMirrors(pub(crate) Arc<MirrorService>);
 
@@ -85,8 +87,8 @@ impl NodeMirrors {
         mirrors
     }
 
-    /// Notifies the mirrors that `committed` was applied to the image `before`. Costs nothing in a cluster
-    /// without mirrors.
+    /// Refreshes the mirror tasks after `committed` was applied to the metadata image `before`. Does nothing in
+    /// a cluster without mirrors, or if the records only update the manifest pointers of tiered storage.
     pub(crate) fn metadata_applied(&self, before: &MetadataImage, committed: &CommittedMetadata) {
         let has_mirrors = !before.mirrors().is_empty() || !committed.image.mirrors().is_empty();
         if has_mirrors && committed.records.iter().any(|record| !matches!(record, Record::Pointer { .. })) {

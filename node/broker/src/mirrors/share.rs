@@ -37,7 +37,9 @@ pub(super) struct ShareOffsetCopier {
 }
 
 impl ShareOffsetCopier {
-    /// Sets the group's start offsets that differ from `desired`. Creates the group if it does not exist.
+    /// Sets those start offsets of a share group in the mirror's target cluster that differ from `desired`, and
+    /// deletes those marked `REMOVED_OFFSET`. Creates the group if it does not exist. Changes no offset and
+    /// returns `ActiveInTarget` if the group has had a member in the target cluster or is not a share group.
     pub(super) async fn copy(self, desired: GroupOffsets) -> Result<GroupCommitOutcome, ErrorCode> {
         let group_id = &desired.group;
         let mut current = self.start_offsets(group_id).await?;
@@ -83,8 +85,8 @@ impl ShareOffsetCopier {
         outcome
     }
 
-    /// Adds to each share group in `groups` its start offsets in the mirror's `topics`. Removes groups that
-    /// have no offsets in those topics.
+    /// Adds to each share group in `groups` its start offsets in the mirror's `topics`, and whether it has or
+    /// has had members. Then removes the groups of any type that have no entry for those topics.
     pub(super) async fn fill_start_offsets(
         &self,
         mut groups: Vec<MirroredGroupStatus>,
@@ -144,8 +146,8 @@ impl ShareOffsetCopier {
         Ok((group.group_epoch > FIRST_EPOCH || has_members, has_members))
     }
 
-    /// Tells the leaders of the `changed` share partitions to reload their state. If a leader misses the
-    /// message, its next state write is rejected.
+    /// Notifies the leaders of the `changed` share partitions that they must reload their state. If a leader
+    /// misses the message, its next state write is rejected.
     fn notify_leaders(&self, changed: Vec<ShareKey>) {
         let Some(shares) = self.shares.upgrade() else { return };
         let mut by_leader: SortedMap<BrokerId, Vec<ShareKey>> = SortedMap::new();

@@ -20,7 +20,8 @@ const READ_ATTEMPTS_MAX: usize = 4;
 
 impl Partition {
     /// Calls `read`, and retries after reporting any damage that it finds. If the replica stays in service, the
-    /// retry skips the damaged range.
+    /// retry skips the damaged range. Returns KAFKA_STORAGE_ERROR after `READ_ATTEMPTS_MAX` attempts. An outer
+    /// error of `read` is returned unchanged.
     pub(super) fn read_with_retry<T>(
         &self,
         read: impl Fn() -> Result<Result<T, LogError>, ErrorCode>,
@@ -58,7 +59,7 @@ impl Partition {
     /// Makes the log re-read a suspected corruption. If the damage is confirmed, the replica decides whether
     /// another replica takes over.
     pub(crate) fn verify_corruption(&self, suspect: &Corruption) {
-        // A cell that has panicked serves nothing, so the error can be ignored.
+        // A partition that has panicked serves nothing, so the error can be ignored.
         let _ = self.step(|state, now| {
             if state.cell.has_failed() {
                 return;
@@ -73,8 +74,8 @@ impl Partition {
         });
     }
 
-    /// Retires a log with lost records once another replica that has those records is available. The log is
-    /// then fetched again from that replica.
+    /// Takes a log with damaged records out of service, and logs a warning. Called once another replica that
+    /// has those records is available, from which the log is then fetched again.
     pub(super) fn retire_damaged_log(&self, log: &mut Log) {
         log.retire("records are damaged");
         tracing::warn!(
@@ -83,7 +84,8 @@ impl Partition {
         );
     }
 
-    /// Counts and logs damaged records for the operator. `is_replaced` says whether another replica takes over.
+    /// Counts and logs damaged records for the operator. `is_replaced` is `true` if another replica takes over,
+    /// and `false` if the records are lost.
     pub(crate) fn report_damage(&self, damage: &LogDamage, is_replaced: bool) {
         self.shell.integrity.damaged_ranges.fetch_add(1, Relaxed);
         let LogDamage { corruption: Corruption { path, position, offset, cause }, next_offset } = damage;
@@ -104,8 +106,8 @@ impl Partition {
         }
     }
 
-    /// If the record at `offset` is lost on disk or damaged in the object store, returns the next readable
-    /// offset. Otherwise returns `None`.
+    /// If the record at `offset` is lost on disk, or a read from the object store has just found it damaged or
+    /// lost, returns the next readable offset. Otherwise returns `None`.
     pub(crate) fn readable_from(&self, offset: Offset) -> Option<Offset> {
         let lost = self.with_replica_and_log(|replica, _| replica.lost().range_containing(offset)).ok()?;
         let on_disk = lost.map(|lost| planted!(ReadableBehindDamage, lost.next.plus(1), lost.next));
@@ -117,21 +119,22 @@ impl Partition {
         self.with_log(|log| log.is_poisoned_by_full_disk()).unwrap_or(false)
     }
 
-    /// Whether the controller may have elected another leader because this node's disk is stalled, without this
-    /// node knowing yet.
+    /// Whether the controller may have elected another leader without this node knowing yet: this replica is
+    /// the leader, the node's disk is stalled, and the ISR has another member.
     pub(crate) fn may_have_lost_leadership(&self) -> bool {
         self.spare_space.in_flight_ops().is_stalling_node()
             && self.replication_stats().is_some_and(|leader| leader.isr > 1)
     }
 
-    /// Returns the reason why the damaged log was retired.
+    /// Returns the reason why the damaged log was taken out of service, or a generic text if none was recorded.
     pub(super) fn damage_reason(&self) -> String {
         let reason = self.with_log(|log| log.poisoned().map(str::to_owned)).ok().flatten();
         reason.unwrap_or_else(|| "records are damaged".to_owned())
     }
 
-    /// Plans the next read of the log for loading the partition's coordinators. Returns `None` if the records
-    /// at `offset` are lost, after advancing `offset` past them.
+    /// Plans the next read of the log for loading the partition's coordinators. If lost records come next,
+    /// advances `offset` past them and returns `None`. Returns an empty plan if nothing can be read for another
+    /// reason.
     pub(super) fn plan_load(
         &self,
         offset: &mut Offset,

@@ -9,8 +9,8 @@ use highwater_core::ids::Offset;
 use highwater_core::sync::Mutex;
 use std::sync::Weak;
 
-/// The queue of partitions whose logs have grown by [`GrownPartitions::bytes_min`] and that the maintenance
-/// worker is not watching yet.
+/// The queue of partitions whose logs have grown by [`GrownPartitions::bytes_min`] bytes. The maintenance
+/// worker takes them from the queue, and flushes them so that their recovery points advance.
 #[derive(Debug)]
 pub struct GrownPartitions {
     partitions: Mutex<Vec<Weak<Partition>>>,
@@ -24,7 +24,8 @@ impl GrownPartitions {
         Self { partitions: Mutex::default(), bytes_min, notifier }
     }
 
-    /// Returns the growth at which a partition is enqueued (`highwater.checkpoint.grown.bytes`).
+    /// Returns the number of bytes by which a log must grow before its partition is enqueued for a new recovery
+    /// point (`highwater.checkpoint.grown.bytes`).
     pub(crate) const fn bytes_min(&self) -> u64 {
         self.bytes_min
     }
@@ -47,7 +48,8 @@ impl GrownPartitions {
 pub(crate) struct LogGrowth {
     pub(crate) end: Offset,
     pub(crate) flushed: Offset,
-    /// The bytes appended since the last call of [`Partition::start_advancing_recovery_point`].
+    /// The bytes appended since the maintenance worker last started to advance the recovery point
+    /// ([`Partition::start_advancing_recovery_point`]).
     pub(crate) bytes: u64,
 }
 
@@ -72,7 +74,7 @@ impl Partition {
     /// Requests a sync of the entire log, and saves the index with which the next start finds the new recovery
     /// point.
     pub(crate) fn flush_for_recovery_point(&self) {
-        // A cell that has panicked has nothing to flush.
+        // A partition that has panicked has nothing to flush.
         let _ = self.step(|state, _| {
             if let Err(error) = state.storage.log.save_index() {
                 tracing::warn!(%error, "failed to write an index; the next start may read more of the log");
@@ -81,8 +83,8 @@ impl Partition {
         });
     }
 
-    /// Ends the maintenance worker's watch of this log, unless the log has grown since
-    /// [`Partition::start_advancing_recovery_point`]. Returns whether the watch ended.
+    /// Stops tracking this log for a new recovery point and releases the disk space reserved for it, unless the
+    /// log has grown since [`Partition::start_advancing_recovery_point`]. Returns whether the tracking ended.
     pub(crate) fn unwatch_if_idle(&self) -> bool {
         let Ok(mut state) = self.cell.lock() else { return true };
         let is_idle = state.storage.grown_bytes == 0;

@@ -1,10 +1,10 @@
-//! A partition replica on this node: its replica machine, its log and, for internal topics, its coordinators,
-//! all under one short lock.
+//! A partition replica on this node: its replica state machine, its log and, for internal topics, its
+//! coordinators, all under one short lock.
 //!
 //! Every operation on the partition is a method of [`Partition`]. The method acquires the lock and passes
-//! inputs to the cell from [`highwater_core::cell`], which accesses the log inline ([`storage`]). It delivers
-//! replies and wake-ups only after it has released the lock. All decisions are made by the cell, not by this
-//! module.
+//! inputs to the cell from [`highwater_core::cell`], which combines the replica and the coordinators and
+//! accesses the log inline ([`storage`]). The method delivers replies and wake-ups only after it has released
+//! the lock. The cell makes all decisions, not this module.
 
 mod damage;
 mod grown;
@@ -73,7 +73,7 @@ use std::sync::{Arc, Weak};
 use waiter::PartitionDeliveries;
 
 /// Receives the events of this node's partitions that concern replication with other brokers. The methods are
-/// called while no cell is locked.
+/// called while no partition's lock is held.
 pub trait ReplicaWatcher: fmt::Debug + Send + Sync {
     /// Reports that the log of a local replica has failed.
     fn log_failed(&self, partition: TopicPartition);
@@ -89,8 +89,8 @@ pub trait ReplicaWatcher: fmt::Debug + Send + Sync {
     fn propose_isr(&self, partition: TopicPartition, proposal: IsrProposal);
 }
 
-/// The node-wide services that all cells of a node share: clocks, timers, workers, peer connections and
-/// storage.
+/// The node-wide services that all partitions and other components of a node share: clocks, timers, workers,
+/// peer connections and storage.
 #[derive(Debug)]
 pub struct PartitionShell {
     /// The node's clocks.
@@ -119,9 +119,9 @@ pub struct PartitionShell {
     pub rolled: RolledPartitions,
     /// The partitions whose recovery point the maintenance worker should advance.
     pub grown: GrownPartitions,
-    /// The object store.
+    /// The node's access to the object store of tiered storage.
     pub bucket: Arc<crate::tiering::Bucket>,
-    /// The partitions whose uploader is waiting to run.
+    /// The partitions that wait for their turn to upload records to the object store.
     pub upload_queue: UploadQueue,
     /// Reads records that exist only in the object store.
     pub cold: Arc<crate::tiering::ColdReader>,
@@ -156,18 +156,18 @@ pub struct Partition {
     me: Weak<Partition>,
     /// Tracks the free space of the data directory that holds the log.
     spare_space: Arc<SpareSpace>,
-    /// The topic's effective settings, stored outside the cell so that batch validation does not need the
-    /// cell's lock.
+    /// The topic's effective settings. They have their own lock, so that batch validation does not need the
+    /// lock of the replica and its log.
     config: RwLock<Arc<TopicConfig>>,
     cell: CellLock<LockedPartitionState>,
-    /// Set once a panic in one of the cell's steps has been reported, so that it is reported only once.
+    /// Set once a panic under the partition's lock has been reported, so that it is reported only once.
     /// `remove` also sets it, to suppress the report.
     is_panic_reported: AtomicBool,
     /// The topic's traffic counters, shared with its other replicas on this node.
     traffic: Arc<TopicTraffic>,
 }
 
-/// The error code that a partition returns after its cell has panicked or its disk has failed.
+/// The error code that a partition returns after a panic under its lock or a failure of its disk.
 const OFFLINE: ErrorCode = ErrorCode::KafkaStorageError;
 
 impl From<CellPoisoned> for ErrorCode {
@@ -176,7 +176,8 @@ impl From<CellPoisoned> for ErrorCode {
     }
 }
 
-/// Converts the replica's reply to a produce request into the produce result.
+/// Converts the replica's reply to a produce request into the produce result. Panics if the reply belongs to a
+/// DeleteRecords request.
 fn into_produce_result(reply: Result<ReplicaReply, CellPoisoned>) -> Result<ProduceResult, ProduceError> {
     match reply {
         Ok(ReplicaReply::Produced(result)) => result,
@@ -213,7 +214,9 @@ impl Partition {
         self.spare_space.has_free_space()
     }
 
-    /// Calls `step` and runs the cell under the lock, then releases the lock and delivers the results.
+    /// Calls `step` under the partition's lock, and carries out the effects of the inputs that it passed to the
+    /// replica and the coordinators. Then releases the lock and delivers the resulting replies and wake-ups.
+    /// Fails if an earlier panic has poisoned the lock.
     fn step<R>(&self, step: impl FnOnce(&mut LockedPartitionState, Now) -> R) -> Result<R, CellPoisoned> {
         self.under_lock(|state, now, deliveries| {
             let result = step(state, now);
@@ -222,8 +225,9 @@ impl Partition {
         })
     }
 
-    /// The skeleton of every step: acquires the lock, calls `work`, schedules timers and background work,
-    /// releases the lock, and delivers the results. `work` must run the cell itself.
+    /// Acquires the partition's lock, calls `work`, schedules timers and background work, releases the lock,
+    /// and delivers the replies and wake-ups that `work` collected. Unlike with `step`, `work` itself must
+    /// carry out the effects of its inputs, for example with `LockedPartitionState::run`.
     fn under_lock<R>(
         &self,
         work: impl FnOnce(&mut LockedPartitionState, Now, &mut PartitionDeliveries) -> R,
@@ -238,8 +242,8 @@ impl Partition {
         Ok(result)
     }
 
-    /// Submits a request to the replica and returns the reply if the same step produces it. Otherwise creates
-    /// and registers a waiter, and returns `None`.
+    /// Submits a request to the replica with `submit`, and returns the reply if it is available immediately.
+    /// Otherwise registers the result of `waiter` to receive the reply later, and returns `None`.
     fn request_replica(
         &self,
         submit: impl FnOnce(&mut PartitionCell<PartitionWaiter, ()>, Now, Token),
@@ -258,8 +262,8 @@ impl Partition {
         reply.transpose()
     }
 
-    /// Reports that a step has panicked, which leaves the partition offline. The first call logs the error and
-    /// reports the log as failed to the controller.
+    /// Reports that an operation has panicked under the partition's lock, which leaves the partition offline.
+    /// The first call logs the error and reports the log as failed to the controller.
     fn report_panic(&self) {
         if !self.is_panic_reported.swap(true, Ordering::Relaxed) {
             let (topic, partition) = (&self.topic, self.id.partition.0);
@@ -268,7 +272,8 @@ impl Partition {
         }
     }
 
-    /// Delivers the replies, wake-ups and replication events of a step. Must be called without the lock.
+    /// Delivers the replies, wake-ups and replication events that an operation collected under the partition's
+    /// lock. Must be called after the lock is released.
     fn deliver(&self, deliveries: PartitionDeliveries) {
         if deliveries.is_damaged
             && let Some(me) = self.me.upgrade()
@@ -289,8 +294,9 @@ impl Partition {
         }
     }
 
-    /// Schedules the work that a step has requested: arms the timer, enqueues the partition for the flusher,
-    /// the maintenance worker and the uploader, starts a coordinator load, and waits for a pending append.
+    /// Schedules the work that an operation on the partition has made necessary: a timer, a sync, a checkpoint,
+    /// an upload, the loading of coordinators, and the wait for an asynchronous append. Also takes a damaged
+    /// log out of service, and reports changes of the lost offsets to the node.
     fn schedule_background_work(&self, state: &mut LockedPartitionState) {
         if let Some(at) = state.cell.deadline_to_arm() {
             let me: Weak<dyn DeadlineHandler> = self.me.clone();
@@ -403,8 +409,8 @@ impl Partition {
         replies.unwrap_or_else(|broken| vec![Some(into_produce_result(Err(broken))); count])
     }
 
-    /// Submits a request to the replica whose reply is a produce result. Returns `None` if the waiter will
-    /// receive the result later.
+    /// Submits a request whose reply is a produce result to the replica, and returns the result. Returns `None`
+    /// if the result is not available yet; the callback that `waiter` creates then receives it later.
     fn append(
         &self,
         submit: impl FnOnce(&mut PartitionCell<PartitionWaiter, ()>, Now, Token),
@@ -455,7 +461,8 @@ impl Partition {
         Ok((state.cell.replica().high_watermark(), state.cell.replica().log_start()))
     }
 
-    /// Advances the log start offset as far as retention allows. Returns whether the offset advanced.
+    /// Advances the log start offset as far as retention allows at `now`. Returns whether the offset advanced.
+    /// Does nothing if the oldest records are only in the object store, because they must expire there first.
     pub fn apply_retention(&self, now: Timestamp) -> Result<bool, CellPoisoned> {
         self.step(|state, step_now| {
             let before = state.cell.replica().log_start();
@@ -471,13 +478,14 @@ impl Partition {
         })
     }
 
-    /// Calls `use_log` with the log under the cell's lock. Intended for maintenance that changes no records.
+    /// Calls `use_log` with the log under the partition's lock. Intended for maintenance that changes no
+    /// records.
     pub(crate) fn with_log<R>(&self, use_log: impl FnOnce(&mut Log) -> R) -> Result<R, CellPoisoned> {
         let mut state = self.cell.lock()?;
         Ok(use_log(&mut state.storage.log))
     }
 
-    /// Calls a closure with the replica and the log under the cell's lock. Intended for maintenance that
+    /// Calls a closure with the replica and the log under the partition's lock. Intended for maintenance that
     /// changes no records.
     pub(crate) fn with_replica_and_log<R>(
         &self,
@@ -494,14 +502,16 @@ impl Partition {
         Ok(self.cell.lock()?.checkpoint())
     }
 
-    /// Returns whether the log end offset has changed since the last call, in which case a new checkpoint is
-    /// worth writing.
+    /// Returns whether a new checkpoint is worth writing: on the first call, and if the log end offset has
+    /// changed or the checkpoint was invalidated since the last call. Returns `false` if the partition has
+    /// panicked.
     pub(crate) fn take_checkpoint_due(&self) -> bool {
         let Ok(mut state) = self.cell.lock() else { return false };
         state.take_checkpoint_due()
     }
 
-    /// Takes the replica out of service. All waiters receive an error.
+    /// Makes the replica give up leadership, if it is the leader, because the node is stopping. Requests that
+    /// wait for the leader then receive an error.
     pub(crate) fn resign(&self) {
         let _ = self.step(|state, now| state.cell.resign(now));
     }
@@ -538,7 +548,7 @@ impl Partition {
         on_reply: impl FnOnce(C::Reply) + Send + 'static,
     ) {
         let mut pending = Some((request, on_reply));
-        // If the cell has panicked, the closure does not run and the request stays in `pending`.
+        // If the partition has panicked, the closure does not run and the request stays in `pending`.
         let _ = self.step(|state, now| {
             let Some((request, on_reply)) = pending.take() else { return };
             state.cell.coordinators_mut().request::<C>(now, request, |(), reply| on_reply(reply));
@@ -562,8 +572,8 @@ impl Partition {
             let Some(plan) = self.plan_load(&mut offset, end)? else { continue };
             let (records, next) = decode_log_entries(&plan.read()?, offset)?;
             if next <= offset {
-                // A coordinator that served from a partly loaded log would tell consumers that they have no
-                // committed offsets (OF-04).
+                // A coordinator that served from a partly loaded log would report to consumers that they have
+                // no committed offsets (OF-04).
                 return Err(format!("nothing can be read at offset {offset}, before the end {end}").into());
             }
             offset = planted!(LoadTakesEveryStep, end, next);
@@ -573,15 +583,16 @@ impl Partition {
         Ok(())
     }
 
-    /// Calls `read` with the replica and the log under the lock, for example for oracles that compare them
-    /// (O15, O40).
+    /// Calls `read` with the replica and the log under the partition's lock. The simulator uses this, for
+    /// example, to check that the producer state matches a replay of the log (O15), and that flushed records
+    /// survive a crash (O40).
     pub fn inspect<R>(&self, read: impl FnOnce(&Replica, &Log) -> R) -> Result<R, CellPoisoned> {
         let state = self.cell.lock()?;
         Ok(read(state.cell.replica(), &state.storage.log))
     }
 
     /// Calls `read` with the partition's group coordinator and its log. Returns `None` if the partition hosts
-    /// no group coordinator.
+    /// no group coordinator or has panicked.
     pub fn inspect_coordinator<R>(
         &self,
         read: impl FnOnce(&CoordinatorShard<GroupCoordinator>, &Log) -> R,
@@ -590,7 +601,8 @@ impl Partition {
         state.cell.coordinators().get::<GroupCoordinator>().map(|shard| read(shard, &state.storage.log))
     }
 
-    /// Calls `read` with the coordinators that this partition hosts and their log (O24).
+    /// Calls `read` with the coordinators that this partition hosts and their log. The simulator uses this to
+    /// check that a coordinator's state matches a replay of its log (O24).
     pub fn inspect_coordinators<R>(
         &self,
         read: impl FnOnce(&Coordinators<()>, &Log) -> R,
@@ -599,8 +611,9 @@ impl Partition {
         Ok(read(state.cell.coordinators(), &state.storage.log))
     }
 
-    /// Returns the number of waiters for a reply, and the number of watches for new records. Watches belong to
-    /// fetches and to follower sessions; a follower's session always has one (O43).
+    /// Returns the number of requests that wait for a reply, and the number of registrations for a wake-up on
+    /// new records (watches). Watches belong to fetches and to follower sessions; a follower's session always
+    /// has one. The simulator checks that no other work is pending in an idle cluster (O43).
     pub fn waiter_counts(&self) -> (usize, usize) {
         self.cell.lock().map_or((0, 0), |state| state.waiter_counts())
     }
@@ -614,7 +627,7 @@ impl LogAccess for Partition {
 
 impl DeadlineHandler for Partition {
     fn on_deadline(&self, at: Instant) {
-        // A cell that has panicked has no deadlines.
+        // A partition that has panicked has no deadlines.
         let _ = self.step(|state, now| state.cell.handle_timeout(now, self.shell.clock.ageing_time(), at));
     }
 }

@@ -71,8 +71,8 @@ impl From<LogError> for PartitionOpenError {
 /// does not match the log, the state is rebuilt from the log.
 #[derive(Clone, Debug)]
 pub struct ReplicaCheckpoint {
-    /// The log's start offset when the checkpoint was made. A crash may restore records that were deleted
-    /// shortly before it, and the checkpoint lacks the leader epochs of those records.
+    /// The first offset on the local disk when the checkpoint was made. A crash may restore records that were
+    /// deleted shortly before it, and the checkpoint lacks the leader epochs of those records.
     pub start: Offset,
     /// The log end offset when the checkpoint was made.
     pub end: Offset,
@@ -82,7 +82,7 @@ pub struct ReplicaCheckpoint {
     pub producers: Vec<u8>,
     /// Identifies the last batch that the checkpoint covers.
     pub tail: BatchFingerprint,
-    /// The files that hold the aborted transactions of the checkpoint.
+    /// The checksums that identify the files in which the checkpoint's aborted transactions are stored.
     pub aborted: Vec<TxnIndexChecksum>,
 }
 
@@ -173,7 +173,8 @@ pub(crate) struct PartitionOpener<'a> {
     pub(crate) broker_config: Arc<BrokerConfig>,
     /// The partition's latest checkpoint, if one was stored.
     pub(crate) checkpoint: Option<ReplicaCheckpoint>,
-    /// The partition's manifest pointer from the metadata, which describes its records in the object store.
+    /// The metadata entry that names the partition's current manifest, the list of its records in the object
+    /// store. `None` if the metadata have no such entry.
     pub(crate) pointer: Option<ManifestPointer>,
     /// The coordinators that the partition hosts, if it belongs to an internal topic.
     pub(crate) coordinators: Coordinators<()>,
@@ -269,7 +270,8 @@ fn replay(
     Ok((recovery, replayed_bytes))
 }
 
-/// Derives the producer state by scanning the entire log (O15).
+/// Derives the producer state by scanning the entire log. A replica's producer state must always match such a
+/// replay (O15).
 pub(super) fn scan_producers(log: &Log) -> Result<Producers, PartitionOpenError> {
     let mut recovery = ReplicaRecovery::from_log_start(log.log_start());
     if log.log_start() < log.end() {
@@ -289,8 +291,8 @@ fn start_recovery(checkpoint: Option<&ReplicaCheckpoint>, log: &mut Log) -> (Rep
     resumed.unwrap_or_else(|| (ReplicaRecovery::from_log_start(log_start), log_start))
 }
 
-/// Returns the recovery state in a checkpoint and the offset at which replay continues, or `None` if the
-/// checkpoint does not match the log.
+/// Returns the recovery state in a checkpoint and the offset at which replay continues. Returns `None` if the
+/// checkpoint does not match the log, or if its producer state or aborted transactions cannot be loaded.
 pub(super) fn resume_recovery(
     checkpoint: &ReplicaCheckpoint,
     log: &mut Log,

@@ -1,7 +1,7 @@
 //! Client reads from a partition: records by offset (Fetch), and offsets by timestamp (ListOffsets).
 //!
-//! Offsets below the replica's local start offset are cold: only the object store has them. Under the cell's
-//! lock, a reader obtains just a description of the cold part of the log ([`ColdLog`]). The node's
+//! Offsets below the replica's local start offset are cold: only the object store has them. Under the
+//! partition's lock, a reader obtains just a description of the cold part of the log ([`ColdLog`]). The node's
 //! [`ColdReader`](crate::tiering::ColdReader) then reads the records, immediately or asynchronously.
 
 use super::{OFFLINE, Partition, PartitionWaiter};
@@ -34,7 +34,8 @@ pub struct PlannedFetch {
     pub aborted: Vec<AbortedTxn>,
     /// A replica closer to the consumer, from which the consumer should fetch instead (KIP-392).
     pub preferred_replica: Option<BrokerId>,
-    /// The cold part of the log, if only the object store has the requested records. `plan` is then empty.
+    /// The range of the log that only the object store has, if it contains the requested records. `plan` is
+    /// then empty.
     pub cold: Option<Box<ColdLog>>,
 }
 
@@ -169,8 +170,8 @@ impl Partition {
         Ok(self.inspect(|replica, _| ColdLog::from_replica(replica))?)
     }
 
-    /// Returns an upper bound on the time at which the cold record at `offset` was written. Needs no request
-    /// for a chunk.
+    /// Returns an upper bound on the time at which the record at `offset`, which only the object store has, was
+    /// written. Returns `None` if the time is unknown. Never downloads records.
     pub(crate) fn cold_write_time(
         &self,
         log: &ColdLog,
@@ -184,8 +185,8 @@ impl Partition {
         })
     }
 
-    /// Registers a watch for the condition that a fetch waits for: new records, or a response from the object
-    /// store.
+    /// Registers `waiter` to be woken once on the condition that a fetch waits for: new records, or a response
+    /// from the object store. Returns the token for [`Partition::cancel_wait`].
     pub(crate) fn watch_for(
         &self,
         condition: WatchCondition,
@@ -198,7 +199,8 @@ impl Partition {
         }
     }
 
-    /// Wakes `waiter` once, at the latest when the cold read for `goal` no longer waits for the object store.
+    /// Wakes `waiter` once, at the latest when the read from the object store that `goal` identifies is no
+    /// longer pending. Returns the token for [`Partition::cancel_wait`].
     pub(crate) fn watch_store(
         &self,
         goal: ColdReadGoal,
@@ -214,8 +216,9 @@ impl Partition {
         Ok(token)
     }
 
-    /// Wakes the partition's object store waiters unless the read for `goal` is still pending. This covers a
-    /// response that arrives between a read and the registration of its watch.
+    /// Wakes the partition's readers that wait for the object store, unless the read that `goal` identifies is
+    /// still pending. This covers a response that arrives after a reader's attempt but before the reader has
+    /// registered for a wake-up.
     pub(crate) fn wake_if_store_responded(&self, goal: ColdReadGoal) {
         if !self.shell.cold.with_reads(|reads, _| reads.is_waiting(self.id, goal)) {
             self.wake_store_waiters();
@@ -224,12 +227,12 @@ impl Partition {
 
     /// Wakes all waiters of this partition that wait for the object store.
     pub(crate) fn wake_store_waiters(&self) {
-        // A cell that has panicked has no waiters.
+        // A partition that has panicked has no waiters.
         let _ = self.step(|state, now| state.cell.handle_input(now, ReplicaInput::ColdReadReady));
     }
 
-    /// Evicts this partition from the node's cache of cold reads, because its offsets may later refer to
-    /// different records.
+    /// Evicts this partition from the node's cache of reads from the object store, because its offsets may
+    /// later refer to different records.
     pub(super) fn evict_cold_cache(&self) {
         self.shell.cold.with_reads(|reads, now| reads.remove_partition(now, self.id));
     }
@@ -252,13 +255,13 @@ impl Partition {
 
     /// Removes the waiter that is registered under `token`, because its requester no longer waits.
     pub fn cancel_wait(&self, token: Token) {
-        // A cell that has panicked has no waiters.
+        // A partition that has panicked has no waiters.
         let _ = self.step(|state, now| state.cell.remove_waiter(now, token));
     }
 
     /// Looks up the offset for a timestamp or a special timestamp value (ListOffsets). A search by time may
-    /// block on the disk, but does not hold the lock meanwhile. After [`ListOffsetError::Pending`], the caller
-    /// retries with the same `search`.
+    /// block on the disk, but does so without holding the partition's lock. After [`ListOffsetError::Pending`],
+    /// the caller retries with the same `search`, which holds the progress so far.
     pub(crate) fn list_offset(
         &self,
         timestamp: i64,
@@ -282,9 +285,9 @@ impl Partition {
                 ListedOffset::LookupMaxTimestamp { end } => (None, end),
             };
             let found = self.find_record(time, cold.as_ref(), search)?;
-            // If the cell panicked during the search, the search saw no further segments, which does not mean
-            // that no record matches. The search also missed any segments that were removed from the disk
-            // meanwhile.
+            // If the partition panicked during the search, the search saw no further segments, which does not
+            // mean that no record matches. The search also missed any segments that were removed from the disk
+            // while it ran.
             let cold_end = self.cold_log()?.map(|log| log.end);
             let is_cold = found.is_some_and(|found| cold.is_some_and(|log| found.offset < log.end));
             if (is_cold && time.is_some()) || cold_end <= cold.map(|log| log.end) {

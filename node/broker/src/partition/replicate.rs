@@ -43,24 +43,27 @@ impl Partition {
         self.under_lock(|state, now, deliveries| state.replicate(now, fetched, deliveries))
     }
 
-    /// Applies a mirror's change to the log.
+    /// Passes a mirror's request to change the log, such as an append of batches from the source cluster, to
+    /// the target partition's leader. The replica ignores the request if its leader epoch or log end offset no
+    /// longer match.
     pub(crate) fn copy(&self, request: CopyRequest) {
-        // A cell that has panicked is no longer a leader.
+        // A partition that has panicked is no longer a leader.
         let _ = self.step(|state, now| state.cell.handle_input(now, ReplicaInput::Copy(request)));
     }
 
-    /// Tells the replica which brokers of the replica set are fenced or shutting down.
+    /// Notifies the replica which brokers of the replica set are fenced or shutting down.
     pub(crate) fn set_inactive_brokers(&self, brokers: Vec<BrokerId>) -> Result<(), CellPoisoned> {
         self.step(|state, now| state.cell.handle_input(now, ReplicaInput::Inactive(brokers)))
     }
 
     /// Passes the controller's reply to an ISR proposal to the replica.
     pub(crate) fn handle_isr_reply(&self, reply: ReplicaInput) {
-        // A cell that has panicked is no longer a leader.
+        // A partition that has panicked is no longer a leader.
         let _ = self.step(|state, now| state.cell.handle_input(now, reply));
     }
 
-    /// Returns the replicas that may serve a consumer at `offset`, each with its log end offset (KIP-392).
+    /// Returns the replicas that may serve a consumer at `offset`, each with its log end offset (KIP-392). The
+    /// list is empty unless this replica is the leader.
     pub(crate) fn read_replicas(&self, offset: Offset) -> Vec<(BrokerId, Offset)> {
         self.cell.lock().map(|state| state.cell.replica().read_replicas(offset)).unwrap_or_default()
     }

@@ -1,4 +1,5 @@
-//! The queue of partitions that need a checkpoint because they rolled a segment.
+//! The queue of partitions that need a checkpoint because they rolled a segment. Partitions enqueue themselves,
+//! and the maintenance worker drains the queue.
 
 use super::Partition;
 use crate::runtime::background::WorkerNotifier;

@@ -102,7 +102,8 @@ pub(crate) fn log_config(topic: &TopicConfig, broker: &BrokerConfig, partition: 
 
 /// Returns the topic's effective segment size. Only entire segments are removed from disk, so a tiered topic's
 /// segments are limited to a quarter of `local.retention.bytes`. Otherwise the default `segment.bytes` of 1 GiB
-/// would make that setting ineffective.
+/// would make that setting ineffective. The limit is never below `TIERED_SEGMENT_BYTES_MIN` or
+/// `max.message.bytes`.
 fn segment_bytes(topic: &TopicConfig) -> u32 {
     let local_bytes = topic.tiering.local_retention.size_bytes_max.filter(|_| topic.is_tiered());
     let quarter = local_bytes.and_then(|bytes| u32::try_from(bytes / 4).ok());
@@ -111,9 +112,9 @@ fn segment_bytes(topic: &TopicConfig) -> u32 {
     as_u32(topic.segment_bytes).min(quarter.map_or(u32::MAX, |bytes| bytes.max(bytes_min)))
 }
 
-/// Returns when a replica of the topic restores its log from the backup. The policy also applies on a node
-/// without object store settings: if such a node led without waiting for its backup, the backup would later be
-/// replaced by the node's shorter log.
+/// Returns the condition under which a newly elected replica of the topic restores records from the backup in
+/// the object store before it leads. The policy also applies on a node without object store settings: if such a
+/// node led without waiting for its backup, the backup would later be replaced by the node's shorter log.
 const fn backup_restore_policy(topic: &TopicConfig) -> replica::BackupRestorePolicy {
     if topic.mirror.is_some() {
         replica::BackupRestorePolicy::None
@@ -187,7 +188,7 @@ fn jitter_ms(ms_max: i64, partition: TopicPartition) -> i64 {
 }
 
 fn billionths(ratio: f64) -> u32 {
-    // The setting was validated to lie between 0 and 1.
+    // Validation has ensured that the setting is between 0 and 1.
     (ratio.clamp(0.0, 1.0) * 1e9).round() as u32
 }
 

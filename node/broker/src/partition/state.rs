@@ -1,5 +1,5 @@
-//! The state that a partition's lock protects: the cell, which makes the decisions, and the log on which it
-//! operates.
+//! The state that a partition's lock protects: the cell (the replica and coordinator state machines), which
+//! makes the decisions, and the log on which it operates.
 
 use super::open;
 use super::storage::PartitionStorage;
@@ -15,7 +15,8 @@ use highwater_core::replica::{
 use highwater_core::time::Now;
 use std::io;
 
-/// A partition's cell and log, which the partition's lock protects.
+/// The state that a partition's lock protects: the state machines of its replica and coordinators (`cell`), and
+/// its log.
 #[derive(Debug)]
 pub(super) struct LockedPartitionState {
     pub(super) cell: PartitionCell<PartitionWaiter, ()>,
@@ -32,13 +33,13 @@ impl LockedPartitionState {
         Self { cell, storage: PartitionStorage::new(log), checkpoint_end: Offset(-1), lost: Vec::new() }
     }
 
-    /// Returns the number of waiters for a reply, and the number of fetch watches.
+    /// Returns the number of requests that wait for a reply, and the number of fetches that wait for a wake-up.
     pub(super) fn waiter_counts(&self) -> (usize, usize) {
         self.cell.waiter_counts(|waiter| matches!(waiter, PartitionWaiter::Fetch(..)))
     }
 
-    /// Runs the cell until it has carried out all effects of the inputs so far. Collects replies and wake-ups
-    /// in `deliveries`.
+    /// Runs the replica and the coordinators until they have carried out all effects of the inputs so far, such
+    /// as appends to the log. Collects replies and wake-ups in `deliveries`.
     pub(super) fn run(&mut self, now: Now, deliveries: &mut PartitionDeliveries) {
         self.cell.run(now, &mut self.storage, deliveries);
         #[cfg(debug_assertions)]
@@ -58,8 +59,8 @@ impl LockedPartitionState {
         delivered
     }
 
-    /// Tells the replica that the flusher has persisted the log start offset in `note`, if the log confirms
-    /// that.
+    /// Notifies the replica that the log start offset in `ticket` has been persisted. Does nothing if the log
+    /// was truncated or deleted after the ticket was issued.
     pub(super) fn log_start_persisted(&mut self, now: Now, note: &LogStartTicket) {
         if self.storage.log.is_log_start_ticket_valid(note) {
             self.cell.handle_input(now, ReplicaInput::LogStartPersisted { through: note.start });
@@ -77,13 +78,14 @@ impl LockedPartitionState {
         }
     }
 
-    /// Passes the result of an asynchronous append on a slow disk to the log and the cell.
+    /// Passes the result of an asynchronous append on a slow disk to the log, and then to the replica.
     pub(super) fn appended(&mut self, now: Now, id: OpId, result: io::Result<()>) {
         let outcome = self.storage.complete_append(id, result);
         self.cell.handle_append_result(now, outcome);
     }
 
-    /// Returns the ranges of lost offsets if they have changed since the last call.
+    /// Returns the ranges of offsets that were lost to damage on disk, or `None` if they have not changed since
+    /// the last call. A replica that has failed or was removed has no such ranges.
     pub(super) fn take_lost_ranges(&mut self) -> Option<&[LostRange]> {
         let replica = self.cell.replica();
         // The replica is removed before its log is deleted, and no further step may follow the deletion.
@@ -97,8 +99,10 @@ impl LockedPartitionState {
         Some(&self.lost)
     }
 
-    /// Builds a checkpoint of the producer state and leader epochs at the log end offset. Also saves a copy for
-    /// truncations if one is due.
+    /// Builds a checkpoint of the producer state and leader epochs at the log end offset. If a copy is due,
+    /// also saves one from which the producer state can be rebuilt after a truncation. Returns `None` while an
+    /// append is in flight, if the replica is permanently offline, if no batch ends at the log end offset, or
+    /// if disk I/O fails.
     pub(super) fn checkpoint(&mut self) -> Option<open::ReplicaCheckpoint> {
         let replica = self.cell.replica();
         let producers = replica.producers_snapshot()?;
@@ -125,8 +129,9 @@ impl LockedPartitionState {
         self.checkpoint_end = Offset(-1);
     }
 
-    /// Returns whether the log end offset has changed since the last checkpoint, and records the current offset
-    /// as checkpointed.
+    /// Returns whether a checkpoint is due, because the log end offset has changed since the last call or a
+    /// checkpoint was forced. Records the current offset as checkpointed, and lets the next segment roll
+    /// enqueue the partition again.
     pub(super) fn take_checkpoint_due(&mut self) -> bool {
         let end = self.cell.replica().log_end();
         self.storage.mark_roll_dequeued();

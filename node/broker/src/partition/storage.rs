@@ -1,5 +1,6 @@
-//! Adapts a partition's log to the cell's log trait, and tracks the work that the log needs from the flusher
-//! and the maintenance worker.
+//! Adapts a partition's log to `PartitionLog`, the trait through which the replica and the coordinators write
+//! to it. Also tracks the work that the log needs from the flusher, which syncs logs, and from the maintenance
+//! worker.
 
 use crate::storage::disk::{OpId, Submitted};
 use crate::storage::log::{AppendInfo, FlushJob, FlushScope, Log, LogError, LogStartTicket};
@@ -14,7 +15,8 @@ use super::PartitionOpenError;
 use super::tier::TierState;
 use super::truncation::{self, TruncationSnapshots};
 
-/// A partition's log, and the work that the log needs from the flusher and the maintenance worker.
+/// A partition's log, and the work that the log needs from the flusher (the worker that syncs logs to disk) and
+/// from the maintenance worker.
 ///
 /// Each of those workers has queues of partitions. The flags in this struct ensure that a partition is in each
 /// queue at most once.
@@ -40,15 +42,17 @@ pub(super) struct PartitionStorage {
     has_unreported_roll: bool,
     /// The partition is in the maintenance worker's queue of partitions that rolled a segment.
     is_roll_queued: bool,
-    /// A truncation found damaged records, and the node must be notified.
+    /// Whether a truncation found damaged records, and the node has yet to be notified so that it fetches the
+    /// log again.
     has_unreported_damage: bool,
     /// The bytes appended since the maintenance worker last started to advance the recovery point.
     pub(super) grown_bytes: u64,
-    /// The maintenance worker watches this log until the log is idle and flushed.
+    /// Whether the maintenance worker tracks this log in order to advance its recovery point. It does so until
+    /// the log is idle and flushed.
     pub(super) is_growth_watched: bool,
     /// The snapshots from which the producer state is rebuilt after a truncation.
     pub(super) truncation_snapshots: TruncationSnapshots,
-    /// The scheduling state of the partition's uploader.
+    /// The scheduling state of the partition's uploads to the object store.
     pub(super) tier: TierState,
 }
 
@@ -87,7 +91,8 @@ impl PartitionStorage {
     }
 
     /// Consumes a pending request to persist the log start offset. Returns whether the caller must now add the
-    /// partition to the flusher's queue for that.
+    /// partition to the flusher's queue of log start offsets, which is the case if there was a request and the
+    /// partition is not queued yet.
     pub(super) fn take_log_start_request(&mut self) -> bool {
         std::mem::take(&mut self.is_log_start_dirty)
             && !std::mem::replace(&mut self.is_log_start_queued, true)
@@ -111,8 +116,9 @@ impl PartitionStorage {
         self.is_roll_queued = false;
     }
 
-    /// Returns whether the caller must now hand the partition to the maintenance worker, because the log has
-    /// grown by at least `bytes_min` and is not watched yet.
+    /// Returns whether the caller must now hand the partition to the maintenance worker for a new recovery
+    /// point, because the log has grown by at least `bytes_min` and the worker does not track it yet. Marks the
+    /// log as tracked in that case.
     pub(super) fn take_growth(&mut self, bytes_min: u64) -> bool {
         self.grown_bytes >= bytes_min && !std::mem::replace(&mut self.is_growth_watched, true)
     }
@@ -165,7 +171,7 @@ impl PartitionStorage {
         }
     }
 
-    /// Logs a failed log operation for the operator, and returns the failure result for the cell.
+    /// Logs a failed log operation for the operator, and returns `LogResult::Failed` for the replica.
     pub(super) fn report_failure<T>(&self, error: &dyn std::error::Error, message: &str) -> LogResult<T> {
         tracing::error!(dir = %self.log.dir().display(), %error, "{message}");
         LogResult::Failed

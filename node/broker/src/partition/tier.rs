@@ -1,5 +1,6 @@
-//! The tiering methods of a partition. They apply the manifest pointer, schedule the runs of the partition's
-//! uploader, and give the uploader access to the log.
+//! The tiered storage methods of a partition. They apply the manifest pointer from the metadata, schedule the
+//! runs of the partition's uploader (the state machine that copies its records to the object store), and give
+//! the uploader access to the log.
 
 use super::Partition;
 use super::state::LockedPartitionState;
@@ -26,14 +27,16 @@ const STABLE_OFFSET_SAMPLES_MAX: usize = 64;
 #[derive(Debug, Default)]
 pub(super) struct TierState {
     run_state: UploaderRunState,
-    /// Something has changed that the uploader has not seen yet, so it needs another run.
+    /// Whether the replica or its log has changed since the partition's uploader last examined them, so that
+    /// the uploader needs another run.
     has_unseen_changes: bool,
     /// The uploader must run again after the log has grown by this many more bytes. `None` if growth does not
     /// trigger a run.
     run_after_bytes: Option<u64>,
     /// The uploader, stored here between its runs. `None` before the first run and during a run.
     uploader: Option<Box<Uploader>>,
-    /// Whether the replica needed something from the object store at the previous step.
+    /// Whether the replica needed a download from the object store after the previous operation on the
+    /// partition. Only a new need triggers an uploader run.
     needed_store: bool,
     is_rewriting: bool,
     /// A requested upload that has not been passed to the uploader yet.
@@ -48,7 +51,7 @@ pub(super) struct TierState {
 
 /// The scheduling state of a partition's uploader.
 ///
-/// - `Idle` becomes `Queued` when a step finds changes that the uploader has not seen.
+/// - `Idle` becomes `Queued` when an operation on the partition finds changes that the uploader has not seen.
 /// - `Queued` becomes `Running` in [`Partition::start_uploader_run`].
 /// - `Running` becomes `Idle` in [`Partition::finish_uploader_run`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -70,8 +73,10 @@ impl TierState {
         self.has_unseen_changes |= self.run_after_bytes.is_none();
     }
 
-    /// Returns whether the caller must now add the partition to the upload queue. Calls `has_store` only if
-    /// there are changes that the uploader has not seen.
+    /// Returns whether the caller must now add the partition to the upload queue, and if so marks it as queued.
+    /// That is the case if the uploader is idle, has changes to examine, and the partition may use an object
+    /// store. Calls `has_store`, which checks whether the node has an object store, only if the replica's own
+    /// state does not decide that.
     pub(super) fn take_request(&mut self, replica: &Replica, has_store: impl FnOnce() -> bool) -> bool {
         let needs_store = replica.tier_need().is_some();
         self.has_unseen_changes |= needs_store && !self.needed_store;
@@ -117,7 +122,8 @@ pub(crate) struct UploaderEnvironment {
     pub(crate) is_disk_nearly_full: bool,
 }
 
-/// The stable records of a partition that are not in the object store yet.
+/// The size and age of a partition's records that are below the last stable offset and not in the object store
+/// yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UploadBacklog {
     /// The total size of the records that await upload.
@@ -127,7 +133,9 @@ pub struct UploadBacklog {
 }
 
 impl Partition {
-    /// Applies the partition's manifest pointer from the metadata to the replica.
+    /// Passes the replica its manifest pointer, the metadata entry that names the current list of its records
+    /// in the object store. Evicts cached reads from the store unless the pointer describes a tiered log with
+    /// records.
     pub(crate) fn apply_pointer(&self, pointer: ManifestPointer) {
         self.apply_tier_input(ReplicaInput::Pointer(pointer));
         if !pointer.is_tiered() || !pointer.has_records() {
@@ -137,7 +145,7 @@ impl Partition {
 
     /// Passes an input to the replica, and schedules an uploader run so that the uploader sees the result.
     pub(crate) fn apply_tier_input(&self, input: ReplicaInput) {
-        // A cell that has panicked does not take part in tiering.
+        // A partition that has panicked does not take part in tiering.
         let _ = self.step(|state, now| {
             state.cell.handle_input(now, input);
             state.storage.tier.wake();
@@ -149,9 +157,10 @@ impl Partition {
         let _ = self.step(|state, _| state.storage.tier.wake());
     }
 
-    /// Requests that the leader upload all its records. `manifest_to_replace` optionally names a manifest to replace, and
-    /// says whether records that the disk lacks may be discarded with it. Returns the request for polling, or
-    /// `None` unless this replica is the leader.
+    /// Requests that the leader upload all records below its last stable offset. `manifest_to_replace`
+    /// optionally holds the id of a manifest (the list of uploaded records) that an upload of the entire log
+    /// must replace, and whether that may discard records that the disk lacks. Returns the request for
+    /// [`Partition::poll_upload`], or `None` unless this replica is the leader.
     pub(crate) fn request_upload(
         &self,
         manifest_to_replace: Option<(ObjectId, bool)>,
@@ -174,8 +183,9 @@ impl Partition {
         requested.ok().flatten()
     }
 
-    /// Polls a requested upload. The result is ready once the uploader has done all it can, and then holds the
-    /// shortfall, if any records could not be uploaded.
+    /// Polls an upload that [`Partition::request_upload`] requested. The result is ready once the uploader has
+    /// done all it can, and then holds the reason if the request was only partly fulfilled. Returns
+    /// `Ready(None)` if the partition has panicked.
     pub(crate) fn poll_upload(&self, request: &UploadRequest) -> Poll<Option<UploadShortfall>> {
         let outcome = self.inspect(|replica, log| {
             if request.is_satisfied(replica, log) {
@@ -187,8 +197,9 @@ impl Partition {
         outcome.unwrap_or(Poll::Ready(None))
     }
 
-    /// Starts the uploader run for which the partition was queued, and returns the uploader. The first run
-    /// creates the uploader from `seed`.
+    /// Starts the uploader run for which the partition was queued, and returns the uploader, the state machine
+    /// that copies records to the object store. The first run creates the uploader from `seed`. Panics unless
+    /// the partition is queued.
     pub(crate) fn start_uploader_run(&self, seed: u64) -> Result<Box<Uploader>, CellPoisoned> {
         let tier = &mut self.cell.lock()?.storage.tier;
         assert_eq!(tier.run_state, UploaderRunState::Queued, "an uploader has one run at a time");
@@ -254,7 +265,9 @@ impl Partition {
             .is_ok_and(|state| state.cell.replica().pointer().is_tiered() || state.storage.tier.is_rewriting)
     }
 
-    /// Reads and verifies the batches for one chunk. May block on the disk.
+    /// Reads and verifies the batches from `from` to `until` for one uploaded object: at most `bytes_max`
+    /// bytes, unless the first batch is larger. Fails if the log is truncated during the read. May block on the
+    /// disk.
     pub(crate) fn read_for_upload(
         &self,
         from: Offset,
@@ -276,7 +289,9 @@ impl Partition {
         Ok(bytes)
     }
 
-    /// Writes the file with the producer snapshot of the tiered log. Blocks on the disk.
+    /// Saves `snapshot`, the producer state and leader epochs that the replica could not rebuild once uploaded
+    /// segments are deleted, to a file in the log's directory. Does nothing if the log was deleted or the
+    /// partition has panicked. Blocks on the disk.
     pub(crate) fn persist_producer_snapshot(&self, snapshot: &ProducerSnapshot) -> Result<(), UploaderError> {
         let file = self.with_log(|log| (!log.is_deleted()).then(|| log.producer_snapshot_file()));
         // The directory of a deleted log has already been renamed.

@@ -61,7 +61,7 @@ impl Partition {
         on_response: impl FnOnce(OffsetCommitResponse) + Send + 'static,
     ) {
         let mut pending = Some((commit, on_response));
-        // If the cell has panicked, the closure does not run and the commit stays in `pending`.
+        // If the partition has panicked, the closure does not run and the commit stays in `pending`.
         let _ = self.step(|state, now| {
             let Some((commit, on_response)) = pending.take() else { return };
             state.cell.commit_offsets_in_transaction(now, transaction, commit, |(), response| {
@@ -73,8 +73,8 @@ impl Partition {
         }
     }
 
-    /// Tells the replica that compaction is about to replace segments and may remove the abort markers at the
-    /// offsets in `markers`. Forces a new checkpoint.
+    /// Notifies the replica that compaction is about to replace segments and may remove the abort markers at
+    /// the offsets in `markers`. Forces a new checkpoint.
     pub(crate) fn forget_aborted(&self, markers: SortedSet<Offset>) -> Result<(), CellPoisoned> {
         self.step(|state, now| {
             state.cell.handle_input(now, ReplicaInput::Cleaned(markers));
@@ -83,13 +83,14 @@ impl Partition {
     }
 }
 
-/// Routes transaction messages between the cells of coordinators and partitions, locally or through peers.
-/// Delivery is unreliable, so senders retry.
+/// Routes messages between transaction coordinators and the partitions in their transactions, on this node or
+/// on other nodes. Delivery is unreliable, so senders retry.
 #[derive(Debug)]
 pub struct TransactionRouter {
     view: Weak<NodeView>,
     peers: Arc<Peers>,
-    /// Is notified of the messages that show that a transactional producer has sent its offsets.
+    /// The transactional ids whose TxnOffsetCommit a connection awaits. The router marks an id when a message
+    /// shows that a group coordinator has received the producer's offsets.
     pub(crate) awaited_offsets: Arc<AwaitedOffsets>,
 }
 
@@ -101,8 +102,8 @@ impl TransactionRouter {
         router
     }
 
-    /// Sends a message to the leader of its destination partition. Must be called without any cell's lock,
-    /// because a local destination handles the message synchronously.
+    /// Sends a message to the leader of its destination partition, or drops it if no leader is known. Must be
+    /// called without any partition's lock, because a local destination handles the message synchronously.
     pub(super) fn send(&self, message: TxnMessage) {
         let Some(view) = self.view.upgrade() else { return };
         let Some((leader, route)) = message.route(&view.image()) else { return };
@@ -122,7 +123,7 @@ impl TransactionRouter {
         }
         if let Some(partition) = self.view.upgrade().and_then(|view| view.partition_table().get(destination))
         {
-            // A partition whose cell has panicked is about to get another leader.
+            // A partition that has panicked is about to get another leader.
             let _ = partition.step(|state, now| state.cell.handle_transaction_message(now, message));
         }
     }

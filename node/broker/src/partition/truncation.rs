@@ -31,7 +31,8 @@ impl TruncationSnapshots {
     }
 
     /// Saves a copy of `checkpoint`, which ends at the log end offset, if the log has grown enough since the
-    /// last copy.
+    /// last copy. Overwrites the older of the two snapshot files, unless a truncation may still need it because
+    /// the newer one ends beyond `high_watermark`.
     pub(super) fn save_if_due(&mut self, log: &Log, checkpoint: &ReplicaCheckpoint, high_watermark: Offset) {
         if self.uncovered_bytes < GROWTH_BYTES_MAX.min(log.config().segment_bytes.into()) {
             return;
@@ -63,15 +64,16 @@ impl TruncationSnapshots {
     }
 }
 
-/// Reads the snapshot file in `slot`. Returns `None` unless the log still contains the snapshot's last batch.
+/// Reads one of the log's two producer snapshot files; `slot` is 0 or 1. Returns `None` if the file is missing
+/// or damaged, or if the log no longer contains the snapshot's last batch.
 fn read_valid_snapshot(log: &Log, slot: usize) -> Option<ReplicaCheckpoint> {
     let snapshot = ReplicaCheckpoint::decode(&log.read_snapshot(slot)?)?;
     let is_within = snapshot.end > log.log_start() && snapshot.end <= log.end();
     (is_within && BatchFingerprint::ending_at(log, snapshot.end) == Some(snapshot.tail)).then_some(snapshot)
 }
 
-/// Rebuilds the producer state at the log end offset (O15), from the newest usable snapshot or else from the
-/// entire log.
+/// Rebuilds the producer state at the log end offset, from the newest snapshot that matches the log, or else
+/// from the entire log. Either way, the result must match a replay of the entire log (O15).
 pub(super) fn rebuild_producers(log: &mut Log) -> Result<Producers, PartitionOpenError> {
     let newest = [0, 1]
         .into_iter()

@@ -51,12 +51,12 @@ impl PartitionWaiter {
     }
 }
 
-/// The replies, wake-ups and events that one step of a partition produced. They are delivered after the lock is
-/// released.
+/// The replies, wake-ups and events that one operation on a partition produced. They are delivered after the
+/// partition's lock is released.
 pub(super) type PartitionDeliveries = cell::CellDeliveries<PartitionWaiter, ()>;
 
-/// Delivers one reply, wake-up, message or event from a partition's step. Must be called without any cell's
-/// lock.
+/// Delivers one reply, wake-up, transaction message or log event that an operation on the partition `from`
+/// produced. Must be called without any partition's lock.
 pub(super) fn deliver(delivery: CellDelivery<PartitionWaiter, ()>, from: &Partition) {
     match delivery {
         CellDelivery::Reply(waiter, reply) => waiter.complete(reply),

@@ -26,12 +26,12 @@ const VERSION: u8 = 0;
 /// How long sending a call's frame is retried while the link is still opening or is full.
 const SEND_TIMEOUT: Duration = Duration::from_secs(1);
 const SEND_BACKOFF: Duration = Duration::from_millis(10);
-/// How long the callee waits for the receipt. The timeout is long because the caller may first send the reply
-/// to a slow client.
+/// How long the called node waits for the receipt, by which the caller confirms that it used the reply. The
+/// timeout is long because the caller may first send the reply to a slow client.
 const RECEIPT_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// The kind of a message in a call. A frame's header consists of the call id and this kind. For compatibility,
-/// add variants only at the end.
+/// The kind of a message in a call between the HTTP servers of two nodes. A frame's header consists of the call
+/// id and this kind. For compatibility, add variants only at the end.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 enum CallMessageKind {
     Request,
@@ -44,9 +44,9 @@ enum CallMessageKind {
 /// The reason why a call to another node's HTTP server got no reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerCallError {
-    /// The node has no HTTP server, or has stopped it.
+    /// The called node has no HTTP server, has stopped it, or dropped the request without a reply.
     NotServed,
-    /// The node is unreachable. It may nevertheless have received the request.
+    /// The called node is unreachable. It may nevertheless have received the request.
     Unreachable,
 }
 
@@ -59,8 +59,8 @@ pub struct PeerCalls {
     clock: Clock,
     callee: Mutex<Option<mpsc::UnboundedSender<(Bytes, CallResponder)>>>,
     pending: Mutex<PendingRequests<PendingCall>>,
-    /// The senders that signal the receipts of incoming calls, keyed by caller and call id. Dropping a sender
-    /// signals that no receipt will arrive.
+    /// The channels that signal when the caller of an incoming call confirms that it used the reply (the
+    /// receipt), keyed by caller and call id. Dropping a sender signals that no receipt will arrive.
     receipts: Mutex<SortedMap<(BrokerId, u64), oneshot::Sender<()>>>,
 }
 
@@ -71,7 +71,9 @@ struct PendingCall {
     sender: oneshot::Sender<Result<Vec<Bytes>, PeerCallError>>,
 }
 
-/// The caller's handle of a call. Dropping it without [`CallReceipt::confirm`] abandons the call.
+/// The caller's handle of a call to another node's HTTP server. [`CallReceipt::confirm`] reports to that node
+/// that its reply was used. Dropping the handle without confirming abandons the call, so that the node can
+/// reclaim what its reply handed out.
 #[derive(Debug)]
 pub struct CallReceipt {
     calls: Arc<PeerCalls>,
@@ -92,7 +94,8 @@ pub struct CallResponder {
 }
 
 impl PeerCalls {
-    /// Creates the call endpoint and registers it with `peers`. Spawns no task.
+    /// Creates this node's endpoint for calls between HTTP servers, and registers it with `peers`. Spawns no
+    /// task.
     pub(crate) fn new(id: BrokerId, peers: &Arc<Peers>, clock: &Clock, seed: u64) -> Arc<Self> {
         let calls = Arc::new_cyclic(|me: &Weak<Self>| Self {
             me: me.clone(),
@@ -116,8 +119,9 @@ impl PeerCalls {
         requests
     }
 
-    /// Sends a request to `node`, which may be this node, and awaits the reply without a timeout. The node must
-    /// support [`FrameKind::Call`].
+    /// Sends a request to the HTTP server of `node`, which may be this node, and awaits the reply without a
+    /// timeout. Returns the reply's parts, and the handle with which the caller confirms that it used them. The
+    /// node must support [`FrameKind::Call`].
     pub async fn call(
         self: Arc<Self>,
         node: BrokerId,
@@ -231,7 +235,7 @@ impl CallResponder {
         self.calls.receipts.lock().contains_key(&(self.node, self.call_id))
     }
 
-    /// Sends the reply, and returns whether the caller confirmed it with a receipt.
+    /// Sends the reply, and returns whether the caller confirmed within five minutes that it used the reply.
     pub async fn send(mut self, parts: Vec<Bytes>) -> bool {
         self.has_replied = true;
         if !self.calls.send_with_retry(self.node, self.call_id, CallMessageKind::Reply, parts).await {

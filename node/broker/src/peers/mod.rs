@@ -1,18 +1,18 @@
 //! The node's connection to other nodes. [`Peers`] sends frames through one transport, and dispatches each
 //! incoming frame to the handler of its kind.
 //!
-//! This module does not interpret frames; that is up to the cells that send and handle them. A cell registers
-//! with [`Peers::register_handler`] (one handler per [`FrameKind`]) and [`Peers::watch_links`], and sends with
-//! [`Peers::send`]. It needs only the `Peers` for all three.
+//! This module does not interpret frames; that is up to the components that send and handle them. A component
+//! registers with [`Peers::register_handler`] (one handler per [`FrameKind`]) and [`Peers::watch_links`], and
+//! sends with [`Peers::send`]. It needs only the `Peers` for all three.
 //!
 //! - Handlers are called without any lock held: on the control runtime for control frames, and on the main
-//!   runtime for bulk frames. The frames of one connection are handled sequentially. A handler locks its cell,
-//!   passes the message to its machine and returns; it never blocks.
-//! - Sending never blocks and does not guarantee delivery, so machines retry after their timeouts. A frame
-//!   addressed to this node reaches the same handlers from another task. Send only after unlocking the cell, as
-//!   with all external effects.
-//! - A cell that replies to a message checks the sender: [`PeerIdentity`] identifies the node, its process and
-//!   its data directory.
+//!   runtime for bulk frames. The frames of one connection are handled sequentially. A handler locks its state,
+//!   passes the message to its state machine and returns; it never blocks.
+//! - Sending never blocks and does not guarantee delivery, so state machines retry after their timeouts. A
+//!   frame addressed to this node reaches the same handlers from another task. Send only after releasing the
+//!   component's lock, as with all external effects.
+//! - A component that replies to a message checks the sender: [`PeerIdentity`] identifies the node, its process
+//!   and its data directory.
 //! - Frames of a kind that has no handler (yet) are dropped and counted.
 
 mod alone;
@@ -43,7 +43,8 @@ pub trait FrameHandler: Send + Sync {
 
 /// Receives events about this node's links to its peers.
 pub trait LinkWatcher: Send + Sync {
-    /// Reports a change of the link to `peer`. The event is only a hint; see [`LinkEvent`].
+    /// Reports a change of the connection to `peer`, for example that it came up or was reset. The event is
+    /// only a hint; see [`LinkEvent`].
     fn link_changed(&self, peer: BrokerId, link: LinkEvent);
 
     /// Reports that `peer` has connected to this node and announced that it listens at `from`.
@@ -57,9 +58,10 @@ pub trait LinkWatcher: Send + Sync {
 pub struct PeersSetup {
     /// The identity of this node.
     pub local: LocalPeer,
-    /// The runtime that drives control connections. In the simulator it is the same as `bulk`.
+    /// The runtime that drives the connections for control traffic, such as the metadata quorum and heartbeats.
+    /// In the simulator it is the same as `bulk`.
     pub control: Handle,
-    /// The runtime that drives bulk connections.
+    /// The runtime that drives the connections for bulk traffic, such as replication and forwarded requests.
     pub bulk: Handle,
     /// The random seed for the jitter of backoff delays.
     pub seed: u64,
@@ -132,7 +134,8 @@ impl Peers {
         })
     }
 
-    /// Registers `handler` for all frames of `kind`, for as long as the handler is alive.
+    /// Registers `handler` for all frames of `kind`, for as long as the handler is alive. Replaces an earlier
+    /// handler of that kind. Panics for `FrameKind::Link`, which the transport handles itself.
     pub fn register_handler(&self, kind: FrameKind, handler: Weak<dyn FrameHandler>) {
         assert_ne!(kind, FrameKind::Link, "the transport's own frames are not for handlers");
         let mut handlers = self.dispatcher.handlers.write();
@@ -172,7 +175,8 @@ impl Peers {
         self.transport.set_address(peer, Some(address));
     }
 
-    /// Gives the transport a configured address of a node whose id is not known yet.
+    /// Gives the transport a configured address of a node whose id is not known yet, so that it connects and
+    /// learns the id.
     pub fn discover(&self, address: PeerAddress) {
         self.transport.find(address);
     }
