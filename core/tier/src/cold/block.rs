@@ -15,8 +15,8 @@ use std::sync::Arc;
 /// The minimum distance in bytes between two entries of a block's sparse index.
 const INDEX_INTERVAL_BYTES: usize = 4096;
 
-/// A reference count on the memory of a cache entry. The memory counts against the limit while any clone
-/// exists.
+/// A reference-counted token for the memory of one read cache entry. The memory counts against the cache's
+/// limit until the last clone is dropped, even if the entry has been removed.
 pub(super) type MemoryLease = Arc<()>;
 
 /// An entry of a block's sparse index. It locates a batch at which a search can start.
@@ -101,7 +101,8 @@ impl CheckedBlock {
         })
     }
 
-    /// Returns the tail of the index, starting at the last entry whose base offset is at or before `offset`.
+    /// Returns the tail of the block's sparse index, starting at the last entry whose base offset is at or
+    /// before `offset`. Returns the entire index if there is no such entry.
     fn index_from(&self, offset: Offset) -> &[BlockIndexEntry] {
         &self.index[self.index.partition_point(|entry| entry.base_offset <= offset).saturating_sub(1)..]
     }
@@ -130,13 +131,15 @@ impl CheckedBlock {
         BatchHeader::parse(&self.bytes[position..]).expect("every header of the block was checked")
     }
 
-    /// Returns the single batch at byte `position`, tied to `lease`.
+    /// Returns the single batch at byte `position`. The returned bytes hold a clone of `lease`, so the block's
+    /// memory counts as used until they are dropped.
     pub(super) fn batch(&self, position: usize, lease: &MemoryLease) -> Bytes {
         self.leased_slice(position..position + self.header_at(position).size_bytes(), lease)
     }
 
-    /// Returns the batches from byte `position` onwards that `range` allows, and whether they reach the end of
-    /// the block.
+    /// Returns the batches from byte `position` onwards that are within the offset and size limits of `range`,
+    /// and whether they reach the end of the block. The batches hold a clone of `lease`, so the block's memory
+    /// counts as used until they are dropped.
     pub(super) fn read(
         &self,
         position: usize,

@@ -16,8 +16,8 @@ use std::time::Duration;
 /// How long a partially read block is protected from eviction, because its reader is expected to fetch the rest
 /// soon.
 const PARTIAL_READ_PROTECTION: Duration = Duration::from_millis(500);
-/// The time after loading at which a partially read block loses its protection from eviction, so that a slow
-/// reader cannot block others.
+/// The time after loading at which a partially read block loses its protection from eviction at the latest, so
+/// that a slow reader cannot block others.
 const BLOCK_PROTECTION_MAX: Duration = Duration::from_secs(5);
 /// A block that has not been used for this long is evicted.
 const BLOCK_IDLE_MAX: Duration = Duration::from_secs(30);
@@ -28,13 +28,14 @@ const INDEX_IDLE_MAX: Duration = Duration::from_secs(150);
 /// limit divided by this number.
 const INDEX_SHARE_DIVISOR: usize = 8;
 
-/// Identifies a node of a partition's tree (manifest, manifest page, chunk footer or block) by its level and
-/// the offset range that it covers.
+/// The key of a read cache entry. A partition's stored data form a tree (manifest, manifest pages, chunk
+/// footers, blocks), and the key identifies a tree node by its level and the offset range that it covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct CacheKey {
     pub(super) partition: TopicPartition,
-    /// The level in the tree, in ascending order: [`CacheKey::BLOCK`], [`CacheKey::FOOTER`], one level for each
-    /// height of manifest page, and [`CacheKey::MANIFEST`].
+    /// The entry's level in the tree that leads from a partition's manifest down to its blocks of records. In
+    /// ascending order: [`CacheKey::BLOCK`], [`CacheKey::FOOTER`], one level for each height of manifest page,
+    /// and [`CacheKey::MANIFEST`].
     pub(super) level: u16,
     pub(super) end: Offset,
     pub(super) start: Offset,
@@ -73,8 +74,9 @@ pub(super) struct CacheEntry {
     /// The number of completed reads that refer to this block and whose readers have not collected the result
     /// yet. A pinned block is not evicted.
     pub(super) pins: usize,
-    /// The client that this block is charged to: the one for which it was loaded, until the block is consumed
-    /// or released.
+    /// The client against whose memory share this block counts: the one for which it was loaded. `None` once
+    /// the block is consumed or released, for a block that the broker itself loaded, and for entries other than
+    /// blocks.
     pub(super) holder: Option<ReaderId>,
     pub(super) bytes: usize,
     rank: EvictionRank,
@@ -89,8 +91,8 @@ impl CacheEntry {
     }
 }
 
-/// The cache of manifests, manifest pages, footers and blocks, with the memory that each reader holds. See the
-/// [module](self).
+/// The cache of the data that were read from the object store (manifests, manifest pages, chunk footers and
+/// blocks of records), with the memory that each reader holds. See the [module](self).
 #[derive(Debug, Default)]
 pub(super) struct ColdReadCache {
     entries: SortedMap<CacheKey, CacheEntry>,
@@ -102,7 +104,7 @@ pub(super) struct ColdReadCache {
     bytes: usize,
     /// The total size of the index entries: manifests, manifest pages and footers.
     index_bytes: usize,
-    /// For each reader, the keys and the total size of the blocks that are charged to it.
+    /// For each reader, the keys and the total size of the blocks that count against its share of the memory.
     blocks_by_reader: SortedMap<ReaderId, (SortedSet<CacheKey>, usize)>,
 }
 
@@ -123,8 +125,9 @@ impl ColdReadCache {
         self.entries.get_mut(key)
     }
 
-    /// Returns the key of the loaded entry at the lowest level that covers `offset`. A walk starts there, so it
-    /// needs no entry of a higher level.
+    /// Returns the key of the loaded entry that covers `offset` and is closest to the records: a block if
+    /// possible, otherwise a chunk footer, manifest page or manifest. A lookup can start there, and needs no
+    /// entry of a higher level.
     pub(super) fn lowest_covering(&self, partition: TopicPartition, offset: Offset) -> Option<CacheKey> {
         let mut level = CacheKey::BLOCK;
         loop {
@@ -143,7 +146,8 @@ impl ColdReadCache {
         }
     }
 
-    /// Returns the keys of the partition's entries at `level` and above.
+    /// Returns the keys of the partition's cache entries whose tree level (blocks are lowest, manifests
+    /// highest) is at least `level`.
     pub(super) fn keys_from(&self, partition: TopicPartition, level: u16) -> Vec<CacheKey> {
         let keys = self
             .entries
@@ -152,8 +156,9 @@ impl ColdReadCache {
         keys.take_while(|key| key.partition == partition).collect()
     }
 
-    /// Reserves memory for an entry that is about to be requested, and returns its lease. Call
-    /// [`ColdReadCache::evict_to_fit`] first.
+    /// Reserves memory for an entry that is about to be requested from the store, and returns the token that
+    /// keeps this memory accounted for. Call [`ColdReadCache::evict_to_fit`] first. Panics if the entry already
+    /// exists.
     pub(super) fn reserve(
         &mut self,
         now: Instant,
@@ -191,13 +196,14 @@ impl ColdReadCache {
         lease
     }
 
-    /// Returns the total size of the blocks that are charged to `reader`.
+    /// Returns the total size of the cached or requested blocks that count against the memory share of
+    /// `reader`.
     pub(super) fn bytes_charged_to(&self, reader: ReaderId) -> usize {
         self.blocks_by_reader.get(&reader).map_or(0, |(_, bytes)| *bytes)
     }
 
-    /// Stops charging `reader` for each loaded block that `should_release` selects by its key and time of last
-    /// use. The blocks stay cached.
+    /// Stops counting loaded blocks against the memory share of `reader`. `should_release` selects the blocks
+    /// by their key and time of last use. The blocks stay cached.
     pub(super) fn release(&mut self, reader: ReaderId, should_release: impl Fn(&CacheKey, Instant) -> bool) {
         let Some((keys, _)) = self.blocks_by_reader.get(&reader) else { return };
         let is_released = |key: &&CacheKey| {
@@ -271,7 +277,8 @@ impl ColdReadCache {
         entry
     }
 
-    /// Removes an entry. Its memory counts against the limit until all clones of its lease are dropped.
+    /// Removes an entry from the cache. Its memory counts against the limit until no request or response
+    /// references it any longer.
     pub(super) fn remove(&mut self, key: CacheKey) {
         self.clear_holder(key);
         let Some(entry) = self.entries.remove(&key) else { return };
@@ -296,11 +303,12 @@ impl ColdReadCache {
         });
     }
 
-    /// Evicts entries up to `rank_max` until `bytes` more bytes fit within `limit`, and returns whether they
-    /// fit.
+    /// Evicts entries whose eviction rank is at most `rank_max` until `bytes` more bytes fit within `limit`,
+    /// and returns whether they fit.
     ///
-    /// If `reader` holds blocks, it does not evict a block of a reader that holds no more than `reader` would
-    /// hold afterwards.
+    /// Blocks that are pinned, protected after a partial read or referenced by a response are not evicted. For
+    /// fairness, if `reader` already holds blocks, a block that is charged to a reader is evicted only if that
+    /// reader holds more bytes than `reader` would hold afterwards.
     pub(super) fn evict_to_fit(
         &mut self,
         now: Instant,
@@ -346,7 +354,8 @@ impl ColdReadCache {
         self.bytes <= bytes_max
     }
 
-    /// Evicts the entries that have been idle for too long.
+    /// Evicts the entries that have been unused for `BLOCK_IDLE_MAX` (blocks) or `INDEX_IDLE_MAX` (other
+    /// entries), unless they are pinned or still referenced.
     pub(super) fn remove_idle(&mut self, now: Instant) {
         self.reclaim_unreferenced();
         let is_idle = |&&(rank, used_at, key): &&(EvictionRank, Instant, CacheKey)| {

@@ -62,7 +62,8 @@ pub(super) enum CachedContent {
 }
 
 impl CachedContent {
-    /// Returns the size of the decoded content, or `None` for a block, whose reservation is already exact.
+    /// Returns the memory size of the decoded content, or `None` for a block of records, whose size was already
+    /// known when its memory was reserved.
     pub(super) fn bytes(&self) -> Option<usize> {
         match self {
             Self::Entries(entries) => Some(size_of_val(&entries[..])),
@@ -82,7 +83,8 @@ pub(super) enum GetFailure {
     Damaged(FormatError),
 }
 
-/// A GET request that the host sends to the object store for a cold read.
+/// A GET request to the object store for a manifest, manifest page, chunk footer or block of records that a
+/// reader needs.
 #[derive(Debug)]
 pub struct ColdGetRequest {
     pub(super) key: CacheKey,
@@ -90,7 +92,7 @@ pub struct ColdGetRequest {
     pub(super) lease: MemoryLease,
 }
 
-/// The validated and decoded result of a GET request, which the host passes to
+/// The validated and decoded result of a GET request to the object store. Pass it to
 /// [`ColdReads::handle_response`](super::ColdReads::handle_response).
 #[derive(Debug)]
 pub struct ColdGetResponse {

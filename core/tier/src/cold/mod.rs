@@ -3,19 +3,19 @@
 //!
 //! On a cache hit, a read returns its batches at once. On a miss, it returns [`ColdReadError::Pending`] and
 //! queues GET requests for the manifest, manifest pages, chunk footer and block, as needed. When the block is
-//! loaded, the machine emits [`ColdReadEffect::ReadsCompleted`], and the reader retries.
+//! loaded, `ColdReads` emits [`ColdReadEffect::ReadsCompleted`], and the reader retries.
 //!
-//! The host must do the following:
+//! The host, which is the code that owns `ColdReads` and performs its I/O, must do the following:
 //!
-//! 1. If [`Replica::cold_pointer`] returns a pointer, build a log with [`ColdLog::from_replica`] and call
-//!    [`ColdReads::fetch`], [`ColdReads::read`] or a method of [`TimeSearch`].
-//! 2. If the read is pending, register a watch (`Input::WatchStore`) and then call [`ColdReads::is_waiting`].
-//!    If the read no longer waits, it completed before the watch was registered, and the host itself must pass
-//!    `Input::ColdReadReady` to the replica.
+//! 1. If [`Replica::cold_pointer`] returns a manifest pointer, build a log with [`ColdLog::from_replica`] and
+//!    call [`ColdReads::fetch`], [`ColdReads::read`] or a method of [`TimeSearch`].
+//! 2. If the read is pending, register a watch (`ReplicaInput::WatchStore`) and then call
+//!    [`ColdReads::is_waiting`]. If the read no longer waits, it completed before the watch was registered, and
+//!    the host itself must pass `ReplicaInput::ColdReadReady` to the replica.
 //! 3. After each call, execute the effects from [`ColdReads::take_effects`] and set a timer for
 //!    [`ColdReads::next_timeout`].
-//! 4. Call [`ColdReads::remove_partition`] when a replica is removed or its pointer is no longer a tiered
-//!    pointer.
+//! 4. Call [`ColdReads::remove_partition`] when a replica is removed or its manifest pointer is no longer of
+//!    kind `Tiered`.
 //!
 //! Invariants:
 //!
@@ -49,26 +49,29 @@ use highwater_core::replica::{AbortedTxn, Isolation, Replica};
 use highwater_core::tier::ManifestPointer;
 use highwater_core::time::Timestamp;
 
-/// Limits on the memory, concurrency and bandwidth that cold reads may use.
+/// Limits on the memory, concurrency and bandwidth of cold reads, which read records that exist only in the
+/// object store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ColdSettings {
-    /// The memory limit for all cold reads of the node (`highwater.tiering.read.memory.bytes`).
+    /// The memory limit, in bytes, for all of the node's reads from the object store
+    /// (`highwater.tiering.read.memory.bytes`).
     pub memory_bytes: usize,
     /// The maximum number of GET requests in flight (`remote.log.reader.threads`).
     pub gets_max: usize,
     /// The limit on the download rate (`remote.log.manager.fetch.max.bytes.per.second`); `None` means
     /// unlimited.
     pub bytes_per_second: Option<u64>,
-    /// The block size (`highwater.tiering.block.bytes`). A chunk of at most this size is read with a single
-    /// request.
+    /// The target size of a block, the part of a stored chunk object that one GET request reads
+    /// (`highwater.tiering.block.bytes`). A chunk of at most this size is read with a single request.
     pub block_bytes: usize,
 }
 
-/// Identifies a reader of cold records, so that memory and store requests can be divided fairly among readers.
+/// Identifies a reader of records in the object store, so that memory and store requests can be divided fairly
+/// among readers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ReaderId {
-    /// The broker itself, reading for a timestamp search or a share group. Its blocks are not charged to any
-    /// reader.
+    /// The broker itself, reading for a timestamp search or a share group. The blocks that it loads count
+    /// against the node's memory limit, but against no per-reader limit.
     Broker,
     /// The fetch requests of the client connection with this id.
     Client(u64),
@@ -91,16 +94,19 @@ impl ColdSettings {
 pub struct ColdLog {
     /// The partition to which the log belongs.
     pub partition: TopicPartition,
-    /// The pointer to the manifest that lists the log's chunks.
+    /// The manifest pointer: the metadata entry that names the manifest, which lists the log's objects in the
+    /// store.
     pub pointer: ManifestPointer,
     /// The log start offset.
     pub start: Offset,
-    /// The exclusive end of the cold range, which is the first offset on the local disk.
+    /// The exclusive end of the offsets that exist only in the object store. This is the first offset on the
+    /// local disk.
     pub end: Offset,
 }
 
 impl ColdLog {
-    /// Returns the cold range of the replica's log, or `None` if the entire log is on the local disk.
+    /// Returns the range of the replica's log that exists only in the object store, or `None` if the entire log
+    /// is on the local disk.
     pub fn from_replica(replica: &Replica) -> Option<Self> {
         let start = replica.log_start();
         let pointer = replica.cold_pointer(start)?;
@@ -108,19 +114,20 @@ impl ColdLog {
     }
 }
 
-/// The batch or timestamp that a cold read searches for. Readers with the same goal in the same partition share
-/// one read.
+/// The batch or timestamp that a read from the object store searches for. Readers with the same goal in the
+/// same partition share one read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ColdReadGoal {
     /// Find the batch that contains this offset or, if no batch does, the next batch.
     Offset(Offset),
-    /// Find the first batch at or after this offset that has a timestamp of at least the given one.
+    /// Find the first batch that ends after this offset and whose largest timestamp is at least the given one.
     Time(Offset, Timestamp),
-    /// Find the largest timestamp between the first offset and the second, which is the end of the cold log.
-    /// Records after the second offset may be included.
+    /// Find the largest record timestamp from the first offset up to the second, which is the first offset on
+    /// the local disk. Uploaded records after the second offset may be included.
     MaxTimestamp(Offset, Offset),
-    /// Find an upper bound for the time at which the record at this offset was written. This goal never
-    /// downloads a chunk.
+    /// Estimate when the record at this offset was written, without downloading any records. The result is the
+    /// timestamp of the record's batch if that is cached, and otherwise the largest timestamp of the stored
+    /// block or chunk that contains the record.
     WrittenAt(Offset),
 }
 
@@ -135,27 +142,29 @@ impl ColdReadGoal {
     }
 }
 
-/// The offset range and size limit of a cold read. A read returns batches from a single block only.
+/// The offset range and size limit of a read from the object store. A read returns batches from a single block
+/// (one checksummed part of a stored object) only.
 #[derive(Clone, Copy, Debug)]
 pub struct ColdReadRange {
     /// The start offset. The read starts at the batch that contains it or, if no batch does, at the next batch.
     pub offset: Offset,
     /// The exclusive upper bound on the base offsets of the returned batches.
     pub until: Offset,
-    /// The maximum number of offsets that the reader needs. Batches that start beyond that many offsets are
-    /// omitted.
+    /// The maximum number of offsets that the reader needs; 0 is treated as 1. Batches that start beyond that
+    /// many offsets are omitted.
     pub offsets_max: usize,
-    /// The reader's isolation level, which determines whether aborted transactions are returned.
+    /// The reader's isolation level. With `read_committed`, the result also lists the aborted transactions that
+    /// overlap the batches.
     pub isolation: Isolation,
     /// The limit on the number of bytes returned.
     pub limit: ReadLimit,
 }
 
-/// The result of a cold read: complete record batches from one block.
+/// The result of a read from the object store: complete record batches from one cached block.
 #[derive(Clone, Debug, Default)]
 pub struct ColdBatches {
-    /// The batches, as a slice of their block. The block counts against the memory limit until the last clone
-    /// of this slice is dropped.
+    /// The record batches, as a slice of the cached block that contains them. The block counts against the read
+    /// cache's memory limit until the last clone of this slice is dropped.
     pub bytes: Bytes,
     /// The size of the block that contains the batches; 0 if there are no batches.
     pub block_bytes: usize,
@@ -163,7 +172,7 @@ pub struct ColdBatches {
     pub aborted: Vec<AbortedTxn>,
 }
 
-/// The reason why a cold read returned no result.
+/// The reason why a read from the object store returned no result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ColdReadError {
     /// The read is waiting for the object store. Retry after [`ColdReadEffect::ReadsCompleted`].
@@ -182,14 +191,15 @@ pub enum ColdReadError {
     },
 }
 
-/// An action that [`ColdReads`] requests from its host.
+/// An action that the [`ColdReads`] state machine, which performs no I/O itself, requests from its caller.
 #[derive(Debug)]
 pub enum ColdReadEffect {
     /// Send this request to the store, call [`ColdGetRequest::decode_response`] without holding a lock, and
-    /// pass the result to [`ColdReads::handle_response`]. The host must complete every request in this way,
-    /// even a failed one.
+    /// pass the result to [`ColdReads::handle_response`]. Every request must be completed in this way, even a
+    /// failed one.
     Get(ColdGetRequest),
-    /// Pending reads of this partition have stopped waiting. Pass `Input::ColdReadReady` to its replica.
+    /// Pending reads of this partition have completed, failed or been cancelled. Pass
+    /// `ReplicaInput::ColdReadReady` to its replica, so that the readers retry.
     ReadsCompleted(TopicPartition),
     /// Report damaged data to the operator. Emitted once for each damaged range.
     Damaged(ColdReadDamage),
@@ -208,10 +218,11 @@ pub struct ColdReadDamage {
     pub cause: String,
 }
 
-/// Statistics of a node's cold reads, for metrics.
+/// Statistics of a node's reads of records from the object store, for metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ColdReadStats {
-    /// The bytes of memory that cold reads currently use.
+    /// The bytes of memory that data read from the object store currently use, including reservations for
+    /// requests in flight.
     pub memory_bytes: usize,
     /// The total number of bytes read from the store.
     pub read_bytes: u64,

@@ -14,9 +14,12 @@ use std::time::Duration;
 /// The blocks of one reader may use at most the memory limit divided by this number.
 const MEMORY_SHARE_DIVISOR: usize = 4;
 
-/// A reader that has a block ready but has not read for this long counts as busy or disconnected, and its queue
-/// is paused. A reader whose queue has been stalled for this long loses the blocks that it has not used in that
-/// time.
+/// The timeout for two kinds of stalled reader:
+///
+/// - If a block has been loaded for a reader that has not tried to read for this long, its queued store
+///   requests are paused, because it is busy or disconnected.
+/// - If a reader keeps reading but its request queue has not advanced for this long, the blocks that it has not
+///   used in that time no longer count against its memory share.
 pub(super) const READER_IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A position in a reader's request queue. Lower numbers are served first.
@@ -31,17 +34,20 @@ pub(super) struct QueueTicket {
 struct ReaderQueue {
     queue: SortedMap<(u64, CacheKey), GetTarget>,
     last_read_at: Instant,
-    /// The value of `last_read_at` when the current head of the queue became the head.
+    /// The time of the reader's last read attempt before the first queued request reached the head of the
+    /// queue. Used to detect a queue that does not advance.
     waiting_since: Instant,
     /// Whether a block has been loaded for this reader since its last read attempt.
     has_new_block: bool,
 }
 
-/// The request queues of all readers, from which it selects the next store request. See the [module](self).
+/// The queues of object store requests of all readers. The scheduler selects the next request so that readers
+/// share the memory fairly; see the [module](self).
 #[derive(Debug, Default)]
 pub(super) struct ReaderScheduler(SortedMap<ReaderId, ReaderQueue>);
 
-/// Returns the number of bytes that one reader may hold under a total limit of `memory_bytes`.
+/// Returns one reader's share of the read cache: the number of bytes of blocks that it may hold under a total
+/// limit of `memory_bytes`.
 pub(super) const fn reader_memory_limit(memory_bytes: usize) -> usize {
     memory_bytes / MEMORY_SHARE_DIVISOR
 }
@@ -82,8 +88,12 @@ impl ReaderScheduler {
         self.0.get(&id).is_some_and(|reader| !reader.queue.is_empty())
     }
 
-    /// Returns the ticket, key and size of the first request in a reader's queue. Returns `None` if the queue
-    /// is empty, the reader is idle, or the request would exceed the reader's memory share.
+    /// Returns the queue position, cache key and size of the first request in a reader's queue, if that request
+    /// may be sent now.
+    ///
+    /// Returns `None` if the queue is empty, if the reader has a new block but has not read for
+    /// `READER_IDLE_TIMEOUT`, or if the reader already holds blocks and the requested block would exceed its
+    /// share of the memory `limit`.
     pub(super) fn eligible_head(
         &self,
         now: Instant,
@@ -101,8 +111,9 @@ impl ReaderScheduler {
         (!is_idle && !exceeds_share).then_some((QueueTicket { reader: id, number }, key, bytes))
     }
 
-    /// Selects the next request to send: the eligible one whose reader holds the fewest bytes and, among
-    /// equals, the oldest.
+    /// Selects the next store request to send, and returns its queue position, cache key and size. Among the
+    /// queue heads that may be sent now, it prefers the reader that holds the fewest bytes, and then the oldest
+    /// request.
     pub(super) fn next(
         &self,
         now: Instant,
@@ -113,8 +124,9 @@ impl ReaderScheduler {
         eligible.min_by_key(|(ticket, ..)| (cache.bytes_charged_to(ticket.reader), ticket.number))
     }
 
-    /// Releases the unused blocks that stall a reader's queue by filling its share, and removes the readers
-    /// that have neither queued requests nor blocks.
+    /// Unblocks each reader whose request queue has not advanced for `READER_IDLE_TIMEOUT`: the blocks that it
+    /// has not used in that time no longer count against its memory share. Also removes the readers that have
+    /// neither queued requests nor blocks.
     pub(super) fn release_stale_blocks(&mut self, cache: &mut ColdReadCache) {
         self.0.retain(|id, reader| {
             if !reader.queue.is_empty()

@@ -26,7 +26,8 @@ use std::time::Duration;
 const RESULT_RETENTION: Duration = Duration::from_secs(1);
 /// A pending read that no reader has retried for this long is cancelled.
 const ABANDONED_AFTER: Duration = Duration::from_secs(30);
-/// The maximum number of tracked reads. Clients choose the goals, so the number needs a bound.
+/// The maximum number of reads that are pending or whose result is retained. Clients choose the offsets and
+/// timestamps, so the number needs a bound. Further reads that miss the cache fail as unavailable.
 const READS_MAX: usize = 50_000;
 /// The number of consecutive corrupt or missing responses after which the requested data counts as damaged.
 const ATTEMPTS_MAX: u32 = 4;
@@ -37,8 +38,8 @@ const DAMAGE_RETENTION: Duration = Duration::from_secs(600);
 /// The minimum number of blocks to read ahead for a sequential reader. Serial requests are much slower than
 /// parallel downloads.
 const READ_AHEAD_BLOCKS: usize = 3;
-/// Read-ahead continues until it covers the size of this many full blocks, or reaches `READ_AHEAD_ENTRIES_MAX`
-/// cache entries.
+/// Read-ahead for a sequential reader continues until it covers this many times the configured block size, and
+/// at least `READ_AHEAD_BLOCKS` cache entries. It stops earlier at `READ_AHEAD_ENTRIES_MAX` entries.
 const READ_AHEAD_FULL_BLOCKS: usize = 6;
 const READ_AHEAD_ENTRIES_MAX: usize = 32;
 /// The period over which unused download bandwidth accumulates and can be spent in a burst.
@@ -60,10 +61,11 @@ struct TrackedRead {
     state: ReadState,
 }
 
-/// The state of a tracked read.
+/// The state of a read from the object store. A read looks up its batch or timestamp in the cache, descending
+/// from the manifest to a block.
 ///
-/// - A read starts as `Waiting` on a cache miss, or as `Completed` if its walk fails at once.
-/// - `Waiting` stays `Waiting` if the walk needs another cache entry, and becomes `Completed` when the walk
+/// - A read starts as `Waiting` on a cache miss, or as `Completed` if its lookup fails at once.
+/// - `Waiting` stays `Waiting` if the lookup needs another cache entry, and becomes `Completed` when the lookup
 ///   ends or the request fails with an error for the reader.
 /// - A `Waiting` read is removed if it is abandoned or its request should be retried. A `Completed` read is
 ///   removed when its reader collects the data or the result expires.
@@ -75,7 +77,7 @@ enum ReadState {
     Completed(Result<ReadOutcome, ColdReadError>, Instant),
 }
 
-/// The state that a pending read needs to resume its walk.
+/// The state that a pending read needs to resume its lookup once the missing cache entry has been loaded.
 #[derive(Debug)]
 struct ReadProgress {
     /// The read's position in its reader's queue, which determines the order in which reads are served.
@@ -84,7 +86,8 @@ struct ReadProgress {
     cursor: WalkCursor,
 }
 
-/// A cache entry that is not loaded yet, with the goals of the reads that wait for it.
+/// A cache entry that is not loaded yet, with the reads that wait for it, each identified by the offset or
+/// timestamp that it searches for.
 #[derive(Debug)]
 struct PendingLoad {
     goals: SortedSet<ColdReadGoal>,
@@ -100,7 +103,8 @@ struct FailureHistory {
     failed_at: Instant,
 }
 
-/// The state machine that serves all cold reads of a node. See the [module](super).
+/// The state machine that serves all of a node's reads of records that exist only in the object store. It
+/// caches the data and schedules GET requests, but performs no I/O. See the [module](super).
 #[derive(Debug)]
 pub struct ColdReads {
     settings: ColdSettings,
@@ -153,8 +157,11 @@ impl ColdReads {
         }
     }
 
-    /// Serves a client's fetch like [`ColdReads::read`], and returns the result in the form that the
-    /// partition's cell expects. `bounds` are the bounds that the replica returned for `from`.
+    /// Serves one partition of a client's fetch from the object store, like [`ColdReads::read`]. `bounds` are
+    /// the offset bounds that the replica returned for `from`.
+    ///
+    /// If the read is pending or the store is unavailable, the result has no records and its `source` gives the
+    /// reason. Damaged or lost records return `CorruptMessage`.
     pub fn fetch(
         &mut self,
         now: Instant,
@@ -180,8 +187,9 @@ impl ColdReads {
         Ok(PartitionRead { bounds, records, bytes, bytes_available, preferred_replica: None, source })
     }
 
-    /// Reads batches at a cold offset on behalf of the broker. Loading starts even if the byte limit is too
-    /// small for any batch.
+    /// Reads batches that exist only in the object store, for the broker itself rather than for a client. On a
+    /// cache miss, returns [`ColdReadError::Pending`] and starts loading, even if the byte limit is too small
+    /// for any batch.
     pub fn read(
         &mut self,
         now: Instant,
@@ -217,7 +225,8 @@ impl ColdReads {
         Ok(batches)
     }
 
-    /// Searches the cold log for the single batch or timestamp that `goal` describes.
+    /// Searches the part of a log that exists only in the object store for the single batch or timestamp that
+    /// `goal` describes. On a cache miss, returns [`ColdReadError::Pending`] and starts loading.
     pub fn find(
         &mut self,
         now: Instant,
@@ -257,7 +266,9 @@ impl ColdReads {
         }
     }
 
-    /// Returns the outcome of the read for `goal`, and starts the read if it is not tracked yet.
+    /// Returns the outcome of the read for `goal` if it is cached or has completed. Otherwise starts the read,
+    /// unless it is already waiting, and returns `Pending`. Returns `Unavailable` instead of starting more than
+    /// `READS_MAX` reads.
     fn poll_read(
         &mut self,
         now: Instant,
@@ -271,7 +282,7 @@ impl ColdReads {
             read.requested_at = now;
             match &mut read.state {
                 ReadState::Waiting(entry_key, progress) => {
-                    // The objects of an older pointer may have been deleted.
+                    // The objects that an older manifest pointer references may have been deleted.
                     progress.log.pointer = log.pointer;
                     progress.ticket.reader = reader;
                     let entry_key = *entry_key;
@@ -317,8 +328,8 @@ impl ColdReads {
         outcome
     }
 
-    /// Moves the request for `key` into the queue of `reader` if it is in another reader's queue and that queue
-    /// is stalled.
+    /// Moves the queued store request for `key` into the queue of `reader` if it is in another reader's queue
+    /// and that queue is stalled, so that `reader` does not wait for an idle or slow reader.
     fn adopt_request(&mut self, now: Instant, key: CacheKey, reader: ReaderId) {
         let Some(load) = self.pending_loads.get_mut(&key) else { return };
         let Some(ticket) = load.ticket.filter(|ticket| ticket.reader != reader) else { return };
@@ -330,8 +341,9 @@ impl ColdReads {
         }
     }
 
-    /// Continues the walk from `cursor`. Returns an error instead of requesting data that is known to be
-    /// damaged.
+    /// Continues the cache lookup for `goal` from `cursor`, descending from the manifest to a block. Instead of
+    /// a cache miss, returns `Damaged` for data that were found to be damaged within the last
+    /// `DAMAGE_RETRY_AFTER`.
     fn walk(
         &mut self,
         now: Instant,
@@ -350,8 +362,9 @@ impl ColdReads {
         walk_result
     }
 
-    /// Converts the result of a walk into a read's state. Pins the block that the walk found, or registers the
-    /// read as waiting for the missing cache entry.
+    /// Converts the result of a cache lookup into a read's state. Pins the block that the lookup found. After a
+    /// cache miss, registers the read as waiting for the missing entry, and queues a request unless one is
+    /// already queued or in flight.
     fn register_walk_result(
         &mut self,
         now: Instant,
@@ -514,7 +527,8 @@ impl ColdReads {
         }
     }
 
-    /// Handles the response to a GET request: caches the data and resumes the waiting reads, or fails them.
+    /// Handles the response to a GET request: caches the data and resumes the reads that wait for them. If the
+    /// request failed, those reads fail or are woken to retry. Then sends further queued requests.
     pub fn handle_response(&mut self, now: Instant, loaded: ColdGetResponse) {
         let ColdGetResponse { key, object, lease, read_bytes, content } = loaded;
         self.requests_in_flight -= 1;
@@ -563,7 +577,7 @@ impl ColdReads {
     }
 
     /// Ends a pending read with `error`. If `error` is `None`, the read is only removed, so that its reader
-    /// restarts it with the latest pointer.
+    /// restarts it with the partition's latest manifest.
     fn fail_read(&mut self, now: Instant, key: ReadKey, error: Option<ColdReadError>) {
         self.remove_read(key);
         if let Some(read_error) = error {
@@ -574,8 +588,9 @@ impl ColdReads {
         }
     }
 
-    /// Records a failed request and returns the error for its readers, or `None` if the request should be
-    /// retried.
+    /// Records a failed store request and returns the error for its readers, or `None` if the request should be
+    /// retried. An unavailable store is an error at once. Missing or corrupt data count as damaged, and are
+    /// reported, after `ATTEMPTS_MAX` consecutive failures.
     fn record_failure(
         &mut self,
         now: Instant,
@@ -617,9 +632,10 @@ impl ColdReads {
     }
 }
 
-/// Other methods for the host.
+/// Configuration, timers, effects and statistics.
 impl ColdReads {
-    /// Applies new settings.
+    /// Applies new settings: evicts cache entries that exceed the new memory limit, and sends the queued
+    /// requests that the new limits allow.
     pub fn configure(&mut self, now: Instant, settings: ColdSettings) {
         if settings.bytes_per_second != self.settings.bytes_per_second {
             self.throttled_until = Instant::ZERO;
@@ -644,7 +660,8 @@ impl ColdReads {
         self.dispatch_requests(now);
     }
 
-    /// Removes and returns the effects that the host must execute.
+    /// Removes and returns the accumulated effects, which the caller must execute: GET requests, damage reports
+    /// and wakeups of readers.
     pub fn take_effects(&mut self) -> Vec<ColdReadEffect> {
         let mut effects = std::mem::take(&mut self.effects);
         effects.extend(
@@ -661,7 +678,7 @@ impl ColdReads {
         !self.effects.is_empty() || !self.completed_partitions.is_empty()
     }
 
-    /// Returns when the host must next call [`ColdReads::handle_timeout`], or `None` if no timer is needed.
+    /// Returns when [`ColdReads::handle_timeout`] must next be called, or `None` if no timer is needed.
     pub fn next_timeout(&self) -> Option<Instant> {
         [self.retry_at, self.next_cleanup_at()].into_iter().flatten().min()
     }
@@ -698,8 +715,9 @@ impl ColdReads {
         self.dispatch_requests(now);
     }
 
-    /// Returns how long the next queued request has been waiting for memory. Only the host can end such a
-    /// stall, by discarding responses that clients are not reading.
+    /// Returns how long the next queued store request has been waiting for memory. Returns zero if it is not
+    /// waiting, or if its reader still holds blocks. Only the caller can end such a stall, by discarding
+    /// responses that clients are not reading.
     pub fn memory_stall_duration(&self, now: Instant) -> Duration {
         self.memory_stalled_since.map_or(Duration::ZERO, |since| now.since(since))
     }
@@ -714,8 +732,8 @@ impl ColdReads {
         }
     }
 
-    /// Returns whether memory use is within the limit or consists of a single oversized block. This can be
-    /// `false` for a while after the limit is lowered.
+    /// Returns whether memory use is within the limit or consists of a single oversized cache entry. This can
+    /// be `false` for a while after the limit is lowered.
     pub fn is_within_memory_limit(&self) -> bool {
         self.cache.bytes() <= self.settings.memory_bytes || self.cache.count() == 1
     }

@@ -27,8 +27,8 @@ pub struct TimedRecord {
     pub leader_epoch: LeaderEpoch,
 }
 
-/// The progress of one timestamp search. The caller retains it while a read is pending, so that no block is
-/// needed twice.
+/// The progress of one timestamp search in the records that exist only in the object store. The caller retains
+/// it while a read is pending, so that a retry does not download the same block again.
 ///
 /// Each method takes a closure `find`, which must call [`ColdReads::find`](super::ColdReads::find) for the same
 /// log.
@@ -36,13 +36,14 @@ pub struct TimedRecord {
 pub struct TimeSearch {
     /// The offset at which the search resumes. No earlier record matches.
     from: Offset,
-    /// The largest timestamp of the cold log, with the start and end offsets for which it was computed.
+    /// The largest timestamp of the records that exist only in the object store, with the start and end offsets
+    /// for which it was computed.
     cached_max_timestamp: Option<((Offset, Offset), Timestamp)>,
 }
 
 impl TimeSearch {
-    /// Returns the first cold record whose timestamp is at least `time`. On `None`, the caller continues the
-    /// search in the local log.
+    /// Searches the part of the log that exists only in the object store for the first record whose timestamp
+    /// is at least `time`. On `None`, the caller continues the search in the local log.
     pub fn first_at_or_after(
         &mut self,
         log: &ColdLog,
@@ -66,8 +67,9 @@ impl TimeSearch {
         Ok(None)
     }
 
-    /// Returns the first record with the largest timestamp of the entire log (KIP-734), or `None` if that
-    /// record is not in the cold range. `local_max_timestamp` is the largest timestamp of the local log.
+    /// Returns the first record with the largest timestamp of the entire log (KIP-734). Returns `None` if the
+    /// search finds no such record in the object store; the caller then searches the local log, whose largest
+    /// timestamp is `local_max_timestamp`.
     pub fn max_timestamp_record(
         &mut self,
         log: &ColdLog,

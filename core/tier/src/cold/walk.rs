@@ -18,12 +18,14 @@ use highwater_core::time::{Instant, Timestamp};
 /// The smallest possible timestamp, which every batch matches in a search.
 const ANY_TIME: Timestamp = Timestamp(i64::MIN);
 
-/// The progress of a read's walk through the partition's tree.
+/// The progress of a read's walk, which is the cache lookup that descends from a partition's manifest through
+/// manifest pages and a chunk footer to a block of records.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct WalkCursor {
-    /// The offset at which the walk resumes. The goal is not before this offset.
+    /// The offset at which the lookup resumes. No earlier record matches.
     from: Offset,
-    /// The largest timestamp that the walk has seen so far.
+    /// The largest record timestamp that the lookup has seen so far. Only a search for the maximum timestamp
+    /// updates it.
     max_timestamp: Timestamp,
 }
 
@@ -33,35 +35,38 @@ impl WalkCursor {
     }
 }
 
-/// The result of a successful walk: a batch location, a timestamp, or no match.
+/// The result of a successful lookup in a partition's stored data: a batch location, a timestamp, or no match.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum ReadOutcome {
     /// The matching batch is in the block with this key, at this byte position.
     Batch(CacheKey, usize),
     /// The timestamp found for a `MaxTimestamp` or `WrittenAt` goal.
     Time(Timestamp),
-    /// The cold range of the log has no matching batch before this offset.
+    /// No batch in the object store before this offset matches the timestamp search.
     NoMatchBefore(Offset),
 }
 
-/// The result of walking the cached entries: the read is either finished or blocked by a cache miss.
+/// The result of a lookup in the cached manifests, footers and blocks: the read is either finished or blocked
+/// by a cache miss.
 #[derive(Debug)]
 pub(super) enum WalkResult {
     Done(Result<ReadOutcome, ColdReadError>),
-    /// The walk needs the entry with this key, which is not loaded.
+    /// The lookup needs the cache entry with this key, which is not loaded. The second value describes the GET
+    /// request that loads it.
     CacheMiss(CacheKey, GetTarget),
 }
 
-/// The next action of a walk after it has examined one cache entry.
+/// The next action of a lookup after it has examined one cached manifest, manifest page, chunk footer or block.
 enum WalkStep {
-    /// The entry contains no match, so the walk continues at the entry's end offset.
+    /// The cache entry contains no match, so the lookup continues at the entry's end offset.
     Skip,
     Descend(CacheKey, GetTarget),
     Done(Result<ReadOutcome, ColdReadError>),
 }
 
-/// Continues the walk from `cursor` until it finishes or misses the cache. A chunk of at most `block_bytes` is
-/// treated as one block.
+/// Searches the cache for `goal`, descending from the partition's manifest through manifest pages and a chunk
+/// footer to a block of records. Resumes at `cursor`, and returns when it has a result or misses the cache. A
+/// chunk of at most `block_bytes` is treated as one block.
 pub(super) fn walk(
     cache: &mut ColdReadCache,
     now: Instant,
@@ -131,7 +136,9 @@ fn is_loaded(cache: &ColdReadCache, key: &CacheKey) -> bool {
     cache.get(key).is_some_and(|cached| cached.content.is_some())
 }
 
-/// Starts the walk at the manifest pointer, because no cached entry covers the cursor.
+/// Starts a lookup at the partition's manifest, because no cached entry covers the cursor's offset. Returns a
+/// cache miss for the manifest, except in two cases: the manifest pointer does not cover the offset
+/// (`Unavailable`), or its summary of the oldest chunk already resolves a `WrittenAt` goal.
 fn start_at_manifest(log: &ColdLog, goal: ColdReadGoal, cursor: &WalkCursor) -> WalkResult {
     let pointer = log.pointer;
     // The key has no version, so a cached manifest stays usable until more records are deleted from the local
@@ -159,8 +166,10 @@ const fn min_timestamp(goal: ColdReadGoal) -> Timestamp {
     }
 }
 
-/// Returns the index of the child to descend into, or `None` to skip all. `children` yields the start offset
-/// and largest timestamp of each child that ends after the cursor.
+/// Returns the index of the child (a manifest entry or a block) that the lookup for `goal` must examine next,
+/// or `None` to skip all. `children` yields the start offset and largest timestamp of each child that ends
+/// after the cursor. For a `MaxTimestamp` goal, also records the largest timestamp of the skipped children in
+/// `cursor`.
 fn choose_child(
     mut children: impl Iterator<Item = (Offset, Timestamp)>,
     goal: ColdReadGoal,

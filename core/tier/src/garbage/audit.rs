@@ -9,7 +9,8 @@ use highwater_core::metadata::MetadataImage;
 use highwater_core::sorted::SortedSet;
 use highwater_core::tier::ManifestPointer;
 
-/// A manifest pointer that references a missing object or a damaged manifest.
+/// An audit finding: a partition's manifest pointer (its entry in the metadata) that directly or indirectly
+/// references a missing object or a damaged manifest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BrokenPointer {
     /// The first missing or damaged object that the audit found.
@@ -17,8 +18,8 @@ pub struct BrokenPointer {
     pub pointer: ManifestPointer,
 }
 
-/// Returns the pointers in `image` that reference a missing object or a damaged manifest. Lists the store once
-/// and reads each partition's manifest, but downloads no chunk.
+/// Finds the partitions in `image` whose stored data include a missing object or a damaged manifest. Lists the
+/// store once and reads each partition's manifest and manifest pages, but downloads no records.
 pub async fn audit(store: &dyn Store, image: &MetadataImage) -> Result<Vec<BrokenPointer>, StoreError> {
     let mut audit = StoreAudit { store, image, checked: SortedSet::new(), broken: Vec::new() };
     // The objects of a partition are adjacent in a listing.
@@ -63,8 +64,8 @@ impl StoreAudit<'_> {
     }
 }
 
-/// Returns whether `pointer` references a missing object or a damaged manifest. This is [`audit`] for a single
-/// partition.
+/// Returns whether the manifest that `pointer` names, or one of its pages, is damaged or missing, or references
+/// a missing object. This is [`audit`] for a single partition.
 pub(crate) async fn has_lost_object(
     store: &dyn Store,
     partition: TopicPartition,

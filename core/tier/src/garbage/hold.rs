@@ -7,14 +7,16 @@ use highwater_core::ids::{Offset, TopicId};
 use highwater_core::time::Timestamp;
 use std::time::Duration;
 
-/// The start of a hold's name under its topic's prefix. It sorts after all partition numbers.
+/// The start of the object name of a [`RestoreHold`], after its topic's prefix. It sorts after all partition
+/// numbers, so a listing can skip the topic's other objects.
 const NAME_PREFIX: &str = "restored-";
 
 /// A marker object that protects a topic from garbage collection during a restore. Its name is
 /// `topics/{topic id}/restored-{generation}-{metadata offset}-{time}`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RestoreHold {
-    /// The generation of the cluster into which the topic is restored.
+    /// The generation of the cluster into which the topic is restored. Generations number the successive
+    /// clusters that have owned the store.
     pub generation: u32,
     /// An offset in the cluster's metadata log at which the topic is already deleted.
     pub metadata_offset: Offset,
@@ -29,14 +31,14 @@ impl RestoreHold {
         delete_delay.min(Duration::from_secs(3600))
     }
 
-    /// Returns the name of the hold's object in the store.
+    /// Returns the name of the marker object that protects the topic `topic_id` during this restore.
     pub fn name(&self, topic_id: TopicId) -> String {
         let Self { generation, metadata_offset, time } = self;
         format!("{}{NAME_PREFIX}{generation:04}-{}-{}", topic_prefix(topic_id), metadata_offset.0, time.0)
     }
 
-    /// Parses an object name into a topic id and a hold. Returns `None` for any name that Highwater would not
-    /// have written for a hold.
+    /// Parses the name of a marker object that protects a topic during a restore. Returns `None` for any name
+    /// that [`RestoreHold::name`] would not have produced.
     pub fn parse(name: &str) -> Option<(TopicId, Self)> {
         let (topic_id, rest) = split_topic(name)?;
         let mut fields = rest.strip_prefix(NAME_PREFIX)?.split('-');
@@ -48,7 +50,7 @@ impl RestoreHold {
         (hold.name(topic_id) == name).then_some((topic_id, hold))
     }
 
-    /// Lists the holds of a topic in the store.
+    /// Lists the marker objects in the store that protect the topic from garbage collection during a restore.
     pub async fn list(store: &dyn Store, topic_id: TopicId) -> Result<Vec<Self>, StoreError> {
         let prefix = topic_prefix(topic_id);
         let mut after = format!("{prefix}{NAME_PREFIX}");

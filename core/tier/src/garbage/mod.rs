@@ -1,9 +1,10 @@
 //! Garbage collection: deletes the objects that no backup within `highwater.tiering.delete.delay.ms` needs.
 //!
 //! The collector keeps no state between runs. Its decisions depend on a listing of the store and on one old
-//! backup, the *basis*: the newest backup of the cluster's own generation that is older than the delay. It
-//! first deletes the backups older than the basis. It then deletes each object that the basis does not
-//! reference and that no later pointer can reference, because
+//! metadata backup, the *basis*: the newest backup of the cluster's own generation that is older than the
+//! delay. (A generation numbers the clusters that have owned the store.) The collector first deletes the
+//! backups older than the basis. It then deletes each object that the basis does not reference and that no
+//! later manifest pointer can reference, because
 //!
 //! - the object belongs to an older generation, or
 //! - its writer had seen no metadata newer than the basis, and one of the following holds:
@@ -58,8 +59,8 @@ use std::future::poll_fn;
 use std::task::Poll;
 use std::time::Duration;
 
-/// The maximum number of concurrent DELETE requests. The ownership marker is checked once before each such
-/// batch.
+/// The maximum number of concurrent DELETE requests. Before each batch of this size, garbage collection checks
+/// that this cluster still owns the store.
 const DELETE_BATCH_MAX: usize = 16;
 
 /// Returns how long the active controller pauses between two garbage collection runs, given the delete delay.
@@ -70,13 +71,16 @@ pub fn interval(delay: Duration) -> Duration {
 /// The inputs of one garbage collection run.
 #[derive(Clone, Copy, Debug)]
 pub struct CollectionParams<'a> {
-    /// The ownership marker of this cluster.
+    /// This cluster's ownership marker, the object that records which cluster may write to the store. Garbage
+    /// collection stops if another cluster has superseded it.
     pub ownership_marker: &'a OwnershipMarker,
-    /// The store lease that this cluster's controller holds; `None` at a feature level without leases.
+    /// The lease on the object store that this cluster's controller holds. Garbage collection stops if the
+    /// lease is lost or contested. `None` if the cluster's feature level has no leases.
     pub lease: Option<Lease>,
     /// The time against which the ages of backups are measured ([`highwater_core::ageing`]).
     pub now: Timestamp,
-    /// The minimum age of the basis backup (`highwater.tiering.delete.delay.ms`).
+    /// The minimum age of the metadata backup from which garbage collection determines the objects to keep
+    /// (`highwater.tiering.delete.delay.ms`).
     pub delay: Duration,
     /// The current committed metadata.
     pub current_image: &'a MetadataImage,
@@ -85,7 +89,8 @@ pub struct CollectionParams<'a> {
 /// The results of one garbage collection run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CollectionSummary {
-    /// The backup that the run used as its basis; `None` if no backup is old enough.
+    /// The metadata backup from which the run determined the objects to keep. `None` if no backup is old
+    /// enough, in which case nothing was deleted.
     pub basis: Option<BackupName>,
     /// The number of backups deleted.
     pub backups: u64,
@@ -105,16 +110,18 @@ pub enum CollectionError {
     /// Another cluster has taken ownership of the store, or another controller has taken the lease.
     #[error("another cluster has taken ownership of the store")]
     OwnershipLost,
-    /// A second cluster has run with the same ownership marker, and may need the objects.
+    /// A second cluster has used the store under this cluster's ownership marker (the object that identifies
+    /// the store's owner), and may need the objects.
     #[error("a second cluster has run with the same ownership marker")]
     Contested,
     /// A request to the store failed.
     #[error("{0}")]
     Store(StoreError),
-    /// The basis backup cannot be read.
+    /// The metadata backup from which garbage collection determines the objects to keep cannot be read.
     #[error("{0}")]
     Basis(BackupError),
-    /// The basis backup has this cluster's generation, but another cluster wrote it.
+    /// The metadata backup from which garbage collection would determine the objects to keep was written by
+    /// another cluster, although its name has this cluster's generation number.
     #[error("another cluster has written the backup {0}")]
     ForeignBasis(BackupName),
 }
@@ -125,7 +132,9 @@ impl From<StoreError> for CollectionError {
     }
 }
 
-/// Runs garbage collection on the store once; see the [module](self).
+/// Runs garbage collection on the store once. Selects the newest metadata backup that is older than the delete
+/// delay, deletes the older backups, and then deletes the objects that neither that backup nor later metadata
+/// can reference. See the [module](self) for the rules.
 pub async fn collect(
     store: &dyn Store,
     params: CollectionParams<'_>,
@@ -162,8 +171,9 @@ pub async fn collect(
 }
 
 impl CollectionParams<'_> {
-    /// Selects the basis: the newest backup of this cluster's generation that is older than the delay.
-    /// `backups` must be sorted.
+    /// Selects the basis, the backup from which garbage collection determines the objects to keep: the newest
+    /// backup that has this cluster's generation number, is at least as old as the delete delay, and is not
+    /// ahead of the current metadata. `backups` must be sorted.
     fn select_basis(&self, backups: &[BackupName]) -> Option<BackupName> {
         // A backup that appears old but follows a recent one was dated by a slow clock. A backup dated in the
         // future is ignored.
@@ -176,15 +186,17 @@ impl CollectionParams<'_> {
     }
 }
 
-/// The state of a garbage collection run after its basis backup has been loaded.
+/// The state of a garbage collection run after it has loaded its basis, the old metadata backup from which it
+/// determines the objects to keep.
 struct CollectionRun<'a> {
     store: &'a dyn Store,
     params: CollectionParams<'a>,
     basis: MetadataBackup,
-    /// The time up to which the cluster's metadata is known to have matched the basis backup.
+    /// The time up to which the cluster's metadata is known to have matched `basis`, the old backup from which
+    /// the run determines the objects to keep.
     basis_valid_until: Timestamp,
-    /// The most recently checked topic, and whether a restore hold protects it. One entry suffices, because a
-    /// topic's objects are adjacent in a listing.
+    /// The most recently checked topic, and whether a `RestoreHold` (the marker of a topic restore) protects it
+    /// from deletion. One entry suffices, because a topic's objects are adjacent in a listing.
     last_topic: Option<(TopicId, bool)>,
     /// The most recently checked partition and its referenced objects (`None` if its manifests could not be
     /// read).
@@ -195,8 +207,9 @@ struct CollectionRun<'a> {
 }
 
 impl CollectionRun<'_> {
-    /// Deletes the backups older than the basis, and copies of the basis that are dated in the future. Any
-    /// failure ends the run, because no object may be deleted while a backup that references it still exists.
+    /// Deletes the metadata backups older than `basis` (the oldest backup to keep), and copies of `basis` that
+    /// are dated in the future. Any failure ends the run, because no object may be deleted while a backup that
+    /// references it still exists.
     async fn delete_backups(&mut self, backups: &[BackupName]) -> Result<(), CollectionError> {
         let basis = self.basis.name;
         let is_misdated_copy = |name: &BackupName| {
@@ -246,8 +259,9 @@ impl CollectionRun<'_> {
         Ok(!self.has_active_hold(topic_id).await?)
     }
 
-    /// Returns whether the basis alone decides if the object is needed: no later pointer can reference the
-    /// object unless the basis does.
+    /// Returns whether `basis`, the oldest metadata backup to keep, alone decides if the object is needed: no
+    /// later metadata can reference the object unless that backup does. Returns `false` for an object whose
+    /// upload may have been committed later.
     fn is_decided_by_basis(&self, object: &ObjectName) -> bool {
         let (id, image) = (object.id, &self.basis.image);
         if id.generation != self.basis.name.generation {
@@ -264,14 +278,16 @@ impl CollectionRun<'_> {
         is_superseded || id.leader_epoch < state.leader_epoch
     }
 
-    /// Returns whether the topic was created or restored after the basis backup.
+    /// Returns whether the topic is in the current metadata but not in `basis`, the oldest metadata backup to
+    /// keep. Such a topic was created or restored after that backup.
     fn is_newer_than_basis(&self, topic_id: TopicId) -> bool {
         self.basis.image.topic_by_id(topic_id).is_none()
             && self.params.current_image.topic_by_id(topic_id).is_some()
     }
 
-    /// Returns whether the basis backup or the current metadata references the object. Also returns `true` if
-    /// the manifests cannot be read.
+    /// Returns whether the current metadata or `basis`, the oldest metadata backup to keep, references the
+    /// object. Also returns `true` if the partition's manifests cannot be read, except that an unavailable
+    /// store is an error.
     async fn may_be_referenced(&mut self, object: &ObjectName) -> Result<bool, StoreError> {
         let partition = object.partition;
         if self.last_partition.as_ref().is_none_or(|(cached, _)| *cached != partition) {
@@ -306,8 +322,9 @@ impl CollectionRun<'_> {
         Ok(has_hold)
     }
 
-    /// Returns whether the hold is no longer needed, because the basis backup shows that its restore has
-    /// completed or failed.
+    /// Returns whether `hold`, a marker that protects a topic's objects during a restore, is no longer needed.
+    /// That is the case if it is from an earlier owner of the store (an older generation), or if `basis`, the
+    /// oldest metadata backup to keep, shows that the restore has completed or timed out.
     fn is_hold_obsolete(&self, topic_id: TopicId, hold: &RestoreHold) -> bool {
         let basis = self.basis.name;
         if hold.generation != basis.generation {
@@ -323,7 +340,8 @@ impl CollectionRun<'_> {
     }
 
     /// Deletes the queued objects. An object that the store will not delete, such as a locked one, is skipped
-    /// and does not block the others.
+    /// and does not block the others. Fails if the store is unavailable or this cluster no longer has exclusive
+    /// ownership of it.
     async fn delete_batch(&mut self) -> Result<(), CollectionError> {
         let batch = std::mem::take(&mut self.batch);
         if batch.is_empty() {
@@ -343,8 +361,9 @@ impl CollectionRun<'_> {
         Ok(())
     }
 
-    /// Verifies the ownership marker and the lease, and then deletes the objects concurrently. Each object has
-    /// its own request, because stores differ in their support for bulk deletion.
+    /// Verifies that this cluster still has exclusive ownership of the store, and then deletes the objects
+    /// concurrently. Returns one result for each name. Each object has its own request, because stores differ
+    /// in their support for bulk deletion.
     async fn delete_concurrently(
         &self,
         names: &[String],

@@ -11,7 +11,8 @@ use highwater_core::sorted::SortedSet;
 use highwater_core::tier::{ManifestPointer, ObjectId};
 use std::fmt;
 
-/// The set of objects that a partition's pointers reference. It uses about 50 bytes for each chunk.
+/// The set of stored objects (manifests, manifest pages and chunks of records) that are reachable from a
+/// partition's metadata. It uses about 50 bytes for each chunk.
 #[derive(Debug)]
 pub(super) struct ReferencedObjects(SortedSet<(ObjectId, ObjectKind)>);
 

@@ -14,9 +14,10 @@ use highwater_core::metadata::{MetadataImage, Topic};
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
 
-/// The coordinator state of one partition, built from the chunks that have been replayed so far.
+/// The coordinator state (groups, share states or transactions) that a restore rebuilds by replaying the stored
+/// records of one partition of an internal topic.
 pub(super) enum CoordinatorReplay {
-    /// The partition's records are not replayed, because they need no repair.
+    /// The partition belongs to no group, share or transaction coordinator, so its records are not replayed.
     NoCoordinator,
     Groups(Box<GroupDurable>),
     ShareStates(SortedMap<ShareKey, PersistedShareState>),
@@ -33,7 +34,8 @@ impl CoordinatorReplay {
         }
     }
 
-    /// Replays the batches of the next chunk. The error describes why a coordinator could not load them.
+    /// Applies the batches of the partition's next stored chunk to the coordinator state. The error describes
+    /// why a coordinator could not load them.
     pub(super) fn replay_batches(&mut self, batches: &Bytes, image: &MetadataImage) -> Result<(), String> {
         if matches!(self, Self::NoCoordinator) {
             return Ok(());
@@ -54,15 +56,17 @@ impl CoordinatorReplay {
         Ok(())
     }
 
-    /// Replays a transaction marker that a repair writes. Only the group coordinator has transactional records.
+    /// Applies a commit or abort marker that the restore appends to end an open transaction. Only the group
+    /// coordinator has transactional records, so other states ignore it.
     pub(super) fn replay_marker(&mut self, marker: &CoordinatorLogEntry) {
         if let Self::Groups(groups) = self {
             replay_if_owned::<GroupCoordinator>(groups, marker).expect("a marker has no payload to decode");
         }
     }
 
-    /// Returns the records that make the coordinator state consistent with the backup's partitions, and the
-    /// group offsets that these records lower.
+    /// Returns the records that a restore must append to this coordinator's partition, and the group offsets
+    /// that they lower. The records lower committed offsets and share states to the end offsets of the backup's
+    /// partitions, and remove the members of all groups.
     pub(super) fn repair_records(
         &self,
         image: &MetadataImage,
@@ -110,7 +114,7 @@ fn truncate_share_states(
     (records, lowered)
 }
 
-/// Returns the end offset of a partition's saved records. A partition without a pointer restarts at offset 0.
+/// Returns the end offset of a partition's records in the backup, or 0 if nothing of the partition was saved.
 fn saved_end_offset(image: &MetadataImage, partition: TopicPartition) -> Offset {
     image.pointer(partition).map_or(Offset::ZERO, |pointer| pointer.end)
 }

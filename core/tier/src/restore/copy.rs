@@ -16,7 +16,7 @@ use highwater_core::tier::{ManifestPointer, ObjectId};
 /// The source store, target store and options for copying the objects of a restore.
 #[derive(Clone, Copy, Debug)]
 pub struct CopyParams<'a> {
-    /// The store from which the plan was made. Nothing is written to it unless it is also `target`.
+    /// The object store that contains the backup. Nothing is written to it unless it is also `target`.
     pub source: &'a dyn Store,
     /// The store of the cluster that is being restored into.
     pub target: &'a dyn Store,
@@ -30,7 +30,8 @@ pub struct CopyParams<'a> {
 struct PartitionCopyJob<'a> {
     params: CopyParams<'a>,
     plan: &'a RestorePlan,
-    /// The index of the topic in the plan's restoration, and the index of the partition within that topic.
+    /// The position of the partition in the restore plan: the index into `restoration.topics`, and the index
+    /// into that topic's partitions.
     restoration_index: (usize, usize),
     source: TopicPartition,
     target: TopicPartition,
@@ -40,13 +41,17 @@ struct PartitionCopyJob<'a> {
 
 impl RestorePlan {
     /// Assigns a new id to the plan's only topic, so that the restored topic can coexist with the original.
+    /// Panics unless the plan has exactly one topic.
     pub fn rename_topic_id(&mut self, id: TopicId) {
         let [topic] = &mut self.restoration.topics[..] else { panic!("the plan is for one topic") };
         topic.id = id;
     }
 
-    /// Copies all objects, including the repair objects, and updates the restoration to reference the copies.
-    /// An unreadable object is added to [`RestorePlan::damage`], and its copy marks the records as lost.
+    /// Copies the records of all restored partitions, including those that the plan appends, to the target
+    /// store, writes new manifests, and updates the plan to reference the copies.
+    ///
+    /// An unreadable object is added to [`RestorePlan::damage`], and the copy marks its records as lost. A
+    /// partition whose manifest is unreadable becomes empty.
     pub async fn copy(&mut self, params: CopyParams<'_>) -> Result<(), StoreError> {
         let jobs = self.jobs(params);
         let mut damage = Vec::new();

@@ -8,9 +8,9 @@
 //! 4. [`RestorePlan::write_repairs`] writes the repair objects.
 //! 5. The caller passes [`RestorePlan::restoration`] to `Controller::plan_restore`.
 //!
-//! A metadata backup has a pointer for each saved partition, and the partitions end at different points in
-//! time. The plan repairs the resulting inconsistencies with one additional chunk and manifest per partition,
-//! so brokers need no restore logic:
+//! A metadata backup has a manifest pointer for each saved partition, and the partitions end at different
+//! points in time. The plan repairs the resulting inconsistencies with one additional chunk and manifest per
+//! partition, so brokers need no restore logic:
 //!
 //! - A transaction that is open at a partition's end receives its marker. Its outcome was decided before the
 //!   chunk was uploaded, and the chunk's footer records it. The marker has the same outcome, so each partition
@@ -59,12 +59,14 @@ use highwater_core::time::Timestamp;
 use partition::{ExaminationResult, PartitionRestoreJob};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// The amount added to leader epochs for each generation in a restore. It exceeds the number of elections that
-/// a partition can have between a backup and the loss of the cluster.
+/// The amount that a restore adds to leader epochs, once for each generation (change of the store's owning
+/// cluster) since the backup, and at least once. It exceeds the number of elections that a partition can have
+/// between a backup and the loss of the cluster.
 pub const LEADER_EPOCH_LEAP: i32 = 100_000;
 
-/// The amount added to the versions of manifest pointers for each generation in a restore, so that they exceed
-/// the versions that the lost cluster used.
+/// The amount that a restore adds to the version of each partition's manifest pointer, once for each generation
+/// (change of the store's owning cluster) since the backup, and at least once. The new versions then exceed
+/// those that the lost cluster used.
 const VERSION_LEAP: u64 = 1_000_000_000;
 
 const REMOTE_STORAGE: &str = "remote.storage.enable";
@@ -76,7 +78,8 @@ const THROTTLED_REPLICAS: [&str; 2] =
 /// Selects the part of a backup to restore.
 #[derive(Clone, Copy, Debug)]
 pub enum RestoreScope<'a> {
-    /// Restore all topics, settings, groups, users, ACLs, quotas and schemas.
+    /// Restore the entire cluster: all topics except `__transaction_state`, and the settings, groups, users,
+    /// ACLs, quotas and schemas.
     Cluster,
     /// Restore the backup's topic with this id under the given name.
     Topic(TopicId, &'a str),
@@ -85,20 +88,23 @@ pub enum RestoreScope<'a> {
 /// The parameters for planning a restore.
 #[derive(Clone, Copy, Debug)]
 pub struct RestoreOptions {
-    /// The generation of the target cluster.
+    /// The generation of the cluster that is being restored into. Generations number the successive clusters
+    /// that have owned the object store.
     pub generation: u32,
-    /// The end offset of the target cluster's metadata log.
+    /// The end offset of the metadata log of the cluster that is being restored into.
     pub metadata_offset: Offset,
     /// Whether the target cluster compacts topics that have no `cleanup.policy`.
     pub compact_by_default: bool,
-    /// Whether the brokers download all topics. If `false`, they download only compacted and internal topics.
+    /// Whether the brokers download the records of all restored topics to their disks. If `false`, they
+    /// download only compacted and internal topics, and read the others from the object store.
     pub download_all: bool,
     /// Whether to read and verify every manifest page and chunk. If `false`, this is done only for partitions
     /// that the brokers will download or that have lost an object.
     pub verify_all: bool,
     /// The current wall-clock time.
     pub now: Timestamp,
-    /// A random value that makes the names of the repair objects differ from those of other restore attempts.
+    /// A random value that makes the names of the objects that this restore writes differ from those of other
+    /// restore attempts.
     pub random: u64,
 }
 
@@ -123,10 +129,11 @@ pub struct PartitionEnd {
     /// Whether the partition belongs to an internal topic.
     pub is_internal: bool,
     pub partition: TopicPartition,
-    /// The partition's pointer in the backup, which includes its end offset and upload time. `None` if nothing
-    /// of the partition was saved.
+    /// The partition's manifest pointer in the backup: the metadata entry that locates its stored records and
+    /// includes their end offset and upload time. `None` if nothing of the partition was saved.
     pub saved: Option<ManifestPointer>,
-    /// The partition's pointer in the target cluster, after the repairs.
+    /// The partition's manifest pointer after the restore: the metadata entry that locates its stored records,
+    /// including those that the restore appends. `None` if nothing of the partition was saved.
     pub restored: Option<ManifestPointer>,
 }
 
@@ -137,7 +144,8 @@ pub type RepairObjects = SortedMap<ObjectName, Vec<Bytes>>;
 /// A planned restore. Planning writes nothing to the store.
 #[derive(Debug, Default)]
 pub struct RestorePlan {
-    /// The metadata that the controller must commit after the repair objects have been written.
+    /// The metadata that the controller must commit after the restore's new objects (`repairs`) have been
+    /// written to the store.
     pub restoration: Restoration,
     /// The end of each restored partition, ordered by topic name.
     pub partitions: Vec<PartitionEnd>,
@@ -146,19 +154,21 @@ pub struct RestorePlan {
     pub newly_tiered: Vec<String>,
     /// The group offsets that the restore lowers to the end of their partitions.
     pub lowered: Vec<LoweredOffset>,
-    /// The transactions that, according to the backup, may be restored in only some of their partitions.
+    /// The torn transactions: those that, according to the backup, may be restored in only some of their
+    /// partitions.
     pub torn: Vec<TornTransaction>,
     /// Whether the restore covers an entire cluster that had transactional ids.
     pub had_transactions: bool,
     /// The objects that cannot be read. The plan skips them, so their records are lost.
     pub damage: Vec<DamagedObject>,
-    /// The chunks, manifest pages and manifests that the repairs add to the store.
+    /// The chunks, manifest pages and manifests that the restore must write to the store to end open
+    /// transactions, lower group offsets and replace damaged chunks.
     pub repairs: RepairObjects,
 }
 
 impl RestorePlan {
-    /// Writes the repair objects to the store. Nothing references them until the controller has committed the
-    /// restoration.
+    /// Writes the objects in `repairs`, which make the restored partitions consistent, to the store. Nothing
+    /// references them until the controller has committed the restore.
     pub async fn write_repairs(&self, store: &dyn Store) -> Result<(), StoreError> {
         let puts = self.repairs.iter().map(|(name, parts)| store.put(&name.to_string(), parts.clone()));
         parallel::try_join_all(puts).await.map(drop)
@@ -305,7 +315,8 @@ fn partition_jobs<'a>(
 }
 
 /// Decides whether the brokers will read a restored topic from the store (`Tiered`) or download it
-/// (`Restoring`).
+/// (`Restoring`). They download it if `download_all` is set, if it is compacted or internal, or if it was not
+/// tiered and has no stored records.
 fn restored_pointer_kind(image: &MetadataImage, topic: &Topic, options: RestoreOptions) -> PointerKind {
     let includes_compact = |policy: &String| split_list(policy).any(|value| value == "compact");
     let is_compacted = match image.config(&ConfigResource::Topic(topic.id)).get("cleanup.policy") {
@@ -325,8 +336,12 @@ fn restored_pointer_kind(image: &MetadataImage, topic: &Topic, options: RestoreO
     }
 }
 
-/// Returns the first leader epoch of a restored partition. A mirror topic is restored as promoted, so that it
-/// discards the producer state of its source.
+/// Returns the first leader epoch of a restored partition, which is higher than the epoch of the batches that
+/// the restore appends. There are two special cases:
+///
+/// - The schemas topic receives an epoch that starts a new range of schema ids, if one is left.
+/// - A topic that mirrored another cluster receives an epoch that marks it as promoted (writable), so that it
+///   discards the producer state of its source.
 fn first_epoch(job: &PartitionRestoreJob<'_>) -> LeaderEpoch {
     // The backup may lack the latest schemas, whose ids restored records and running producers still use.
     if let Some(epoch) = epoch_after_loss(job.repair_epoch).filter(|_| job.topic.id == SCHEMAS_TOPIC_ID) {

@@ -22,8 +22,8 @@ use highwater_core::tier::{ManifestPointer, ObjectId, PointerKind, ProducerSnaps
 use highwater_core::time::Timestamp;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// The batch size for records that a repair writes. Readers accept any batch, block and page size, so these
-/// constants need not match the cluster's settings.
+/// The target size of the batches of coordinator records that a restore appends. Readers accept any batch,
+/// block and page size, so this constant and the next two need not match the cluster's settings.
 const BATCH_BYTES: usize = 256 << 10;
 const BLOCK_BYTES: usize = 2 << 20;
 pub(super) const PAGE_ENTRIES: usize = 128;
@@ -34,16 +34,17 @@ pub(super) struct PartitionRestoreJob<'a> {
     pub(super) topic: &'a Topic,
     pub(super) partition: TopicPartition,
     pub(super) options: RestoreOptions,
-    /// The kind of the partition's pointer after the restore.
+    /// Whether brokers will read the restored partition from the store (`Tiered`) or download it (`Restoring`).
     pub(super) kind: PointerKind,
-    /// The version of the partition's pointer after the restore.
+    /// The version of the partition's manifest pointer (its tiering entry in the metadata) after the restore.
     pub(super) version: u64,
-    /// The leader epoch of the repair batches. The first leader after the restore has a higher epoch.
+    /// The leader epoch of the batches that the restore appends to the partition. The first leader after the
+    /// restore has a higher epoch.
     pub(super) repair_epoch: LeaderEpoch,
 }
 
-/// The result of examining one partition for a restore: its new pointer, its repair objects and the findings to
-/// report.
+/// The result of examining one partition for a restore: its new manifest pointer, the objects to write to the
+/// store, and the findings to report.
 #[derive(Default)]
 pub(super) struct ExaminationResult {
     pub(super) pointer: Option<ManifestPointer>,
@@ -90,15 +91,16 @@ impl PartitionRestoreJob<'_> {
     }
 }
 
-/// The working state for examining one partition that has a pointer in the backup.
+/// The working state for verifying the stored objects of one backed-up partition, and for planning the records
+/// that a restore must append to it.
 struct PartitionExamination<'a> {
     job: &'a PartitionRestoreJob<'a>,
-    /// The partition's pointer in the backup.
+    /// The partition's manifest pointer in the backup: the metadata entry that locates its stored records.
     saved: &'a ManifestPointer,
     reader: PartitionObjectReader<'a>,
     replay: CoordinatorReplay,
     result: ExaminationResult,
-    /// The number of object ids allocated for repair objects so far.
+    /// The number of ids allocated so far for the objects that the restore will write for this partition.
     ids_allocated: u64,
 }
 
@@ -121,7 +123,9 @@ impl PartitionExamination<'_> {
         Ok(self.result)
     }
 
-    /// Plans the repairs of a partition that has records, and returns its new pointer.
+    /// Plans the objects that make a backed-up partition consistent, and returns its new manifest pointer.
+    /// Verifies the stored objects where necessary, and appends markers for open transactions and records that
+    /// correct the coordinator state. If nothing needs to change, the pointer still names the old manifest.
     async fn repair(&mut self, mut manifest: Manifest) -> Result<ManifestPointer, StoreError> {
         let PartitionRestoreJob { kind, version, options, .. } = *self.job;
         let stored = manifest.entries.clone();
@@ -159,7 +163,8 @@ impl PartitionExamination<'_> {
         Ok(manifest.pointer(id, kind, self.saved.start, self.saved.uploaded_at))
     }
 
-    /// Reads and verifies every manifest page and chunk of the partition.
+    /// Reads and verifies every manifest page and chunk of the partition after its start offset, and replays
+    /// the records of an internal topic into its coordinator state.
     ///
     /// A broker would wait forever to download a damaged chunk, so if the partition will be downloaded, each
     /// damaged chunk is replaced with a placeholder in the manifest. In a tiered partition, damaged chunks
@@ -257,8 +262,9 @@ impl PartitionExamination<'_> {
         self.reader.record_damage(entry.name(self.job.partition), entry.start..entry.end, fault);
     }
 
-    /// Creates a chunk that replaces a damaged one. It ends the transactions that are open before the damaged
-    /// chunk, because their markers may have been lost with it.
+    /// Creates a chunk that replaces a damaged one, and returns its manifest entry. The chunk contains only
+    /// markers for the transactions that are open before the damaged chunk, because their markers may have been
+    /// lost with it. If no transaction is open, it marks the offsets as lost.
     fn add_placeholder_chunk(
         &mut self,
         damaged: &ManifestEntry,
@@ -296,8 +302,8 @@ impl PartitionExamination<'_> {
         batches
     }
 
-    /// Returns the timestamp for repair batches: the partition's largest timestamp, so that the partition does
-    /// not appear newer than it is, or the current time if there is none.
+    /// Returns the timestamp for the batches that the restore appends: the partition's largest timestamp, so
+    /// that the partition does not appear newer than it is, or the current time if there is none.
     fn timestamp(&self) -> Timestamp {
         if self.saved.max_timestamp.0 >= 0 { self.saved.max_timestamp } else { self.job.options.now }
     }

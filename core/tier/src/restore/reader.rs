@@ -13,8 +13,8 @@ use std::fmt;
 use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// The number of attempts to read an object before it counts as damaged. Retries are needed because bytes can
-/// also be corrupted in transit.
+/// The maximum number of attempts to read an object during a restore. A checksum error or an unavailable store
+/// is retried, because the failure may be transient.
 pub(super) const READ_ATTEMPTS: usize = 3;
 
 /// An object of a backup that is missing or cannot be read, with the offsets that are affected.
@@ -45,7 +45,8 @@ impl fmt::Display for DamagedObject {
 /// returns `None` and adds an entry to `damage`.
 pub(super) struct PartitionObjectReader<'a> {
     pub(super) store: &'a dyn Store,
-    /// Planned repair objects that are not in the store yet. The reader serves them from memory.
+    /// The objects that the restore plan has created but not yet written to the store. The reader serves them
+    /// from memory.
     pub(super) unwritten: &'a RepairObjects,
     pub(super) progress: &'a RestoreProgress,
     pub(super) topic: &'a str,

@@ -10,8 +10,9 @@ use serde::{Deserialize, Serialize};
 
 const TAG: EnvelopeTag = *b"HWrc";
 
-/// The stored parameters of a restore; see the [module](self). The receipt of a topic restore is the body of
-/// its [hold](crate::garbage::RestoreHold).
+/// The parameters of a restore, recorded in the object store so that a repeated command can recognise that the
+/// same restore is already done. For a topic restore, the receipt is the body of the [marker
+/// object](crate::garbage::RestoreHold) that protects the topic from garbage collection.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreReceipt {
     /// The backup that was restored; `None` if a cluster reclaimed its store without restoring anything.
@@ -29,7 +30,8 @@ pub struct RestoreReceipt {
 }
 
 impl RestoreReceipt {
-    /// Returns the object name of the receipt for a cluster restore into `generation`.
+    /// Returns the name of the object that records the parameters of a cluster restore. `generation` is the new
+    /// cluster's sequence number among the owners of the store.
     pub fn name(generation: u32) -> String {
         format!("restores/{generation:04}")
     }
@@ -39,8 +41,8 @@ impl RestoreReceipt {
         store.put(name, vec![sealed::seal(TAG, self)]).await
     }
 
-    /// Reads the receipt in the object `name`. Returns `None` if it is missing or unreadable; earlier releases
-    /// wrote no receipts.
+    /// Reads the restore parameters that are recorded in the object `name`. Returns `None` if the object is
+    /// missing or cannot be decoded; earlier releases did not write it. Any other store failure is an error.
     pub async fn read(store: &dyn Store, name: &str) -> Result<Option<Self>, StoreError> {
         let bytes = match store.get(name, None).await {
             Err(error) if error.kind == StoreErrorKind::NotFound => Bytes::new(),

@@ -121,7 +121,8 @@ impl LostCluster {
         self.plan_with_scope(RestoreScope::Cluster, options)
     }
 
-    /// Plans a restore, asserts that planning wrote nothing, and then writes the repair objects.
+    /// Plans a restore, asserts that planning wrote nothing, and then writes the plan's new objects to the
+    /// store.
     fn plan_with_scope(&self, scope: RestoreScope<'_>, options: RestoreOptions) -> RestorePlan {
         let name = BackupName { generation: 0, offset: self.image.offset(), time: WRITE_TIME };
         let backup = MetadataBackup { name, image: self.image.clone() };
@@ -137,7 +138,8 @@ impl LostCluster {
         run_ready(self.store.get(&name.to_string(), None)).unwrap()
     }
 
-    /// Returns the records and markers that a broker would read through the partition's restored pointer.
+    /// Returns the records and transaction markers that a broker would read from the partition after the
+    /// restore. Asserts that no transaction stays open.
     fn restored_records(&self, plan: &RestorePlan, partition: TopicPartition) -> Vec<CoordinatorLogEntry> {
         let pointer = restored_pointer(plan, partition);
         let manifest =

@@ -26,12 +26,14 @@ pub struct TornTransaction {
     /// The producer's transactional id, if the backup contains it.
     pub transactional_id: Option<String>,
     pub producer_id: ProducerId,
-    /// The number of transactions that are known to be at risk. Later transactions of the producer may be torn
-    /// too.
+    /// The number of the producer's transactions that are known to be at risk of being restored in only some of
+    /// their partitions. Its later transactions may be affected too.
     pub transactions: u64,
-    /// The start time of the first transaction at risk, if the backup contains it.
+    /// The start time of the producer's first transaction that may be only partially restored, if the backup
+    /// contains it.
     pub since: Option<Timestamp>,
-    /// The partitions, as topic name and index, that may lack records of these transactions.
+    /// The partitions, as topic name and index, that may lack records of the producer's partially restored
+    /// transactions.
     pub partitions: SortedSet<(String, PartitionIndex)>,
 }
 
@@ -47,17 +49,18 @@ impl TornTransaction {
     }
 }
 
-/// The state built by replaying a partition of `__transaction_state`: transactional ids and transactions that
-/// may be torn.
+/// The state built by replaying a partition of `__transaction_state`: transactional ids, and the transactions
+/// that may be torn (restored in only some of their partitions).
 #[derive(Default)]
 pub(super) struct TransactionLog {
     ids: SortedMap<ProducerId, String>,
-    /// The undecided transactions that may be torn, by producer.
+    /// For each producer, its ongoing transaction, if that may be restored in only some of its partitions.
     ongoing: SortedMap<ProducerId, AtRiskTransaction>,
     torn: SortedMap<ProducerId, TornTransaction>,
 }
 
-/// A transaction that may be torn, with its start time and the partitions that may lack its records.
+/// A transaction that may be restored in only some of its partitions, with its start time and the partitions
+/// that may lack its records.
 struct AtRiskTransaction {
     started: Timestamp,
     may_lack: Vec<(String, PartitionIndex)>,
@@ -98,8 +101,9 @@ impl TransactionLog {
     }
 }
 
-/// Returns `Some` if one partition may contain records of the transaction while another lacks some. The
-/// transaction's markers were written after `decided`.
+/// Returns `Some` if, in the backup `image`, one partition may contain records of the transaction while another
+/// may lack some. The transaction's markers were written after `decided_at`, which is the maximum timestamp for
+/// an ongoing transaction.
 fn assess_risk(
     state: &TransactionLogValue,
     decided: Timestamp,
@@ -147,7 +151,8 @@ pub(super) struct ProducerActivity {
     pub(super) ends_in_committed_txn: bool,
 }
 
-/// Collects evidence from all partitions of a backup to determine which transactions may be torn.
+/// Collects evidence from all partitions of a backup to determine which transactions may be torn: restored in
+/// some of their partitions but not in others.
 #[derive(Default)]
 pub(super) struct TornTransactionDetector<'a> {
     log: TransactionLog,
@@ -166,8 +171,9 @@ struct PartitionWrite<'a> {
 }
 
 impl<'a> TornTransactionDetector<'a> {
-    /// Adds the evidence of one partition: its replayed `log` if it belongs to `__transaction_state`, and the
-    /// producers in its manifest.
+    /// Adds the transaction data of one backed-up partition: its replayed `log` if it belongs to
+    /// `__transaction_state`, and the latest activity of the `producers` in its manifest. Ignores a partition
+    /// of which nothing was saved.
     pub(super) fn add(
         &mut self,
         job: &PartitionRestoreJob<'a>,

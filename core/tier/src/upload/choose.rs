@@ -24,8 +24,9 @@ use std::time::Duration;
 /// last stable offset advances.
 const STABLE_OFFSET_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Returns the first job that is due and not backing off. If there is none, the error holds the conditions on
-/// which the uploader should run again.
+/// Returns the first uploader job that is due and not backing off, in this order: manifest pointer update,
+/// replica synchronisation, expiry, upload. If there is none, or the replica is offline, the error holds the
+/// conditions on which the uploader should run again.
 pub(super) fn choose(
     now: Now,
     context: &UploaderContext<'_>,
@@ -88,7 +89,10 @@ impl JobSelector<'_> {
         Some(leader.leader_epoch)
     }
 
-    /// Returns a job for a pointer change that needs no new object, if such a change is due.
+    /// Returns a job that proposes a new manifest pointer (the partition's tiering entry in the metadata)
+    /// without writing any object, if this replica leads and such a change is due. The changes are: finishing a
+    /// restore, dropping stored data that are no longer wanted, advancing the start offset, and converting a
+    /// backup to tiered storage.
     fn pointer_update_job(&mut self) -> Option<Box<dyn UploaderJob>> {
         let UploaderContext { replica, settings, generation, .. } = *self.context;
         let (leader_epoch, pointer) = (replica.leader_epoch()?, *replica.pointer());
@@ -121,8 +125,12 @@ impl JobSelector<'_> {
         Some(Box::new(ProposalJob::new(leader_epoch, next)))
     }
 
-    /// Returns whether every replica that could be elected has caught up with the pointer. Until then, only the
-    /// pointer prevents such a replica from assigning the stored offsets to different records.
+    /// Returns whether this replica leads, the ISR has its minimum size, and every ISR member has reached the
+    /// end of the stored records or the start of this leader epoch, whichever is lower. A leader schedules a
+    /// poll if not.
+    ///
+    /// Until then, only the manifest pointer in the metadata prevents an elected replica from assigning the
+    /// stored offsets to different records.
     ///
     /// The high watermark cannot be used for this: a leader that has restarted its log knows it before any
     /// follower has fetched.
@@ -142,8 +150,12 @@ impl JobSelector<'_> {
         is_safe
     }
 
-    /// Returns whether the existing backup can become the tiered log on which replicas rely. For a log that has
-    /// been compacted, see [`UploadPlan::pointer_kind`].
+    /// Returns whether the partition's existing backup in the store can become its tiered log, after which
+    /// replicas may delete their local copies.
+    ///
+    /// Tiering must be enabled, the cluster must own the store, and this replica must lead and know its high
+    /// watermark. The backup must have records, match the local log and be undamaged. If the log has been
+    /// compacted, the backup must also end at the last stable offset; see [`UploadPlan::pointer_kind`].
     fn can_convert_backup_to_tiered(&mut self) -> bool {
         let UploaderContext { replica, settings, log, generation, .. } = *self.context;
         let pointer = replica.pointer();
@@ -153,7 +165,9 @@ impl JobSelector<'_> {
         is_tiering_enabled && is_sound && ends_safely && self.settled_epoch().is_some()
     }
 
-    /// Returns a job that brings the replica in line with the pointer, if one is due.
+    /// Returns a job that brings the replica in line with the data in the object store, if one is due. The job
+    /// downloads a producer snapshot or records, advances the log start offset, or deletes uploaded segments
+    /// from the local disk.
     fn sync_replica_job(&self) -> Option<Box<dyn UploaderJob>> {
         let replica = self.context.replica;
         let pointer = *replica.pointer();
@@ -253,8 +267,11 @@ impl JobSelector<'_> {
         Some(Box::new(UploadJob::new(self.now, self.context, writer, plan)))
     }
 
-    /// Returns whether the backup must be rewritten: it has diverged from the log, or is more than twice as
-    /// large as the same range after compaction.
+    /// Returns whether the partition's backup must be replaced by a full upload: it has diverged from the log,
+    /// or is more than twice as large as the same range after compaction.
+    ///
+    /// Returns `false` if local disk damage may explain the difference. The size rule does not apply while the
+    /// backup still has an expired chunk.
     fn is_backup_outdated(&self) -> bool {
         let UploaderContext { replica, log, .. } = *self.context;
         let pointer = replica.pointer();
@@ -273,7 +290,8 @@ impl JobSelector<'_> {
         log.was_cleaned() && !has_expired_chunk && pointer.bytes > 2 * retained_bytes()
     }
 
-    /// Returns the offset up to which `remote.copy.lag.*` allows records to be uploaded.
+    /// Returns the offset up to which `remote.copy.lag.*` allows records to be uploaded. Returns the log's next
+    /// offset if no lag is configured, the disk is nearly full, or the log has been compacted.
     fn lag_bound(&self) -> Offset {
         let UploaderContext { replica, settings, log, ageing_time, is_disk_nearly_full, .. } = *self.context;
         let is_lag_applicable = |_: &RetentionLimits| !is_disk_nearly_full && !log.was_cleaned();
@@ -283,9 +301,11 @@ impl JobSelector<'_> {
             .map_or(start, |deletion| deletion.log_start)
     }
 
-    /// Returns whether to upload now: the records fill a chunk, their segment is closed, the upload interval
-    /// has elapsed, or a request, the copy lag or local retention calls for it. Otherwise schedules the next
-    /// wakeup.
+    /// Returns whether to upload the `ready_bytes` bytes between `from` and `until` now. There must be some,
+    /// and one of the following must hold: they fill a chunk, their segment is closed, the upload interval has
+    /// elapsed, or an explicit request, the copy lag or local retention calls for the upload.
+    ///
+    /// Otherwise records when the uploader should run again, unless it only waits for the copy lag.
     fn is_upload_due(&mut self, from: Offset, until: Offset, ready_bytes: u64) -> bool {
         let UploaderContext { replica, settings, log, .. } = *self.context;
         let chunk_bytes = settings.chunk_bytes as u64;
@@ -331,8 +351,8 @@ impl JobSelector<'_> {
     }
 }
 
-/// Returns how much longer new records wait to be batched into a chunk. The pointer stores the time of the last
-/// upload, so a new leader does not restart the interval.
+/// Returns how much longer new records wait to be batched into a chunk; zero if the store has no records of the
+/// partition. The time of the last upload is in the metadata, so a new leader does not restart the interval.
 fn time_to_upload(replica: &Replica, interval: Duration, now: Now) -> Duration {
     let pointer = replica.pointer();
     if !pointer.has_records() {

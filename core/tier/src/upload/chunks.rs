@@ -17,8 +17,8 @@ use highwater_core::time::{Now, Timestamp};
 use highwater_core::{guard, planted};
 use std::collections::VecDeque;
 
-/// The maximum number of chunks that a leader with an upload backlog writes for one pointer change. A full
-/// re-upload has no such limit.
+/// The maximum number of chunks that a leader with an upload backlog writes before it commits them with a new
+/// manifest. A full re-upload has no such limit.
 const CHUNKS_PER_UPLOAD_MAX: u32 = 4;
 
 /// The offset range of an upload, and whether it extends or replaces the current manifest.
@@ -28,7 +28,8 @@ pub(super) struct UploadPlan {
     until: Offset,
     /// Whether the new chunks are appended to the current manifest instead of starting a new one.
     extend_manifest: bool,
-    /// Whether the pointer changes only after every record before `until` has been uploaded.
+    /// Whether the upload is committed to the metadata only after every record before `until` has been
+    /// uploaded, instead of after a few chunks.
     is_full_upload: bool,
     /// Whether to abandon the upload if the local disk has lost records that the store may still contain.
     pub(super) preserve_uploaded: bool,
@@ -52,9 +53,10 @@ impl UploadPlan {
         }
     }
 
-    /// Returns the kind of the new pointer (tiered or backup) for a manifest that ends at `end`.
+    /// Returns whether the uploaded data, whose manifest ends at `end`, are part of the log (`Tiered`) or only
+    /// a backup (`Saved`). A partition that is already tiered stays tiered.
     ///
-    /// A replica compares its log with a tiered pointer by the leader epoch of the last offset. Compaction may
+    /// A replica compares its log with tiered data by the leader epoch of their last offset. Compaction may
     /// have removed that record from one replica but not from another, except at the last stable offset. A log
     /// that has been compacted therefore stays a backup until the upload reaches the last stable offset.
     pub(super) fn pointer_kind(&self, context: &UploaderContext<'_>, end: Offset) -> PointerKind {
@@ -126,7 +128,8 @@ impl UploadJob {
         }
     }
 
-    /// Starts reading the next chunk, or finishes the upload by writing the manifest.
+    /// Starts reading the next chunk from the local log, or finishes the upload by writing the manifest.
+    /// Abandons the job if the next records have been deleted locally.
     fn advance(&mut self, context: &UploaderContext<'_>) -> JobStep {
         let (from, until) = (self.manifest.producer_snapshot.end, self.plan.until);
         if from < context.replica.local_start() {
@@ -153,8 +156,13 @@ impl UploadJob {
         }
     }
 
-    /// Handles records that are damaged on the local disk. If no other replica exists, marks them as lost in
-    /// the store too. Otherwise the upload stops before them and waits for an intact copy.
+    /// Continues an upload whose next records, `lost`, are damaged on the local disk.
+    ///
+    /// - Abandons a re-upload that must preserve the store's copy of those records.
+    /// - If no other replica exists and the upload covers the entire range, writes a chunk that marks the
+    ///   records as lost.
+    /// - Otherwise commits the chunks that an incremental upload has already written, or fails so that a later
+    ///   job can retry with an intact copy.
     fn handle_lost_range(&mut self, context: &UploaderContext<'_>, lost: LostRange) -> JobStep {
         if self.plan.preserve_uploaded && lost.first < self.writer.base.end {
             return JobStep::Abandon;
@@ -176,7 +184,8 @@ impl UploadJob {
         self.put_chunk(context, Chunk::lost(from, lost.next))
     }
 
-    /// Builds a chunk from the batches that were read from the log. Runs without the cell's lock.
+    /// Builds a chunk from the batches that were read from the log, and advances the manifest's producer
+    /// snapshot. Fails if a batch is out of order. Runs without the partition's lock.
     fn build_chunk(&mut self, read: &Bytes) -> Result<(), UploaderError> {
         let snapshot = &mut self.manifest.producer_snapshot;
         let (from, mut is_cleaned, mut out_of_order_offset) = (snapshot.end, false, None);

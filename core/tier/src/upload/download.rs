@@ -14,7 +14,8 @@ use highwater_core::tier::{ManifestPointer, PointerKind};
 use highwater_core::time::Now;
 use std::collections::VecDeque;
 
-/// A job that downloads the backup's records, starting at the end of the local log.
+/// A job that downloads a partition's backed-up records from the object store into its replica, starting at the
+/// end of the local log.
 #[derive(Debug)]
 pub(super) struct DownloadJob {
     partition: TopicPartition,
@@ -24,7 +25,8 @@ pub(super) struct DownloadJob {
     entries: Option<VecDeque<ManifestEntry>>,
     /// The manifest's leader epochs, until the local log has been checked against them for divergence.
     epochs: Option<LeaderEpochIndex>,
-    /// The blocks of the first entry that remain to be downloaded; `None` until its footer has been read.
+    /// The blocks of the current chunk (the first of `entries`) that remain to be downloaded; `None` until the
+    /// chunk's footer has been read.
     blocks: Option<VecDeque<ChunkBlock>>,
     /// The batches of a downloaded block that have not been passed to the replica yet.
     batches: Option<Vec<StampedBatch>>,

@@ -35,14 +35,15 @@ impl ExpiryLimits {
         Some(Self { start: pointer.start, retention, now: context.ageing_time, pending_bytes })
     }
 
-    /// Returns whether the first chunk of the pointer's manifest has expired.
+    /// Returns whether the partition's oldest stored chunk has expired. `pointer` includes a summary of that
+    /// chunk, so no store request is needed.
     pub(super) fn is_oldest_expired(&self, pointer: &ManifestPointer) -> bool {
         self.is_expired(pointer.oldest, pointer.bytes)
     }
 
-    /// Returns whether the first entry of a manifest, including all its chunks, has expired. `manifest_bytes`
-    /// is the total size of the manifest's chunks. As in Kafka, size-based retention leaves at least
-    /// `retention.bytes`.
+    /// Returns whether the first entry of a manifest, including all its chunks, has expired: it ends at or
+    /// before the start offset, is too old, or exceeds the size limit. `manifest_bytes` is the total size of
+    /// the manifest's chunks. As in Kafka, size-based retention leaves at least `retention.bytes`.
     fn is_expired(&self, first: OldestChunk, manifest_bytes: u64) -> bool {
         let bytes_left = manifest_bytes.saturating_sub(first.bytes) + self.pending_bytes;
         let is_too_old =

@@ -30,17 +30,19 @@ pub trait LocalLog: fmt::Debug {
     fn compaction_count(&self) -> u64;
 }
 
-/// The replica, its log and its settings, as the host passes them to the uploader for one step.
+/// The replica, its log and its settings, which the caller passes to the uploader whenever it requests the next
+/// task.
 #[derive(Clone, Copy, Debug)]
 pub struct UploaderContext<'a> {
     pub replica: &'a Replica,
     pub log: &'a dyn LocalLog,
     /// The upload settings of the replica's topic and broker.
     pub settings: &'a UploaderSettings,
-    /// The generation of the cluster's ownership marker in the store. If `None`, the uploader writes nothing to
-    /// the store.
+    /// This cluster's generation: its sequence number among the clusters that have owned the object store. It
+    /// is part of each new object's name. If `None`, the uploader writes nothing to the store.
     pub generation: Option<u32>,
-    /// An offset of the metadata log at which the replica's topic exists.
+    /// An offset of the metadata log at which the replica's topic exists. It is part of each new object's name,
+    /// so that garbage collection can recognise objects that are newer than a backup.
     pub metadata_offset: Offset,
     /// The time against which the age of records is measured ([`highwater_core::ageing`]).
     pub ageing_time: Timestamp,
@@ -48,7 +50,7 @@ pub struct UploaderContext<'a> {
     pub is_disk_nearly_full: bool,
 }
 
-/// An action that the uploader requests from its host.
+/// An action that the uploader, which performs no I/O itself, requests from its caller.
 #[derive(Debug)]
 pub enum UploaderTask {
     /// Read an object, or a byte range of it, from the store.
@@ -77,13 +79,13 @@ pub enum UploaderTask {
         /// The maximum number of bytes to read. The first batch is returned even if it is larger.
         bytes_max: usize,
     },
-    /// Write the producer snapshot durably next to the log. When the log is opened, the host must pass the
-    /// snapshot to the replica directly after the pointer.
+    /// Write the producer snapshot durably next to the log. When the log is opened again, the replica must
+    /// receive this snapshot directly after its manifest pointer (`ReplicaInput::Pointer`).
     PersistProducerSnapshot(Arc<ProducerSnapshot>),
-    /// Send this pointer proposal to the controller. Delivery need not be reliable, because the uploader
-    /// retries.
+    /// Send the controller a proposal to commit this new manifest pointer, the partition's tiering entry in the
+    /// metadata. Delivery need not be reliable, because the uploader retries.
     Propose(PointerProposal),
-    /// Pass this input to the replica, and run the partition's cell.
+    /// Pass this input to the partition's replica, and execute the resulting effects.
     Input(ReplicaInput),
     /// Report to the operator why uploads cannot continue.
     Report(UploaderError),
@@ -92,7 +94,8 @@ pub enum UploaderTask {
 }
 
 impl UploaderTask {
-    /// Returns whether the host must pass this task's outcome to [`super::Uploader::complete_task`].
+    /// Returns whether the caller must pass this task's outcome to [`super::Uploader::complete_task`]. This is
+    /// the case for all tasks that access the store or the disk.
     pub const fn has_outcome(&self) -> bool {
         matches!(
             self,
@@ -114,9 +117,10 @@ impl UploaderTask {
 
 /// The conditions on which a sleeping uploader must run again.
 ///
-/// The host must also run it when the pointer, the role, the log start offset, the settings or the store
-/// ownership change, when a segment is closed, when the replica [needs data from the
-/// store](Replica::tier_need), and every `remote.log.manager.task.interval.ms`. An unnecessary run is harmless.
+/// The caller must also run it when the partition's manifest pointer, the replica's role, the log start offset,
+/// the settings or the ownership of the store change, when a segment is closed, when the replica [needs data
+/// from the store](Replica::tier_need), and every `remote.log.manager.task.interval.ms`. An unnecessary run is
+/// harmless.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct UploaderWakeup {
     /// Run the uploader again at this instant, if set.
@@ -132,7 +136,7 @@ pub enum UploaderError {
     Store(StoreError),
     /// The replica's local disk failed, or returned unexpected data.
     Disk(String),
-    /// An object that the pointer references, directly or indirectly, is missing or damaged.
+    /// The partition's manifest, or an object that it references, is missing or damaged.
     Object {
         /// The name of the missing or damaged object.
         name: Box<ObjectName>,
@@ -141,8 +145,8 @@ pub enum UploaderError {
         /// The defect in the object's content; `None` if the object is missing.
         damage: Option<FormatError>,
     },
-    /// The next records to upload are damaged on the local disk, and another replica may still have an intact
-    /// copy.
+    /// The next records to upload are damaged on the local disk, and the upload cannot skip them yet, typically
+    /// because another replica may still have an intact copy.
     Lost(LostRange),
 }
 

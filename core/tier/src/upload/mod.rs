@@ -10,9 +10,9 @@
 //!   uploaded segments or restart the log at the end of the stored records.
 //! - Download (elected replica): read the manifest, read the blocks, and append them to the log.
 //!
-//! An [`Uploader`] runs one job at a time, and a job has one [`UploaderTask`] in flight at a time. The host
-//! calls [`Uploader::next_task`] under the cell's lock, executes the task without the lock, and passes the
-//! outcome to [`Uploader::complete_task`], which may be slow.
+//! An [`Uploader`] runs one job at a time, and a job has one [`UploaderTask`] in flight at a time. The host,
+//! which performs the I/O, calls [`Uploader::next_task`] under the partition's lock, executes the task without
+//! the lock, and passes the outcome to [`Uploader::complete_task`], which may be slow.
 //!
 //! No progress survives a job, only the backoff after failures and the record of explicit requests and broken
 //! manifests. [`choose`] derives the next job from the pointer, the log and the settings, so a new leader, a
@@ -43,7 +43,7 @@ use std::fmt;
 use std::time::Duration;
 
 /// The number of attempts for each store request of a job that re-uploads the entire log. Also the number of
-/// failed object reads after which a manifest counts as broken.
+/// reads that must find a missing or damaged object before the partition's manifest counts as broken.
 const ATTEMPTS_MAX: u32 = 4;
 
 /// The delay before a job checks again whether the replica's pending disk operation has finished.
@@ -51,11 +51,11 @@ const DISK_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A multi-step unit of the uploader's work, such as an upload, an expiry or a download.
 trait UploaderJob: fmt::Debug + Send {
-    /// Returns the job's next step. Runs under the cell's lock.
+    /// Returns the job's next step. Runs under the partition's lock, so it must be fast.
     fn next_step(&mut self, now: Now, context: &UploaderContext<'_>) -> JobStep;
 
-    /// Handles the successful completion of the job's last task. `bytes` holds the data that the task read, and
-    /// is empty for a write.
+    /// Advances the job after its last task has succeeded, and fails if the data are invalid. `bytes` holds the
+    /// data that the task read, and is empty for a write.
     fn complete_task(&mut self, bytes: Bytes) -> Result<(), UploaderError>;
 
     /// Returns whether the job re-uploads an entire log, which the log cleaner must not modify in the meantime.
@@ -83,9 +83,11 @@ enum JobStep {
 /// delay the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum UploaderJobKind {
-    /// Brings the local replica in line with the pointer: downloads data or deletes uploaded segments.
+    /// Brings the local replica in line with the data in the object store: downloads records or a producer
+    /// snapshot, advances the log start offset, or deletes uploaded segments.
     SyncReplica,
-    /// Changes only the manifest pointer, without accessing the store.
+    /// Changes only the partition's manifest pointer (its tiering entry in the metadata), without accessing the
+    /// store.
     UpdatePointer,
     Expire,
     Upload,
@@ -98,7 +100,8 @@ struct JobBackoff {
     failures: u32,
 }
 
-/// The state machine for one replica's uploads, downloads and local deletions; see the [module](self).
+/// The state machine that uploads one replica's records to the object store, expires them there, downloads
+/// them, and deletes uploaded segments from the local disk. It performs no I/O itself; see the [module](self).
 #[derive(Debug)]
 pub struct Uploader {
     partition: TopicPartition,
@@ -111,7 +114,8 @@ pub struct Uploader {
     /// Whether the last task failed.
     has_failed: bool,
     overrides: UploadOverrides,
-    /// The id of the manifest that the pointer referenced when the current job started.
+    /// The id of the partition's manifest when the current job started. If the job finds a missing or damaged
+    /// object, the damage is attributed to this manifest.
     manifest: Option<ObjectId>,
 }
 
@@ -123,13 +127,14 @@ struct UploadOverrides {
     /// The id of a manifest that references a missing or damaged object, and the number of times that this was
     /// detected.
     broken_manifest: Option<(ObjectId, u32)>,
-    /// Whether the broken manifest may be replaced even if the local disk lacks some of its records, which are
-    /// then lost.
+    /// Whether a manifest that references a missing or damaged object may be replaced by a full re-upload even
+    /// if the local disk lacks some of its records, which are then lost.
     discard_cold_records: bool,
 }
 
 impl UploadOverrides {
-    /// Returns whether the pointer's manifest is confirmed to reference a missing or damaged object.
+    /// Returns whether the manifest that `pointer` names is confirmed to reference a missing or damaged object,
+    /// by `ATTEMPTS_MAX` detections or by an explicit request to replace it.
     fn is_broken(&self, pointer: &ManifestPointer) -> bool {
         self.broken_manifest.is_some_and(|(manifest, detections)| {
             pointer.manifest == Some(manifest) && detections >= ATTEMPTS_MAX
@@ -157,7 +162,8 @@ impl Uploader {
         }
     }
 
-    /// Registers an explicit upload request. The host must run the uploader afterwards.
+    /// Registers an explicit upload request, and clears the upload backoff. The caller must call
+    /// [`Uploader::next_task`] afterwards.
     pub fn add_request(&mut self, request: UploadRequest) {
         self.overrides.flush_until = self.overrides.flush_until.max(request.until);
         if let Some(manifest) = request.manifest_to_replace {
@@ -174,8 +180,8 @@ impl Uploader {
         self.job.as_ref().is_some_and(|(_, job)| job.is_rewriting())
     }
 
-    /// Returns the next task for the host. If the previous task [has an outcome](UploaderTask::has_outcome),
-    /// call [`Uploader::complete_task`] first.
+    /// Returns the next task that the caller must execute, and starts a new job if none is running. If the
+    /// previous task [has an outcome](UploaderTask::has_outcome), call [`Uploader::complete_task`] first.
     pub fn next_task(&mut self, now: Now, context: &UploaderContext<'_>) -> UploaderTask {
         assert_eq!(context.replica.partition(), self.partition, "an uploader belongs to one partition");
         if std::mem::take(&mut self.has_failed) {
@@ -222,8 +228,9 @@ impl Uploader {
         }
     }
 
-    /// Handles the outcome of the last task: the bytes that it read (empty for a write), or its failure. The
-    /// host must report a returned error to the operator.
+    /// Passes the outcome of the last task to the current job: the bytes that the task read (empty for a
+    /// write), or its failure. Returns an error if the task failed or its data are invalid; the caller must
+    /// report it to the operator. Panics if no job is running.
     pub fn complete_task(&mut self, outcome: Result<Bytes, UploaderError>) -> Result<(), UploaderError> {
         let (_, job) = self.job.as_mut().expect("only a job has tasks with an outcome");
         let result = outcome.and_then(|bytes| job.complete_task(bytes));

@@ -57,8 +57,8 @@ impl UploaderJob for ReplicaInputJob {
     }
 }
 
-/// A job that reads the producer snapshot from the pointer's manifest, persists it on the local disk, and
-/// passes it to the replica.
+/// A job that reads the producer snapshot from the partition's manifest in the object store, persists it on the
+/// local disk, and passes it to the replica. It may then delete uploaded segments.
 #[derive(Debug)]
 pub(super) struct ProducerSnapshotJob {
     partition: TopicPartition,

@@ -12,20 +12,22 @@ use highwater_core::tier::{ManifestPointer, ObjectId, PointerProposal};
 use highwater_core::time::{Instant, Now};
 use std::time::Duration;
 
-/// How long a leader waits for its proposed pointer to appear in the metadata before it sends the proposal
-/// again.
+/// How long a leader waits for its proposed manifest pointer (the partition's tiering entry) to appear in the
+/// metadata before it sends the proposal to the controller again.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The number of times that a proposal is sent before the leader re-evaluates it. The controller may be
-/// rejecting it for a reason that the leader has since learned.
+/// The number of times that a leader sends the same manifest pointer proposal to the controller before it
+/// abandons the job and re-evaluates the change. The controller may be rejecting it for a reason that the
+/// leader has since learned.
 const PROPOSALS_MAX: u32 = 5;
 
-/// The state with which a leader names, writes and proposes the objects for the next version of its manifest
-/// pointer.
+/// The state with which a leader names and writes new objects, and then proposes the next version of the
+/// partition's manifest pointer, the metadata entry that names its current manifest.
 #[derive(Debug)]
 pub(super) struct VersionWriter {
     pub(super) partition: TopicPartition,
-    /// The current pointer, which the new version will replace.
+    /// The partition's manifest pointer (its tiering entry in the metadata) when the job started. The new
+    /// version will replace it.
     pub(super) base: ManifestPointer,
     /// The fields that the ids of all new objects share. Only `random` differs between them.
     template: ObjectId,
@@ -50,15 +52,17 @@ impl VersionWriter {
         ObjectId { random: self.random.next_u64(), ..self.template }
     }
 
-    /// Returns whether the objects being written can still become the next pointer: the leader epoch, pointer
-    /// version and generation are unchanged.
+    /// Returns whether the objects being written can still be committed to the metadata: the replica still
+    /// leads in the same epoch, and the partition's manifest pointer version and the cluster's generation as
+    /// owner of the store are unchanged.
     pub(super) fn is_current(&self, context: &UploaderContext<'_>) -> bool {
         context.replica.leader_epoch() == Some(self.template.leader_epoch)
             && context.replica.pointer().version == self.base.version
             && context.generation == Some(self.template.generation)
     }
 
-    /// Returns the step that continues with a job that proposes `pointer`.
+    /// Returns the step that replaces the current job with one that proposes `pointer` to the controller as the
+    /// partition's new manifest pointer.
     pub(super) fn propose(&self, pointer: ManifestPointer) -> JobStep {
         JobStep::ContinueWith(Box::new(ProposalJob::new(self.template.leader_epoch, pointer)))
     }
@@ -70,7 +74,8 @@ impl VersionWriter {
     }
 }
 
-/// Returns the task that reads a pointer's manifest. The pointer must have records.
+/// Returns the task that reads the manifest that `pointer` names. Panics if the pointer has no manifest, which
+/// is the case if the store has no records of the partition.
 pub(super) fn manifest_read_task(partition: TopicPartition, pointer: &ManifestPointer) -> UploaderTask {
     UploaderTask::Get {
         name: manifest_name(partition, pointer),
@@ -95,7 +100,9 @@ fn manifest_name(partition: TopicPartition, pointer: &ManifestPointer) -> Object
     ObjectName::manifest(partition, pointer.manifest.expect("a pointer with records has a manifest"))
 }
 
-/// A job that sends a pointer proposal to the controller until the metadata contains that version.
+/// A job that proposes a new manifest pointer (the tiering entry of a partition in the metadata) to the
+/// controller. It repeats the proposal until the metadata contains that version or the leader epoch changes,
+/// and gives up after `PROPOSALS_MAX` attempts.
 #[derive(Debug)]
 pub(super) struct ProposalJob {
     leader_epoch: LeaderEpoch,

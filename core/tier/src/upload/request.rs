@@ -39,8 +39,9 @@ impl UploadRequest {
         Self { until, is_blocked_by_transaction: until < replica.high_watermark(), ..Self::default() }
     }
 
-    /// Returns whether the replica has done all that it can for this request. Always `true` if the replica is
-    /// not the leader.
+    /// Returns whether the replica has done all that it can for this request: the requested records are
+    /// uploaded and the manifest to replace is gone, or the replacement is impossible because the local disk
+    /// lacks records. Always `true` if the replica is not the leader.
     pub fn is_satisfied(&self, replica: &Replica, log: &dyn LocalLog) -> bool {
         if replica.leader_epoch().is_none() {
             return true;
@@ -64,13 +65,14 @@ impl UploadRequest {
         }
     }
 
-    /// Returns whether the replica's pointer still references the manifest that this request must replace.
+    /// Returns whether this request must replace a manifest, and that manifest is still the partition's current
+    /// one.
     fn is_replacement_pending(&self, replica: &Replica) -> bool {
         self.manifest_to_replace.is_some() && self.manifest_to_replace == replica.pointer().manifest
     }
 
-    /// Combines this request with a later one, using the larger `until`. If both replace a manifest, the later
-    /// request takes precedence.
+    /// Combines this request with a later one, using the larger `until`. All other fields come from `later` if
+    /// it replaces a manifest, and otherwise from `self`.
     #[must_use]
     pub fn merge(self, later: Self) -> Self {
         let with_replacement = if later.manifest_to_replace.is_some() { later } else { self };

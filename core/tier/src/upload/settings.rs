@@ -24,9 +24,11 @@ pub struct UploaderSettings {
     pub copy_lag: Option<RetentionLimits>,
     /// The longest time for which records wait for a chunk to fill (`highwater.tiering.interval.ms`).
     pub interval: Duration,
-    /// The target size of a chunk (`highwater.tiering.piece.bytes`).
+    /// The target size of a chunk, the object in which a run of record batches is uploaded
+    /// (`highwater.tiering.piece.bytes`).
     pub chunk_bytes: usize,
-    /// The target size of a block within a chunk (`highwater.tiering.block.bytes`).
+    /// The target size of a block, the checksummed part of an uploaded object that one request reads
+    /// (`highwater.tiering.block.bytes`).
     pub block_bytes: usize,
     /// The number of entries in a manifest page (`highwater.tiering.page.entries`).
     pub page_entries: usize,
@@ -37,8 +39,8 @@ pub struct UploaderSettings {
 }
 
 impl UploaderSettings {
-    /// Derives the upload settings of a topic. Internal topics are always backed up, because a restore is of
-    /// little use without groups and schemas.
+    /// Derives the upload settings of a topic. Internal topics are backed up even if neither tiering nor the
+    /// backup of all topics is enabled, because a restore is of little use without groups and schemas.
     pub fn new(topic: &TopicConfig, is_internal: bool, broker: &TieringConfig) -> Self {
         let tiering = topic.tiering;
         let retain_objects = tiering.is_enabled || is_internal || broker.back_up_all_topics;

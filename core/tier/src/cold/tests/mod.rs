@@ -105,8 +105,8 @@ impl TestHost {
         }
     }
 
-    /// Uploads a chunk to the log at `log_index`. If `batches` is empty, the chunk represents five lost
-    /// records.
+    /// Uploads `batches` to the test store as one chunk of the log at `log_index`, and writes a new manifest.
+    /// If `batches` is empty, the chunk represents five lost records.
     fn upload(&mut self, log_index: usize, batches: &[BatchSpec]) {
         let log = &mut self.logs[log_index];
         let start = log.pointer.end;

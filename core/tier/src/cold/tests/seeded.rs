@@ -40,7 +40,8 @@ enum ReadQuery {
 struct TestReader {
     log: usize,
     query: ReadQuery,
-    /// The goal of the reader's pending read. The reader sleeps until reads of its partition complete.
+    /// The offset or timestamp that the reader's pending read searches for. While it is set, the reader sleeps
+    /// until reads of its partition complete.
     pending_goal: Option<ColdReadGoal>,
     /// The reader's last result, which holds its block's memory like a response that has not been sent yet.
     unsent_response: Option<ColdBatches>,
@@ -136,8 +137,8 @@ fn query_and_check(host: &mut TestHost, reader: &mut TestReader) -> Result<(), C
     Ok(())
 }
 
-/// Acts as the host for one reader: wakes the reader and retries its query. Returns whether the query
-/// completed.
+/// Wakes all readers whose partitions have completed reads, and then runs the query of the reader at `index`
+/// unless that reader is still waiting. Returns whether the query succeeded.
 fn step_reader(host: &mut TestHost, readers: &mut [TestReader], index: usize) -> bool {
     for partition in host.completed_partitions.drain(..) {
         let woken = readers.iter_mut().filter(|reader| reader.log == partition.partition.0 as usize);
