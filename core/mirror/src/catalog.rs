@@ -10,13 +10,14 @@ use highwater_core::sorted::{SortedMap, SortedSet};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// The delay between two catalog refreshes, per partition, ACL or group that the source lists. Large sources
-/// are refreshed less often because cloud providers bill for traffic.
+/// The delay between two reads of the source cluster's topics, ACLs and settings, per partition, ACL or group
+/// that the source lists. Large sources are read less often because cloud providers bill for traffic.
 const REFRESH_DELAY_PER_ITEM: Duration = Duration::from_millis(20);
 const REFRESH_DELAY_MAX: Duration = Duration::from_secs(60);
 
-/// The minimum number of known topics whose settings each catalog refresh rereads. A refresh rereads more if
-/// that is necessary to cover all topics within `REREAD_ALL_WITHIN`.
+/// The minimum number of known topics whose settings the mirror rereads each time it refreshes its description
+/// of the source cluster. A refresh rereads more if that is necessary to cover all topics within
+/// `REREAD_ALL_WITHIN`.
 const REREAD_TOPICS_MIN: usize = 16;
 const REREAD_ALL_WITHIN: Duration = Duration::from_secs(300);
 
@@ -25,7 +26,7 @@ const REREAD_ALL_WITHIN: Duration = Duration::from_secs(300);
 pub struct SourceCatalog {
     /// The source's cluster id, or an empty string if the source reports none.
     pub cluster_id: String,
-    /// The topics that the mirror selects, sorted by name.
+    /// The source cluster's topics that the mirror selects for copying, sorted by name.
     pub topics: Vec<SourceTopic>,
     /// The source's ACLs that the mirror selects. `None` if the mirror does not copy ACLs or cannot read them.
     pub acls: Option<SortedSet<Acl>>,
@@ -37,10 +38,11 @@ pub struct SourceCatalog {
     /// The settings of the selected groups, by group id and setting name. `None` if the mirror cannot read
     /// them.
     pub group_settings: Option<SortedMap<(String, String), String>>,
-    /// A finding for each permission that the mirror's user lacks at the source. `topics` omits the topics that
-    /// lack a permission.
+    /// A finding (a problem to report to the operator) for each permission that the mirror's user lacks at the
+    /// source. `topics` omits the topics for which a permission is missing.
     pub missing_permissions: Vec<MirrorFinding>,
-    /// The other findings from reading the source, such as topics that the mirror does not copy.
+    /// The problems and notes for the operator that arose from reading the source, other than missing
+    /// permissions. An example is a topic that the mirror does not copy.
     pub findings: Vec<MirrorFinding>,
     /// The number of partitions, ACLs and groups with settings that the source listed. Partitions and ACLs
     /// count even if they are not selected. Determines the delay before the next refresh.
@@ -53,32 +55,35 @@ pub struct SourceTopic {
     pub name: String,
     /// The topic's id at the source, or zero if the source has no topic ids.
     pub id: TopicId,
-    /// The number of partitions.
+    /// The number of partitions that the topic has at the source.
     pub partitions: i32,
-    /// The smallest replica count among the topic's partitions.
+    /// The smallest replica count among the source topic's partitions.
     pub replicas: usize,
-    /// The settings that are set explicitly on the topic.
+    /// The settings that are set explicitly on the source topic.
     pub settings: ConfigMap,
     /// The settings that the topic inherits from the source's brokers.
     pub defaults: ConfigMap,
 }
 
 impl SourceCatalog {
-    /// Returns the selected topic with the given name.
+    /// Returns the source topic with the given name, or `None` if the catalog does not list it.
     pub fn topic(&self, name: &str) -> Option<&SourceTopic> {
         let index = self.topics.binary_search_by_key(&name, |topic| &topic.name).ok()?;
         Some(&self.topics[index])
     }
 
-    /// Returns the delay before the next catalog refresh. An operator's command can trigger an earlier refresh.
+    /// Returns how long to wait before reading the source's topics, ACLs and settings again. The delay grows
+    /// with the size of the source, up to `REFRESH_DELAY_MAX`. An operator's command can trigger an earlier
+    /// refresh.
     pub fn refresh_delay(&self) -> Duration {
         REFRESH_DELAY_PER_ITEM
             .saturating_mul(u32::try_from(self.listed_items).unwrap_or(u32::MAX))
             .min(REFRESH_DELAY_MAX)
     }
 
-    /// Returns the topics whose settings the next refresh rereads, given the time since the last refresh.
-    /// Topics are chosen round-robin: `cursor` is the index of the first topic, and this call advances it.
+    /// Returns the source topics whose settings the next refresh of this catalog rereads. `elapsed` is the time
+    /// since the last refresh; the longer it is, the more topics are due. Topics are chosen round-robin:
+    /// `cursor` is the index of the first topic, and this call advances it.
     pub fn topics_to_reread(&self, cursor: &mut usize, elapsed: Duration) -> SortedSet<String> {
         let topic_count = self.topics.len();
         let share = topic_count as u128 * elapsed.as_millis() / REREAD_ALL_WITHIN.as_millis();
@@ -89,8 +94,8 @@ impl SourceCatalog {
 }
 
 impl SourceTopic {
-    /// Returns the effective value of a setting: the topic's own value, or else the default of the source's
-    /// brokers.
+    /// Returns the effective value of a source topic's setting: the topic's own value, or else the default of
+    /// the source's brokers. Returns `None` if the source reports neither.
     pub fn setting(&self, name: &str) -> Option<&str> {
         self.settings.get(name).or_else(|| self.defaults.get(name)).map(|value| value.trim())
     }

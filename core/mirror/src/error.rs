@@ -6,7 +6,8 @@ use std::fmt;
 /// contains no secrets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SourceError {
-    /// The source is unreachable, slow or electing a leader. A retry may succeed.
+    /// The source cluster is unreachable, slow or electing a leader, or another temporary condition prevents
+    /// copying. A retry may succeed.
     Unavailable(String),
     /// The source rejects the mirror's credentials, or the mirror's user lacks a permission.
     Denied(String),

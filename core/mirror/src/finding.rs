@@ -7,32 +7,37 @@ use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::fmt;
 
-/// The maximum number of individual findings that `merge_findings` returns. It summarises the rest in one
-/// finding per verdict.
+/// The maximum number of individual findings (reported differences between source and target) that
+/// `merge_findings` returns. It summarises the rest in one finding per severity.
 const FINDINGS_MAX: usize = 100;
 
-/// The text of the finding for a mirror topic that was deleted at the source.
+/// The message for the operator about a mirror topic whose source topic was deleted.
 pub(crate) const DELETED_AT_SOURCE: &str = "the source no longer has it. `highwater mirror failover` keeps the copy as an \
     ordinary topic, and `highwater topic delete` drops it.";
 
-/// How a finding affects a migration. The variants are ordered by increasing severity.
+/// How a difference between a mirror's source and target clusters affects a migration. The variants are ordered
+/// by increasing severity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum FindingVerdict {
-    /// The operator has excluded the item from the mirror.
+    /// The difference exists because the operator chose it, for example by excluding a topic, setting or ACL
+    /// from the mirror. It does not block a promotion.
     Excluded,
-    /// The difference is intentional or unavoidable in the target. It does not block a promotion.
+    /// The difference between source and target is intentional or unavoidable. It does not block a promotion,
+    /// which makes the mirror topics writable.
     Note,
-    /// The difference is temporary and resolves without an operator's action.
+    /// The difference between source and target is temporary, and resolves without an operator's action. It
+    /// blocks a promotion until then.
     Pending,
-    /// The mirror could not compare source and target.
+    /// The mirror could not compare source and target. This blocks a promotion.
     Unknown,
-    /// The difference remains until an operator acts.
+    /// The difference between source and target remains, and blocks a promotion, until an operator acts.
     Differs,
 }
 
 impl FindingVerdict {
-    /// Whether a finding with this verdict blocks the promotion of the topics that it affects.
+    /// Whether a difference with this verdict prevents `mirror promote` from making the affected topics
+    /// writable. True for `Pending`, `Unknown` and `Differs`.
     pub fn blocks_promotion(self) -> bool {
         self >= Self::Pending
     }
@@ -41,23 +46,25 @@ impl FindingVerdict {
 /// A difference between the target and the source cluster, with a verdict and an explanation for the operator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorFinding {
-    /// How the finding affects a migration.
+    /// The severity of this difference between source and target, which determines whether it blocks a
+    /// promotion.
     pub verdict: FindingVerdict,
     /// The names of the affected topics. An empty list means that the finding affects all topics.
     pub topics: Vec<String>,
     text: String,
-    /// Whether `Display` prefixes the text with the names of the topics.
+    /// Whether `Display` prefixes the finding's text with the names of the affected topics.
     has_topic_prefix: bool,
 }
 
 impl MirrorFinding {
-    /// Creates a finding that affects all topics. `sentence` must be a complete sentence.
+    /// Creates a finding (a difference between source and target, to report to the operator) that affects all
+    /// topics. `sentence` must be a complete sentence.
     pub fn new(verdict: FindingVerdict, sentence: impl Into<String>) -> Self {
         Self { verdict, topics: Vec::new(), text: sentence.into(), has_topic_prefix: false }
     }
 
-    /// Creates a finding for one topic, displayed as `topic: text`. [`merge_findings`] combines such findings
-    /// if their verdicts and texts are equal.
+    /// Creates a finding (a difference between source and target) for one topic, displayed as `topic: text`.
+    /// [`merge_findings`] combines such findings if their verdicts and texts are equal.
     pub fn for_topic(verdict: FindingVerdict, topic: &str, text: impl Into<String>) -> Self {
         Self { verdict, topics: vec![topic.to_owned()], text: text.into(), has_topic_prefix: true }
     }
@@ -67,8 +74,9 @@ impl MirrorFinding {
         Self { topics: topics.into_iter().map(|topic| topic.as_ref().to_owned()).collect(), ..self }
     }
 
-    /// Returns the finding as it applies after its topics have failed over: a deletion at the source becomes a
-    /// note. Other findings are unchanged.
+    /// Returns this finding as it applies after its topics have failed over. The report that a topic was
+    /// deleted at the source is downgraded to `FindingVerdict::Note`, because the copy no longer depends on the
+    /// source. Other findings are unchanged.
     pub fn after_failover(self) -> Self {
         if self.text != DELETED_AT_SOURCE {
             return self;
@@ -93,8 +101,9 @@ impl fmt::Display for MirrorFinding {
     }
 }
 
-/// Merges findings with the same verdict and text, and sorts them by decreasing severity. Findings beyond
-/// `FINDINGS_MAX` are replaced by one summary per verdict, which affects the same topics.
+/// Merges the findings (reported differences between source and target) that have the same verdict and text,
+/// uniting their topics, and sorts them by decreasing severity. Findings beyond `FINDINGS_MAX` are replaced by
+/// one summary per verdict, which affects the same topics.
 pub fn merge_findings(findings: impl IntoIterator<Item = MirrorFinding>) -> Vec<MirrorFinding> {
     let mut by_text: SortedMap<_, SortedSet<String>> = SortedMap::new();
     for MirrorFinding { verdict, topics, text, has_topic_prefix } in findings {

@@ -1,5 +1,6 @@
 //! The decision logic of mirrors. A mirror is a live copy of another cluster, the source, with the same records
-//! at the same offsets. The cluster that runs the mirror is the target. This crate performs no IO;
+//! at the same offsets. The cluster that runs the mirror is the target. A promotion or a failover ends the
+//! copying of a topic and makes the topic writable for producers. This crate performs no IO;
 //! `highwater-mirror-link` carries out its decisions.
 //!
 //! | module | decides | runs on |

@@ -24,8 +24,8 @@ const VERSION: u8 = 0;
 /// topics means all topics of the mirror.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum MirrorControlRequest {
-    /// Creates a mirror, or updates the existing mirror with this name. The controller fills in `cluster_id`.
-    /// The reply is [`MirrorControlReply::Done`].
+    /// Creates a mirror, or updates the existing mirror with this name. The controller fills in the source's
+    /// cluster id in the definition. The reply is [`MirrorControlReply::Done`].
     Create {
         /// The name of the mirror to create or update.
         name: String,
@@ -49,34 +49,36 @@ pub enum MirrorControlRequest {
         /// (`--truncate`).
         truncate: bool,
     },
-    /// Makes one attempt to promote all topics in the scope atomically. The reply is
-    /// [`MirrorControlReply::Waiting`] or [`MirrorControlReply::Promoted`]. The promotion expires if no further
-    /// attempt arrives within [`crate::promotion::PROMOTION_IDLE_TIMEOUT`].
+    /// Makes one attempt to promote all topics in the scope atomically, that is, to end their copying and make
+    /// them writable once they have all of the source's records. The reply is [`MirrorControlReply::Waiting`]
+    /// or [`MirrorControlReply::Promoted`]. The promotion expires if no further attempt arrives within
+    /// [`crate::promotion::PROMOTION_IDLE_TIMEOUT`].
     Promote {
         scope: MirrorScope,
         /// Whether to first create an ACL at the source that denies writes to the topics (`--fence`).
         fence_source: bool,
     },
-    /// Makes the topics writable at once, without waiting for the source. The reply is
-    /// [`MirrorControlReply::FailedOver`].
+    /// Ends the copying of the mirror topics in the scope and makes them writable at once, without waiting for
+    /// the source's remaining records. The reply is [`MirrorControlReply::FailedOver`].
     Failover(MirrorScope),
-    /// Deletes a mirror but keeps its promoted topics. The reply is [`MirrorControlReply::Done`].
+    /// Deletes a mirror, but keeps the topics that a promotion or failover has made writable. The reply is
+    /// [`MirrorControlReply::Done`].
     Delete {
         /// The name of the mirror to delete.
         name: String,
-        /// Whether to delete the topics that are not promoted. If `false` and such topics exist, the controller
-        /// rejects the request.
+        /// Whether to also delete the topics that the mirror still copies. If `false` and such topics exist,
+        /// the controller rejects the request.
         delete_topics: bool,
     },
-    /// Queries the status of mirrors together with their details. The reply is
-    /// [`MirrorControlReply::Described`]. Earlier releases support neither this request nor the variants after
-    /// it.
+    /// Queries the status of mirrors like `Status`, and also their `MirrorDetails`, such as the remaining
+    /// differences from the source. The reply is [`MirrorControlReply::Described`]. Earlier releases support
+    /// neither this request nor the variants after it.
     Describe {
         /// The name of the mirror to describe, or `None` for all mirrors.
         name: Option<String>,
     },
-    /// Compares source and target immediately, and copies the differences that can be copied. The reply is
-    /// [`MirrorControlReply::Described`].
+    /// Compares the topics, settings, ACLs and group offsets of source and target immediately, and copies the
+    /// differences that can be copied. The reply is [`MirrorControlReply::Described`].
     Compare {
         /// The name of the mirror to compare.
         name: String,
@@ -84,7 +86,8 @@ pub enum MirrorControlRequest {
         /// does not join a comparison that started earlier.
         nonce: u64,
     },
-    /// Creates or updates a mirror like `Create`, and also sets its `MirrorOptions`.
+    /// Creates or updates a mirror like `Create`, and also sets its `MirrorOptions`: its exclusions, and
+    /// whether its topics use tiered storage.
     Define {
         /// The name of the mirror to create or update.
         name: String,
@@ -92,22 +95,22 @@ pub enum MirrorControlRequest {
         mirror: Box<Mirror>,
         options: Box<MirrorOptions>,
     },
-    /// Computes the findings that a new mirror would have if its source had this catalog, without changing
-    /// anything. The reply is [`MirrorControlReply::Findings`].
+    /// Computes which differences from the source a new mirror would report, given a description of the
+    /// source's topics, settings and ACLs. Changes nothing. The reply is [`MirrorControlReply::Findings`].
     Preview {
         /// The definition of the mirror to preview.
         mirror: Box<Mirror>,
         options: Box<MirrorOptions>,
-        /// The catalog that the command-line tool has read from the source.
+        /// The source cluster's topics, settings, ACLs and quotas, as the command-line tool has read them.
         catalog: Box<SourceCatalog>,
     },
-    /// Makes groups that have been active in the target follow the source's offsets again. The reply is
-    /// [`MirrorControlReply::Attached`].
+    /// Replaces the offsets of groups that have been active in the target with the source's offsets, and
+    /// resumes copying their offsets. The reply is [`MirrorControlReply::Attached`].
     Attach {
-        /// The name of the mirror whose source the groups should follow.
+        /// The name of the mirror from whose source the groups' offsets are copied.
         mirror: String,
         groups: Vec<String>,
-        /// Whether to replace the offsets. If `false`, the request is a dry run.
+        /// Whether to replace the groups' offsets in the target. If `false`, the request is a dry run.
         execute: bool,
     },
     /// Accepts the loss of the offsets that the source deleted before the mirror copied them, and resets the
@@ -115,8 +118,8 @@ pub enum MirrorControlRequest {
     AcceptMissed(MirrorScope),
 }
 
-/// The error code of a rejection that only means that the controller is still reading the source. A retry of
-/// the same request waits for the same job.
+/// The error code with which the controller rejects a mirror command while it is still reading the source
+/// cluster for that command in the background. A retry of the same request waits for the same background job.
 pub const STILL_READING: ErrorCode = ErrorCode::CoordinatorLoadInProgress;
 
 /// One group offset in the target that `mirror attach` replaces with the source's offset.
@@ -149,16 +152,19 @@ pub enum MirrorControlReply {
     Done(Vec<String>),
     /// The status of each requested mirror, sorted by name.
     Status(Vec<MirrorStatus>),
-    /// The promotion cannot complete yet. Holds the reasons, as messages for the operator.
+    /// The promotion, which makes mirror topics writable, cannot complete yet. Holds the reasons, as messages
+    /// for the operator.
     Waiting(Vec<String>),
-    /// The names of the topics that are now writable, including topics that an earlier attempt promoted.
+    /// The promotion succeeded. Holds the names of the topics that are now writable, including topics that an
+    /// earlier attempt promoted.
     Promoted(Vec<String>),
     /// The failover succeeded. Holds the status of the topics when copying stopped, with their new phase.
     /// Topics that failed over in an earlier attempt have no partition reports.
     FailedOver(Box<MirrorStatus>),
-    /// The status and the details of each requested mirror, sorted by name.
+    /// The reply to `Describe` or `Compare`: the status of each requested mirror with its details, such as its
+    /// remaining differences from the source. Sorted by name.
     Described(Vec<(MirrorStatus, MirrorDetails)>),
-    /// The findings that a `Preview` request produced.
+    /// The reply to a `Preview` request: the differences from the source that the new mirror would report.
     Findings(Vec<MirrorFinding>),
     /// The group offsets that an `Attach` request replaced, or would replace in a dry run.
     Attached(Vec<AttachedOffset>),
@@ -167,10 +173,10 @@ pub enum MirrorControlReply {
 /// The error with which the controller rejects a mirror request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MirrorRejection {
-    /// The Kafka error code. `NOT_CONTROLLER` and `REQUEST_TIMED_OUT` mean that the caller can retry the
-    /// request.
+    /// The Kafka error code of the rejection. `NOT_CONTROLLER`, `REQUEST_TIMED_OUT` and [`STILL_READING`] mean
+    /// that the caller can retry the request.
     pub code: ErrorCode,
-    /// The explanation for the operator.
+    /// The reason for the rejection, as a message for the operator.
     pub message: String,
 }
 
@@ -208,10 +214,12 @@ pub enum MirrorPeerMessage {
 pub enum MirrorBrokerRequest {
     /// Requests a report on each partition of the named mirror that the broker leads.
     Report(String),
-    /// Requests that the broker's coordinators commit these offsets, which were copied from the source.
+    /// Requests that the broker's group coordinators commit these offsets, which were copied from the source. A
+    /// group keeps its own offsets for the topics in which it has been active in the target.
     Offsets(Vec<GroupOffsets>),
     /// Requests that the broker's coordinators commit these copied offsets, even if that overwrites offsets
-    /// that clients committed in the target. This variant and the next need feature level 7.
+    /// that clients committed in the target. This variant and the next need level 7 of
+    /// `highwater.metadata.version`.
     Attach(Vec<GroupOffsets>),
     /// Queries the offsets that groups have in the named mirror's topics, for all groups in the given
     /// partitions of `__consumer_offsets`.
@@ -238,8 +246,8 @@ pub struct GroupOffsets {
     pub group: String,
     /// Whether the group is a share group, in which case `offsets` holds its start offsets.
     pub is_share: bool,
-    /// Each partition with its offset and commit metadata, sorted by partition. From feature level 7 on, an
-    /// offset of −1 removes the committed offset.
+    /// Each partition with its offset and commit metadata, sorted by partition. From level 7 of
+    /// `highwater.metadata.version` on, an offset of −1 removes the committed offset.
     pub offsets: Vec<(TopicPartition, Offset, String)>,
 }
 
@@ -250,7 +258,7 @@ pub enum GroupCommitOutcome {
     Committed,
     /// The group has been active in the target, so it keeps its own offsets.
     ActiveInTarget,
-    /// The commit failed with this Kafka error code.
+    /// The commit of a group's copied offsets failed with this Kafka error code.
     Failed(i16),
 }
 
@@ -259,7 +267,8 @@ pub fn encode(message: &impl Serialize) -> Bytes {
     postcard::to_extend(message, vec![VERSION]).expect("postcard can encode every mirror message").into()
 }
 
-/// Decodes a message. Returns `None` if the bytes are malformed or have another version.
+/// Decodes a mirror message that [`encode`] produced. Returns `None` if the bytes are malformed, have another
+/// version, or continue after the message.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     let [VERSION, body @ ..] = bytes else { return None };
     match postcard::take_from_bytes(body) {
@@ -268,7 +277,8 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     }
 }
 
-/// Encodes the client settings for the source in the form that [`Mirror::client`] stores.
+/// Encodes the client settings with which a mirror connects to its source cluster, in the form that
+/// [`Mirror::client`] stores.
 pub fn encode_client_settings(settings: &ConfigMap) -> Secret {
     Secret(encode(settings).into())
 }

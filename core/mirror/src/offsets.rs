@@ -1,9 +1,9 @@
 //! Compares the committed offsets of groups in the source and the target. Each difference produces either an
-//! offset to commit in the target or a finding.
+//! offset to commit in the target or a finding for the operator.
 //!
-//! A group follows the source in a topic until it becomes active on that topic in the target. From then on the
-//! mirror only checks the group's offsets for conflicts. The active controller calls `TargetOffsets::compare`
-//! in each round.
+//! A group *follows* the source in a topic, which means that the mirror copies its offsets, until it becomes
+//! active on that topic in the target. From then on the mirror only checks whether the group's offsets in the
+//! target may be wrong. The active controller calls `TargetOffsets::compare` periodically.
 
 use crate::finding::{FindingVerdict, MirrorFinding};
 use crate::message::{GroupOffsets, MirrorRejection};
@@ -25,8 +25,8 @@ pub struct SourceGroup {
     pub has_members: bool,
     /// The group's committed offsets. Empty if the source reports that the group does not exist.
     pub offsets: Vec<SourceOffset>,
-    /// The topics for which an open transaction has pending offsets of this group. Filled only if the query
-    /// required stable offsets.
+    /// The topics for which an open transaction at the source has pending offsets of this group. Filled only if
+    /// the query to the source required stable offsets.
     pub unstable_topics: Vec<String>,
     /// For a share group, an upper bound on the number of acknowledged records after its start offsets, by
     /// topic name.
@@ -45,8 +45,8 @@ pub struct SourceOffset {
 }
 
 impl SourceGroup {
-    /// Returns a note for each topic in which a share group would receive acknowledged records again if it
-    /// moved to the target now. The mirror copies only a share group's start offsets.
+    /// Returns a note for the operator for each topic in which this share group would receive acknowledged
+    /// records again if it moved to the target now. The mirror copies only a share group's start offsets.
     pub fn redelivery_findings(&self) -> impl Iterator<Item = MirrorFinding> {
         self.acknowledged_counts.iter().filter(|(_, count)| **count > 0).map(|(topic, count)| {
             let sentence = format!(
@@ -71,19 +71,23 @@ pub struct GroupOffsetTracker(SortedMap<String, SortedMap<TopicId, TrackedOffset
 #[derive(Debug)]
 struct TrackedOffsets {
     source: PartitionOffsets,
-    /// The group's offsets in the target, or `None` while the group follows the source.
+    /// The group's offsets in the target at the last comparison. `None` if the group was not active there, so
+    /// that its offsets were being copied from the source.
     target: Option<PartitionOffsets>,
-    /// The number of comparisons since the promotion that found a new commit at the source while the group had
-    /// no members there. Reset when the group has members at the source.
+    /// The number of comparisons that found a new commit of the group at the source, although the topic was
+    /// already writable in the target and the group had no members at the source. Reset when the group has
+    /// members there.
     late_commits: u8,
 }
 
-/// How one group's offsets in one topic have changed since the last comparison.
+/// How one group's offsets in one topic have changed, in source and target, since the mirror last compared
+/// them.
 #[derive(Clone, Copy, Debug, Default)]
 struct GroupActivity {
     has_committed_at_source: bool,
-    /// Whether the group keeps committing at the source without members, as Flink does. One commit is not
-    /// enough, because it may be the last commit of a member that left.
+    /// Whether the group has committed at the source more than once without members there, as Flink does, since
+    /// the topic became writable in the target. One commit is not enough, because it may be the last commit of
+    /// a member that left.
     is_committing_without_members: bool,
     target_change: TargetOffsetChange,
 }
@@ -93,8 +97,8 @@ struct GroupActivity {
 enum TargetOffsetChange {
     #[default]
     Unchanged,
-    /// The group followed the source at the last comparison. If it is active in the target now, it has just
-    /// stopped following.
+    /// The group was not active in the target at the last comparison, so its offsets were being copied from the
+    /// source. If it is active in the target now, it has only just become so.
     Detached,
     Advanced,
     /// At least one of the group's offsets in the target has decreased, which indicates an offset reset.
@@ -107,7 +111,8 @@ impl GroupOffsetTracker {
         self.0.retain(|id, _| exists(id));
     }
 
-    /// Stores the group's current offsets in one topic, and returns how they changed since the last comparison.
+    /// Stores a group's current source and target offsets in one topic, and returns how they changed since the
+    /// last comparison. The first call for a group and topic reports no change.
     fn observe(&mut self, pair: &GroupTopicOffsets<'_>) -> GroupActivity {
         let by_topic = self.0.entry(pair.group.id.clone()).or_default();
         let target = pair.target.is_active_locally.then(|| pair.target.offsets.clone());
@@ -155,9 +160,11 @@ impl GroupOffsetTracker {
 }
 
 impl GroupActivity {
-    /// Returns the offset conflict that remains after this activity, for a group whose offsets in the target
-    /// are ahead of the source's. A second trial run in the target looks like a migration, so advancing there
-    /// does not resolve a conflict that arose from a return to the source.
+    /// Returns why a group whose offsets in the target are ahead of the source's may skip records, given the
+    /// earlier reason `before` and this latest activity. Returns `None` if there is no such conflict.
+    ///
+    /// A conflict that arose from a return to the source or from a truncation ends only with an offset reset in
+    /// the target. Advancing there is not enough, because a second trial run looks like a migration.
     fn next_conflict(
         self,
         before: Option<OffsetConflict>,
@@ -181,17 +188,20 @@ impl GroupActivity {
 pub struct OffsetComparison {
     /// The offsets that the target's coordinators must commit.
     pub changes: Vec<GroupOffsets>,
-    /// The differences that committing `changes` does not resolve.
+    /// The differences in group offsets that committing `changes` does not resolve, to report to the operator.
     pub findings: Vec<MirrorFinding>,
-    /// The ids of the groups that follow the source in at least one topic.
+    /// The ids of the groups whose offsets the mirror copies from the source for at least one topic.
     pub copied: SortedSet<String>,
-    /// The ids of the groups that follow the source and still have members there, or keep committing there.
+    /// The ids of the groups whose offsets the mirror copies, and which still have members at the source or
+    /// keep committing there.
     pub active: SortedSet<String>,
-    /// The ids of the groups that are active on at least one mirror topic in the target.
+    /// The ids of the source's groups that keep their own offsets in the target: they have been active there on
+    /// a mirror topic, or a group of another type has their id there.
     pub moved: SortedSet<String>,
     /// The ids of the groups whose offsets in the target are wrong, or not known to be correct.
     pub unsettled: SortedSet<String>,
-    /// All offset conflicts of the mirror after this comparison. The caller persists them in the metadata.
+    /// The (group, topic) pairs whose offsets in the target may make the group skip records, each with the
+    /// reason. Covers the entire mirror after this comparison. The caller persists the map in the metadata.
     pub conflicts: OffsetConflicts,
 }
 
@@ -202,7 +212,7 @@ pub struct TargetOffsets<'a> {
     pub image: &'a MetadataImage,
     /// The mirror's name.
     pub mirror: &'a str,
-    /// The leaders' reports of how far each partition has been copied.
+    /// The target partition leaders' reports of how far each partition has been copied.
     pub reports: &'a PartitionReports,
     /// The offsets and activity of the target's groups, by group id. A group without an entry has no offsets in
     /// the target.
@@ -228,8 +238,9 @@ const ACTIVE_WITHOUT_OFFSETS: &MirroredGroupTopic =
     &MirroredGroupTopic { is_active_locally: true, offsets: SortedMap::new() };
 
 impl<'a> TargetOffsets<'a> {
-    /// Compares the offsets of the source's `groups` with the target's, and records the current offsets in
-    /// `tracker`.
+    /// Compares the offsets of the source's `groups` with the target's, and returns the offsets to copy and the
+    /// differences to report. Records the current offsets in `tracker`, so that the next comparison can detect
+    /// in which cluster each group commits.
     pub fn compare(&self, groups: &'a [SourceGroup], tracker: &mut GroupOffsetTracker) -> OffsetComparison {
         let mut comparison = OffsetComparison {
             conflicts: (*self.image.mirrors().offset_conflicts(self.mirror)).clone(),
@@ -278,8 +289,12 @@ impl<'a> TargetOffsets<'a> {
         comparison
     }
 
-    /// Returns the offsets to commit so that a group that has been active in the target follows the source
-    /// again (`mirror attach`). Skips promoted topics in which the group has permanently moved to the target.
+    /// Returns the offsets that `mirror attach` commits so that a group that has been active in the target has
+    /// the source's offsets again. Skips promoted topics in which the group has permanently moved to the
+    /// target.
+    ///
+    /// If there are offsets to commit, rejects the request when the group has members in the target, is a share
+    /// group, or has a partition that is not being copied.
     pub fn offsets_to_attach(&self, group: &'a SourceGroup) -> Result<GroupOffsets, MirrorRejection> {
         let (id, conflicts) = (&group.id, self.image.mirrors().offset_conflicts(self.mirror));
         let mut offsets = Vec::new();
@@ -369,8 +384,9 @@ impl<'a> TargetOffsets<'a> {
         offsets
     }
 
-    /// Returns the offset up to which source and target are known to contain the same records, or `None` if
-    /// that is unknown.
+    /// Returns the offset up to which a partition is known to contain the same records in source and target.
+    /// Returns `None` if that is unknown: the partition's leader does not report that it is copying, or a
+    /// failover has started.
     fn common_end(&self, partition: TopicPartition) -> Option<Offset> {
         match &self.image.mirrors().topic(partition.topic_id)?.phase {
             // Consumers may finish reading at the source after the producers have moved.
@@ -382,8 +398,9 @@ impl<'a> TargetOffsets<'a> {
         }
     }
 
-    /// Returns the offsets to commit for a group that is not active on this topic in the target, and records
-    /// the group's status in `comparison`.
+    /// Returns the source's offsets to commit in the target for a group that is not active on this topic there,
+    /// and records the group's status in `comparison`. Omits partitions that are paused or not being copied,
+    /// and returns nothing if the remaining offsets already match.
     fn follow_source(
         &self,
         pair: &GroupTopicOffsets<'_>,
@@ -431,8 +448,8 @@ impl<'a> TargetOffsets<'a> {
         if desired.iter().any(|it| differs(&it)) { desired } else { Vec::new() }
     }
 
-    /// Checks a group that is active on this topic in the target, and adds any offset conflict or finding to
-    /// `comparison`.
+    /// Checks whether a group that is active on this topic in the target may skip records or lags behind its
+    /// source offsets. Records any such problem, and the group's status, in `comparison`.
     fn check_moved_group(
         &self,
         pair: &GroupTopicOffsets<'_>,
@@ -506,8 +523,8 @@ impl<'a> TargetOffsets<'a> {
         )
     }
 
-    /// Returns the (group id, topic name) pairs for groups that have consumed records in the target which the
-    /// new truncations in `after` drop permanently.
+    /// Returns the (group id, topic name) pairs for groups that have consumed records in the target which a
+    /// planned `resume --truncate` drops permanently. `after` is the metadata with that plan applied.
     pub fn truncated_groups(&self, after: &MetadataImage) -> Vec<(String, String)> {
         let is_dropped = |id: TopicPartition, offset: Offset| {
             let (Some(old), Some(new)) =
@@ -559,8 +576,9 @@ impl GroupTopicOffsets<'_> {
         partitions.into_iter().map(entry).collect()
     }
 
-    /// Returns the first partition with a source offset for which `predicate(target offset, source offset)`
-    /// holds.
+    /// Returns the first partition in which the group has a source offset and
+    /// `predicate(target offset, source offset)` holds. The target offset is `None` if the group has none
+    /// there.
     fn find_partition(&self, predicate: impl Fn(Option<Offset>, Offset) -> bool) -> Option<PartitionIndex> {
         let target = |index| self.target.offsets.get(index).map(|(offset, _)| *offset);
         self.source

@@ -8,12 +8,12 @@ use highwater_core::ids::{LeaderEpoch, Offset, TopicId, TopicPartition};
 use highwater_core::metadata::{MetadataImage, PartitionState, Topic};
 use std::time::Duration;
 
-/// How long the source's end offsets must stay unchanged before a promotion. Producers that have stopped may
-/// still have requests in flight.
+/// How long the source's end offsets must stay unchanged before a promotion makes the mirror topics writable.
+/// Producers that have stopped may still have requests in flight.
 pub const SOURCE_QUIET_PERIOD: Duration = Duration::from_secs(1);
 
-/// The controller abandons a promotion if no command retries it for this long. Otherwise an unattended
-/// promotion could complete the next time that the producers pause.
+/// The controller abandons a promotion (the attempt to make mirror topics writable) if no command retries it
+/// for this long. Otherwise an unattended promotion could complete the next time that the producers pause.
 pub const PROMOTION_IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A snapshot of the end offsets of one topic at the source.
@@ -36,8 +36,9 @@ pub struct SourceEnd {
     pub stable: Offset,
 }
 
-/// Returns the reasons why a topic cannot be promoted yet, as messages for the operator. The list is empty if
-/// every in-sync replica has all of the source's records.
+/// Returns the reasons why a mirror topic cannot be promoted (made writable) yet, as messages for the operator.
+/// The list is empty if the source topic was not recreated, has the same partition count and no open
+/// transaction, and the target's current leaders report that every in-sync replica has all of its records.
 pub fn promotion_blockers(
     image: &MetadataImage,
     id: TopicId,
@@ -65,7 +66,8 @@ pub fn promotion_blockers(
     blockers
 }
 
-/// Returns a finding for each stopped partition of a topic. Waiting does not resolve these findings.
+/// Returns a finding for the operator for each partition of the topic whose copying has stopped. These findings
+/// block a promotion, and waiting does not resolve them.
 pub fn stop_findings(image: &MetadataImage, id: TopicId, reports: &PartitionReports) -> Vec<MirrorFinding> {
     let Some(topic) = image.topic_by_id(id) else { return Vec::new() };
     let finding =
@@ -91,8 +93,8 @@ pub(crate) fn stopped_partitions<'a>(
     stops
 }
 
-/// Whether a report comes from the partition's current leader epoch. An earlier leader may have had a different
-/// log.
+/// Whether a partition's copy report comes from its current leader epoch in the target. An earlier leader may
+/// have had a different log.
 pub(crate) fn is_from_current_leader(report: &PartitionReport, state: &PartitionState) -> bool {
     guard!(MirrorReportEpoch, report.leader_epoch == state.leader_epoch)
 }

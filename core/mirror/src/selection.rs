@@ -34,8 +34,8 @@ pub struct MirrorSelection {
     excluded_topics: Option<Pattern>,
     excluded_groups: Option<Pattern>,
     excluded_acls: Option<Pattern>,
-    /// The literal prefix of each alternative in the topic pattern. A vendor's topic is copied only if it
-    /// starts with one of these prefixes.
+    /// The literal prefix of each `|` alternative in the `--topics` pattern. A topic that belongs to a vendor's
+    /// own software, such as `_confluent-metrics`, is copied only if it starts with one of these prefixes.
     literal_prefixes: Vec<String>,
     /// The topics that the topic pattern names literally. The mirror queries them by name, because the source
     /// lists only the topics that the mirror's user may describe.
@@ -54,13 +54,14 @@ pub enum TopicDecision {
     Internal,
     /// The topic is not copied because it does not match `--topics`, or matches `--exclude-topics`.
     Excluded,
-    /// The topic is not copied because it belongs to the named vendor's software, and the operator has not
-    /// selected it explicitly.
+    /// The topic is not copied because it belongs to the software of the named vendor, such as Confluent, and
+    /// the operator has not selected it explicitly.
     Vendor(&'static str),
 }
 
 impl MirrorSelection {
-    /// Compiles the patterns of a mirror. Returns a rejection if a pattern is invalid.
+    /// Compiles the regular expressions with which a mirror selects topics, groups and ACLs. Returns a
+    /// rejection if one of them is invalid.
     pub fn compile(mirror: &Mirror, options: &MirrorOptions) -> Result<Self, MirrorRejection> {
         let compile_pattern = |subject: &str, text: &str| {
             Pattern::compile(text, PatternLimits::FILTER).map_err(|error| {
@@ -110,8 +111,9 @@ impl MirrorSelection {
         matches(self.excluded_topics.as_ref(), name)
     }
 
-    /// Returns the vendor whose software owns the topic. Returns `None` for other topics, and if the operator
-    /// has selected the topic explicitly by its name or a prefix.
+    /// Returns the vendor, such as Confluent or MirrorMaker, whose own software writes the topic `name`.
+    /// Returns `None` for other topics, and if `--topics` selects the topic explicitly by its name or a literal
+    /// prefix.
     pub fn vendor_unless_named(&self, name: &str, has_mirror_maker: bool) -> Option<&'static str> {
         // Applications also use the name `heartbeats`, so it indicates MirrorMaker only if the source has
         // MirrorMaker's other topics.
@@ -145,7 +147,8 @@ impl MirrorSelection {
 }
 
 impl TopicDecision {
-    /// Returns the finding that explains why `topic` is not copied, or `None` for a copied or internal topic.
+    /// Returns the message for the operator that explains why the mirror does not copy `topic`, or `None` for a
+    /// copied or internal topic.
     pub fn finding(self, topic: &str) -> Option<MirrorFinding> {
         let (verdict, text) = match self {
             Self::Copied | Self::Internal => return None,

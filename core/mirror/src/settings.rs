@@ -40,8 +40,8 @@ pub struct TargetTopic<'a> {
     pub current: Option<&'a ConfigMap>,
     /// The smallest replica count among the mirror topic's partitions.
     pub replicas: usize,
-    /// Whether the mirror was created with `--keep-longer`, so that the target's retention deletes records
-    /// instead of the source's.
+    /// Whether the mirror was created with `--keep-longer`, so that the target applies its own retention
+    /// instead of deleting records when the source does.
     pub has_local_retention: bool,
     /// The mirror's options, which list the excluded settings.
     pub options: &'a MirrorOptions,
@@ -52,12 +52,14 @@ pub struct TargetTopic<'a> {
 pub struct TranslatedSettings {
     /// All settings to set explicitly on the mirror topic.
     pub settings: ConfigMap,
-    /// A finding for each difference that remains between the mirror topic and the source topic.
+    /// The differences in settings or replica count that remain between the mirror topic and the source topic,
+    /// to report to the operator.
     pub findings: Vec<MirrorFinding>,
 }
 
 impl TargetTopic<'_> {
-    /// Computes the mirror topic's settings from the settings of the `source` topic.
+    /// Computes the mirror topic's explicit settings from the settings of the `source` topic, and lists the
+    /// differences that remain. Drops new settings that are invalid in the target.
     pub fn translate(&self, source: &SourceTopic) -> TranslatedSettings {
         let empty = ConfigMap::new();
         let current = self.current.unwrap_or(&empty);
@@ -105,8 +107,9 @@ impl TargetTopic<'_> {
         Some(self.layers.topic(settings, TOPIC.definition(name)?).text?.trim().to_owned())
     }
 
-    /// Returns the value to set explicitly so that the mirror topic behaves like the source topic, or `None` if
-    /// the target's default should apply.
+    /// Returns the value of the setting `name` to set explicitly so that the mirror topic behaves like the
+    /// source topic, or `None` if the target's default should apply. Caps `min.insync.replicas` at the mirror
+    /// topic's replica count.
     fn copied_value(&self, source: &SourceTopic, name: &str) -> Option<String> {
         let (source_value, default) = (source.setting(name)?, self.effective_value(&ConfigMap::new(), name));
         let number = |text: &str| text.parse::<usize>().unwrap_or(1);
@@ -146,8 +149,12 @@ impl TargetTopic<'_> {
         });
     }
 
-    /// Returns the verdict and text of a finding if the setting `name` has a different value in the target than
-    /// at the source.
+    /// Returns the severity and text of a message for the operator if the setting `name` has a different
+    /// effective value in the target, given the explicit `settings`, than at the source.
+    ///
+    /// Returns `None` if the values are equivalent or either cluster lacks the setting. A cluster-specific
+    /// setting, which is never copied, is reported only if the source topic sets it explicitly and the mirror
+    /// topic does not.
     fn compare(
         &self,
         source: &SourceTopic,

@@ -22,21 +22,22 @@ pub struct MirrorStatus {
     pub mirror: Mirror,
     /// The controller's wall-clock time when it produced this status.
     pub now: Timestamp,
-    /// When this controller last copied topics, settings and group offsets. `None` if it has not done so yet.
+    /// When the active controller last copied topics, settings and group offsets from the source. `None` if it
+    /// has not done so yet.
     pub synced_at: Option<Timestamp>,
     /// The failure that currently prevents the controller from copying topics, settings and group offsets, if
     /// any.
     pub sync_failure: Option<OngoingFailure>,
     /// Messages for the operator about items that the mirror cannot copy.
     pub notes: Vec<String>,
-    /// The ids of the groups whose offsets follow the source.
+    /// The ids of the groups whose offsets the mirror copies from the source.
     pub copied_groups: Vec<String>,
     /// The ids of the groups that have been active in the target and therefore keep their own offsets.
     pub moved_groups: Vec<String>,
     /// The status of each of the mirror's topics, sorted by name.
     pub topics: Vec<TopicStatus>,
-    /// The fields that the command-line tools of earlier releases cannot decode. They are not serialized with
-    /// the status; the reply to `Describe` carries them separately.
+    /// The parts of the mirror's status that the command-line tools of earlier releases cannot decode. They are
+    /// not serialized with the status; the reply to `Describe` carries them separately.
     #[serde(skip)]
     pub details: MirrorDetails,
 }
@@ -44,12 +45,13 @@ pub struct MirrorStatus {
 /// The part of a [`MirrorStatus`] that is sent separately, because earlier releases cannot decode it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorDetails {
-    /// The mirror's exclusions and its tiering option.
+    /// The mirror's options: what it excludes from copying, and whether its topics use tiered storage.
     pub options: MirrorOptions,
-    /// The findings of the last comparison of source and target. `None` if this controller has not compared
-    /// them yet, or runs an earlier release.
+    /// The differences that the last comparison of source and target found. `None` if the active controller has
+    /// not compared them yet, or runs an earlier release.
     pub findings: Option<Vec<MirrorFinding>>,
-    /// The ids of the groups that follow the source and still have members there, or keep committing there.
+    /// The ids of the groups whose offsets the mirror copies, and which still have members at the source or
+    /// keep committing there.
     pub active_groups: Vec<String>,
     /// The ids of the groups whose offsets in the target are wrong, or not known to be correct.
     pub unsettled_groups: Vec<String>,
@@ -62,8 +64,9 @@ pub struct MirrorDetails {
 }
 
 impl MirrorStatus {
-    /// Returns the findings of the last comparison. Prepends a finding with the verdict `Unknown` if the
-    /// comparison failed or has not run yet.
+    /// Returns the differences that the last comparison of source and target found. If the comparison failed or
+    /// has not run yet, prepends an entry with the verdict `Unknown`, unless another entry already states the
+    /// reason.
     pub fn findings(&self) -> Vec<MirrorFinding> {
         let mut findings = self.details.findings.clone().unwrap_or_default();
         let reason = match (&self.sync_failure, &self.details.findings) {
@@ -86,7 +89,8 @@ impl MirrorStatus {
 pub struct TopicStatus {
     /// The topic's name, which is the same in source and target.
     pub name: String,
-    /// The topic's phase, which determines whether the mirror or producers write to it.
+    /// The topic's mirroring phase (copying, promoted, failed over and so on), which determines whether the
+    /// mirror or producers write to it.
     pub phase: MirrorPhase,
     /// Whether the topic or its entire mirror is paused.
     pub is_paused: bool,
@@ -104,7 +108,8 @@ pub struct PartitionStatus {
     pub index: PartitionIndex,
     /// The partition's leader in the target, if it has one.
     pub leader: Option<BrokerId>,
-    /// The leader's report. `None` if the leader has not replied, and after a promotion.
+    /// The target leader's report on the copying of the partition. `None` if the leader has not replied, and
+    /// once the topic is writable.
     pub report: Option<PartitionReport>,
 }
 
@@ -115,7 +120,7 @@ pub struct PartitionReport {
     pub partition: TopicPartition,
     /// The leader epoch of the target leader that produced this report.
     pub leader_epoch: LeaderEpoch,
-    /// The state of the copying.
+    /// Whether the partition's copying is starting, running, paused, retrying or stopped.
     pub state: CopyState,
     /// The log start offset in the target.
     pub start: Offset,
@@ -124,17 +129,18 @@ pub struct PartitionReport {
     /// The offset up to which every in-sync replica in the target has the log. `None` until a new leader has
     /// determined it.
     pub committed: Option<Offset>,
-    /// The source partition's offsets as this leader last received them. `None` if it has received none yet.
+    /// The source partition's offsets as the target leader last received them. `None` if it has received none
+    /// yet.
     pub source: Option<SourceLogStatus>,
-    /// The latest time for which the copy contains all records that the source had at that time. `None` if this
-    /// leader has never caught up.
+    /// The latest time for which the copy contains all records that the source had at that time. `None` if the
+    /// current target leader has never caught up.
     pub caught_up_at: Option<Timestamp>,
-    /// The number of offsets that the source deleted before this leader could fetch them.
+    /// The number of offsets that the source deleted before the current target leader could fetch them.
     pub missed: i64,
     /// The most recent range of offsets that the source deleted before they were fetched, as (inclusive start,
     /// exclusive end).
     pub last_missed: Option<(Offset, Offset)>,
-    /// The number of bytes that this leader has copied.
+    /// The number of bytes that the current target leader has copied into the partition.
     pub bytes: u64,
     /// The producer id and first offset of the oldest open transactions in the copied log.
     pub open_transactions: Vec<(ProducerId, Offset)>,
@@ -149,7 +155,7 @@ pub struct SourceLogStatus {
     pub end: Offset,
     /// The leader epoch of the source leader that reported these offsets.
     pub leader_epoch: LeaderEpoch,
-    /// When the mirror sent the request that returned these offsets.
+    /// When the mirror sent the request that returned the source partition's start and end offsets.
     pub requested_at: Timestamp,
 }
 
@@ -174,9 +180,9 @@ pub enum CopyState {
 /// A failure of a mirror operation that is being retried.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OngoingFailure {
-    /// When the first attempt in this series of failures failed.
+    /// When the first of the consecutive failed attempts of a mirror operation failed.
     pub since: Timestamp,
-    /// The error message of the most recent attempt.
+    /// The error message of the most recent failed attempt.
     pub reason: String,
 }
 
@@ -202,8 +208,9 @@ impl PartitionReport {
         self.source.is_some_and(|source| source.start < self.start)
     }
 
-    /// Returns the milliseconds since the copy was last known to be caught up with the source. `None` if this
-    /// leader has never caught up.
+    /// Returns the milliseconds since the copy was last known to be caught up with the source, or 0 if the
+    /// partition is copying and has no lag. Otherwise returns `None` if the current target leader has never
+    /// caught up.
     pub fn lag_ms(&self, now: Timestamp) -> Option<i64> {
         if self.state == CopyState::Copying && self.lag_records() == Some(0) {
             return Some(0);

@@ -13,10 +13,12 @@ use highwater_core::ids::Offset;
 pub(super) struct BatchProbe {
     /// The header of the target's batch to compare.
     pub(super) target_batch: BatchHeader,
-    /// The lower bound of the search: before this offset, the logs match or cannot be compared.
+    /// The lower bound of the binary search for the first offset at which the source's and the target's logs
+    /// diverge. Before this offset, the logs match or cannot be compared.
     pub(super) matches_before: Offset,
-    /// The upper bound of the search: from this offset on, the logs differ. `None` while the target's last
-    /// batch is being compared.
+    /// The upper bound of the binary search for the first offset at which the source's and the target's logs
+    /// diverge. From this offset on, the logs differ. `None` while the target's last batch is being compared,
+    /// when no difference is known yet.
     pub(super) differs_from: Option<Offset>,
 }
 
@@ -25,14 +27,19 @@ pub(super) struct BatchProbe {
 pub(super) enum LogComparison {
     /// The source's log contains all copied batches.
     Matches,
-    /// The logs differ, starting at this offset.
+    /// The copied log and the source's log differ, starting at this offset.
     Diverged(Offset),
-    /// The comparison needs another batch from the source.
+    /// The log comparison can continue only after the source's counterpart of this target batch has been
+    /// fetched.
     NeedsBatch(BatchProbe),
 }
 
-/// Continues the binary search for the first diverging offset, which lies between `matches_before` and
-/// `differs_from`.
+/// Continues the binary search for the first offset at which the copied log differs from the source's log,
+/// between `matches_before` and `differs_from`. Returns that offset, or the next batch to compare with the
+/// source.
+///
+/// `batch_from` returns the target's first batch at or after an offset. A batch that extends beyond
+/// `source_end` counts as different.
 pub(super) fn bisect(
     matches_before: Offset,
     mut differs_from: Offset,
@@ -59,8 +66,9 @@ pub(super) fn bisect(
 }
 
 impl BatchProbe {
-    /// Continues the comparison once the source's batch has arrived. `is_same` indicates whether that batch
-    /// matches the probed target batch.
+    /// Continues the comparison of the copied log with the source's log once the source's batch has arrived,
+    /// and returns the result or the next batch to compare. `is_same` indicates whether the source's batch
+    /// matches `self.target_batch`.
     pub(super) fn advance(
         self,
         is_same: bool,

@@ -25,8 +25,8 @@ pub struct DesiredCopy {
 }
 
 /// Returns how many milliseconds the copy of a compacted topic may lag before it can miss tombstones, or `None`
-/// if the topic is not compacted. The limit is at least ten sync intervals, because the controller needs
-/// several rounds to persist that the copy has caught up.
+/// if the topic is not compacted. The limit is `delete.retention.ms`, but at least ten times the mirror's sync
+/// interval, because the controller needs several intervals to persist that the copy has caught up.
 pub(crate) fn compacted_lag_limit_ms(mirror: &Mirror, config: &TopicConfig) -> Option<i64> {
     config.cleanup_policy.compact.then(|| config.delete_retention_ms.max(10 * i64::from(mirror.interval_ms)))
 }

@@ -3,8 +3,8 @@
 use super::MirrorCopier;
 
 impl MirrorCopier {
-    /// Panics if the copier's maps are inconsistent, or if an active partition has no timer, request or poll
-    /// that will advance it.
+    /// Panics if the maps of this `MirrorCopier` are inconsistent, or if a partition that should be copying has
+    /// no timer, request or poll that will advance it.
     pub(super) fn assert_invariants(&self) {
         assert_eq!(self.timers.len(), self.timer_by_partition.len(), "each timer has its partition");
         assert!(

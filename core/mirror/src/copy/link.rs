@@ -28,21 +28,23 @@ pub(super) struct FetchSessionDelta {
 /// The fetch session with one source broker, and the request that is in flight to it.
 #[derive(Debug, Default)]
 pub(super) struct SourceBrokerLink {
-    /// The partitions in the fetch session as of the last fetch, each with the sequence number of the fetch
-    /// that last changed it.
+    /// The partitions in the fetch session with a source broker, as of the last fetch. Each has its fetch
+    /// parameters, and the sequence number of the fetch that last changed them.
     session: SortedMap<TopicPartition, (FetchPartition, u64)>,
-    /// The sequence number of the last fetch.
+    /// The sequence number of the last fetch from this source broker. It is a local counter, which identifies
+    /// the fetches that included a partition's current parameters.
     fetch_sequence: u64,
-    /// The changes that the next fetch makes to the session. `None` removes the partition.
+    /// The partitions that the next fetch adds to the fetch session or updates in it. `None` removes the
+    /// partition.
     changes: SortedMap<TopicPartition, Option<FetchPartition>>,
     /// The partitions that wait for a ListOffsets request for their start and end offsets.
     pub(super) awaiting_offsets: SortedSet<TopicPartition>,
-    /// The id of the fetch session, or 0 while the source has no session for this link.
+    /// The id of the fetch session, or 0 while the source broker has no session for this mirror's fetches.
     session_id: i32,
     session_epoch: i32,
     should_recreate_session: bool,
-    /// The number of full fetches so far. It rotates the partition order, so that each full fetch starts with a
-    /// different partition.
+    /// The number of full (not incremental) fetches so far. It rotates the partition order, because only the
+    /// first partition with records may exceed its byte limit, and each partition needs that chance.
     full_fetches: usize,
     pub(super) in_flight: Option<InFlightRequest>,
     /// The sequence number and send time of the last fetch whose response was processed.
@@ -62,7 +64,8 @@ impl SourceBrokerLink {
         }
     }
 
-    /// Returns the parameters with which the last fetch requested a partition, unless they have changed since.
+    /// Returns the parameters with which the last fetch requested a partition. Returns `None` if the partition
+    /// is not in the fetch session, or its parameters have changed since.
     pub(super) fn unchanged_fetch(&self, id: TopicPartition) -> Option<&FetchPartition> {
         self.session.get(&id).filter(|_| !self.changes.contains_key(&id)).map(|(requested, _)| requested)
     }
@@ -80,7 +83,7 @@ impl SourceBrokerLink {
         self.last_completed = Some((self.fetch_sequence, sent_at));
     }
 
-    /// Makes the next fetch close the session and open a new session with all partitions.
+    /// Makes the next fetch close the fetch session and open a new one with all partitions.
     pub(super) const fn recreate_session(&mut self) {
         self.should_recreate_session = true;
     }
@@ -96,16 +99,16 @@ impl SourceBrokerLink {
         self.session.keys().chain(self.changes.keys()).chain(&self.awaiting_offsets).copied().collect()
     }
 
-    /// Returns the partitions that this link will request again, omitting partitions that are only waiting to
-    /// be removed from the session.
+    /// Returns the partitions that the mirror will request from this source broker again, omitting partitions
+    /// that only wait to be removed from the fetch session.
     pub(super) fn active_partitions(&self) -> impl Iterator<Item = TopicPartition> {
         self.partitions()
             .into_iter()
             .filter(|id| self.changes.get(id) != Some(&None) || self.awaiting_offsets.contains(id))
     }
 
-    /// Applies the pending changes to the session and returns the contents of the next fetch. Returns `None` if
-    /// the session has no partitions.
+    /// Applies the pending partition changes to the fetch session, and returns the session fields and
+    /// partitions for the next Fetch request. Returns `None` if the session has no partitions.
     pub(super) fn next_fetch(&mut self) -> Option<FetchSessionDelta> {
         if std::mem::take(&mut self.should_recreate_session) {
             self.session_epoch = 0;
@@ -143,20 +146,22 @@ impl SourceBrokerLink {
         Some(delta)
     }
 
-    /// Updates the session after a successful fetch response. `session_id` is 0 if the source created no
-    /// session because its session cache is full.
+    /// Stores the fetch session's id and advances its epoch after a successful fetch response. `session_id` is
+    /// 0 if the source created no session because its session cache is full; the next fetch is then a full
+    /// fetch.
     pub(super) fn advance_session(&mut self, session_id: i32) {
         self.session_id = session_id;
         self.session_epoch = if session_id == 0 { 0 } else { self.session_epoch.checked_add(1).unwrap_or(1) };
     }
 
-    /// Updates the session after an empty, throttled fetch response. A throttled incremental fetch still
-    /// advances the session epoch.
+    /// Updates the fetch session after an empty, throttled fetch response. A throttled incremental fetch still
+    /// advances the session epoch, whereas a throttled full fetch must be repeated.
     pub(super) fn handle_throttled(&mut self, session_id: i32) {
         if self.is_incremental() { self.advance_session(session_id) } else { self.reset_session() }
     }
 
-    /// Resets the session because the source no longer knows it. The next fetch is a full fetch.
+    /// Discards the fetch session's id and epoch because the source broker does not know the session. The next
+    /// fetch is a full fetch.
     pub(super) fn reset_session(&mut self) {
         (self.session_id, self.session_epoch) = (0, 0);
     }

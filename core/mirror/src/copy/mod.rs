@@ -1,9 +1,9 @@
 //! Copies the partitions of one mirror that the local broker leads. The copier fetches from the source like a
 //! `read_uncommitted` consumer.
 //!
-//! The shell calls [`MirrorCopier::poll`] after every other call and at [`MirrorCopier::next_timeout`], sends
-//! the returned requests, and passes each response back. The copier stores no position: it fetches from the end
-//! of the local log.
+//! The copier performs no IO. Its caller calls [`MirrorCopier::poll`] after every other call and at
+//! [`MirrorCopier::next_timeout`], sends the returned requests, and passes each response back. The copier
+//! stores no position: it fetches from the end of the local log.
 //!
 //! A poll visits only the partitions whose state has changed, so the cost of an idle mirror does not depend on
 //! its partition count.
@@ -43,26 +43,30 @@ pub const BATCH_BYTES_MAX: usize = 100 << 20;
 
 const FETCH_BYTES_MAX: u64 = 16 << 20;
 const FETCH_WAIT_MAX: Duration = Duration::from_millis(500);
-/// If a request to the source is in flight for longer than this, its partitions are reported as waiting, long
-/// before the request times out.
+/// If a request to the source is in flight for longer than this many milliseconds, its partitions are reported
+/// as `CopyState::Waiting`, so that the operator sees the problem long before the request times out.
 const SLOW_REQUEST_MS: i64 = 2000;
-/// The longest throttle time from the source that the copier honours.
+/// The upper limit on how long a mirror pauses when a source broker throttles its fetches.
 const THROTTLE_MAX: Duration = Duration::from_secs(60);
 
-/// The special ListOffsets timestamps that query the end and the start of a log.
+/// The special ListOffsets timestamp that queries the end offset of a log.
 const LATEST: i64 = -1;
+/// The special ListOffsets timestamp that queries the start offset of a log.
 const EARLIEST: i64 = -2;
 
-/// The copier's interface to the local broker's logs.
+/// The interface through which `MirrorCopier` reads and changes the local broker's logs, into which it copies
+/// the source's records.
 pub trait TargetLogs {
-    /// Returns the offsets and epochs of a mirror partition's local log, or `None` if the local replica is not
-    /// its copying leader.
+    /// Returns the offsets and epochs of a mirror partition's local log. Returns `None` if the local replica is
+    /// not the leader, or the topic is no longer being copied.
     fn position(&self, id: TopicPartition) -> Option<CopyPosition>;
 
-    /// Passes a change (an append, a truncation or a new log start) to the partition's local replica.
+    /// Passes a change (an append, a truncation or a new log start) to the partition's local replica. The
+    /// replica ignores it if the request's leader epoch or log end no longer match.
     fn apply(&self, id: TopicPartition, request: CopyRequest);
 
-    /// Returns the header of the first local batch that contains `offset` or a later offset.
+    /// Returns the header of the first batch in the partition's local log that contains `offset` or a later
+    /// offset, or `None` if there is no such batch.
     fn batch_from(&self, id: TopicPartition, offset: Offset) -> Option<BatchHeader>;
 
     /// Returns the header of the first batch at or after an offset that only the object store has. Returns
@@ -81,13 +85,14 @@ pub trait TargetLogs {
     fn write_delay(&self, bytes: usize) -> Duration;
 }
 
-/// A request that the shell must send to the source cluster for the copier.
+/// A request that `MirrorCopier`, which performs no IO, needs its caller to send to the source cluster.
 #[derive(Clone, Debug, PartialEq)]
 pub enum SourceRequest {
     /// A Metadata request for these topics, to any source broker. Pass the response to
     /// [`MirrorCopier::handle_metadata`].
     Metadata(Vec<String>),
-    /// Two ListOffsets requests to one source broker, for the start and the end offsets. Pass the responses to
+    /// Two ListOffsets requests to one source broker: the first for its partitions' start offsets, and the
+    /// second for their end offsets. A request can query only one offset per partition. Pass the responses to
     /// [`MirrorCopier::handle_list_offsets`].
     ListOffsets(BrokerId, Box<[ListOffsetsRequest; 2]>),
     /// A Fetch request to one source broker. The flag indicates whether all topics have ids; if not, the
@@ -95,15 +100,17 @@ pub enum SourceRequest {
     Fetch(BrokerId, Box<FetchRequest>, bool),
 }
 
-/// The state machine that copies the partitions of one mirror that the local broker leads. The [module](self)
-/// describes how the shell drives it.
+/// The state machine that copies the partitions of one mirror that the local broker leads. It performs no IO:
+/// the caller sends the requests that [`MirrorCopier::poll`] returns to the source cluster, and passes the
+/// responses back.
 #[derive(Debug)]
 pub struct MirrorCopier {
     cluster_id: String,
     bytes_per_second_max: Option<u64>,
     partitions: SortedMap<TopicPartition, PartitionCopier>,
-    /// The target's topic ids by topic name. `by_source_id` holds the same ids by the source's topic id.
+    /// The target's topic ids, keyed by topic name.
     by_name: SortedMap<Arc<str>, TopicId>,
+    /// The target's topic ids, keyed by the id of the same topic at the source.
     by_source_id: SortedMap<TopicId, TopicId>,
     links: SortedMap<BrokerId, SourceBrokerLink>,
     /// The partitions whose next action may have changed, and which the next poll must therefore visit.
@@ -112,20 +119,22 @@ pub struct MirrorCopier {
     /// `timer_by_partition` indexes.
     timers: SortedSet<(Instant, TopicPartition)>,
     timer_by_partition: SortedMap<TopicPartition, Instant>,
-    /// The partitions that wait for the next Metadata request. `metadata_in_flight` holds the partitions of the
-    /// request in flight.
+    /// The partitions that wait for the next Metadata request to the source, to find their leaders there.
     awaiting_metadata: SortedSet<TopicPartition>,
+    /// The partitions that the Metadata request in flight to the source covers. `None` if no such request is in
+    /// flight.
     metadata_in_flight: Option<SortedSet<TopicPartition>>,
     /// The earliest time for the next fetch, which enforces the mirror's rate limit and lets the disk keep up.
     not_before: Option<Instant>,
-    /// The stop reason of each stopped partition that is already queued for or reported to the shell, so that
-    /// each stop is logged once.
+    /// The reason why each stopped partition has stopped copying, once that reason has been queued for
+    /// `take_stops`. Ensures that each stop is logged only once.
     reported_stops: SortedMap<TopicPartition, Stop>,
     pending_stops: Vec<(Arc<str>, PartitionIndex, Stop)>,
 }
 
 impl MirrorCopier {
-    /// Creates a copier for `mirror` with no partitions assigned.
+    /// Creates the state machine that copies records for `mirror`. It copies no partitions until
+    /// [`MirrorCopier::assign`] is called.
     pub fn new(mirror: &Mirror) -> Self {
         Self {
             cluster_id: mirror.cluster_id.clone(),
@@ -181,7 +190,8 @@ impl MirrorCopier {
         self.assert_invariants();
     }
 
-    /// Advances the partitions that are ready, and returns the requests to send to the source.
+    /// Advances the copying of each partition whose state has changed or whose timer has expired, and returns
+    /// the requests that the caller must send to the source cluster.
     pub fn poll(&mut self, now: Now, logs: &dyn TargetLogs) -> Vec<SourceRequest> {
         while let Some(&(at, id)) = self.timers.first().filter(|(at, _)| *at <= now.mono) {
             self.timers.remove(&(at, id));
@@ -201,20 +211,21 @@ impl MirrorCopier {
         requests
     }
 
-    /// Returns the time at which the shell must call [`MirrorCopier::poll`] if no response arrives earlier.
+    /// Returns the time at which the caller must call [`MirrorCopier::poll`] if no response arrives earlier.
+    /// Returns `None` if no timer is pending.
     pub fn next_timeout(&self) -> Option<Instant> {
         let pauses = self.links.values().filter_map(|link| link.not_before).chain(self.not_before);
         pauses.chain(self.timers.first().map(|(at, _)| *at)).min()
     }
 
-    /// Returns the topic, index and stop reason of each partition that has stopped since the last call, for the
-    /// shell to log.
+    /// Returns the topic name, partition index and reason of each partition that has stopped copying since the
+    /// last call, for the caller to log.
     pub fn take_stops(&mut self) -> Vec<(Arc<str>, PartitionIndex, Stop)> {
         std::mem::take(&mut self.pending_stops)
     }
 
-    /// Returns a report for each assigned partition, except for partitions whose local replica is not the
-    /// leader yet.
+    /// Returns a report on the copying progress of each assigned partition, except for partitions whose local
+    /// replica does not lead in the assigned leader epoch.
     pub fn report(&mut self, now: Now, logs: &dyn TargetLogs) -> Vec<PartitionReport> {
         let mut reports = Vec::with_capacity(self.partitions.len());
         for (id, copier) in &mut self.partitions {
@@ -380,7 +391,9 @@ impl MirrorCopier {
         }
     }
 
-    /// Handles the response to [`SourceRequest::Metadata`], or the error that prevented a response.
+    /// Passes the response to [`SourceRequest::Metadata`] to the partitions that wait to learn their leaders at
+    /// the source. They back off and retry if the request failed, the response comes from another cluster, or
+    /// it omits their topic.
     pub fn handle_metadata(&mut self, now: Now, response: Result<MetadataResponse, SourceError>) {
         let Some(mut requested) = self.metadata_in_flight.take() else { return };
         let response = match response {
@@ -418,7 +431,9 @@ impl MirrorCopier {
         );
     }
 
-    /// Handles the responses to [`SourceRequest::ListOffsets`], or the error that prevented them.
+    /// Passes the start and end offsets that `broker` returned for [`SourceRequest::ListOffsets`] to the
+    /// partitions, which then compare their logs with the source's. After an error, the affected partitions
+    /// back off and retry.
     pub fn handle_list_offsets(
         &mut self,
         now: Now,
@@ -480,8 +495,9 @@ impl MirrorCopier {
         offsets
     }
 
-    /// Drops the link to a source broker after a failed request. The broker may have lost records in the
-    /// meantime, so all its partitions compare their logs again.
+    /// Discards the fetch session and request state for a source broker after a failed request, and makes its
+    /// partitions back off. The broker may have lost records since its last response, so those partitions
+    /// compare their logs with the source's again.
     fn fail_link(&mut self, now: Now, broker: BrokerId, in_flight: InFlightRequest, error: &SourceError) {
         let Some(link) = self.links.remove(&broker) else { return };
         let mut failed = link.partitions();
@@ -497,7 +513,12 @@ impl MirrorCopier {
         self.fail_partitions(now, failed, error);
     }
 
-    /// Handles the response to [`SourceRequest::Fetch`], or the error that prevented a response.
+    /// Passes the response to [`SourceRequest::Fetch`] to the partitions, which append the batches to their
+    /// local logs or compare them with those logs. Delays the next fetch if the source's throttle, the mirror's
+    /// rate limit or the disk requires it.
+    ///
+    /// If the source rejects an incremental fetch, the next fetch opens a new session. After any other failure
+    /// of the request, the partitions of `broker` back off and retry.
     pub fn handle_fetch(
         &mut self,
         now: Now,
@@ -564,8 +585,9 @@ pub fn check_cluster(expected: &str, found: &str) -> Result<(), SourceError> {
     )))
 }
 
-/// Credits a partition with the link's last completed fetch, whose response omitted the partition if it had no
-/// new records.
+/// Updates a partition's caught-up time from the last fetch that completed on `link`, the fetch session with
+/// its source broker. The response omits a partition that has no new records, so the partition learns of such a
+/// fetch only through this call.
 fn record_idle_fetch(link: &SourceBrokerLink, id: TopicPartition, copier: &mut PartitionCopier) {
     if let Some((offset, at)) = link.last_completed_fetch(id) {
         copier.handle_idle_fetch(at, offset);

@@ -1,10 +1,15 @@
-//! The state machine that copies one partition. `CopyStage` lists its states:
+//! The state machine that copies one partition from the source. `CopyStage` holds its state:
 //!
-//! ```text
-//!  Locate ──Metadata──▶ Measure ──ListOffsets──▶ Compare ──Fetch──▶ Copy ──Fetch──▶ Copy ...
-//!    ▲                                              └──▶ Stopped ◀───┘
-//!    └──────── any error, and any new leader here or at the source
-//! ```
+//! | state | waits for | next state |
+//! | --- | --- | --- |
+//! | `FindLeader` | a Metadata response | `QueryOffsets`, or `Stopped` if the source topic was deleted or recreated |
+//! | `QueryOffsets` | the ListOffsets responses | `Compare`; `Copy` if there is nothing to compare; `Stopped` if the logs have diverged |
+//! | `Compare` | a Fetch response with one batch | `Compare` for the next batch, `Copy` if the logs match, or `Stopped` |
+//! | `Copy` | a Fetch response | `Copy`; `Compare` or `Stopped` after a divergence; `Stopped` if the records cannot be copied safely |
+//! | `Stopped` | a Metadata response | `QueryOffsets` if the source's leader epoch changes or the topic reappears |
+//!
+//! An error, which includes a change of the source's leader, returns every state except `Stopped` to
+//! `FindLeader`. A new leader epoch in the target and `mirror resume` return every state to `FindLeader`.
 
 use super::compare::{self, BatchProbe, LogComparison};
 use super::{BATCH_BYTES_MAX, DesiredCopy, TargetLogs};
@@ -23,22 +28,25 @@ use std::time::Duration;
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(3);
 const PERMANENT_ERROR_BACKOFF_MIN: Duration = Duration::from_secs(1);
-/// The initial interval at which a partition polls whether its local replica is ready. The interval doubles up
-/// to `POLL_INTERVAL_MAX` while the replica is not ready.
+/// The initial interval at which the copying of a partition rechecks whether the local replica is ready, for
+/// example whether it leads or its followers have caught up. The interval doubles up to `POLL_INTERVAL_MAX`
+/// while the replica is not ready.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(2);
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(250);
 
 const PARTITION_BYTES_MAX: i32 = 4 << 20;
-/// The leader stops fetching from the source while more than this many copied bytes are above the high
-/// watermark. Otherwise its followers would drop out of the ISR.
+/// The target partition's leader stops fetching from the source while more than this many copied bytes are
+/// above its high watermark. Otherwise its followers would drop out of the ISR.
 const UNREPLICATED_BYTES_MAX: usize = 8 << 20;
 
-/// The state of a `PartitionCopier`. The module comment shows the transitions.
+/// The state of copying one partition from the source. Copying finds the source's leader, queries its offsets,
+/// compares the two logs, and then fetches and appends, until an error restarts or stops it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum CopyStage {
     /// The partition needs a Metadata response to find its leader at the source.
     Locate,
-    /// The partition needs its start and end offsets at the source.
+    /// The partition needs ListOffsets responses with its start and end offsets at the source, before the logs
+    /// can be compared.
     Measure,
     /// The partition fetches one batch from the source to compare it with the copied log.
     Compare(BatchProbe),
@@ -49,7 +57,8 @@ enum CopyStage {
     Stopped(Stop),
 }
 
-/// The next action that the copier must take for one partition.
+/// What `MirrorCopier` must do next for one partition: nothing, wait, or include the partition in a request to
+/// the source.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum CopyAction {
     Idle,
@@ -66,10 +75,11 @@ pub(super) enum CopyAction {
 #[derive(Debug)]
 pub(super) struct PartitionCopier {
     pub(super) desired: DesiredCopy,
-    /// The source broker whose link currently requests this partition, if any.
+    /// The source broker to which this partition's Fetch or ListOffsets requests currently go, if any.
     pub(super) link: Option<BrokerId>,
     stage: CopyStage,
-    /// The partition's leader at the source in `source_epoch`, the newest leader epoch seen so far.
+    /// The partition's leader at the source, in the newest source leader epoch seen so far. `None` until a
+    /// Metadata response has named it.
     leader: Option<BrokerId>,
     pub(super) source_epoch: LeaderEpoch,
     /// The source's leader epoch of the last copied batch, or `NONE` if this leader has not fetched that batch.
@@ -81,16 +91,19 @@ pub(super) struct PartitionCopier {
     retry_at: Instant,
     poll_count: u32,
     is_truncation_done: bool,
-    /// With `--keep-longer`, the offset at which copying continues after the source deleted records that were
-    /// not copied yet. The local log has a gap before this offset.
+    /// The offset at which copying continues after the source deleted records that were not copied yet, or 0 if
+    /// that has not happened. If the mirror retains records longer than the source (`--keep-longer`), the local
+    /// log has a gap before this offset.
     gap_end: Offset,
-    /// The end offset and size in bytes of each append that is still above the high watermark.
+    /// The end offset and size in bytes of each copied append that is still above the target partition's high
+    /// watermark. Fetching pauses while their total exceeds `UNREPLICATED_BYTES_MAX`.
     unreplicated: VecDeque<(Offset, usize)>,
     /// A source end offset that the copy has not reached yet, and the time at which the source had that end
-    /// offset.
+    /// offset. Once the copy reaches the offset, it counts as caught up as of that time.
     catch_up_goal: Option<(Offset, Timestamp)>,
     caught_up_at: Option<Timestamp>,
-    /// When this leader appended the first batch to an empty log.
+    /// When the target leader appended a batch to the then empty log, or `None` if it has not. Tombstones that
+    /// the source removed before then cannot affect the copy.
     first_append_at: Option<Timestamp>,
     missed: i64,
     last_missed: Option<(Offset, Offset)>,
@@ -142,8 +155,9 @@ impl PartitionCopier {
         }
     }
 
-    /// Applies the desired state from newer target metadata. A new leader epoch or source topic id resets the
-    /// partition's state.
+    /// Applies the partition's desired state from newer target metadata. A new target leader epoch or source
+    /// topic id resets all copying state. A `resume`, or the start or end of a pause, restarts copying by
+    /// finding the source's leader, but only a `resume` restarts a stopped partition.
     pub(super) fn set_desired(&mut self, desired: DesiredCopy) {
         if desired.leader_epoch != self.desired.leader_epoch || desired.source_id != self.desired.source_id {
             *self = Self { link: self.link, ..Self::new(desired) };
@@ -166,8 +180,8 @@ impl PartitionCopier {
         self.stage == CopyStage::Copy
     }
 
-    /// Handles a failed request: after a backoff, the partition restarts by locating the source's leader. A
-    /// stopped partition stays stopped.
+    /// Records an error that prevents copying. After a backoff, the partition restarts by finding the source's
+    /// leader. A stopped partition only backs off, and stays stopped.
     pub(super) fn fail(&mut self, now: Now, error: &SourceError) {
         self.back_off(now);
         if !error.is_transient() {
@@ -200,7 +214,7 @@ impl PartitionCopier {
     }
 
     /// Applies `change` to the local log, which the caller last saw at `position`. Returns the log's new
-    /// position, or `None` if the local replica no longer leads in this epoch.
+    /// position, or `None` if the local replica no longer leads in the assigned leader epoch.
     fn apply_change(
         &self,
         logs: &dyn TargetLogs,
@@ -214,7 +228,8 @@ impl PartitionCopier {
         self.position(logs)
     }
 
-    /// Performs the work that needs only the local log, and returns the partition's next action.
+    /// Applies any pending truncation or log start change to the local log, and returns the partition's next
+    /// action: a request to the source, a wait, or nothing.
     pub(super) fn next_action(&mut self, now: Now, logs: &dyn TargetLogs) -> CopyAction {
         let Some(position) =
             self.position(logs).and_then(|position| self.apply_requested_truncation(now, logs, position))
@@ -313,8 +328,12 @@ impl PartitionCopier {
         CopyAction::Fetch(leader, self.fetch_partition(offset, self.last_epoch, PARTITION_BYTES_MAX), poll_at)
     }
 
-    /// Advances the local log start to the source's `start`, or with `--keep-longer` leaves a gap. Counts any
-    /// offsets that were missed. Returns `None` if the partition cannot fetch yet.
+    /// Advances the local log start to the source's log start offset `start`, and counts the offsets that the
+    /// source deleted before they were copied. Returns the log's new position, or `None` if the partition
+    /// cannot fetch yet.
+    ///
+    /// A mirror that retains records longer than its source (`--keep-longer`) keeps its records, and leaves a
+    /// gap instead. If a transaction is open before that gap, the partition stops.
     fn follow_start(
         &mut self,
         now: Now,
@@ -349,9 +368,12 @@ impl PartitionCopier {
         Some(position)
     }
 
-    /// With `--keep-longer`, the local log ends before a gap until a batch follows the gap. If the source has
-    /// no such batch, this appends an empty batch that moves the log end to the source's end. Otherwise the
+    /// Closes a gap at the end of the local log, which arises when the mirror retains records longer than the
+    /// source (`--keep-longer`) and the source deletes records before they are copied. If the source has no
+    /// batch after the gap, appends an empty batch that moves the log end to the source's end. Otherwise the
     /// copy would never catch up and could not be promoted.
+    ///
+    /// Returns the log's new position, or `None` if the local replica no longer leads.
     fn close_trailing_gap(&self, logs: &dyn TargetLogs, position: CopyPosition) -> Option<CopyPosition> {
         let is_source_empty = self.source.is_some_and(|source| source.end == self.gap_end);
         if position.end >= self.gap_end || !is_source_empty {
@@ -365,8 +387,12 @@ impl PartitionCopier {
         self.apply_change(logs, position, CopyChange::Append(vec![last]))
     }
 
-    /// Handles the source's metadata for the topic. `leader_and_epoch` is `None` if the metadata do not list
-    /// this partition.
+    /// Takes the partition's source leader and epoch from the source's metadata for the topic, so that the
+    /// source's offsets can be queried next. `leader_and_epoch` is `None` if the metadata do not list this
+    /// partition.
+    ///
+    /// Stops copying if the topic or partition was deleted or recreated, and backs off after an error or a
+    /// stale epoch. Does nothing unless the partition is waiting for metadata or has stopped.
     pub(super) fn handle_metadata(
         &mut self,
         now: Now,
@@ -404,7 +430,9 @@ impl PartitionCopier {
         (self.leader, self.source_epoch, self.stage) = (Some(leader), epoch, CopyStage::Measure);
     }
 
-    /// Handles the source's start and end offsets, and starts to compare the logs.
+    /// Stores the source partition's start and end offsets, and starts to compare the local log with the
+    /// source's log. Ignores the offsets if the partition is not waiting for them, they come from another
+    /// source leader epoch, or the local log has a write in flight.
     pub(super) fn handle_source_offsets(&mut self, now: Now, logs: &dyn TargetLogs, source: SourceLogStatus) {
         let position = self.position(logs).filter(|position| position.is_settled);
         let Some(position) = position.filter(|_| self.stage == CopyStage::Measure) else { return };
@@ -442,8 +470,10 @@ impl PartitionCopier {
         }
     }
 
-    /// Handles the response to a fetch from `offset` that was sent at `sent_at`. Returns the number of bytes
-    /// appended to the local log.
+    /// Processes one partition's data in the response to a fetch from `offset` that was sent at `sent_at`:
+    /// appends the batches to the local log, or uses the first batch to continue comparing the logs. An error
+    /// code causes a backoff, and a diverging epoch starts a search for the first differing offset. Returns the
+    /// number of bytes appended.
     pub(super) fn handle_fetch(
         &mut self,
         now: Now,
@@ -547,8 +577,10 @@ impl PartitionCopier {
         bytes
     }
 
-    /// Whether the source may have removed tombstones or transaction markers that were never copied: `batches`
-    /// show gaps from compaction, and the copy has lagged for longer than the source retains tombstones.
+    /// Whether the source may have removed tombstones or transaction markers that were never copied: `batches`,
+    /// fetched from offset `from`, show gaps from compaction, and the copy has lagged for longer than the
+    /// source retains tombstones. Always `false` if the topic is not compacted, or the operator has accepted
+    /// the risk.
     fn may_miss_tombstones(&self, now: Now, from: Offset, batches: &[StampedBatch]) -> bool {
         let (Some(limit_ms), Some(persisted_at)) =
             (self.desired.compacted_lag_limit_ms, self.desired.caught_up_at)
@@ -570,8 +602,9 @@ impl PartitionCopier {
         now.wall.ms_since(since) > limit_ms && batches.iter().any(has_gap)
     }
 
-    /// Updates the time at which the copy was last caught up. Under steady load the copy never reaches the
-    /// source's current end, so it counts as caught up as of the last source end offset that it has reached.
+    /// Updates the time at which the copy, which now ends at offset `end`, was last caught up. Under steady
+    /// load the copy never reaches the source's current end, so it counts as caught up as of the time of an
+    /// earlier source end offset that it has reached.
     fn record_progress(&mut self, end: Offset) {
         let Some(source) = self.source else { return };
         if let Some((_, at)) = self.catch_up_goal.take_if(|(goal, _)| end >= *goal) {
@@ -585,7 +618,8 @@ impl PartitionCopier {
     }
 
     /// Records that a fetch from offset `end`, sent at `sent_at`, returned nothing for this partition. A fetch
-    /// session omits unchanged partitions, so the copy was still caught up at that time.
+    /// session omits unchanged partitions, so a partition that is copying and has reached the source's end was
+    /// still caught up at that time.
     pub(super) fn handle_idle_fetch(&mut self, sent_at: Timestamp, end: Offset) {
         if self.stage == CopyStage::Copy
             && let Some(source) =

@@ -16,8 +16,9 @@ use highwater_core::security::{
 };
 use highwater_core::sorted::{SortedMap, SortedSet};
 
-/// The operations that remain denied when an ACL that denies all operations on a topic is copied without
-/// blocking producers.
+/// The operations that remain denied in the target when the source has an ACL that denies all operations on a
+/// topic. The mirror copies such an ACL as one ACL per operation in this list, so that producers can still
+/// write.
 const NON_WRITE_OPERATIONS: [Operation; 6] = [
     Operation::Read,
     Operation::Create,
@@ -36,7 +37,8 @@ enum TopicOrigin {
     Unrelated,
 }
 
-/// The origin of each non-internal topic in the target, by topic name.
+/// The target cluster's non-internal topics by name, each with whether it is being copied from the mirror's
+/// source, was promoted from it, or is unrelated to it.
 struct TargetTopics(SortedMap<String, TopicOrigin>);
 
 impl TargetTopics {
@@ -55,7 +57,8 @@ impl TargetTopics {
         Self(topics.map(|topic| (topic.name.to_string(), origin(topic.id))).collect())
     }
 
-    /// Returns the names of the topics with the given origin that `acl` applies to.
+    /// Returns the names of the target's topics that `acl` applies to and that have the given relation to the
+    /// source (copied, promoted or unrelated).
     fn covered_by(&self, acl: &Acl, origin: TopicOrigin) -> Vec<&str> {
         if acl.resource_type != ResourceType::Topic {
             return Vec::new();
@@ -90,8 +93,12 @@ fn is_fence(acl: &Acl) -> bool {
 }
 
 impl SyncDraft<'_> {
-    /// Plans the ACL changes that make the target follow the source. An ACL that was created in the target
-    /// stays, and a copied ACL that was deleted in the target is not recreated.
+    /// Plans the creation and removal of ACLs in the target so that they match `source_acls`, and reports the
+    /// differences that remain. `excluded` holds the source's ACLs that the operator has excluded.
+    ///
+    /// An ACL that was created in the target stays, and a copied ACL that was deleted in the target is not
+    /// recreated. Changes that would block migrating applications are not copied, and no ACL is removed after
+    /// the first promotion.
     pub(super) fn follow_acls(&mut self, source_acls: &SortedSet<Acl>, excluded: &SortedSet<Acl>) {
         let image = self.image().clone();
         let topics = TargetTopics::new(&image, &self.mirror.cluster_id);
@@ -144,8 +151,8 @@ impl SyncDraft<'_> {
         self.report_target_only_acls(source_acls, &topics);
     }
 
-    /// Adds a finding for each ACL that applies to copied topics but exists only in the target. Such an ACL may
-    /// remain from a deleted mirror or an earlier `--fence`.
+    /// Reports to the operator each ACL that applies to copied topics, but exists only in the target and was
+    /// not copied by this mirror. Such an ACL may remain from a deleted mirror or an earlier `promote --fence`.
     fn report_target_only_acls(&mut self, source_acls: &SortedSet<Acl>, topics: &TargetTopics) {
         let image = self.image().clone();
         for acl in image.security().acls.iter().filter(|acl| !source_acls.contains(*acl)) {
@@ -167,7 +174,8 @@ impl SyncDraft<'_> {
     }
 
     /// Returns the allow ACLs that stay in the target although the source removed them, because a producer of a
-    /// copied topic or a migrated consumer needs them. Adds a finding for each.
+    /// copied topic or a consumer that has migrated to the target needs them. Each ACL is narrowed to `Write`
+    /// or `Read`, and reported to the operator.
     fn retained_grants(
         &mut self,
         source_acls: &SortedSet<Acl>,
@@ -242,8 +250,8 @@ impl SyncDraft<'_> {
         }
     }
 
-    /// Returns the source's ACLs without the deny ACLs that would block applications in the target. Adds a
-    /// finding for each omitted ACL.
+    /// Returns the ACLs that the target should have: the source's ACLs, without the new deny ACLs (or their
+    /// write operations) that would block applications in the target. Reports each omission to the operator.
     fn desired_acls(
         &mut self,
         source_acls: &SortedSet<Acl>,
@@ -270,8 +278,9 @@ impl SyncDraft<'_> {
         desired
     }
 
-    /// Decides how much of a deny ACL to copy to the target. Returns the ACLs to create, and a finding if the
-    /// ACL is not copied in full.
+    /// Decides how much of a source's deny ACL to copy without blocking applications in the target. Returns the
+    /// ACLs to create, and a message for the operator if the ACL is not copied in full. `is_first_copy`
+    /// indicates that the mirror is copying the source's ACLs for the first time.
     fn evaluate_denial(
         &self,
         acl: &Acl,
@@ -325,8 +334,9 @@ impl SyncDraft<'_> {
         (parts, Some(finding))
     }
 
-    /// Adds findings for the cases in which the copied ACLs have a narrower or wider effect in the target than
-    /// at the source.
+    /// Reports to the operator where the copied ACLs may have an unexpected effect in the target: the target
+    /// has no authorizer, an ACL denies writes to mirror topics or also covers unrelated topics, or no ACL
+    /// allows writes to a mirror topic.
     fn report_acl_effects(&mut self, desired: &SortedSet<Acl>, topics: &TargetTopics) {
         let Some(authorizer) = Authorizer::from_config(self.context.static_config) else {
             let sentence = "This cluster has no authorizer, so it does not enforce the copied ACLs, and everybody can read \

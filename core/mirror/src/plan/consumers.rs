@@ -11,7 +11,9 @@ use highwater_core::sorted::{SortedMap, SortedSet};
 
 const WILDCARD_PRINCIPAL: &str = "User:*";
 
-/// Plans the metadata records that persist which groups consume which of the mirror's topics in the target.
+/// Plans the metadata records that persist which groups consume which of the mirror's topics in the target, so
+/// that the mirror does not copy ACL changes that would lock these consumers out. Returns at most `RECORDS_MAX`
+/// records per call.
 pub fn record_consumers(
     image: &MetadataImage,
     name: &str,
@@ -71,14 +73,16 @@ impl MigratedConsumers {
         Self(needs)
     }
 
-    /// Whether a migrated consumer needs `grant` for read access that none of the `others` ACLs provides.
+    /// Whether `grant` gives a consumer that has migrated to the target read access that none of the ACLs in
+    /// `others` provides.
     pub(super) fn is_grant_needed(&self, grant: &Acl, others: &SortedSet<Acl>) -> bool {
         let mut needs = self.0.iter().filter(|need| applies_to(grant, need));
         is_read_grant(grant)
             && needs.any(|need| !others.iter().any(|other| is_read_grant(other) && applies_to(other, need)))
     }
 
-    /// Whether the deny ACL would block a migrated consumer.
+    /// Whether the deny ACL would prevent a consumer that has migrated to the target from reading its group or
+    /// topics.
     pub(super) fn is_any_blocked_by(&self, denial: &Acl) -> bool {
         matches!(denial.operation, Operation::Read | Operation::Describe | Operation::All)
             && self.0.iter().any(|need| applies_to(denial, need))

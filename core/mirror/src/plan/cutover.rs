@@ -15,8 +15,9 @@ use highwater_core::ids::{TopicId, TopicPartition};
 use highwater_core::metadata::{MetadataImage, MirrorPhase, MirrorTopic, PartitionState, Record};
 use highwater_core::replica::PROMOTED_EPOCH_MIN;
 
-/// Returns the topics that `promote` applies to. A vendor's topic never stops growing, so it is included only
-/// if the operator has named it.
+/// Returns the topics that `promote` makes writable. If `scope` lists no topics, omits those that a vendor's
+/// own software writes, because they never stop growing, unless `--topics` names them. Rejects the scope if
+/// that leaves no topic.
 pub fn promotion_scope(
     image: &MetadataImage,
     scope: &MirrorScope,
@@ -40,7 +41,9 @@ pub fn promotion_scope(
     Ok(MirrorScope { mirror: scope.mirror.clone(), topics: names })
 }
 
-/// Plans the first step of `promote`, after which producers receive a retriable error from the topics.
+/// Plans the first step of `promote`, which moves the topics to the `Promoting` phase. Producers then receive a
+/// retriable error from them until they become writable. `fence_source` records that an ACL denies writes at
+/// the source. Rejects the request if a topic is paused or failing over.
 pub fn start_promotion(image: &MetadataImage, scope: &MirrorScope, fence_source: bool) -> MirrorPlanResult {
     let is_paused = find_mirror(image, &scope.mirror)?.is_paused;
     let mut records = Vec::new();
@@ -67,8 +70,9 @@ pub fn start_promotion(image: &MetadataImage, scope: &MirrorScope, fence_source:
     Ok((records, Vec::new()))
 }
 
-/// Plans the atomic promotion of all `topics`. If any topic is not ready, returns no records, and the messages
-/// list the reasons.
+/// Plans the second step of `promote`, which atomically makes all `topics` writable, given their end offsets at
+/// the source. Skips topics that are already promoted. If any other topic is not ready, returns no records, and
+/// the messages list the reasons.
 pub fn promote(
     image: &MetadataImage,
     topics: &[(TopicId, SourceEnds)],
@@ -87,8 +91,8 @@ pub fn promote(
     Ok((if blockers.is_empty() { records } else { Vec::new() }, blockers))
 }
 
-/// Plans the first step of `failover`: the leaders stop copying, so that they can report their final end
-/// offsets.
+/// Plans the first step of `failover`, which moves the topics to the `FailingOver` phase. Their leaders in the
+/// target then stop copying, so that they can report their final end offsets.
 pub fn start_failover(image: &MetadataImage, scope: &MirrorScope) -> MirrorPlanResult {
     let mut records = Vec::new();
     for (topic, mirror_topic) in topics_in_scope(image, scope)? {
@@ -102,8 +106,9 @@ pub fn start_failover(image: &MetadataImage, scope: &MirrorScope) -> MirrorPlanR
     Ok((records, Vec::new()))
 }
 
-/// Plans the second step of `failover`, which makes the topics writable and records the end offsets that the
-/// leaders reported.
+/// Plans the second step of `failover`, which makes the topics writable and records the end offset of each
+/// copied partition. That offset is unknown if the partition's current leader has not reported, or is still
+/// copying.
 pub fn fail_over(image: &MetadataImage, scope: &MirrorScope, reports: &PartitionReports) -> MirrorPlanResult {
     let mut records = Vec::new();
     for (topic, _) in topics_in_scope(image, scope)?
@@ -122,7 +127,7 @@ pub fn fail_over(image: &MetadataImage, scope: &MirrorScope, reports: &Partition
 }
 
 /// Plans the return of these topics to the `Copying` phase, because the command that started their promotion or
-/// failover was abandoned.
+/// failover was abandoned. Skips topics that are neither `Promoting` nor `FailingOver`.
 pub fn expire_cutover(image: &MetadataImage, topics: &[TopicId]) -> Vec<Record> {
     let mut records = Vec::new();
     for id in topics {

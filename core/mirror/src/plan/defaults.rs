@@ -7,8 +7,10 @@ use highwater_core::metadata::{
     ConfigResource, CopiedRule, MetadataImage, MirrorRecord, PlanContext, Record, SettingRule,
 };
 
-/// Plans the records that persist the target's defaults for the settings that delete records. If such a default
-/// has changed, each mirror topic that must not follow the change gets the old value as an explicit setting.
+/// Plans the metadata records that persist the target's current defaults for the settings that delete records,
+/// such as `retention.ms`, so that a later call detects a changed default. If the change must not apply to the
+/// mirror's topics, each topic that is still being copied and relies on the default gets the old value as an
+/// explicit setting.
 pub fn preserve_defaults(image: &MetadataImage, context: PlanContext<'_>, name: &str) -> Vec<Record> {
     let mut records = Vec::new();
     let Some(mirror) = image.mirrors().get(name) else { return records };

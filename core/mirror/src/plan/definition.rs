@@ -18,7 +18,9 @@ const DEFINITION_BYTES_MAX: usize = 1 << 20;
 const INTERVALS_MS: RangeInclusive<u32> = 100..=3_600_000;
 const RATE_MIN: u64 = 1024;
 
-/// Validates the name and definition of a `mirror create` request, before the controller contacts the source.
+/// Validates the name and definition of a `mirror create` request before the controller contacts the source.
+/// Also rejects the request if the cluster's feature level is too low, or the cluster already has `MIRRORS_MAX`
+/// other mirrors.
 pub fn check_definition(image: &MetadataImage, name: &str, mirror: &Mirror) -> Result<(), MirrorRejection> {
     let level = image.level(FORMAT_FEATURE);
     if level < FORMAT_MIRRORS {
@@ -46,7 +48,9 @@ pub fn check_definition(image: &MetadataImage, name: &str, mirror: &Mirror) -> R
     Err(MirrorRejection::invalid(reason))
 }
 
-/// Plans the creation of a mirror, or the update of the existing mirror with this name.
+/// Plans the creation of a mirror, or the update of the existing mirror with this name. Rejects an invalid
+/// definition, and an update that changes the source cluster or drops `--keep-longer`, which would delete
+/// records.
 pub fn create(image: &MetadataImage, name: &str, requested: &Mirror) -> MirrorPlanResult {
     check_definition(image, name, requested)?;
     let Some(existing) = image.mirrors().get(name) else {
@@ -83,8 +87,9 @@ pub fn create(image: &MetadataImage, name: &str, requested: &Mirror) -> MirrorPl
     Ok((records, vec![format!("The mirror {name} existed already, and has the new options now.")]))
 }
 
-/// Plans the record that sets a mirror's options, which must follow the records of [`create`]. Returns `None`
-/// if the options are unchanged.
+/// Plans the metadata record that sets a mirror's options, which must follow the records of [`create`]. Returns
+/// `None` if the options are unchanged. Rejects options that are too large, need a higher feature level, or
+/// enable tiering without an object store.
 pub fn set_options(
     image: &MetadataImage,
     context: PlanContext<'_>,
@@ -107,7 +112,9 @@ pub fn set_options(
     Ok(Some(record))
 }
 
-/// Plans the deletion of a mirror. Deleting an unknown mirror succeeds, so the command can be retried.
+/// Plans the deletion of a mirror. Topics that are already writable are kept. Topics that are still being
+/// copied are deleted if `delete_topics` is set, and otherwise cause a rejection. Deleting an unknown mirror
+/// succeeds, so the command can be retried.
 pub fn delete(image: &MetadataImage, name: &str, delete_topics: bool) -> MirrorPlanResult {
     if let Err(unknown) = find_mirror(image, name) {
         return Ok((Vec::new(), vec![unknown.message]));

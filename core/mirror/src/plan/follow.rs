@@ -1,5 +1,5 @@
-//! Compares the target with the source's catalog. Each difference produces either metadata records that remove
-//! it or a finding.
+//! Compares the target with the source's catalog: its topics, settings, ACLs and quotas. Each difference
+//! produces either metadata records that remove it or a finding for the operator.
 //!
 //! Each change passes the controller's usual validation, as if an operator had requested it.
 
@@ -19,11 +19,12 @@ use highwater_core::time::Timestamp;
 use highwater_protocol::messages::{CreatableTopic, CreateTopicsRequest};
 use std::sync::Arc;
 
-/// The maximum number of topics that one metadata batch creates. The next batch follows immediately.
+/// The maximum number of mirror topics that one batch of metadata records creates. The next batch follows
+/// immediately.
 pub const NEW_TOPICS_MAX: usize = 200;
 
-/// A metadata batch is closed once it has this many records, because the controller does nothing else while it
-/// plans.
+/// Planning stops adding changes to a batch of metadata records once the batch has this many records, because
+/// the controller does nothing else while it plans.
 pub(super) const RECORDS_MAX: usize = 5000;
 
 const TIERING: &str = "remote.storage.enable";
@@ -35,8 +36,9 @@ const TIERING_REMEDY: &str = "`highwater topic alter` sets its local.retention.b
 /// The topic in which Confluent's schema registry and Karapace store their schemas.
 const REGISTRY_TOPIC: &str = "_schemas";
 
-/// Plans one batch of metadata records that applies the source's catalog to the target. Call it again until it
-/// returns no records; the findings then list all remaining differences.
+/// Plans one batch of metadata records that gives the target the topics, settings, ACLs and quotas that
+/// `catalog` lists for the source. Commit the records and call it again until it returns none; the returned
+/// findings then list all remaining differences.
 ///
 /// `ids` must contain [`NEW_TOPICS_MAX`] fresh random topic ids.
 pub fn follow(
@@ -87,7 +89,8 @@ pub fn follow(
     (draft.records, merge_findings(draft.findings))
 }
 
-/// A batch of metadata records, and its findings, while `follow` plans it from the source's catalog.
+/// The working state of `follow` while it plans how to make the target match the source: the metadata records
+/// planned so far, and the differences to report to the operator.
 pub(super) struct SyncDraft<'a> {
     /// A scratch controller with the records planned so far applied, so that each change is validated against
     /// the earlier changes.
@@ -96,13 +99,15 @@ pub(super) struct SyncDraft<'a> {
     pub(super) name: &'a str,
     pub(super) mirror: &'a Mirror,
     pub(super) options: Arc<MirrorOptions>,
-    /// The rules (ACLs, quotas, group settings) that the mirror had copied before this batch.
+    /// This mirror's entries in the metadata before the current batch: the ACLs, quotas and group settings that
+    /// it has copied, and markers such as the groups that consume in the target.
     pub(super) copied: SortedSet<CopiedRule>,
-    /// The rules that other mirrors of the same source have copied. If such a rule is missing in the target, an
-    /// operator has removed it.
+    /// The ACLs, quotas and group settings that other mirrors of the same source have copied, and those
+    /// mirrors' markers. If such a copied item is missing in the target, an operator has removed it.
     pub(super) copied_by_siblings: SortedSet<CopiedRule>,
-    /// Whether the mirror only adds ACLs, quotas and group settings, as it does from the first promotion on.
-    /// Decommissioning the source must not revoke the permissions of applications that run in the target.
+    /// Whether the mirror only adds ACLs, quotas and group settings, and no longer changes or removes any, as
+    /// it does once its first topic has become writable. Decommissioning the source must not revoke the
+    /// permissions of applications that run in the target.
     pub(super) is_add_only: bool,
     pub(super) records: Vec<Record>,
     pub(super) findings: Vec<MirrorFinding>,
@@ -127,8 +132,8 @@ impl SyncDraft<'_> {
         Record::Mirror(MirrorRecord::Rule(self.name.to_owned(), rule, is_copied))
     }
 
-    /// Formats the text of a finding for a `difference` that a pause prevents from being copied, including the
-    /// command that resumes.
+    /// Formats the message for the operator about a `difference` from the source that is not copied because the
+    /// mirror or topic is paused. The message names the command that resumes copying.
     pub(super) fn paused_text(&self, difference: &str) -> String {
         format!("{difference}, and the copy is paused. `highwater mirror resume {}` goes on.", self.name)
     }
@@ -141,7 +146,9 @@ impl SyncDraft<'_> {
         format!("`highwater mirror create {} --exclude-topics TOPIC`", self.name)
     }
 
-    /// Plans the creation of the mirror topic for `source`, with the target's default replication factor.
+    /// Plans the creation of the mirror topic for `source`, with its settings and the target's default
+    /// replication factor, and consumes one id from `ids`. Does nothing if `ids` is empty. If the mirror is
+    /// paused or the controller rejects the topic, reports that to the operator instead.
     fn create_topic(&mut self, source: &SourceTopic, ids: &mut &[TopicId], now: Timestamp) {
         if self.mirror.is_paused {
             return self.add_topic_finding(
@@ -221,7 +228,8 @@ impl SyncDraft<'_> {
         self.follow_settings(source, topic, Some(&current), is_paused);
     }
 
-    /// Adds the finding for a source topic whose name belongs to a target topic that this mirror does not own.
+    /// Reports to the operator that a source topic is not copied because the target already has `topic`, which
+    /// has the same name and does not belong to this mirror.
     fn report_name_conflict(&mut self, topic: &Topic, mirror_topic: Option<&MirrorTopic>) {
         let name = &*topic.name;
         let mirror = mirror_topic.and_then(|mirror_topic| {
@@ -290,8 +298,8 @@ impl SyncDraft<'_> {
         }
     }
 
-    /// Plans replacing the mirror topic's settings. If the controller rejects them, adds a finding built from
-    /// `failure` and `remedy`, and returns `false`.
+    /// Plans replacing the mirror topic's settings, and returns `true`. If the controller rejects them, returns
+    /// `false` and reports its reason to the operator, between the texts `failure` and `remedy`.
     fn try_set_settings(
         &mut self,
         source: &SourceTopic,
@@ -316,8 +324,10 @@ impl SyncDraft<'_> {
         }
     }
 
-    /// Adds the catalog's own findings, and a finding for each mirror topic whose absence from the catalog they
-    /// do not explain, which means that the source has deleted it.
+    /// Reports to the operator the problems found while reading the source's `catalog`, except those about
+    /// promoted topics. Also reports each copied topic that the catalog lacks without such an explanation,
+    /// which means that the source has deleted it, and a `_schemas` topic that is copied without its schema
+    /// registry.
     fn report_catalog_findings(&mut self, catalog: &SourceCatalog) {
         let image = self.image().clone();
         let mirror_topic_named =

@@ -43,8 +43,8 @@ fn topic_record(id: TopicId, topic: MirrorTopic) -> Record {
     Record::Mirror(MirrorRecord::Topic(id, Some(Box::new(topic))))
 }
 
-/// Rejects the use of `feature` unless the cluster has feature level 7, at which all nodes support mirror
-/// options.
+/// Returns a rejection that names `feature` unless the cluster has level 7 of `highwater.metadata.version`, at
+/// which all nodes support `MirrorOptions` and the newer mirror commands.
 pub fn check_options_supported(image: &MetadataImage, feature: &str) -> Result<(), MirrorRejection> {
     if image.supports_mirror_options() {
         return Ok(());
@@ -96,8 +96,9 @@ pub fn topics_in_scope<'a>(
     Ok(indexes.into_iter().map(|index| all[index]).collect())
 }
 
-/// Returns the partition state with the same leader and both epochs increased by `jump + 1`. The partition
-/// epoch jumps too, because a jump of only the leader epoch signals a restore.
+/// Returns the partition state with the same leader, and with its leader epoch and partition epoch each
+/// increased by `jump + 1`. The partition epoch jumps too, because a jump of only the leader epoch signals a
+/// restore from a backup.
 fn with_bumped_epochs(state: &PartitionState, jump: i32) -> PartitionState {
     PartitionState {
         leader_epoch: LeaderEpoch(state.leader_epoch.0 + jump + 1),

@@ -36,14 +36,16 @@ pub fn pause(image: &MetadataImage, scope: &MirrorScope) -> MirrorPlanResult {
 /// The additional inputs for planning `resume --truncate`.
 #[derive(Clone, Copy, Debug)]
 pub struct TruncationContext<'a> {
-    /// The source's current catalog. A topic that was recreated at the source appears with its new id.
+    /// The source's current topics and settings. A topic that was recreated at the source appears with its new
+    /// id.
     pub catalog: &'a SourceCatalog,
     /// The current time, which becomes the start time of the new copy of a recreated topic.
     pub now: Timestamp,
 }
 
-/// Plans the end of a pause and another attempt for stopped partitions. `truncation` is `Some` for
-/// `resume --truncate`.
+/// Plans `mirror resume`, which ends a pause and makes stopped partitions try again. `truncation` is `Some` for
+/// `resume --truncate`, which also drops the copied records that prevent a partition from continuing. Rejects a
+/// scope that lists topics while the entire mirror is paused, and the truncation of a tiered topic.
 pub fn resume(
     image: &MetadataImage,
     scope: &MirrorScope,
@@ -112,8 +114,9 @@ pub fn resume(
     Ok((records, notes))
 }
 
-/// Appends to the `records` of [`resume`] an offset conflict for each group that has consumed records which the
-/// truncation drops. Returns a message for the operator if such groups exist.
+/// Appends to the `records` that [`resume`] planned a metadata record which marks the groups that have consumed
+/// records which the truncation drops, because such groups would skip new records. Returns a warning for the
+/// operator, or `None` if there are no such groups.
 pub fn record_truncation_conflicts(target: TargetOffsets<'_>, records: &mut Vec<Record>) -> Option<String> {
     let groups = target.truncated_groups(&target.image.replayed(records.iter()));
     if groups.is_empty() {

@@ -11,16 +11,20 @@ use highwater_core::metadata::{
     MetadataImage, MirrorRecord, MirrorTopic, MissedOffsets, PlanContext, Record, Topic,
 };
 
-/// How far, in milliseconds, the persisted catch-up time of a lagging topic may trail the time that its leaders
-/// report. `CAUGHT_UP_PERSIST_INTERVAL_MS` is the limit for a topic that does not lag.
+/// The metadata persist the time at which each mirror topic was last caught up with the source. For a lagging
+/// topic, that time is updated once it trails the leaders' reports by more than this many milliseconds.
 const LAGGING_PERSIST_INTERVAL_MS: i64 = 30_000;
+/// The metadata persist the time at which each mirror topic was last caught up with the source. For a topic
+/// that does not lag, that time is updated once it trails the leaders' reports by more than this many
+/// milliseconds.
 const CAUGHT_UP_PERSIST_INTERVAL_MS: i64 = 600_000;
 
-/// Plans the records that persist, for each mirror topic, the time at which it was last caught up, its missed
-/// offsets and its stopped partitions.
+/// Plans the metadata records that persist, for each topic that the mirror still copies, the time at which it
+/// was last caught up, the offsets that the source deleted before they were copied, and its stopped partitions.
+/// To limit metadata writes, the time is updated only at intervals.
 ///
-/// A new leader of a compacted topic uses that time to detect missed tombstones
-/// ([`crate::status::ParseError::Outdated`]), and the metrics use it too.
+/// A new leader of a compacted topic uses that time to detect missed tombstones ([`Stop::Outdated`]), and the
+/// metrics use it too.
 pub fn record_progress(
     image: &MetadataImage,
     context: PlanContext<'_>,
@@ -78,8 +82,8 @@ fn partition_report<'a>(
     reports.get(&TopicPartition { topic_id: topic.id, partition })
 }
 
-/// Returns the partitions of `topic` that have stopped and have not resumed copying since, each with its stop
-/// reason.
+/// Returns the partitions of `topic` whose copying has stopped and has not resumed since, each with the reason.
+/// Uses the persisted reason if the current leader reports neither a stop nor that it is copying.
 fn current_stops(
     image: &MetadataImage,
     topic: &Topic,
@@ -99,8 +103,8 @@ fn current_stops(
     stopped
 }
 
-/// Restores the persisted stop reasons in the reports of waiting or paused partitions, whose new leaders cannot
-/// query the source to detect the stop again.
+/// Changes the report of each waiting or paused partition to `Stopped` if its copying had stopped according to
+/// the metadata. A new leader in those states cannot query the source to detect the problem again.
 pub fn apply_persisted_stops(image: &MetadataImage, reports: &mut PartitionReports) {
     for (id, report) in reports.iter_mut() {
         let persisted = image.mirrors().stopped(id.topic_id).iter().find(|(index, _)| *index == id.partition);
@@ -139,8 +143,8 @@ pub fn missed_offsets(
     missed
 }
 
-/// Plans the records for `--accept-missed`, which resets the count of offsets that these topics have missed so
-/// far.
+/// Plans the metadata records for `--accept-missed`, with which the operator accepts the loss of the offsets
+/// that the source deleted before they were copied. Resets the count of such offsets for the topics in `scope`.
 pub fn accept_missed(
     image: &MetadataImage,
     scope: &MirrorScope,

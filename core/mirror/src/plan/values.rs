@@ -12,10 +12,11 @@ use highwater_protocol::messages::{
 
 const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
 
-/// Identifies a quota or group setting by its owner and its name.
+/// Identifies a quota or group setting by the client entity or group that it belongs to, and by its name.
 type ValueKey = (ValueOwner, String);
 
-/// A quota or group setting as the mirror last copied it, with the metadata rule that records the copy.
+/// The value of a quota or group setting as the mirror last copied it, with the `CopiedRule` that records the
+/// copy in the metadata.
 struct CopiedValue {
     value: String,
     rule: CopiedRule,
@@ -50,8 +51,8 @@ impl SyncDraft<'_> {
         }
     }
 
-    /// Adds a note for each share group whose dead-letter topic is an unpromoted mirror topic. If the group
-    /// migrates before that topic is promoted, it cannot write dead letters.
+    /// Reports to the operator each share group whose dead-letter topic is still being copied by a mirror. If
+    /// the group migrates before that topic is promoted (made writable), it cannot write dead letters.
     pub(super) fn report_dead_letter_topics(&mut self, catalog: &SourceCatalog) {
         for ((group, _), name) in
             catalog.group_settings.iter().flatten().filter(|((_, key), _)| key == DEAD_LETTER_TOPIC)
@@ -136,8 +137,9 @@ impl SyncDraft<'_> {
         self.findings.push(MirrorFinding::new(verdict, sentence));
     }
 
-    /// Plans the rule records that mark `value` as copied by the mirror, replacing the rule in `before`. `None`
-    /// marks no value as copied.
+    /// Plans the metadata records that mark `value` as the one that the mirror copied for a quota or group
+    /// setting, so that an operator's later change is recognised. They replace the earlier mark `before`; a
+    /// `value` of `None` only removes it. Plans nothing while the mirror is paused.
     fn record_copied_value(
         &mut self,
         (owner, name): &ValueKey,

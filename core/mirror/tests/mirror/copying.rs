@@ -216,7 +216,7 @@ fn a_corrupt_batch_stops_only_its_own_partition() {
 }
 
 /// Takes the source offline, appends four batches there and deletes all but the last, as retention would. Then
-/// lets the mirror resume.
+/// brings the source back online and runs the mirror, which has missed three batches.
 fn delete_before_copied(world: &mut MirrorFixture) {
     world.source.is_offline = true;
     world.run(20);

@@ -22,8 +22,8 @@ struct GroupFixture {
 }
 
 impl GroupFixture {
-    /// Creates a fixture whose mirror has copied 30 records. `is_active_in_target` indicates whether the group
-    /// consumes in the target.
+    /// Creates a test fixture for one consumer group, with a mirror that has copied 30 records.
+    /// `is_active_in_target` indicates whether the group consumes in the target.
     fn new(is_active_in_target: bool) -> Self {
         Self {
             world: caught_up_mirror(source_with_batches(1, 10)),
@@ -64,8 +64,9 @@ impl GroupFixture {
         ([group], [(GROUP.to_owned(), target_group)].into_iter().collect())
     }
 
-    /// Runs one comparison with the given committed offsets. Returns the offset to commit in the target and the
-    /// most severe verdict, if any.
+    /// Compares the group's offsets in source and target once, given these committed offsets. Returns the
+    /// offset that the mirror would commit in the target, if any, and the highest severity among the reported
+    /// differences, if any.
     fn compare(
         &mut self,
         source_offset: Option<i64>,

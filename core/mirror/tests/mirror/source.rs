@@ -93,8 +93,8 @@ impl ModelLog {
     }
 }
 
-/// A partition in the model's fetch session: its fetch parameters, and the log start and high watermark last
-/// sent to the mirror.
+/// A partition in the fetch session of the model source cluster: its fetch parameters, and the log start offset
+/// and high watermark last sent to the mirror, if any.
 type SessionPartition = (FetchPartition, Option<(i64, i64)>);
 
 #[derive(Default)]
@@ -104,7 +104,8 @@ pub(crate) struct ModelSource {
     pub(crate) logs: Vec<ModelLog>,
     pub(crate) is_offline: bool,
     pub(crate) has_fetch_sessions: bool,
-    /// The fetch session: the epoch that the next fetch must have, and the partitions by index.
+    /// The model source's only fetch session: the epoch that the next incremental fetch must have, and the
+    /// partitions by index.
     pub(crate) session: (i32, BTreeMap<i32, SessionPartition>),
 }
 

@@ -187,8 +187,8 @@ impl MirrorFixture {
         TopicPartition { topic_id: self.image.topic(TOPIC).unwrap().id, partition: PartitionIndex(index) }
     }
 
-    /// Applies a plan's records to the metadata, the replicas and the copier, as a node does. Returns the
-    /// plan's messages for the operator.
+    /// Applies a plan's metadata records to the target's metadata, its replicas and its `MirrorCopier`, as a
+    /// node does. Returns the plan's messages for the operator. Panics if the plan is a rejection.
     pub(crate) fn commit(&mut self, plan_result: MirrorPlanResult) -> Vec<String> {
         let (records, notes) = plan_result.unwrap();
         let before = std::mem::take(&mut self.image);
@@ -229,8 +229,9 @@ impl MirrorFixture {
         notes
     }
 
-    /// Plans and commits changes until the target matches `catalog`. Returns the remaining findings, each
-    /// prefixed with its verdict.
+    /// Plans and commits metadata changes until the target matches `catalog`, the source's topics, settings and
+    /// ACLs, as far as possible. Returns the remaining differences as text, each prefixed with its severity.
+    /// Panics if ten plans do not converge.
     pub(crate) fn follow(&mut self, catalog: &SourceCatalog) -> Vec<String> {
         for _ in 0..10 {
             self.id_batch_count += 1;
@@ -267,8 +268,8 @@ impl MirrorFixture {
         }
     }
 
-    /// Polls the copier, advances the clock by 10 ms, and delivers the source's responses. Returns the number
-    /// of requests.
+    /// Runs one round of copying: polls the `MirrorCopier` for requests, advances the clock by 10 ms, and
+    /// delivers the model source's responses. Returns the number of requests.
     pub(crate) fn step(&mut self) -> usize {
         let requests = self.copier.poll(time_at(self.now_ms), &self.replicas);
         let count = requests.len();
@@ -322,8 +323,8 @@ impl MirrorFixture {
         action(self.replicas.0.borrow_mut().get_mut(&PartitionIndex(index)).unwrap())
     }
 
-    /// Asserts that the copy of a partition has the same start offset, end offset and batch bytes as the
-    /// source, ignoring leader epochs.
+    /// Asserts that a partition is copying without lag, and that its copy has the same start offset, end offset
+    /// and batch bytes as the source, ignoring leader epochs.
     #[track_caller]
     pub(crate) fn assert_matches_source(&mut self, index: i32) {
         let (report, log) = (self.report(index), &self.source.logs[index as usize]);

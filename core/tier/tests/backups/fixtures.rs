@@ -25,11 +25,11 @@ pub(crate) const DELAY: Duration = Duration::from_millis(DELAY_MS as u64);
 
 #[derive(Debug, Default)]
 pub(crate) struct StoreFaults {
-    /// Listings omit the objects whose names contain this substring.
+    /// If set, the store's listings omit the objects whose names contain this substring.
     pub(crate) unlisted: Option<&'static str>,
     /// Whether a conditional PUT takes effect but returns an error, as if its response were lost.
     pub(crate) drop_put_responses: bool,
-    /// The store rejects the deletion of objects whose names contain this substring.
+    /// If set, the store rejects the deletion of objects whose names contain this substring.
     pub(crate) locked: Option<String>,
     /// The name and body of an object that another client writes just before the store handles the next DELETE.
     pub(crate) concurrent_write: Option<(String, Bytes)>,
@@ -84,7 +84,8 @@ impl Store for FaultyStore {
         self.objects.delete(name)
     }
 
-    /// Returns at most seven names per page, so that every caller must handle pagination.
+    /// Lists the objects under `prefix`, except those that an injected fault hides. Returns at most seven names
+    /// per page, so that every caller must handle pagination.
     fn list(&self, prefix: &str, after: Option<&str>) -> StoreFuture<Vec<ListedObject>> {
         let unlisted = self.faults.lock().unlisted;
         let page = run_ready(self.objects.list(prefix, after)).unwrap().into_iter();
@@ -98,8 +99,8 @@ pub(crate) const fn partition(topic: u8) -> TopicPartition {
     TopicPartition { topic_id: TopicId([topic; 16]), partition: PartitionIndex(0) }
 }
 
-/// An upload whose objects are in the store, but whose manifest pointer has not been proposed to the controller
-/// yet.
+/// An upload whose objects are in the object store, but which the metadata do not reference yet, because its
+/// new manifest has not been proposed to the controller.
 pub(crate) struct UncommittedUpload {
     pub(crate) partition: TopicPartition,
     pub(crate) pointer: ManifestPointer,
@@ -115,8 +116,9 @@ pub(crate) struct ModelCluster {
 }
 
 impl ModelCluster {
-    /// Creates a cluster that uses `store` but does not own it yet. All test clusters have the same cluster id,
-    /// and differ only in `mark`.
+    /// Creates a model cluster that uses `store` but has not taken ownership of it yet. All model clusters have
+    /// the same cluster id, so only `mark`, which is a random number in production, distinguishes them as
+    /// owners of a store.
     pub(crate) fn with_store(store: &Arc<FaultyStore>, mark: u64) -> Self {
         let image = MetadataImage::default().replayed(&[
             Record::Cluster { id: "east".to_owned() },
@@ -126,7 +128,7 @@ impl ModelCluster {
         Self { store: store.clone(), image, generation: 0, now: Timestamp(50 * DELAY_MS), object_count: 0 }
     }
 
-    /// Creates an empty store and a cluster that owns it in generation 0.
+    /// Creates an empty object store, and a model cluster that is its first owner (ownership generation 0).
     pub(crate) fn owning_new_store() -> Self {
         let mut cluster = Self::with_store(&Arc::default(), 1);
         cluster.take_ownership(0);
@@ -162,8 +164,8 @@ impl ModelCluster {
         self.image.replay(&Record::PartitionChange { partition: partition(topic), state });
     }
 
-    /// Writes a chunk and a manifest to the store without proposing the pointer. If `expire_older` is set, the
-    /// manifest drops all earlier chunks.
+    /// Uploads a new chunk of ten offsets for `topic` and a manifest that lists it, but does not commit the
+    /// manifest in the metadata. If `expire_older` is set, the manifest drops all earlier chunks.
     pub(crate) fn write_objects(&mut self, topic: u8, expire_older: bool) -> UncommittedUpload {
         let partition = partition(topic);
         let before = self.image.pointer(partition).copied().unwrap_or(ManifestPointer::NONE);
@@ -208,8 +210,8 @@ impl ModelCluster {
         }
     }
 
-    /// Commits the upload's manifest pointer if its leader epoch and version are current, as the controller
-    /// does. Otherwise does nothing.
+    /// Commits an upload in the metadata, as the controller does, if it was written in the partition's current
+    /// leader epoch and its pointer has the next version. Otherwise does nothing.
     pub(crate) fn propose(&mut self, UncommittedUpload { partition, pointer }: UncommittedUpload) {
         let epoch = self.image.partition(partition).map(|state| state.leader_epoch);
         let version = self.image.pointer(partition).map_or(0, |before| before.version);
@@ -235,8 +237,8 @@ impl ModelCluster {
         run_ready(backup::load(&*self.store, name)).unwrap().image
     }
 
-    /// Writes a hold object that protects the topic from garbage collection. This is the first step of
-    /// `restore --topic`.
+    /// Writes a `RestoreHold`, an empty object that protects the topic's objects from garbage collection while
+    /// the topic is being restored. This is the first step of `restore --topic`.
     pub(crate) fn write_hold(&self, topic: u8) {
         let hold =
             RestoreHold { generation: self.generation, metadata_offset: self.image.offset(), time: self.now };
@@ -268,7 +270,8 @@ impl ModelCluster {
         run_ready(garbage::collect(&*self.store, collection))
     }
 
-    /// Writes a metadata backup, advances the clock by the deletion delay, and runs garbage collection.
+    /// Writes a metadata backup, advances the clock by `DELAY` (the time for which unreferenced objects are
+    /// retained), and runs garbage collection.
     pub(crate) fn collect_garbage_after_delay(&mut self) -> CollectionSummary {
         self.back_up();
         self.advance_ms(DELAY_MS);
@@ -280,8 +283,8 @@ impl ModelCluster {
             .expect("every object that a pointer references exists")
     }
 
-    /// Returns the names of all objects that the manifest pointers in `image` reference. Panics if such an
-    /// object is missing.
+    /// Returns the names of all manifests, manifest pages and chunks that the metadata `image` references.
+    /// Panics if such an object is missing.
     pub(crate) fn referenced_objects(&self, image: &MetadataImage) -> SortedSet<String> {
         let mut names = SortedSet::new();
         for (partition, pointer) in image.pointers() {

@@ -11,7 +11,7 @@ use highwater_tier::names::{TOPICS_PREFIX, partition_prefix};
 use highwater_tier::ownership;
 use std::time::Duration;
 
-/// Returns a cluster whose topic 1 has completed `uploads` uploads.
+/// Returns a model cluster with one topic, number 1, which has committed `uploads` uploads to the object store.
 fn cluster_with_uploads(uploads: usize) -> ModelCluster {
     let mut cluster = ModelCluster::owning_new_store();
     cluster.create_topic(1);
@@ -192,16 +192,16 @@ fn a_restored_topic_survives_a_listing_that_misses_its_hold() {
     assert!(cluster.referenced_objects(&cluster.image).len() > cluster.referenced_objects(&chosen).len());
 }
 
-/// Applies random uploads, elections, topic deletions, restores, backups and garbage collections to a cluster.
-/// Each step selects one of the three newest topics.
+/// A test workload that applies random uploads, elections, topic deletions, restores, backups and garbage
+/// collections to a model cluster. Each step selects one of the three newest topics.
 struct RandomWorkload {
     cluster: ModelCluster,
     random: SplitMix64,
     schedule: BackupSchedule,
     topic_count: u8,
     uncommitted_uploads: Vec<UncommittedUpload>,
-    /// The restore in progress: the topic whose objects are on hold, the backup to restore from, and the
-    /// restore's deadline.
+    /// The topic restore in progress, if any: the topic's number, the metadata backup to restore from, and the
+    /// deadline by which the restore must finish.
     restore: Option<(u8, MetadataImage, Timestamp)>,
     restored_count: usize,
 }

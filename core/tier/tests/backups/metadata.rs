@@ -30,8 +30,8 @@ fn registration(epoch: i64, state: BrokerState) -> Record {
     Record::RegisterBroker { id: BrokerId(1), registration }
 }
 
-/// Returns a cluster whose metadata contain topics, manifest pointers, brokers, a setting, producer ids and a
-/// restore.
+/// Returns a model cluster with varied metadata to back up: topics with uploads, broker registrations, a topic
+/// setting, allocated producer ids and the record of an earlier restore.
 fn populated_cluster() -> ModelCluster {
     let mut cluster = ModelCluster::owning_new_store();
     for topic in [1, 2] {

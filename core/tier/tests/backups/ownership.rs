@@ -14,7 +14,8 @@ fn ownership_status(cluster: &ModelCluster, seen_generation: Option<u32>) -> Own
     )
 }
 
-/// Tries to establish the cluster's ownership of the store, as the cluster's active controller does.
+/// Tries to make `cluster` the owner of its object store, which permits it to write there, as the cluster's
+/// active controller does. Returns the resulting ownership status.
 fn establish(cluster: &ModelCluster) -> Result<OwnershipStatus, OwnershipError> {
     run_ready(ownership::establish(
         &*cluster.store,

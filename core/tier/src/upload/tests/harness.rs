@@ -66,8 +66,8 @@ fn build_with_one_record(mut builder: BatchBuilder) -> ValidBatch {
     builder.build()
 }
 
-/// Returns upload settings for a tiered topic, with two batches per chunk and two entries per manifest page.
-/// Local retention keeps only the active segment.
+/// Returns upload settings for a tiered topic, with two record batches per chunk (an uploaded object) and two
+/// entries per manifest page. Local retention keeps only the active segment.
 pub(super) fn tiered_settings() -> UploaderSettings {
     UploaderSettings {
         is_tiered: true,
@@ -153,14 +153,15 @@ pub(super) struct UploadHarness {
 }
 
 impl UploadHarness {
-    /// Creates a harness whose replica leads a new, empty partition.
+    /// Creates a test harness with an empty object store, and a replica that leads a new, empty partition.
     pub(super) fn leader(settings: UploaderSettings) -> Self {
         let mut rig = Self::open(settings, Arc::default(), MemoryLog::default(), ManifestPointer::NONE);
         rig.elect(0);
         rig
     }
 
-    /// Creates a harness by recovering a replica from `log`, as a node does at startup.
+    /// Creates a test harness by recovering a replica from `log`, as a node does at startup. `pointer` is the
+    /// metadata entry that describes the partition's uploaded records.
     fn open(
         settings: UploaderSettings,
         store: Arc<MemoryStore>,
@@ -194,8 +195,9 @@ impl UploadHarness {
         rig
     }
 
-    /// Creates another replica of the same partition from `log`. The new replica shares the object store and
-    /// starts with the current manifest pointer.
+    /// Creates a harness for another replica of the same partition, recovered from `log`. The new replica
+    /// shares this harness's object store and settings, and starts with the same metadata about the uploaded
+    /// records.
     pub(super) fn sibling(&self, log: MemoryLog) -> Self {
         Self::open(self.settings.clone(), self.store.clone(), log, self.pointer())
     }
@@ -278,6 +280,7 @@ impl UploadHarness {
     }
 
     /// Runs the uploader's tasks until the uploader is idle, and returns the conditions for its next run.
+    /// Panics if the uploader is still busy after a million tasks.
     pub(super) fn run(&mut self) -> UploaderWakeup {
         for _ in 0..1_000_000 {
             if let Some(idle) = self.step() {
@@ -287,7 +290,8 @@ impl UploadHarness {
         panic!("the uploader never becomes idle");
     }
 
-    /// Executes the uploader's next task. Returns `Some` if the uploader is idle instead.
+    /// Executes the uploader's next task and returns `None`. If the uploader is idle instead, returns the
+    /// conditions for its next run.
     pub(super) fn step(&mut self) -> Option<UploaderWakeup> {
         let local = UploaderContext {
             replica: &self.replica,
@@ -353,8 +357,8 @@ impl UploadHarness {
             .unwrap()
     }
 
-    /// Returns the footer of each chunk that is reachable from the manifest pointer, with the base offsets of
-    /// the chunk's batches.
+    /// Returns the footer of each chunk (an uploaded object of record batches) that the partition's current
+    /// manifest lists, with the base offsets of the chunk's batches. Panics if an object is missing or corrupt.
     pub(super) fn chunks(&self) -> Vec<(ChunkFooter, Vec<i64>)> {
         self.manifest().entries.iter().flat_map(|entry| self.chunks_under(entry)).collect()
     }
@@ -373,7 +377,7 @@ impl UploadHarness {
         vec![(footer, batches.map(|(header, _)| header.base_offset.0).collect())]
     }
 
-    /// Returns the base offsets of all uploaded batches that are reachable from the manifest pointer.
+    /// Returns the base offsets of all uploaded batches that the partition's current manifest references.
     pub(super) fn uploaded_offsets(&self) -> Vec<i64> {
         self.chunks().into_iter().flat_map(|(_, offsets)| offsets).collect()
     }

@@ -25,7 +25,8 @@ fn offsets(range: std::ops::Range<i64>) -> Vec<i64> {
     range.collect()
 }
 
-/// Returns a leader that has uploaded ten records, of which only the last two remain on its local disk.
+/// Returns a test harness whose leader has uploaded ten records to the object store. Only the last two records
+/// remain on its local disk.
 fn leader_with_ten_uploaded_records() -> UploadHarness {
     let mut rig = UploadHarness::leader(tiered_settings());
     rig.produce_records(10);
