@@ -35,13 +35,14 @@ use tokio::sync::watch;
 pub struct MembershipSetup {
     /// The node's id.
     pub id: BrokerId,
-    /// The random id that identifies this process among the node's incarnations.
+    /// The random id that distinguishes this process from earlier and later runs of the same node.
     pub incarnation: [u8; 16],
     /// The registration request that describes this broker to the controller.
     pub registration: RegisterBroker,
     /// The timing of heartbeats and other requests to the controller.
     pub config: LifecycleConfig,
-    /// The broker epoch, if this node is the cluster's only node and has already registered itself.
+    /// The broker epoch, if this node is the cluster's only node and has already registered itself. `None` if
+    /// the broker has yet to register through the active controller.
     pub epoch: Option<BrokerEpoch>,
     /// Whether the node has the broker role. A node without that role never registers.
     pub is_broker: bool,
@@ -67,7 +68,8 @@ pub struct BrokerMembership {
     cell: CellLock<MembershipState>,
     registration_state: watch::Sender<RegistrationState>,
     producer_ids: ProducerIdPool,
-    /// The settings of this node that the cluster overrides, as of the last warning to the operator.
+    /// The settings in this node's configuration that the cluster overrides, as of the last metadata update.
+    /// They are remembered so that each one causes only one warning.
     overridden: Mutex<Vec<OverriddenSetting>>,
     shell: Arc<PartitionShell>,
     view: Arc<NodeView>,
@@ -86,8 +88,8 @@ impl fmt::Debug for BrokerMembership {
 }
 
 impl BrokerMembership {
-    /// Creates the membership of a process that has just started. It sends nothing until it learns of an active
-    /// controller.
+    /// Creates the component that registers this process with the controller and sends its heartbeats, and
+    /// subscribes it to the controller's replies. It sends nothing until it learns of an active controller.
     pub fn new(
         setup: MembershipSetup,
         shell: Arc<PartitionShell>,
@@ -151,8 +153,8 @@ impl BrokerMembership {
         *self.registration_state.borrow()
     }
 
-    /// Whether this broker holds its lease: the controller cannot have moved its leaderships to other brokers
-    /// because of missed heartbeats or a stalled disk.
+    /// Whether this broker holds its lease, which guarantees that the controller has not moved its leaderships
+    /// to other brokers because of missed heartbeats. Always `false` while the node's disk is stalled.
     pub fn has_lease(&self) -> bool {
         let now = self.shell.control_clock().mono();
         let is_disk_stalled = self.data_dir.spare_space().in_flight_ops().is_stalling_node();
@@ -164,13 +166,16 @@ impl BrokerMembership {
         self.registration_state.subscribe()
     }
 
-    /// Handles a possible change of the active controller.
+    /// Passes the current active controller, which may have changed, to the registration state machine as the
+    /// destination of its requests. Does nothing while this broker is self-registered and alone in the cluster.
     pub fn controller_changed(&self) {
         let controller = self.controller.active_controller();
         self.drive(|state| state.uses_controller, LifecycleInput::ControllerChanged(controller));
     }
 
-    /// Handles newly applied metadata. `image` is the result of applying them.
+    /// Updates the broker's registration after new metadata was applied, resulting in `image`. Passes the
+    /// applied offset and the active controller to the registration state machine, replaces producer ids that
+    /// have become unusable, and warns about local settings that the cluster overrides.
     pub fn metadata_applied(&self, image: &MetadataImage) {
         let is_standalone = is_only_broker(image, self.id);
         let offset = image.offset();
@@ -206,7 +211,8 @@ impl BrokerMembership {
         }
     }
 
-    /// Makes this membership the channel through which local leaders send ISR changes to the controller.
+    /// Installs `self` as the [`IsrChannel`] through which this broker's partition leaders send ISR changes to
+    /// the controller.
     pub(crate) fn register_as_isr_channel(&self) {
         self.replication.set_isr_channel(self.me.clone());
     }
@@ -216,7 +222,8 @@ impl BrokerMembership {
         &self.producer_ids
     }
 
-    /// Requests the next block of producer ids from the controller if the pool is running low.
+    /// Requests the next block of producer ids from the controller, if this node's unassigned ids are running
+    /// low and no request is pending.
     pub(crate) fn refill_producer_ids(&self) {
         if !self.producer_ids.take_refill_request() {
             return;
@@ -244,8 +251,8 @@ impl BrokerMembership {
         self.drive(|_| true, LifecycleInput::Health { partition, is_failed: true });
     }
 
-    /// Reports to the controller that a replica whose log had failed was recreated. The replica may rejoin the
-    /// ISR once it has caught up.
+    /// Reports to the controller that a replica whose log had failed was recreated or reopened. The replica may
+    /// rejoin the ISR once it has caught up.
     pub(crate) fn log_repaired(&self, partition: TopicPartition) {
         self.drive(|_| true, LifecycleInput::Health { partition, is_failed: false });
     }
@@ -254,26 +261,27 @@ impl BrokerMembership {
     /// arrived.
     pub(crate) fn report_disk(&self, report: DiskReport) {
         let Some(to) = self.controller.active_controller() else { return };
-        // The machine numbers its requests from 1, so it does not mistake the reply to request 0 for one of its
-        // own.
+        // The lifecycle machine numbers its requests from 1, so it does not mistake the reply to request 0 for
+        // one of its own.
         let body = BrokerRequestBody::DiskHealth(report);
         let request = BrokerRequest { incarnation: self.incarnation, correlation: 0, body };
         self.apply_effect(LifecycleEffect::Send { to, request });
     }
 
-    /// Tells the lifecycle machine that this node no longer hosts a replica of `partition`.
+    /// Notifies the registration state machine, which reports failed logs to the controller, that this node no
+    /// longer hosts a replica of `partition`.
     pub(crate) fn replica_removed(&self, partition: TopicPartition) {
         self.drive(|_| true, LifecycleInput::Removed(partition));
     }
 
-    /// Whether this node is a broker in a cluster with other brokers, to which it can hand over its
-    /// leaderships.
+    /// Whether this broker can hand over its leaderships in a controlled shutdown. `false` without the broker
+    /// role, and for a self-registered broker that has been alone in its cluster since it started.
     pub(crate) fn can_hand_over(&self) -> bool {
         self.is_broker && self.cell.lock().is_ok_and(|state| state.uses_controller)
     }
 
-    /// Performs a controlled shutdown. Returns when other brokers have taken over this broker's leaderships, or
-    /// after `timeout`.
+    /// Performs a controlled shutdown. Returns when other brokers have taken over this broker's leaderships,
+    /// when the broker is unregistered, or after `timeout`. Returns at once if `can_hand_over` is `false`.
     pub async fn leave(&self, timeout: Duration) {
         if !self.can_hand_over() {
             return;
@@ -294,8 +302,9 @@ impl BrokerMembership {
         }
     }
 
-    /// Passes an input to the lifecycle machine if `should_handle` returns `true`, and applies the resulting
-    /// effects.
+    /// Passes `input` to the registration state machine ([`BrokerLifecycle`]) if `should_handle` returns
+    /// `true`, and carries out the resulting effects after unlocking. Does nothing on a node without the broker
+    /// role.
     fn drive(&self, should_handle: impl FnOnce(&mut MembershipState) -> bool, input: LifecycleInput) {
         if !self.is_broker {
             return;
@@ -321,7 +330,8 @@ impl BrokerMembership {
         }
     }
 
-    /// Applies the lifecycle machine's effects. Must be called without the lock.
+    /// Carries out the actions that the registration state machine has requested, such as sending a request.
+    /// The caller must not hold the lock `cell`.
     fn apply_effects(&self, effects: Vec<LifecycleEffect>) {
         for effect in effects {
             self.apply_effect(effect);
@@ -401,7 +411,8 @@ pub(crate) fn persist_broker_epoch(data_dir: &DataDir, epoch: BrokerEpoch) {
 }
 
 impl BrokerMembership {
-    /// Proposes a new manifest pointer for a partition to the controller. The proposal may be lost.
+    /// Proposes to the controller that a partition's metadata point to a new manifest, the object that lists
+    /// the partition's data in tiered storage. The proposal may be lost.
     pub(crate) fn propose_pointer(&self, proposal: PointerProposal) {
         // The only broker of a cluster is itself the controller, so it submits the change directly.
         let is_standalone = self.cell.lock().is_ok_and(|state| !state.uses_controller);

@@ -1,7 +1,7 @@
 //! Broker registration with the active controller: liveness, eligibility for leadership, and the changes that
 //! leaders request.
 //!
-//! The module has two cells:
+//! The module has two cells (state machines, each behind its own lock):
 //!
 //! - [`BrokerMembership`] is the broker's side. It drives the machine in `core::registration`, which sends
 //!   requests to the current active controller.
@@ -11,8 +11,8 @@
 //! Both run on the control runtime. A node sends itself the same frames as it sends to other nodes.
 //! `core::metadata::peer` defines the messages.
 //!
-//! The only node of a cluster needs no messages: it registers itself in the metadata flush at its start, and
-//! both cells stay idle until another broker registers.
+//! The only node of a cluster needs no messages: it registers itself by writing to the metadata log at startup,
+//! and both cells stay idle until another broker registers.
 
 mod membership;
 pub mod producer_ids;

@@ -16,9 +16,9 @@ pub struct ProducerIdPool {
 
 #[derive(Debug, Default)]
 struct ProducerIdPoolState {
-    /// The next id and the exclusive end of each block.
+    /// The reserved blocks of producer ids, oldest first, each as its next unassigned id and its exclusive end.
     blocks: VecDeque<(i64, i64)>,
-    /// The lowest usable producer id. Blocks below it are discarded.
+    /// The lowest usable producer id. A block whose next id is lower is discarded entirely.
     floor: i64,
     is_refill_pending: bool,
 }
@@ -41,8 +41,8 @@ impl ProducerIdPool {
         Some(ProducerId(id))
     }
 
-    /// Discards the blocks below `floor`, including blocks that arrive later. Returns whether any block was
-    /// discarded now.
+    /// Discards each block of producer ids whose next id is below `floor`, and rejects such blocks when they
+    /// arrive later. Returns whether this call discarded any block.
     pub(crate) fn discard_below(&self, floor: ProducerId) -> bool {
         let mut state = self.state.lock();
         let blocks = state.blocks.len();
@@ -51,7 +51,8 @@ impl ProducerIdPool {
         state.blocks.len() < blocks
     }
 
-    /// Returns whether the caller must request a block from the controller now. Returns `true` only once until
+    /// Returns whether the caller must request a block of producer ids from the controller, because fewer than
+    /// `REFILL_THRESHOLD` remain. After returning `true`, it returns `false` until
     /// [`ProducerIdPool::complete_refill`] is called.
     pub(crate) fn take_refill_request(&self) -> bool {
         let mut state = self.state.lock();
@@ -61,8 +62,8 @@ impl ProducerIdPool {
         needs_block
     }
 
-    /// Completes the pending refill with the controller's block, or with `None` if the controller rejected the
-    /// request.
+    /// Ends the pending request for producer ids, and adds the controller's `block` to the pool unless it
+    /// starts below the lowest usable id. `None` means that the controller rejected the request.
     pub fn complete_refill(&self, block: Option<ProducerIdBlock>) {
         let mut state = self.state.lock();
         state.is_refill_pending = false;

@@ -1,8 +1,9 @@
 //! The controller's side of registration. [`BrokerRegistrar`] replies to brokers' requests and fences brokers
 //! whose sessions expire.
 //!
-//! Sessions and replies are based on the committed metadata, not on the node's view. The view waits for the
-//! disk, so it may still show a fenced broker as active, and that broker would then be granted a lease.
+//! Sessions and replies are based on the committed metadata, not on the image that `NodeView` publishes. That
+//! image waits for the disk, so it may still show a fenced broker as active, and that broker would then be
+//! granted a lease.
 
 use super::report;
 use super::{is_only_broker, peer_address};
@@ -54,8 +55,8 @@ impl fmt::Debug for BrokerRegistrar {
 }
 
 impl BrokerRegistrar {
-    /// Creates the registrar and registers it with the peers. It registers no broker until this node is the
-    /// active controller.
+    /// Creates the controller's handler of broker registrations, and subscribes it to brokers' requests and to
+    /// events of peer connections. It registers no broker until this node is the active controller.
     pub(crate) fn new(
         shell: Arc<PartitionShell>,
         view: Arc<NodeView>,
@@ -78,8 +79,9 @@ impl BrokerRegistrar {
         registrar
     }
 
-    /// Handles a possible change of the active controller. Starts new sessions for all brokers if this node
-    /// became active, and ends them if it no longer is.
+    /// Starts or ends the tracking of broker sessions after a possible change of controller or brokers.
+    /// Sessions are tracked while this node is the active controller and another broker is registered. When
+    /// tracking starts, every broker gets a new session and elections are re-evaluated.
     pub(crate) fn controller_changed(&self) {
         // The order matters: the metadata of an active controller include everything that its predecessors
         // committed.
@@ -114,8 +116,8 @@ impl BrokerRegistrar {
         }
     }
 
-    /// Handles the `committed` metadata that were applied to the image `before`: updates peer addresses and
-    /// session timeouts, and logs failures and elections.
+    /// Updates peer addresses and broker sessions after `committed` was applied to the metadata image `before`.
+    /// On the active controller, also logs replica failures and leader elections.
     pub(crate) fn metadata_applied(&self, before: &MetadataImage, committed: &CommittedMetadata) {
         for record in &committed.records {
             match record {
@@ -249,9 +251,10 @@ impl BrokerRegistrar {
         );
     }
 
-    /// Makes the controller re-evaluate elections under the current settings. A leader commits nothing while a
-    /// partition has an eligible leader replica (ELR), so no replica may stay eligible because of outdated
-    /// settings.
+    /// Makes the controller re-evaluate the leaders and eligible leader replicas (ELR) of all partitions under
+    /// the current settings. A partition should have an ELR only while its ISR is below `min.insync.replicas`
+    /// and its leader commits nothing, so an ELR that was decided under outdated settings could lack committed
+    /// records.
     fn reconsider_elections(&self) {
         let context = self.view.plan_context();
         self.controller.submit(|controller| controller.plan_reconsider_elections(context), |_| {});
@@ -295,7 +298,8 @@ impl FrameHandler for BrokerRegistrar {
                 return tracing::warn!(broker = from.id.0, %error, "dropping a broker's request that cannot be decoded");
             }
         };
-        // A request from an earlier incarnation of the node says nothing about the current incarnation (CQ-10).
+        // Drop a request that an earlier process of the sending node created: it is no evidence that the
+        // current process is alive (CQ-10).
         if request.incarnation != from.incarnation {
             return tracing::warn!(
                 broker = from.id.0,

@@ -7,12 +7,13 @@ use highwater_core::planted;
 use highwater_core::sorted::SortedMap;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// The maximum number of leader changes in one commit that are logged individually. If there are more, a
-/// summary line follows.
+/// The maximum number of clean leader changes in one metadata commit that are logged individually. If there are
+/// more, a summary line follows. Unclean elections are always logged.
 const LOGGED_ELECTIONS_MAX: usize = 20;
 
-/// Logs the leader changes in `committed`, which was applied to the image `before`. A lagging node commits many
-/// changes at once, so each change is compared with the partition's preceding state rather than with the image.
+/// Logs the leader changes in `committed`, which was applied to the image `before`, and counts unclean
+/// elections in `counters`. A lagging node commits many changes at once, so each change is compared with the
+/// partition's preceding state rather than with the image.
 pub(super) fn log_elections(before: &MetadataImage, committed: &CommittedMetadata, counters: &NodeCounters) {
     let (mut elected, mut leaderless, mut changed) = (0usize, 0usize, 0usize);
     let mut newest: SortedMap<TopicPartition, &PartitionState> = SortedMap::new();

@@ -29,7 +29,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use updater::{LogOpenStats, ReplicaUpdater};
 
-/// Manages the replicas that this broker hosts. See the [module](self).
+/// The partition replicas that this broker hosts. Opens, configures, repairs and deletes them as metadata
+/// records are committed.
 #[derive(Debug)]
 pub(crate) struct LocalReplicas {
     shell: Arc<PartitionShell>,
@@ -44,7 +45,7 @@ pub(crate) struct LocalReplicas {
 }
 
 impl LocalReplicas {
-    /// Creates the set without opening any log; see [`LocalReplicas::start`].
+    /// Creates the broker's set of local replicas without opening any log; see [`LocalReplicas::start`].
     pub(crate) fn new(
         shell: Arc<PartitionShell>,
         view: Arc<NodeView>,
@@ -66,8 +67,9 @@ impl LocalReplicas {
         }
     }
 
-    /// Opens the local logs if the metadata already contains this process's registration. Otherwise
-    /// [`LocalReplicas::apply_metadata`] opens them once the metadata has caught up.
+    /// Opens the local logs at startup if the metadata already contains this process's registration. Otherwise
+    /// [`LocalReplicas::apply_metadata`] opens them once the metadata has caught up. A node without the broker
+    /// role opens no logs.
     pub(crate) fn start(&self) -> Result<(), LogError> {
         match self.membership.is_broker() {
             true if self.membership.is_registered_in(&self.view.image()) => self.open_all(),
@@ -87,13 +89,13 @@ impl LocalReplicas {
         Ok(())
     }
 
-    /// Whether the logs are open. A broker opens them only after the metadata contains this process's
-    /// registration.
+    /// Whether the local partition logs have been opened and recovered. A broker opens them only after the
+    /// metadata contains this process's registration.
     pub(crate) fn is_open(&self) -> bool {
         self.is_open.load(Ordering::Acquire)
     }
 
-    /// Records that every local log has been recovered.
+    /// Records that every local log has been recovered, so that `is_open` returns `true`.
     fn mark_open(&self) {
         self.data_dir.recovery_points().mark_logs_recovered();
         self.is_open.store(true, Ordering::Release);
@@ -162,7 +164,8 @@ impl LocalReplicas {
     }
 
     /// Deletes the log directories whose topic was deleted or whose replica was reassigned to other brokers. A
-    /// failed deletion is logged and does not prevent startup.
+    /// failed deletion is logged and does not prevent startup; only a failure to list the directories is
+    /// returned.
     fn delete_stray_logs(&self, image: &MetadataImage) -> Result<(), LogError> {
         let (mut reassigned, mut deleted) = (PartitionSummary::default(), PartitionSummary::default());
         for log_dir in self.data_dir.logs()? {
@@ -193,9 +196,9 @@ impl LocalReplicas {
         Ok(())
     }
 
-    /// Repairs the stored topic id of a log directory if it is damaged and the image assigns that partition to
-    /// this broker. Returns `true` if the directory must be kept, although its topic id did not match the
-    /// image.
+    /// Repairs the stored topic id of a log directory if it is damaged and `image` assigns that partition to
+    /// this broker. Returns `true` if the id was repaired or could not be checked, so that the directory must
+    /// not be deleted as a stray.
     fn try_repair_topic_id(&self, image: &MetadataImage, log_dir: &LogDirEntry) -> bool {
         let Some(topic) = image.topic(&log_dir.topic) else { return false };
         let id = TopicPartition { topic_id: topic.id, partition: log_dir.partition };
@@ -210,8 +213,9 @@ impl LocalReplicas {
         })
     }
 
-    /// Opens or creates a replica's log and adds it to the partition table. If that fails, the replica is added
-    /// as offline or corrupt, and the failure is reported to the controller.
+    /// Opens or creates a replica's log and adds it to the partition table. A corrupt log is opened without its
+    /// damaged records if no other broker has a complete copy. If opening fails, the replica is added as
+    /// offline or corrupt, and the failure is reported to the controller.
     fn open_replica(
         &self,
         topic: &Topic,
@@ -317,7 +321,7 @@ impl LocalReplicas {
                 && state.leader == Some(self.view.id())
                 && state.replicas.len() > 1
             {
-                // Ignore the error: a cell that has panicked no longer acts as leader.
+                // Ignore the error: a partition that has panicked no longer acts as leader.
                 let _ = partition.set_inactive_brokers(image.inactive_replicas(partition.id(), state));
             }
         }
@@ -359,7 +363,8 @@ impl LocalReplicas {
         }
     }
 
-    /// Stops a replica and schedules the deletion of its log directory.
+    /// Stops a replica and, if its log is open, schedules the deletion of the log directory. Also forgets the
+    /// replica's checkpoint and health status.
     fn remove_replica(&self, topic: &str, id: TopicPartition, entry: PartitionEntry) {
         if let PartitionEntry::Online(partition) | PartitionEntry::Corrupt(_, Some(partition)) = entry {
             partition.remove();

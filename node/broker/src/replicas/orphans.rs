@@ -17,8 +17,9 @@ use std::io;
 use std::path::PathBuf;
 
 impl LocalReplicas {
-    /// Reconciles the local logs with the first image of a recovered quorum. Must run before the broker acts on
-    /// that image.
+    /// Reconciles the local logs with `image`, the first metadata after a lost controller quorum was recovered,
+    /// which may be out of date. Marks missing logs as damaged, and sets aside logs that `image` does not
+    /// assign to this broker. Must run before the broker acts on `image`.
     pub(crate) fn reconcile_after_quorum_recovery(&self, image: &MetadataImage) -> Result<(), LogError> {
         // Skip this for a new disk: it has deleted no replica, and its registration already reports that it is
         // empty.
@@ -30,11 +31,12 @@ impl LocalReplicas {
         self.retain_orphan_logs(image)
     }
 
-    /// Marks each replica as damaged that is in the ELR but has no log directory, by giving it a recovery point
-    /// at offset 1.
+    /// Marks each local replica that is in the ELR but has no log directory as damaged. It creates an empty
+    /// directory with a recovery point at offset 1, so that recovery finds a flushed record missing.
     ///
-    /// Otherwise an empty log could replace one that was reassigned, become leader, and make the complete
-    /// replicas follow it. A damaged replica leads only if no other replica is complete.
+    /// The broker may have deleted the log after a reassignment that the recovered metadata lacks. Without the
+    /// mark, the empty replacement could become leader and make the complete replicas follow it. A damaged
+    /// replica leads only if no other replica is complete.
     fn mark_missing_logs_damaged(&self, image: &MetadataImage) -> Result<(), LogError> {
         let (local_id, disk) = (self.view.id(), &self.data_dir.context().disk);
         for topic in image.topics() {
@@ -74,7 +76,8 @@ impl LocalReplicas {
         Ok(())
     }
 
-    /// Stops an orphan replica and renames its directory. Returns the new path.
+    /// Stops a replica that the recovered metadata does not assign to this broker, and renames its directory so
+    /// that the operator can still read the records. Returns the new path.
     fn set_orphan_aside(&self, topic: &str, id: TopicPartition) -> Result<PathBuf, LogError> {
         let entry = self.view.partition_table().remove(id);
         self.checkpoints.remove(id);

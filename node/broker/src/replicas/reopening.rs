@@ -26,9 +26,10 @@ pub(super) struct ReopenedLogs {
 }
 
 impl LocalReplicas {
-    /// Reopens the logs that failed on a full disk, if there is free space again. The last complete replica of
-    /// a partition is reopened even without free space, so that it stays readable. Runs on the worker that
-    /// applies metadata.
+    /// Reopens the logs that failed on a full disk, if there is free space again. A replica that is still in
+    /// the ISR or ELR gets one attempt even without free space, so that its partition stays readable. Unless
+    /// this is the only broker, a log is reopened only after the controller has committed its failure. Runs on
+    /// the worker that applies metadata.
     pub(crate) fn reopen_disk_full_logs(&self) {
         let (image, local_id) = (self.view.image(), self.view.id());
         let has_free_space = self.data_dir.spare_space().has_free_space();
@@ -68,8 +69,8 @@ impl LocalReplicas {
         }
     }
 
-    /// Returns the health reports to send to the controller for reopened logs that the metadata still lists as
-    /// failed.
+    /// Returns the health reports to send to the controller for logs that were reopened after a full disk and
+    /// that the metadata still lists as failed. Returns at most `REPORTED_LOGS_MAX` reports.
     pub(crate) fn pending_health_reports(&self, image: &MetadataImage) -> Vec<ReplicaHealth> {
         let mut reopened = self.reopened.lock();
         reopened.unreported.retain(|id, report| image.reopened_report(*id, self.view.id()) == Some(*report));

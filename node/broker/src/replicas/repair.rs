@@ -21,7 +21,9 @@ use highwater_core::ids::{BrokerId, TopicPartition};
 use highwater_core::metadata::{MetadataImage, ReplicaHost, Topic};
 
 impl LocalReplicas {
-    /// Recreates each corrupt replica that has left the ISR and ELR and has a leader to fetch from.
+    /// Recreates each corrupt replica whose failure the controller has committed, that has left the ISR and
+    /// ELR, and that has a leader to fetch from. Does nothing until `image` contains this process's
+    /// registration.
     pub(super) fn repair_corrupt_replicas(&self, image: &MetadataImage) {
         for id in self.view.partition_table().corrupt_partitions() {
             let leader =
@@ -73,8 +75,8 @@ impl LocalReplicas {
         self.reopen_replica(image, topic, id);
     }
 
-    /// Opens a replica in place of a failed one and gives it its role. Returns whether the replica is now
-    /// online.
+    /// Opens a replica in place of a failed one, reports the repair to the controller, and makes the replica
+    /// leader or follower according to `image`. Returns whether the replica is now online.
     pub(super) fn reopen_replica(&self, image: &MetadataImage, topic: &Topic, id: TopicPartition) -> bool {
         let config = self.view.topic_config(image, topic.id);
         self.open_replica(topic, id, &config, &mut LogOpenStats::default());

@@ -59,7 +59,8 @@ impl<'a> ReplicaUpdater<'a> {
         }
     }
 
-    /// Logs the role changes and removed replicas, with one line for many partitions.
+    /// Logs how many local replicas a metadata update has made leaders, followers or leaderless, and which
+    /// replicas it has removed. Each log line covers many partitions.
     pub(crate) fn log_summary(&self) {
         self.roles.log_summary();
         self.replicas
@@ -103,7 +104,7 @@ impl ReplicaHost for ReplicaUpdater<'_> {
             }
             Some(_) => {}
         }
-        // Ignore the error: a cell that has panicked stays offline whatever role the controller assigns.
+        // Ignore the error: a partition that has panicked stays offline whatever role the controller assigns.
         let _ = partition.assume_role(self.replicas.view.id(), state, self.image);
     }
 }

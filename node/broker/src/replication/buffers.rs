@@ -15,8 +15,8 @@ const POOLED_BUFFERS_MAX: usize = 8;
 #[derive(Clone, Default)]
 pub(super) struct ReplyBufferPool(Arc<Mutex<Vec<Vec<u8>>>>);
 
-/// The first `len` bytes of a buffer from the pool. The buffer returns to the pool on drop, after the reply was
-/// sent.
+/// The first `len` bytes of a buffer that holds record batches for a follower. On drop, the buffer returns to
+/// the pool if its size is in `POOLED_BYTES` and the pool is not full.
 struct PooledBuffer {
     buffer: Vec<u8>,
     len: usize,

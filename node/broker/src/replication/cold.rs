@@ -6,7 +6,8 @@
 //!               └─ no ─▶ a job reads it ─▶ ready ─▶ wakes the session ─▶ the same plan again ─▶ reply
 //! ```
 //!
-//! The cold reads of a session are limited to the maximum size of one reply. Further reads are queued.
+//! The cold reads of a session are limited to the maximum size of one reply, and further reads are queued. A
+//! read of any size may start while no other is in flight.
 
 use crate::storage::log::ReadPlan;
 use bytes::Bytes;
@@ -16,26 +17,30 @@ use highwater_core::replica::PartitionFetchReply;
 use highwater_core::sorted::SortedMap;
 use std::io;
 
-/// A follower's leader epoch and fetch offset. The result of a cold read is valid only for the position that it
-/// was started for.
+/// A follower's leader epoch and fetch offset. The result of a background disk read for a follower is valid
+/// only for the position that it was started for.
 type FollowerPosition = (LeaderEpoch, Offset);
 
-/// The in-flight, completed and queued cold reads of one follower session.
+/// The in-flight, completed and queued background disk reads of one follower's fetch session, for batches that
+/// are not in the page cache or not verified yet.
 #[derive(Debug, Default)]
 pub(super) struct ColdReads {
-    /// The size in bytes of each partition's in-flight read.
+    /// The size in bytes of each partition's in-flight disk read.
     in_flight: SortedMap<TopicPartition, usize>,
-    /// The results of completed reads, each with its follower position, until the session takes them.
+    /// The results of completed disk reads, each with the follower's leader epoch and fetch offset for which it
+    /// was read. They stay here until the session adds them to a reply.
     ready: SortedMap<TopicPartition, (FollowerPosition, io::Result<Bytes>)>,
     /// The total size of the in-flight reads and of the results in `ready`.
     bytes: usize,
-    /// The slots of the partitions that wait for another read to complete.
+    /// The partitions that wait for another disk read to complete, identified by their slots in the fetch
+    /// session.
     queued: Vec<FetchSlot>,
 }
 
 impl ColdReads {
-    /// Registers a read of `bytes` bytes and returns `true`. Returns `false` if another read must complete
-    /// first; [`Self::complete`] then returns `slot` for a retry.
+    /// Registers a disk read of `bytes` bytes for the partition of `reply`, and returns `true`. Returns `false`
+    /// if that partition already has a read in flight, or if another read is in flight and the total would
+    /// exceed `bytes_max`. [`Self::complete`] then returns `slot` for a retry.
     pub(super) fn try_start(
         &mut self,
         slot: FetchSlot,
@@ -54,7 +59,8 @@ impl ColdReads {
         true
     }
 
-    /// Stores the result of a read. Returns the slots of the queued partitions, which may now retry.
+    /// Stores the result of the disk read for the partition of `reply`. Returns the fetch session slots of all
+    /// partitions that were waiting to start a read, which may now retry.
     pub(super) fn complete(
         &mut self,
         reply: &PartitionFetchReply,
@@ -67,15 +73,16 @@ impl ColdReads {
         std::mem::take(&mut self.queued)
     }
 
-    /// Takes the completed read for the partition of `reply`, if any. Discards a result that was read for
-    /// another position.
+    /// Removes and returns the completed disk read for the partition of `reply`. Returns `None` if there is
+    /// none, or if it was read for another leader epoch or fetch offset, in which case it is discarded.
     pub(super) fn take(&mut self, reply: &PartitionFetchReply) -> Option<io::Result<Bytes>> {
         let (read_position, read) = self.ready.remove(&reply.partition)?;
         self.recount_bytes();
         (read_position == position(reply)).then_some(read)
     }
 
-    /// Discards the completed read of a partition that the follower no longer fetches.
+    /// Discards a partition's completed disk read, because the follower no longer fetches the partition or
+    /// receives the batches directly from the file.
     pub(super) fn discard(&mut self, partition: TopicPartition) {
         if self.ready.remove(&partition).is_some() {
             self.recount_bytes();

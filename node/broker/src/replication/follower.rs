@@ -49,8 +49,8 @@ pub(super) struct FetcherCell {
     replication: Weak<Replication>,
     leader: BrokerId,
     cell: CellLock<FetcherCellState>,
-    /// The changes that other cells have reported since the task last ran. They are batched, so many changes
-    /// cause one fetch.
+    /// The changes to the set of fetched partitions that local replicas have reported since the fetcher's task
+    /// last ran. They are batched, so many changes cause one fetch.
     pending_changes: Mutex<Vec<FetchPartitionChange>>,
     notifier: Notify,
 }
@@ -82,13 +82,15 @@ impl FetcherCell {
         self.cell.lock().map_or(0, |inner| inner.cell.fetcher().partition_count())
     }
 
-    /// Queues a change and wakes the fetcher's task, which passes it to the machine.
+    /// Queues a change to the set of fetched partitions, and wakes the fetcher's task, which passes it to the
+    /// [`ReplicaFetcher`] state machine.
     pub(super) fn enqueue_change(&self, change: FetchPartitionChange) {
         self.pending_changes.lock().push(change);
         self.notifier.notify_one();
     }
 
-    /// Passes the current broker epoch to the machine, after this broker has registered again or was unfenced.
+    /// Passes the current broker epoch to the [`ReplicaFetcher`] state machine after this broker has registered
+    /// again or was unfenced, so that it announces every replica to the leader again.
     pub(super) fn handle_registration(&self) {
         let Some(replication) = self.replication.upgrade() else { return };
         let Some(view) = replication.view() else { return };
@@ -127,7 +129,8 @@ impl FetcherCell {
         }
     }
 
-    /// Passes the queued changes and any expired timeout to the machine. Returns the next deadline.
+    /// Passes the queued partition changes and any expired timeout to the [`ReplicaFetcher`] state machine, and
+    /// sends the resulting fetches. Returns its next deadline, or `None` if it has none or has panicked.
     fn poll(&self, replication: &Replication) -> Option<Instant> {
         let mut pending_changes = std::mem::take(&mut *self.pending_changes.lock());
         self.throttle(replication, &mut pending_changes);
@@ -147,7 +150,8 @@ impl FetcherCell {
         inner.wake_at
     }
 
-    /// Wakes the task if the machine's next deadline is earlier than the one that the task sleeps until.
+    /// Wakes the fetcher's task if the next timeout of the [`ReplicaFetcher`] is earlier than the deadline
+    /// until which the task sleeps, so that the task does not miss it.
     fn wake_if_deadline_earlier(&self) {
         let Ok(inner) = self.cell.lock() else { return };
         if let Some(next) = inner.cell.fetcher().next_timeout()
@@ -162,15 +166,17 @@ impl FetcherCell {
         self.run_tasks(replication);
     }
 
-    /// Passes an input and its batches to the machine. The resulting tasks are queued under the same lock,
-    /// together with the batches, so that any thread can run them.
+    /// Passes `input` to the [`ReplicaFetcher`] state machine; `payload` holds the record batches of a leader's
+    /// reply. The resulting sends and deliveries are only queued, under the same lock and with their batches,
+    /// so that any thread can run them with `run_tasks`.
     fn step(&self, replication: &Replication, input: FetcherInput, payload: &[Bytes]) {
         if let Ok(mut inner) = self.cell.lock() {
             inner.cell.handle_input(replication.clock.now(), input, payload);
         }
     }
 
-    /// Handles a fetch reply from the leader. Runs on the task of the leader's connection.
+    /// Decodes a fetch reply from the leader, delivers its batches to the local replicas, and sends the next
+    /// fetch. Logs and drops a reply that cannot be decoded. Runs on the task of the leader's connection.
     pub(super) fn handle_reply(&self, frame: &Frame) {
         let Some(replication) = self.replication.upgrade() else { return };
         let Ok(reply) = ReplicaFetchReply::decode(frame.version, &frame.header) else {
@@ -185,8 +191,9 @@ impl FetcherCell {
         self.wake_if_deadline_earlier();
     }
 
-    /// Runs the queued tasks (sending fetches, delivering replies) until none remain. Returns at once if
-    /// another thread is already running them. The fetcher's lock is not held while a partition steps.
+    /// Runs the fetcher's queued tasks (sending fetches, delivering replies to local replicas) until none
+    /// remain. Returns at once if another thread is already running them. The fetcher's lock is not held while
+    /// a replica handles a reply.
     fn run_tasks(&self, replication: &Replication) {
         let mut permit = TaskPermit { cell: &self.cell, is_acquired: false };
         while let Some(tasks) = permit.next() {
@@ -208,8 +215,9 @@ impl FetcherCell {
         }
     }
 
-    /// Counts the received bytes against the follower throttle if the partition is in the throttled list.
-    /// In-sync replicas count too, because the limit applies to the total.
+    /// Counts the received bytes against the follower throttle if a rate is configured and the partition is in
+    /// the topic's list of throttled followers. In-sync replicas count too, because the limit applies to the
+    /// total.
     fn count_throttled(&self, replication: &Replication, partition: TopicPartition, bytes: usize) {
         if replication.throttles.following.is_limited()
             && replication.view().is_some_and(|view| throttle::is_follower_listed(&view, partition))
@@ -254,8 +262,9 @@ impl FetcherCell {
         }
     }
 
-    /// Delivers one partition's reply to its local replica. Returns the resulting change for the fetcher
-    /// machine.
+    /// Validates one partition's part of a fetch reply and delivers it to the local replica. Returns how the
+    /// fetcher must continue with that partition, for example at a new position, after a backoff, or not at
+    /// all. The result is always `Some`.
     fn deliver(
         &self,
         replication: &Replication,
@@ -333,7 +342,8 @@ impl TaskPermit<'_> {
 }
 
 impl Drop for TaskPermit<'_> {
-    /// Releases the permit if a partition's step panicked, so that the other partitions continue to replicate.
+    /// Releases the right to run the fetcher's tasks if a replica panicked while it handled a reply, so that
+    /// the other partitions continue to replicate.
     fn drop(&mut self) {
         if self.is_acquired
             && let Ok(mut inner) = self.cell.lock()

@@ -48,7 +48,8 @@ impl IsrProposalSender {
         self.channel.lock().as_ref().and_then(Weak::upgrade)
     }
 
-    /// Sends a proposal to the controller. Drops it if no channel is set yet; the leader will retry.
+    /// Sends a leader's proposed ISR to the controller. Drops the proposal if no [`IsrChannel`] is set yet; the
+    /// leader will retry.
     pub(super) fn propose(&self, view: &NodeView, partition: TopicPartition, proposal: IsrProposal) {
         let Some(channel) = self.channel() else { return };
         let image = view.image();

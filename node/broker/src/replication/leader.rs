@@ -2,8 +2,9 @@
 //! their batches.
 //!
 //! The session is served on whichever task has an event: the task of the follower's connection when a fetch
-//! arrives, or the session's own task when a watch fires or a wait expires. Watches fire inside the steps of
-//! other cells, so they only record a slot and notify the session's task.
+//! arrives, or the session's own task when a watch fires or a wait expires. A watch is a registration at a
+//! partition that fires once when the partition has more to read. Watches fire while the partition handles an
+//! input, so they only record the partition's slot in the session and notify the session's task.
 
 use super::Replication;
 use super::cold::{self, ColdReads};
@@ -42,13 +43,15 @@ const OFFSETS_LINGER: Duration = Duration::from_millis(5);
 /// larger replies.
 const STREAMING_BYTES_MIN: u64 = 32 << 10;
 
-/// The reason why the session must read a partition's slot again.
+/// The reason why a follower's fetch session must read a partition again. The `FetchSlot` identifies the
+/// partition within the session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SessionWakeup {
-    /// The watch with this number has fired at the slot's partition.
+    /// The partition in this slot has more to read: the watch with this number, a one-shot registration for
+    /// that event, has fired.
     WatchFired(FetchSlot, WatchNumber),
-    /// A cold read has completed, either for this slot or for one that it was queued after. The slot's watch is
-    /// unaffected.
+    /// A background disk read has completed, either for the partition in this slot or for one behind which it
+    /// was queued. The session's registration for new records in the partition is unaffected.
     ColdReadCompleted(FetchSlot),
 }
 
@@ -58,7 +61,8 @@ struct FollowerSessionState {
     cold: ColdReads,
 }
 
-/// Identifies a registered watch by its partition and its token, so that it can be removed.
+/// Identifies a watch, a fetch session's one-shot registration for updates of a partition, by that partition
+/// and a token, so that it can be cancelled.
 type FollowerWatch = (Weak<Partition>, Token);
 
 /// Serves all partitions that one follower replicates from this broker.
@@ -66,13 +70,14 @@ pub(super) struct FollowerSession {
     replication: Weak<Replication>,
     follower: BrokerId,
     weak_self: Weak<FollowerSession>,
-    /// The session's state. This lock is held while partitions are served, so callbacks from partitions must
-    /// not take it; see the implementation of [`WakeTarget`] below.
+    /// The mutable state of a follower's fetch session. This lock is held while partitions are served, so
+    /// callbacks from partitions must not take it; see the implementation of [`WakeTarget`] below.
     state: Mutex<FollowerSessionState>,
-    /// The pending wakeups, which name the slots to read again.
+    /// The pending notifications of partitions that the fetch session must read again, because they have
+    /// updates or a disk read has completed.
     wakeups: Mutex<Vec<SessionWakeup>>,
-    /// Whether the last reply was large. If so, the task yields before it replies, since fewer replies matter
-    /// more than latency.
+    /// Whether the last reply to the follower had at least `STREAMING_BYTES_MIN` bytes of payload. If so, the
+    /// session's task yields before it replies again, since fewer replies matter more than latency.
     is_streaming: AtomicBool,
     notifier: Notify,
 }
@@ -131,7 +136,9 @@ impl FollowerSession {
         }
     }
 
-    /// Handles a fetch from the follower. Runs on the task of the follower's connection.
+    /// Decodes a follower's fetch, applies it to the follower's session, and replies if a reply is already due.
+    /// A fetch that it replaces gets an empty reply. A stale fetch is ignored, and one with an unknown or
+    /// oversized session gets `UnknownSession`. Runs on the task of the follower's connection.
     pub(super) fn handle_fetch(&self, frame: &Frame) {
         let Some(replication) = self.replication.upgrade() else { return };
         let Ok(fetch) = ReplicaFetch::decode(frame.version, &frame.header) else {
@@ -175,8 +182,8 @@ impl FollowerSession {
         }
     }
 
-    /// Reads the partitions that have updates, and replies to the pending fetch if the machine decides that a
-    /// reply is due.
+    /// Reads the partitions that have updates, and replies to the follower's pending fetch if the session's
+    /// state machine decides that a reply is due.
     fn advance(&self, replication: &Replication, state: &mut FollowerSessionState) {
         let Some(view) = replication.view() else { return };
         let FollowerSessionState { cell, cold } = state;
@@ -205,7 +212,8 @@ impl FollowerSession {
         }
     }
 
-    /// Stores the result of a cold read and wakes the session. Runs on the reader's thread.
+    /// Stores the result of a background disk read for a follower, and wakes the session to serve that
+    /// partition and those queued behind it. Runs on the worker that did the read.
     fn complete_cold_read(&self, slot: FetchSlot, reply: &PartitionFetchReply, read: io::Result<Bytes>) {
         let queued = self.state.lock().cold.complete(reply, read);
         let mut wakeups = self.wakeups.lock();
@@ -244,7 +252,7 @@ pub fn session_config(settings: &BrokerConfig) -> ReplicaSessionConfig {
     }
 }
 
-/// Gives a follower's session machine access to the local partitions during one call of
+/// Gives the state machine of a follower's fetch session access to the local partitions during one call of
 /// [`FollowerSession::advance`].
 struct LocalSessionHost<'a> {
     session: &'a FollowerSession,
@@ -253,7 +261,8 @@ struct LocalSessionHost<'a> {
     cold: &'a mut ColdReads,
     /// Whether the partition that is currently being served counts against the leader throttle.
     is_throttled: bool,
-    /// The bytes planned for throttled partitions in the current scan.
+    /// The bytes planned for throttled partitions in the current pass over the follower's partitions. They have
+    /// not been charged to the leader throttle yet.
     throttled_bytes: usize,
     /// The number of partitions that have added a payload part to the reply.
     part_count: usize,
@@ -341,7 +350,8 @@ impl ReplicaSessionHost for LocalSessionHost<'_> {
 
 impl LocalSessionHost<'_> {
     /// Returns the batches of `plan` as a file range that can be sent without copying, if possible, or else as
-    /// bytes from [`LocalSessionHost::read`].
+    /// bytes from [`LocalSessionHost::read`]. Returns `None` if they are not available until a background disk
+    /// read completes.
     fn load_part(
         &mut self,
         slot: FetchSlot,
@@ -360,8 +370,8 @@ impl LocalSessionHost<'_> {
         Ok(self.read(slot, reply, plan)?.map(PayloadPart::Bytes))
     }
 
-    /// Returns the bytes of `plan` from a completed cold read or the page cache. Returns `None` if they must
-    /// first be read from disk or verified on a worker, which then wakes the session.
+    /// Returns the bytes of `plan` from a completed background read or the page cache. Returns `None` if they
+    /// must first be read from disk or verified on a worker, which then wakes the follower's session.
     fn read(
         &mut self,
         slot: FetchSlot,
@@ -406,8 +416,8 @@ impl LocalSessionHost<'_> {
     }
 }
 
-/// Wakes a follower's session when a watch fires. Runs inside a partition's delivery, possibly while the
-/// session's state is locked.
+/// Wakes a follower's fetch session when a partition that it watches has more to read. The partition calls it,
+/// possibly while the session's state is locked.
 struct SessionWaker(Weak<FollowerSession>, WatchNumber);
 
 impl WakeTarget for SessionWaker {

@@ -61,8 +61,8 @@ pub struct ReplicationCounters {
     pub bytes_in: AtomicU64,
 }
 
-/// A node's replication service. Owns the fetchers and follower sessions, the throttles and the path of ISR
-/// proposals.
+/// A node's replication service. Owns one fetcher for each leader that the node follows, one session for each
+/// of its followers, the replication throttles, and the sender of ISR proposals.
 pub struct Replication {
     weak_self: Weak<Replication>,
     clock: Clock,
@@ -87,8 +87,8 @@ impl fmt::Debug for Replication {
 }
 
 impl Replication {
-    /// Creates the service, without fetchers or sessions. Must be called inside the runtime on which its tasks
-    /// are to run.
+    /// Creates the replication service, without fetchers or sessions, and subscribes it to replica fetches and
+    /// their replies. Must be called inside the tokio runtime on which its tasks are to run.
     pub fn new(view: Weak<NodeView>, clock: Clock, peers: Arc<Peers>) -> Arc<Self> {
         let replication = Arc::new_cyclic(|weak_self: &Weak<Self>| {
             let handler: Weak<dyn FrameHandler> = weak_self.clone();
@@ -116,7 +116,8 @@ impl Replication {
         replication
     }
 
-    /// Applies the broker's current configuration. If a throttle changed, resumes all throttled partitions.
+    /// Applies the replication throttle rates in `settings`. If either has changed, resumes all throttled
+    /// partitions.
     pub fn configure(&self, settings: &BrokerConfig) {
         let has_changed = self.throttles.configure(settings);
         if has_changed {
@@ -127,12 +128,14 @@ impl Replication {
         }
     }
 
-    /// Returns the queue of blocking disk reads. The node must start the worker that runs it.
+    /// Returns the queue of blocking disk reads for batches that followers need and that are not in the page
+    /// cache. The node must start the worker that runs it.
     pub(crate) const fn cold_reads(&self) -> &Arc<JobQueue> {
         &self.cold_reads
     }
 
-    /// Returns the node's view, or `None` while the node shuts down.
+    /// Returns the `NodeView`, which holds the node's metadata image and local partitions, or `None` while the
+    /// node shuts down.
     fn view(&self) -> Option<Arc<NodeView>> {
         self.view.upgrade()
     }
@@ -157,7 +160,8 @@ impl Replication {
         Some(fetcher)
     }
 
-    /// Returns the session of `follower`, starting it on first use. Returns `None` while the node shuts down.
+    /// Returns the fetch session that serves `follower`, starting it on first use. Returns `None` while the
+    /// node shuts down.
     fn session(&self, follower: BrokerId) -> Option<Arc<FollowerSession>> {
         let view = self.view()?;
         let mut sessions = self.sessions.lock();
@@ -177,8 +181,8 @@ impl Replication {
         self.tasks.lock().push(task);
     }
 
-    /// Sets the channel that carries ISR proposals to the controller. Earlier proposals were dropped; their
-    /// leaders retry them.
+    /// Sets the channel that carries ISR proposals to the controller. Proposals made before this call are
+    /// dropped, and their leaders retry them.
     pub(crate) fn set_isr_channel(&self, channel: Weak<dyn IsrChannel>) {
         self.isr.set_channel(channel);
     }
@@ -229,7 +233,7 @@ impl Replication {
         (followed, sessions.iter().map(|session| session.partition_count()).sum())
     }
 
-    /// Aborts the tasks of all fetchers and sessions.
+    /// Aborts the tasks of all fetchers and follower sessions, and the task that logs ISR changes.
     pub fn stop(&self) {
         self.tasks.lock().drain(..).for_each(|task| task.abort());
     }

@@ -2,8 +2,8 @@
 //! coordinator.
 //!
 //! The group coordinator queries the transaction coordinator before it stores the first offsets of a
-//! transaction. The workaround for librdkafka#5511 watches for that query, so that it does not intervene when a
-//! producer is merely slow rather than stuck.
+//! transaction. The broker disconnects a producer that appears stuck before its TxnOffsetCommit
+//! (librdkafka#5511). That workaround watches for the query, so that it spares a producer that is merely slow.
 
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
@@ -15,7 +15,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 #[derive(Debug, Default)]
 pub(crate) struct AwaitedOffsets(Mutex<SortedMap<String, Arc<AtomicBool>>>);
 
-/// A handle on one awaited TxnOffsetCommit. Dropping it ends the wait.
+/// A handle that shows whether one producer's expected TxnOffsetCommit has reached its group coordinator.
+/// Dropping it ends the wait.
 #[derive(Debug)]
 pub(crate) struct AwaitedCommit {
     registry: Arc<AwaitedOffsets>,
@@ -24,7 +25,8 @@ pub(crate) struct AwaitedCommit {
 }
 
 impl AwaitedOffsets {
-    /// Starts to wait for a TxnOffsetCommit from the producer with this transactional id.
+    /// Starts to watch for a TxnOffsetCommit from the producer with this transactional id, replacing any
+    /// earlier watch for that id. The returned handle shows whether the request has arrived.
     pub(crate) fn expect(self: &Arc<Self>, transactional_id: &str) -> AwaitedCommit {
         let has_arrived = Arc::new(AtomicBool::new(false));
         self.0.lock().insert(transactional_id.to_owned(), has_arrived.clone());

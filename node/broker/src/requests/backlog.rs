@@ -21,13 +21,15 @@ use highwater_tier::cold::{ColdReadError, ColdReadGoal};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The budget of batch header reads for one backlog query, over all its partitions. Only compacted and
+/// The budget of batch header reads for one query of a group's lag, over all its partitions. Only compacted and
 /// transactional partitions need such reads. The budget limits how long other queries wait; records beyond it
 /// are estimated.
 pub(crate) const HEADER_READS_MAX: usize = 20_000;
-/// One partition may use the query's remaining header reads divided by this number.
+/// Limits one partition's share of a lag query's batch header reads: it may use the remaining budget divided by
+/// this number, but at least `PARTITION_READS_MIN`.
 const READ_BUDGET_DIVISOR: usize = 4;
-/// The minimum number of header reads for each partition, so that there is always a sample for an estimate.
+/// The minimum number of batch header reads that each partition may use in a lag query, so that there is always
+/// a sample for an estimate.
 const PARTITION_READS_MIN: usize = 3;
 /// The maximum number of partitions in one backlog query to a leader.
 const PARTITIONS_PER_QUERY_MAX: usize = 10_000;
@@ -35,11 +37,13 @@ const PARTITIONS_PER_QUERY_MAX: usize = 10_000;
 /// for the result.
 const LEADER_REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Computes the backlog of the `unfinished` offsets in a partition. Deleted records do not count. May block on
-/// the disk. `read_budget` is the remainder of [`HEADER_READS_MAX`].
+/// Computes a group's backlog in a partition: the number of records at the `unfinished` offsets, and the
+/// timestamp of the oldest. Deleted records do not count. May block on the disk. `read_budget` is the remainder
+/// of [`HEADER_READS_MAX`].
 ///
-/// The timestamp of a record in tiered storage comes from the manifest. While the manifest is not loaded, the
-/// timestamp is `None`, and the result includes the cold read goal that the caller can wait for.
+/// The timestamp of a record in tiered storage comes from the manifest, which lists the partition's objects.
+/// While the manifest is not loaded, the timestamp is `None`, and the result includes a `ColdReadGoal` with
+/// which the caller can wait for the load.
 ///
 /// # Errors
 /// The partition cannot be read on this broker.
@@ -66,8 +70,9 @@ pub(crate) fn partition_backlog(
     })
 }
 
-/// Computes the backlog from `first` on in the local log. The `cold_offsets` earlier offsets in tiered storage
-/// are not read; they are assumed to have the same density of records as the local ones.
+/// Counts a group's `unfinished` records from `first` to `end` in the local log, and finds the timestamp of the
+/// oldest. The count includes the `cold_offsets` earlier offsets in tiered storage. Those are not read; they
+/// are assumed to have the same proportion of consumable records as the local ones.
 fn local_backlog(
     partition: &Partition,
     unfinished: &BacklogOffsets,
@@ -91,7 +96,8 @@ fn local_backlog(
     PartitionBacklog { end, records, oldest_timestamp: oldest.map(written_at) }
 }
 
-/// A time-sliced task that computes the backlogs of partitions that this broker leads, one partition per step.
+/// A background task that computes a group's backlog (its unfinished records) in partitions that this broker
+/// leads. It handles one partition per step, so that it can yield to other tasks.
 pub(crate) struct LocalBacklogScan<F> {
     view: Arc<NodeView>,
     requested: Vec<(TopicPartition, BacklogOffsets)>,
@@ -103,8 +109,8 @@ pub(crate) struct LocalBacklogScan<F> {
 }
 
 impl<F: FnOnce(Vec<Option<PartitionBacklog>>) + Send + 'static> LocalBacklogScan<F> {
-    /// Submits the scan to the node's read pool. `on_complete` receives the backlogs in the order of
-    /// `requested`.
+    /// Starts to compute the backlog (the unfinished records) of each `requested` partition on the node's pool
+    /// for disk reads. `on_complete` receives the backlogs in the order of `requested`.
     pub(crate) fn submit(
         shell: Arc<PartitionShell>,
         view: Arc<NodeView>,
@@ -150,9 +156,9 @@ impl<F: FnOnce(Vec<Option<PartitionBacklog>>) + Send + 'static> TimeSlicedTask f
     }
 }
 
-/// Queries the leaders of the `requested` partitions, possibly including this broker, for their backlogs.
-/// `on_complete` receives them in the same order, with `None` where there is no leader or the leader did not
-/// reply in time.
+/// Queries the leaders of the `requested` partitions, possibly including this broker, for a group's backlog
+/// (its unfinished records) in each. `on_complete` receives the backlogs in the same order, with `None` where
+/// there is no leader, or the leader failed or did not reply in time.
 pub fn query_backlogs(
     states: &ShareStateClient,
     (view, shell): (&NodeView, &PartitionShell),
@@ -214,15 +220,16 @@ fn backlogs_from_reply(
 }
 
 /// Whether some offsets may have no consumable record, because of compaction or transactions. A partition
-/// expires idle producers, so the function also checks whether the `first` batch is transactional.
+/// forgets the transactions of expired producers, so the function also checks whether `first`, the first batch
+/// to be counted, is transactional.
 fn has_gaps(partition: &Partition, first: Option<&BatchHeader>) -> bool {
     partition.config().cleanup_policy.compact
         || first.is_some_and(|batch| batch.attributes.is_transactional())
         || partition.inspect(|replica, _| replica.producers().has_ended_transactions()).unwrap_or(false)
 }
 
-/// Returns the header of the first batch at or after offset `from`. The partition is not locked during the
-/// search.
+/// Returns the header of the first batch at or after offset `from`, or `None` if there is none or the log
+/// cannot be read. The partition is not locked during the search.
 pub(crate) fn first_batch_from(partition: &Partition, mut from: Offset) -> Option<BatchHeader> {
     loop {
         match partition.with_log(|log| log.search(from)).ok()??.run().ok()? {

@@ -49,8 +49,9 @@ impl Caller {
         QuotaClient { user: self.user(), id: self.client_id_or_empty() }
     }
 
-    /// Whether the caller is exempt from quotas. Only the internal client of a node's HTTP port is: it serves
-    /// many users, who are charged at that port, and a default quota must not throttle them all together.
+    /// Whether the client is exempt from byte-rate and request quotas. Only the internal client of a node's
+    /// HTTP port is: it serves many users, who are charged at that port, and a default quota must not throttle
+    /// them all together.
     fn is_exempt(&self) -> bool {
         &*self.principal == NODE && self.client_id_or_empty().starts_with(HTTP_CLIENT_ID)
     }
@@ -63,7 +64,7 @@ impl Caller {
         self.throttles.charge_bytes(kind, self.quota_client(), bytes)
     }
 
-    /// Refunds bytes that were charged but then left out of the response.
+    /// Refunds to the client's quota bytes that were charged but then left out of the response.
     pub fn refund(&self, kind: QuotaKind, bytes: u64) {
         self.throttles.refund(kind, self.quota_client(), bytes);
     }
@@ -116,7 +117,8 @@ pub struct HandlerTimer {
 }
 
 impl HandlerTimer {
-    /// Stops the timer when the handler returns, whether or not the response is ready.
+    /// Stops measuring a request's handler time. Called when the handler returns, whether or not the response
+    /// is ready.
     pub fn stop(&self) {
         let elapsed = self.caller.throttles.now().since(self.started);
         self.elapsed_ns

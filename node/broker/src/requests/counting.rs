@@ -8,7 +8,8 @@ use highwater_core::batch::BatchHeader;
 use highwater_core::ids::Offset;
 use highwater_core::replica::AbortedBatches;
 
-/// The maximum number of log bytes that one read plan covers. Only the batch headers in them are read.
+/// The maximum number of log bytes that one step of a record count covers. Only the batch headers in them are
+/// read.
 const STEP_BYTES: usize = 256 << 20;
 
 /// Accumulates the number of consumable records over one or more offset ranges of a partition.
@@ -18,7 +19,7 @@ pub(super) struct RecordCounter {
     records: i64,
     /// The number of scanned transaction markers and aborted records.
     skipped: i64,
-    /// The number of offsets that were not scanned, whose records must be estimated.
+    /// The number of offsets whose batch headers were not scanned, so that their records must be estimated.
     unscanned: i64,
     /// The header of the first batch that contains a consumable record.
     pub(super) first: Option<BatchHeader>,
@@ -63,8 +64,9 @@ impl RecordCounter {
         self.unscanned += (last.0 - offset.0 + 1).max(0);
     }
 
-    /// Counts the records of `plan` from `offset` up to but excluding `until`. Returns the offset that the scan
-    /// reached.
+    /// Counts the records of `plan` from `offset` up to but excluding `until`, by reading their batch headers.
+    /// Returns the offset that the scan reached, which is below `until` if the plan or the budget `reads_left`
+    /// ran out or a read failed.
     fn scan_headers(
         &mut self,
         plan: &ReadPlan,
@@ -109,11 +111,12 @@ impl RecordCounter {
         }
     }
 
-    /// Returns the number of consumable records. Unscanned offsets are assumed to have the same proportion of
-    /// markers and aborted records as the scanned ones.
+    /// Returns the number of records that a consumer would receive. Unscanned offsets are assumed to have the
+    /// same proportion of markers and aborted records as the scanned ones. If the scan found no consumable
+    /// record, every unscanned offset counts as one.
     pub(super) fn records(&self) -> i64 {
         if self.records == 0 {
-            // A sample without consumable records says little about the rest, and a lag of 0 would wrongly
+            // A sample without consumable records is a poor estimate of the rest, and a lag of 0 would wrongly
             // suggest that there is no backlog.
             return self.unscanned;
         }

@@ -61,8 +61,8 @@ pub struct AutoTopicCreator {
 struct InFlightCreations {
     /// The requests that wait for each topic whose creation is in flight, by topic name.
     in_flight: SortedMap<String, Vec<CreationWaiter>>,
-    /// When a creation last finished, or when `in_flight` last became non-empty. Wait deadlines count from this
-    /// instant.
+    /// When a topic creation last finished, or when `in_flight` last became non-empty. Clients wait at most
+    /// `CREATION_TIMEOUT` from this instant, so that an overdue controller does not delay every new request.
     last_progress: Instant,
 }
 
@@ -72,7 +72,7 @@ fn with_defaults(name: String) -> CreatableTopic {
 }
 
 impl AutoTopicCreator {
-    /// Creates an instance with no creation in flight.
+    /// Creates the automatic topic creator, with no creation in flight.
     pub fn new(
         shell: Arc<PartitionShell>,
         controller: Arc<ControllerCell>,
@@ -81,8 +81,9 @@ impl AutoTopicCreator {
         Arc::new(Self { shell, controller, forwarder, state: Mutex::default() })
     }
 
-    /// Marks the topics as in flight and registers `waiter` for them, unless the deadline has already passed.
-    /// Returns the topics that were not in flight before, and that deadline.
+    /// Marks the creation of the topics `names` as in flight, skipping new ones beyond `IN_FLIGHT_TOPICS_MAX`.
+    /// Makes `waiter` wait for them unless the deadline, `timeout` after the last progress of any creation, has
+    /// passed. Returns the newly marked topics, which the caller must request, and that deadline.
     fn register(
         &self,
         now: Instant,
@@ -125,8 +126,8 @@ impl AutoTopicCreator {
         }
     }
 
-    /// Requests the creation of missing topics, and calls `respond` when it has finished or the wait has timed
-    /// out.
+    /// Requests the creation of the missing topics `names`, and calls `respond` when it has succeeded or
+    /// failed, or after at most `CREATION_TIMEOUT`. Does not wait if no active controller is known.
     pub(crate) fn create_then(
         self: &Arc<Self>,
         client: &CreationRequester<'_>,
@@ -149,8 +150,9 @@ impl AutoTopicCreator {
         waiter.start_until(CollectedParts::new(move |_| respond()), deadline, &self.shell.timers);
     }
 
-    /// Requests a topic for a caller of the HTTP port; the controller checks the caller's permissions and
-    /// quota. `response_sender` is dropped if the creation is already in flight or no controller responds.
+    /// Requests the creation of a topic for a client of the HTTP port; the controller checks that client's
+    /// permissions and quota. `response_sender` is dropped without a response if this creation or too many
+    /// others are already in flight, or if no controller responds.
     pub fn create_over_http(
         self: &Arc<Self>,
         principal: &str,
@@ -168,8 +170,8 @@ impl AutoTopicCreator {
         }
     }
 
-    /// Requests the internal topics of a streams group, except those already in flight. Does not wait for the
-    /// result.
+    /// Requests the creation of the internal topics of a streams group, except those whose creation is already
+    /// in flight. Does not wait for the result.
     pub(crate) fn create_streams_topics(
         self: &Arc<Self>,
         client: &CreationRequester<'_>,
@@ -196,7 +198,7 @@ impl AutoTopicCreator {
         let creator = self.clone();
         self.forward_to_controller(client, &request, move |response| {
             if let (Some(response_sender), Ok(response)) = (response_sender, &response) {
-                // The caller may have gone.
+                // The caller may have stopped waiting.
                 let _ = response_sender.send(response.clone());
             }
             creator.log_failures(&names, response);
@@ -204,8 +206,8 @@ impl AutoTopicCreator {
         });
     }
 
-    /// Requests a topic that the node itself needs, with `configs` overriding the defaults. Does not wait: the
-    /// caller must check for the topic again later.
+    /// Requests the creation of a topic that the node itself needs, with `configs` overriding the defaults.
+    /// Does not wait: the caller must check for the topic again later.
     pub(crate) fn create_topic(
         self: &Arc<Self>,
         name: &str,

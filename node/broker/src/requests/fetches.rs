@@ -1,4 +1,4 @@
-//! The node's fetch sessions, with one lock around the session cache and one around each session's cell.
+//! The node's fetch sessions, with one lock around the session cache and one around each session's state.
 //!
 //! A fetch in a session takes the cache's lock once; a sessionless fetch never takes it. Lock order: the cache,
 //! then a session. No further lock may be taken while a session's lock is held.
@@ -17,14 +17,16 @@ use std::sync::{Arc, Weak};
 
 /// A fetch request that is waiting for records.
 pub(crate) trait WaitingFetch: Send + Sync {
-    /// Resumes the fetch because its partitions have updates.
+    /// Resumes a waiting Fetch request because its partitions have updates.
     fn advance(&self);
 }
 
-/// Identifies a registered watch by its partition and its token, so that it can be removed.
+/// Identifies a watch, a fetch's one-shot registration for updates of a partition, by that partition and a
+/// token, so that it can be cancelled.
 pub(crate) type FetchWatch = (Weak<Partition>, Token);
 
-/// Removes watches from their partitions. The caller must not hold any lock.
+/// Cancels `watches`, the registrations of fetches for updates of their partitions. The caller must not hold
+/// any lock.
 pub(crate) fn unwatch(watches: impl IntoIterator<Item = FetchWatch>) {
     for (partition, token) in watches {
         if let Some(partition) = partition.upgrade() {
@@ -33,7 +35,7 @@ pub(crate) fn unwatch(watches: impl IntoIterator<Item = FetchWatch>) {
     }
 }
 
-/// A shared handle to one fetch session's cell and its lock.
+/// A shared handle to the state of one fetch session, behind that session's own lock.
 #[derive(Clone, Debug)]
 pub(crate) struct SharedFetchSession(Arc<Mutex<FetchSessionCell<Self>>>);
 
@@ -62,7 +64,7 @@ impl fmt::Debug for FetchSessionRegistry {
 }
 
 impl FetchSessionRegistry {
-    /// Creates an empty cache. Session ids are derived from `seed`.
+    /// Creates an empty cache of fetch sessions. Session ids are derived from `seed`.
     pub fn new(limits: FetchSessionLimits, seed: u64) -> Arc<Self> {
         Arc::new(Self { sessions: Mutex::new(FetchSessionCache::new(limits, seed)) })
     }
@@ -73,7 +75,9 @@ impl FetchSessionRegistry {
         (sessions.len(), sessions.partition_count())
     }
 
-    /// Starts a fetch; see [`FetchScope::start`].
+    /// Looks up, creates or closes the fetch session that a Fetch request specifies, and returns the partitions
+    /// to read; see [`FetchScope::start`]. Also cancels the update registrations of partitions that have left a
+    /// session, even after an error.
     pub(crate) fn start_fetch(
         &self,
         now: Instant,

@@ -14,7 +14,8 @@ pub(crate) struct PartitionSummary {
 }
 
 impl PartitionSummary {
-    /// Adds a partition. Duplicates are detected only among the first few, whose names are stored.
+    /// Adds a partition to the summary for a log line. Duplicates are detected only among the first `NAMES_MAX`
+    /// partitions, whose names are stored.
     pub(crate) fn add(&mut self, topic: &str, partition: PartitionIndex) {
         let name = format!("{topic}-{}", partition.0);
         if self.first_names.contains(&name) {

@@ -14,19 +14,20 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The interval at which the entries of paid-off debts are removed.
+/// The minimum interval between removals of expired entries from the quota debts of HTTP users.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
 const DEBT_MAX: Duration = Duration::from_secs(24 * 3600);
-/// The number of token keys that together can exhaust a user's quota. Each key may use one such share.
+/// The number of token keys (record keys to which a user's bearer tokens are bound) that together can exhaust
+/// the user's quota. Each key may use the quota divided by this number.
 const KEYS_PER_QUOTA: u8 = 4;
 
 /// The account to which an HTTP request's quota usage is charged. Many unrelated clients may hold tokens of one
-/// principal, each bound to a different key.
+/// principal, each bound to a different record key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct QuotaPayer {
     /// The caller's principal, such as `User:ada`.
     pub principal: Arc<str>,
-    /// The key to which the caller's token is bound, if any.
+    /// The record key to which the caller's bearer token is restricted, if any.
     pub key: Option<Arc<str>>,
 }
 
@@ -43,16 +44,19 @@ impl QuotaPayer {
     }
 }
 
-/// The quota debts of HTTP users and their token keys, which determine how long each must pause.
+/// The quota debts of HTTP users and of the record keys to which their tokens are bound. A debt is usage that
+/// the quota's rate has not covered yet, and determines how long the user or key must pause.
 #[derive(Debug)]
 pub(super) struct HttpQuotaPauses {
     table: Arc<QuotaTable>,
-    /// How much debt, measured as time, a key may have before it must pause. Matches the initial burst allowed
-    /// to a Kafka client.
+    /// How much quota debt, measured as the time needed to pay it off, the clients of one token key may have
+    /// before they must pause. Matches the initial burst allowed to a Kafka client.
     burst: Duration,
-    /// The instant at which each payer's debt will be paid off.
+    /// For each quota kind and each user or token key, the instant at which the quota's rate will have covered
+    /// its past usage.
     debt_ends: SortedMap<(QuotaKind, QuotaPayer), Instant>,
-    /// For each user, the time spans in which its keys pay off usage that the user's rate has not counted yet.
+    /// For each quota kind and user, one time span for each request of a key-bound token that exceeded the
+    /// burst allowance. The excess is charged to the user's rate gradually during that span.
     overdrafts: SortedMap<(QuotaKind, QuotaPayer), Vec<Range<Instant>>>,
     last_cleanup: Instant,
 }
@@ -76,8 +80,9 @@ impl HttpQuotaPauses {
         self.overdrafts.clear();
     }
 
-    /// Pauses the payer's user, including all its keys, for `wait`. The wait results from the rate that the
-    /// user shares with its Kafka clients.
+    /// Pauses all HTTP requests of the user of `payer`, with any token key, for `wait`, or for at most one
+    /// second if `kind` is the request quota. The wait results from the rate that the user shares with its
+    /// Kafka clients.
     pub(super) fn pause_user(&mut self, now: Instant, kind: QuotaKind, payer: &QuotaPayer, wait: Duration) {
         // As in Kafka, the pause for handler time is capped, so it leaves no lasting debt.
         let wait = if kind == QuotaKind::Request { wait.min(Duration::from_secs(1)) } else { wait };
@@ -87,8 +92,9 @@ impl HttpQuotaPauses {
         }
     }
 
-    /// Charges `amount` to the payer's key, if it has one. Returns the amount to record against the user's rate
-    /// now.
+    /// Charges `amount` of quota usage to the token key of `payer`, if it has one. Returns the amount to record
+    /// against the user's rate now: `amount` (for a key, at most its burst allowance), plus the earlier excess
+    /// of the user's keys that has become due.
     pub(super) fn charge(&mut self, now: Instant, kind: QuotaKind, payer: &QuotaPayer, amount: f64) -> f64 {
         let QuotaClient { user, id } = payer.quota_client();
         let Some(limit) = self.table.limit(kind, user, id) else { return amount };
@@ -116,8 +122,9 @@ impl HttpQuotaPauses {
         }
     }
 
-    /// Advances the user's overdrafts to `now`. Returns the total time for which its keys have paid since the
-    /// last call, counting only time within the rate's window.
+    /// Advances to `now` the time spans over which the excess usage of the user's token keys is charged to the
+    /// user. Returns the sum of the time that has elapsed in these spans since the last call, counting only
+    /// time within the quota's measurement window.
     fn settle(&mut self, now: Instant, kind: QuotaKind, payer: &QuotaPayer) -> Duration {
         let Some(spans) = self.overdrafts.get_mut(&(kind, payer.without_key())) else {
             return Duration::ZERO;

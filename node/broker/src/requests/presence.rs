@@ -15,8 +15,8 @@ use std::time::Duration;
 pub(crate) struct BrokerPresence {
     has_been_unfenced: AtomicBool,
     departures: Mutex<BrokerDepartures>,
-    /// A counter in the form of a reference count: each connection on which librdkafka 2.10 or later has
-    /// fetched holds a clone.
+    /// Counts the connections on which librdkafka 2.10 or later has fetched: each holds a clone of this `Arc`.
+    /// A stopping broker waits for these consumers (librdkafka#5476).
     librdkafka_readers: Arc<()>,
 }
 
@@ -30,8 +30,9 @@ struct BrokerDepartures {
 }
 
 impl BrokerPresence {
-    /// Records the broker states in `image`, before the image is published. `is_self_active` is `true` if the
-    /// image shows this process as an active broker.
+    /// Records which brokers have become inactive or active again in `image`, before the image is published.
+    /// `is_self_active` is `true` if the image shows this process as an active broker. Images before the first
+    /// such one may be stale, and are ignored.
     pub(crate) fn observe(&self, now: Instant, image: &MetadataImage, is_self_active: bool) {
         let was_unfenced = self.has_been_unfenced();
         if !was_unfenced && !is_self_active {
@@ -53,18 +54,21 @@ impl BrokerPresence {
         self.departures.lock().inactive_for_less_than(time, now)
     }
 
-    /// Returns when any broker last became inactive, even if it has since returned.
+    /// Returns when any broker last became inactive, even if it has since returned, or `None` if none has. The
+    /// first unfencing of this process counts too if other brokers exist, because they had reported it as
+    /// offline.
     pub(crate) fn latest_departure(&self) -> Option<Instant> {
         self.departures.lock().latest_departure
     }
 
-    /// Returns when any broker last became active again. The start of this process counts as a return, since
-    /// earlier events are unknown.
+    /// Returns when any broker last became active again. The first unfencing of this process counts as a
+    /// return, since earlier events are unknown; before it, the result is `None`.
     pub(crate) fn latest_return(&self) -> Option<Instant> {
         self.departures.lock().latest_return
     }
 
-    /// Counts a librdkafka consumer until the returned handle is dropped.
+    /// Counts a librdkafka consumer as connected until the returned handle is dropped, so that a stopping
+    /// broker can wait for it.
     pub(crate) fn count_librdkafka_reader(&self) -> Arc<()> {
         self.librdkafka_readers.clone()
     }
@@ -75,7 +79,8 @@ impl BrokerPresence {
 }
 
 impl BrokerDepartures {
-    /// Updates the departures from `brokers`, which maps every registered broker to whether it is active.
+    /// Records which brokers have become inactive or active again. `brokers` maps every registered broker to
+    /// whether it is active. `is_first` marks this process's first observation, which counts as its own return.
     fn observe(&mut self, now: Instant, brokers: SortedMap<BrokerId, bool>, is_first: bool) {
         if is_first && brokers.len() > 1 {
             // The other brokers have reported this broker to their clients as offline.

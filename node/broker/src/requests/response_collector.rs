@@ -52,7 +52,8 @@ impl<A: PartialResponse> ResponseCollector<A> {
         })
     }
 
-    /// Announces one more call of [`ResponseCollector::complete`].
+    /// Registers that the response needs one more part, which a call of [`ResponseCollector::complete`] will
+    /// deliver.
     pub(crate) fn expect_one(&self) {
         self.inner.lock().outstanding += 1;
     }
@@ -140,8 +141,8 @@ impl<T: Send + 'static> PartialResponse for CollectedParts<T> {
     }
 }
 
-/// Returns a collector that waits for `missing` parts in addition to `parts`, and then calls `on_complete` with
-/// all of them. If `missing` is 0, the call happens immediately.
+/// Returns a collector that starts with `parts`, waits for `missing` calls of `complete`, and then calls
+/// `on_complete` with all parts. If `missing` is 0, the call happens immediately.
 pub(crate) fn collect<T: Send + 'static>(
     missing: usize,
     parts: Vec<T>,

@@ -26,7 +26,7 @@ pub struct ClientThrottles {
 }
 
 impl ClientThrottles {
-    /// Creates the throttles with the quotas in `image`.
+    /// Creates the node's enforcement of client quotas, with the quotas in `image`.
     pub fn new(clock: Clock, config: &BrokerConfig, image: &MetadataImage) -> Self {
         let quotas = Mutex::new(QuotaTracker::new(config.quota_window, config.controller_quota_window));
         let (has_quotas, has_request_quotas) = (AtomicBool::new(false), AtomicBool::new(false));
@@ -41,7 +41,7 @@ impl ClientThrottles {
         throttles
     }
 
-    /// Applies the quotas of a newer image, and ends all pauses of HTTP callers.
+    /// Applies the client quotas of a newer metadata image, and ends all quota pauses of HTTP clients.
     pub fn configure(&self, image: &MetadataImage) {
         let table = Arc::new(QuotaTable::new(image.quotas()));
         self.has_quotas.store(!table.is_empty(), Ordering::Relaxed);
@@ -70,7 +70,7 @@ impl ClientThrottles {
         self.quotas.lock().record(self.now(), kind, client, amount)
     }
 
-    /// Refunds bytes that were charged but then left out of the response.
+    /// Refunds to the client's quota bytes that were charged but then left out of the response.
     pub fn refund(&self, kind: QuotaKind, client: QuotaClient<'_>, bytes: u64) {
         #[allow(clippy::cast_precision_loss, reason = "as in bytes")]
         let amount = bytes as f64;

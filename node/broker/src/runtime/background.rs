@@ -1,9 +1,9 @@
 //! Background workers for work that may block on a device. They run on dedicated threads in production, and on
 //! tasks in the simulator.
 //!
-//! A [`Worker`] runs once, returns how long it wants to sleep, and can be woken earlier by its
-//! [`WorkerNotifier`]. It does not depend on whether it runs on a thread or a task, so both environments use
-//! the same workers.
+//! A [`BackgroundWorker`] does its pending work, returns how long it wants to sleep, and can be woken earlier
+//! by its [`WorkerNotifier`]. It does not depend on whether it runs on a thread or a task, so both environments
+//! use the same workers.
 
 use super::clock::Clock;
 use highwater_core::sync::{Condvar, Mutex};
@@ -16,8 +16,9 @@ use tokio::sync::Notify;
 /// The maximum number of threads that [`for_each`] uses for concurrent blocking work.
 const PARALLEL_THREADS_MAX: usize = 32;
 
-/// The delays that a worker on a task cycles through before each run. They simulate that a notified thread is
-/// not scheduled at once, so that the simulator exercises what other work does in the meantime.
+/// The delays in milliseconds that a simulated background worker cycles through, one before each run. They
+/// model that a notified thread is not scheduled at once, so that the simulator exercises other work that runs
+/// during the delay.
 const SCHEDULING_DELAYS_MS: [u64; 5] = [12, 1, 4, 1, 1];
 
 /// A background job that is run repeatedly, and sleeps between runs.
@@ -91,7 +92,8 @@ pub enum Workers {
 }
 
 impl Workers {
-    /// Starts a worker. Time that `clock` skips also ends the worker's sleep.
+    /// Starts `worker` on a thread called `name`, or on a task. The worker is woken by `notifier`, and also
+    /// whenever a test fast-forwards `clock`.
     pub fn start(
         self,
         clock: &Clock,
@@ -110,7 +112,8 @@ impl Workers {
         }
     }
 
-    /// Calls `work` for each of `items`: concurrently with threads, sequentially with tasks.
+    /// Calls `work` for each of `items`, and returns when all calls have finished. The calls run concurrently
+    /// with [`Workers::Threads`], and sequentially with [`Workers::Tasks`].
     pub fn for_each<T: Sync>(self, items: &[T], work: impl Fn(&T) + Sync) {
         match self {
             Self::Threads => for_each(items, work),
@@ -118,8 +121,8 @@ impl Workers {
         }
     }
 
-    /// Returns the number of cores that may busy-poll for clients while the others work. It is 0 with tasks,
-    /// where busy-polling would never end.
+    /// Returns the number of CPU cores that may busy-poll client connections: half of those available with
+    /// [`Workers::Threads`]. It is 0 with [`Workers::Tasks`], where busy-polling would never end.
     pub(crate) fn spare_cores(self) -> usize {
         match self {
             Self::Threads => thread::available_parallelism().map_or(0, |cores| cores.get() / 2),

@@ -1,4 +1,5 @@
-//! The short-lived lock around a state machine and its log. A thread may hold only one such lock at a time.
+//! The short-lived lock around a cell, which is a state machine together with its log. A thread may hold only
+//! one such lock at a time.
 //!
 //! A cell's lock is held for one batch of inputs and the resulting storage effects. It is never held across an
 //! await or together with another cell's lock: anything that concerns another cell is an effect, delivered
@@ -8,15 +9,17 @@ use std::fmt;
 use std::ops::{Deref, DerefMut};
 use std::sync::{Mutex, MutexGuard};
 
-/// The mutex around a cell. A panic while it is held makes all later attempts to lock it fail with
+/// The mutex around a cell: a state machine, such as a partition's, together with its log. A thread may hold
+/// only one such lock at a time. A panic while it is held makes all later attempts to lock it fail with
 /// [`CellPoisoned`].
 pub struct CellLock<T> {
     inner: Mutex<T>,
-    /// Whether the node can continue without this cell after a panic in it.
+    /// Whether the node can keep running after a panic in the state machine that this lock protects.
     is_nonessential: bool,
 }
 
-/// The guard of a locked cell. It is not `Send`, so it cannot be held across an await.
+/// The guard that gives access to the state machine inside a locked [`CellLock`]. It is not `Send`, so it
+/// cannot be held across an await.
 #[derive(Debug)]
 pub struct CellLockGuard<'a, T> {
     guard: MutexGuard<'a, T>,
@@ -24,24 +27,25 @@ pub struct CellLockGuard<'a, T> {
     _essential: Option<vital::EssentialCellMarker>,
 }
 
-/// The error from locking a cell in which an earlier step panicked, so that its state can no longer be trusted.
-/// The cell is offline, while the rest of the node continues.
+/// The error from locking a [`CellLock`] whose previous holder panicked, so that the state machine inside can
+/// no longer be trusted. A partition in this state is offline, while the rest of the node continues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a step of this partition panicked earlier; it stays offline until the node restarts")]
 pub struct CellPoisoned;
 
 impl<T> CellLock<T> {
-    /// Creates the lock of an essential cell, without which the node cannot continue.
+    /// Creates the lock around an essential state machine: a panic while the lock is held must stop the node.
     pub const fn new(value: T) -> Self {
         Self { inner: Mutex::new(value), is_nonessential: false }
     }
 
-    /// Creates the lock of a nonessential cell, such as a partition. A panic takes only this cell offline.
+    /// Creates the lock around a nonessential state machine, such as a partition's. A panic while the lock is
+    /// held takes only that state machine offline.
     pub(crate) const fn nonessential(value: T) -> Self {
         Self { inner: Mutex::new(value), is_nonessential: true }
     }
 
-    /// Blocks until the cell is locked.
+    /// Blocks until the lock is acquired. In debug builds, panics if this thread already holds a [`CellLock`].
     ///
     /// # Errors
     /// [`CellPoisoned`] if a thread has panicked while it held the lock.
@@ -76,13 +80,14 @@ impl<T> DerefMut for CellLockGuard<'_, T> {
     }
 }
 
-/// Whether this thread holds the lock of an essential cell, in which case a panic must stop the node.
+/// Whether this thread holds the [`CellLock`] of a state machine that is essential to the node, in which case a
+/// panic must stop the node.
 pub fn is_holding_essential_cell() -> bool {
     vital::is_held()
 }
 
-/// Asserts in debug builds that this thread holds a cell's lock. Used for work that must happen in the order of
-/// the cell's steps.
+/// Asserts in debug builds that this thread holds a [`CellLock`]. Used for an `operation` that must happen in
+/// the order in which the locked state machine handled its inputs.
 #[track_caller]
 pub(crate) fn assert_held(operation: &str) {
     assert!(
@@ -91,8 +96,8 @@ pub(crate) fn assert_held(operation: &str) {
     );
 }
 
-/// Makes this thread call `pause` after each unlock, so that a test can let other threads overtake it. Has no
-/// effect in release builds.
+/// Makes this thread call `pause` each time it releases a [`CellLock`], so that a test can let other threads
+/// overtake it. Has no effect in release builds.
 pub fn pause_after_unlocks(pause: fn()) {
     mark::set_pause(pause);
 }
@@ -101,12 +106,13 @@ mod vital {
     use std::cell::Cell;
 
     thread_local! {
-        /// Whether this thread holds the lock of an essential cell. It is thread-local, and is not part of any
-        /// node's state.
+        /// Whether this thread holds the `CellLock` of a state machine that is essential to the node. It is
+        /// thread-local, and is not part of any node's state.
         static HELD: Cell<bool> = const { Cell::new(false) };
     }
 
-    /// Marks this thread as holding the lock of an essential cell, until it is dropped.
+    /// Marks this thread, until dropped, as holding the `CellLock` of a state machine whose panic must stop the
+    /// node.
     #[derive(Debug)]
     pub(super) struct EssentialCellMarker(());
 
@@ -133,8 +139,8 @@ mod mark {
     use std::cell::Cell;
 
     thread_local! {
-        /// Whether this thread holds a cell's lock. It is not part of any node's state, since it is `false`
-        /// between steps.
+        /// Whether this thread holds a `CellLock`. It is not part of any node's state, since it is `false`
+        /// whenever no state machine is running on the thread.
         static HELD: Cell<bool> = const { Cell::new(false) };
         static PAUSE: Cell<Option<fn()>> = const { Cell::new(None) };
     }
@@ -147,7 +153,8 @@ mod mark {
         PAUSE.set(Some(pause));
     }
 
-    /// Marks this thread as holding exactly one cell's lock, until it is dropped.
+    /// Marks this thread, until dropped, as holding a `CellLock`. Acquiring a second marker panics, which
+    /// enforces one such lock per thread.
     #[derive(Debug)]
     pub(super) struct CellLockMarker(());
 
@@ -171,14 +178,14 @@ mod mark {
 
 #[cfg(not(debug_assertions))]
 mod mark {
-    /// Returns `None`, because release builds do not track whether a thread holds a cell's lock.
+    /// Returns `None`, because release builds do not track whether a thread holds a `CellLock`.
     pub(super) const fn is_held() -> Option<bool> {
         None
     }
 
     pub(super) const fn set_pause(_: fn()) {}
 
-    /// The empty release-build variant of the marker that tracks whether a thread holds a cell's lock.
+    /// The empty release-build variant of the marker that tracks whether a thread holds a `CellLock`.
     #[derive(Debug)]
     pub(super) struct CellLockMarker;
 

@@ -15,14 +15,16 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// The source of time for the state machines, which have no clock of their own. Clones show the same time.
+/// A node's monotonic clock and wall clock. It is the source of time for the state machines, which have no
+/// clock of their own. Clones show the same time.
 #[derive(Clone, Debug)]
 pub struct Clock {
     start: tokio::time::Instant,
     /// The [`FastForward`] that advances this clock, and the time that it had already skipped when the clock
     /// started. `None` in production.
     forward: Option<(FastForward, Duration)>,
-    /// Whether the monotonic time ignores skips; see [`Clock::steady`].
+    /// Whether the monotonic time ignores the time that tests skip with a [`FastForward`]; see
+    /// [`Clock::steady`].
     is_steady: bool,
     wall_error: Option<WallError>,
     jump_detector: Arc<Mutex<ClockJumpDetector>>,
@@ -47,25 +49,26 @@ impl WallError {
     }
 }
 
-/// Skips time on all clocks that it has created, by the same amount. Between skips they run at the rate of the
-/// system clock.
+/// Lets a test skip time: advances all clocks that it has created by the same amount. Between such skips they
+/// run at the rate of the system clock.
 #[derive(Clone, Debug, Default)]
 pub struct FastForward {
     skipped: Arc<Mutex<Duration>>,
-    /// Wakes sleeping tasks after a skip, in a deterministic order. A tokio `watch` channel would draw the
-    /// order from an unseeded generator.
+    /// Wakes sleeping tasks, in a deterministic order, after a test has advanced the time. A tokio `watch`
+    /// channel would draw the order from an unseeded generator.
     skips: Arc<Notify>,
     workers: Arc<Mutex<Vec<WeakWorkerNotifier>>>,
 }
 
 impl FastForward {
-    /// Creates a clock for a node that starts now. Its wall clock includes all earlier skips.
+    /// Creates a clock that [`FastForward::advance`] moves forward, for a node that starts now. Its wall time
+    /// includes all time skipped so far.
     pub fn clock(&self) -> Clock {
         Clock { forward: Some((self.clone(), self.skipped())), ..Clock::start() }.with_fresh_jump_detector()
     }
 
-    /// Skips time. Deadlines within the skipped time fire, and due background work starts. Does not wait for
-    /// either.
+    /// Moves all clocks created by this [`FastForward`] forward by `by`. Deadlines within the skipped time
+    /// fire, and due background work starts. Does not wait for either.
     pub fn advance(&self, by: Duration) {
         let mut skipped = self.skipped.lock();
         *skipped = skipped.saturating_add(by);
@@ -93,13 +96,14 @@ impl Clock {
         }
     }
 
-    /// Returns this clock with a new jump detector, which takes the current wall time as correct.
+    /// Returns this clock with a new detector of wall clock jumps, which takes the current wall time as
+    /// correct.
     fn with_fresh_jump_detector(self) -> Self {
         Self { jump_detector: Arc::new(Mutex::new(ClockJumpDetector::new(self.now()))), ..self }
     }
 
-    /// Returns a clone whose monotonic time ignores skips. Nodes use it to monitor each other, so that a skip
-    /// does not fence any broker.
+    /// Returns a clone whose monotonic time ignores the time that tests skip with a [`FastForward`]. Nodes use
+    /// it to monitor each other, so that skipping time does not fence any broker.
     pub(crate) fn steady(&self) -> Self {
         Self { is_steady: true, ..self.clone() }
     }
@@ -109,17 +113,20 @@ impl Clock {
         self.start
     }
 
-    /// Returns the time that the monotonic clock has skipped since it started.
+    /// Returns how far a [`FastForward`] has advanced the monotonic time since this clock started. Zero in
+    /// production.
     pub fn skipped(&self) -> Duration {
         self.skipped_since_start(self.total_skipped())
     }
 
-    /// Returns the total skipped time, including skips before this clock started.
+    /// Returns all time that a test has skipped with this clock's [`FastForward`], including before this clock
+    /// started. Zero in production.
     fn total_skipped(&self) -> Duration {
         self.forward.as_ref().map_or(Duration::ZERO, |(forward, _)| forward.skipped())
     }
 
-    /// Returns the part of `total_skipped` that applies to the monotonic time.
+    /// Returns the part of `total_skipped`, the time that a test has fast-forwarded, that applies to the
+    /// monotonic time: the part since this clock started, or zero if `is_steady` is set.
     fn skipped_since_start(&self, total_skipped: Duration) -> Duration {
         let forward = self.forward.as_ref().filter(|_| !self.is_steady);
         forward.map_or(Duration::ZERO, |(_, skipped_at_start)| total_skipped - *skipped_at_start)
@@ -130,8 +137,8 @@ impl Clock {
         self.now_after(self.total_skipped())
     }
 
-    /// Reads both clocks with the same `total_skipped`. Otherwise a skip between the two readings would look
-    /// like a wall clock jump.
+    /// Returns the monotonic time and wall time, both based on one reading `total_skipped` of the time that a
+    /// test has fast-forwarded. With two readings, an advance in between would look like a wall clock jump.
     fn now_after(&self, total_skipped: Duration) -> Now {
         let mono = Instant::ZERO + self.start.elapsed() + self.skipped_since_start(total_skipped);
         Now { mono, wall: self.wall_after(total_skipped) }
@@ -152,32 +159,37 @@ impl Clock {
         Timestamp(Self::wall().0.saturating_add(millis(total_skipped)).saturating_add(error))
     }
 
-    /// Returns the time against which ages are measured. This is the wall time, unless the wall clock has
-    /// recently jumped ahead. A skip does not count as a jump.
+    /// Returns the time against which ages are measured, for example for retention. This is the wall time,
+    /// unless the wall clock has recently jumped ahead; then it is the wall time expected without the jump. A
+    /// test's [`FastForward`] does not count as a jump.
     pub(crate) fn ageing_time(&self) -> Timestamp {
         self.jump_detector.lock().ageing_time(self.now())
     }
 
-    /// Whether the wall clock agrees with the time that the node has tracked with its monotonic clock.
+    /// Whether the wall clock agrees with the wall time expected from the progress of the monotonic clock, so
+    /// that it has no unaccepted jump.
     pub(crate) fn is_wall_clock_trusted(&self) -> bool {
         self.jump_detector.lock().is_trusted(self.now())
     }
 
-    /// Checks whether the wall clock has jumped; see [`ClockJumpDetector::check`].
+    /// Compares the wall clock with the monotonic clock, and returns an event if a jump has begun or ended. A
+    /// jump is accepted once it has lasted for `wait`. See [`ClockJumpDetector::check`].
     pub(crate) fn check_for_jump(&self, wait: Duration) -> Option<ClockEvent> {
         self.jump_detector.lock().check(self.now(), wait)
     }
 
-    /// Returns the tracked wall time to persist for the node's next process. It excludes skips, so that a skip
-    /// while the node is down does not count as a jump either.
+    /// Returns the wall time expected from the monotonic clock, which the node persists so that its next
+    /// process can detect a clock jump. It excludes the time that tests skip with a [`FastForward`], so that
+    /// skipping time while the node is down does not count as a jump either.
     pub(crate) fn time_to_persist(&self) -> Timestamp {
         let jump_detector = self.jump_detector.lock();
         let total_skipped = self.total_skipped();
         jump_detector.expected_wall_time(self.now_after(total_skipped).mono).minus_ms(millis(total_skipped))
     }
 
-    /// Compares the wall clock with the [`Clock::time_to_persist`] of the node's previous process, and returns
-    /// the jump, if any. See [`ClockJumpDetector::restore`].
+    /// Compares the wall clock at startup with `last`, the [`Clock::time_to_persist`] of the node's previous
+    /// process. Returns a jump if the clock went backwards, or forward by more than `gap_max`. See
+    /// [`ClockJumpDetector::restore`].
     pub(crate) fn restore(&self, last: Timestamp, gap_max: Duration) -> Option<ClockJump> {
         let total_skipped = self.total_skipped();
         let last = Timestamp(last.0.saturating_add(millis(total_skipped)));
@@ -190,8 +202,8 @@ impl Clock {
         highwater_host::wall_time()
     }
 
-    /// Converts `at` to a tokio instant, assuming that no time is skipped. The result is at most one day from
-    /// now.
+    /// Converts `at` to a tokio instant, assuming that no [`FastForward`] advances the clock before then. The
+    /// result is at most one day from now.
     pub fn deadline(&self, at: Instant) -> tokio::time::Instant {
         // A deadline of "never" must not overflow the platform's clock.
         const FAR: Duration = Duration::from_secs(86_400);
@@ -235,8 +247,8 @@ impl Clock {
         }
     }
 
-    /// Registers `notifier` to be notified after each skip, because a sleeping thread would not notice the
-    /// skip.
+    /// Registers `notifier` to be notified whenever a test advances this clock with a [`FastForward`], because
+    /// a sleeping worker thread would not notice.
     pub(super) fn notify_on_skip(&self, notifier: &WorkerNotifier) {
         if let Some((forward, _)) = &self.forward {
             forward.workers.lock().push(notifier.downgrade());

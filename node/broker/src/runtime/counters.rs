@@ -25,7 +25,7 @@ pub struct NodeCounters {
     pub produce_errors: AtomicU64,
     /// The number of times that producers were paused because they wrote faster than the disk could accept.
     pub produce_pauses: AtomicU64,
-    /// The number of dead letters stored for records that share groups gave up.
+    /// The number of records written to dead-letter queues after share groups abandoned their delivery.
     pub dead_letters: AtomicU64,
     /// The number of failed authentication attempts.
     pub failed_authentications: AtomicU64,
@@ -65,7 +65,7 @@ impl NodeCounters {
         }
     }
 
-    /// Adds `count` to the number of stored dead letters.
+    /// Adds `count` to the number of records written to dead-letter queues.
     pub(crate) fn count_dead_letters(&self, count: u64) {
         self.dead_letters.fetch_add(count, Relaxed);
     }

@@ -65,7 +65,8 @@ impl LatencyHistogram {
 #[derive(Debug)]
 pub(crate) struct Stopwatch {
     latency: Arc<LatencyHistogram>,
-    /// When the measurement started. `None` while the request is in a wait that its client asked for.
+    /// When the latency measurement started. `None` while the request is in a wait that its client requested,
+    /// such as a fetch's wait for records.
     started: Option<Instant>,
 }
 
@@ -74,17 +75,19 @@ impl Stopwatch {
         Self { latency: latency.clone(), started: Some(started) }
     }
 
-    /// Discards the time measured so far and pauses the stopwatch, because the request is waiting on purpose.
+    /// Discards the latency measured so far and pauses the measurement, because the request has begun a wait
+    /// that its client requested.
     pub(crate) const fn reset(&mut self) {
         self.started = None;
     }
 
-    /// Restarts the stopwatch after a reset. Has no effect if it is running.
+    /// Restarts the latency measurement from zero after [`Self::reset`]. Has no effect if it is running.
     pub(crate) fn resume(&mut self) {
         self.started.get_or_insert_with(|| self.latency.now());
     }
 
-    /// Records the measured time in the histogram. Called when the response is sent.
+    /// Records the measured latency in the histogram, or about zero if the measurement is paused. Called when
+    /// the response is sent.
     pub(crate) fn stop(self) {
         self.latency.record_since(self.started.unwrap_or_else(|| self.latency.now()));
     }

@@ -16,7 +16,7 @@ const TIME_SLICE: Duration = Duration::from_millis(5);
 
 /// A task for a [`TimeSlicedPool`]. It consists of steps, between which it can be suspended.
 pub(crate) trait TimeSlicedTask: Send + 'static {
-    /// Runs the next step. Returns whether more steps remain.
+    /// Runs the next uninterruptible part of the task. Returns whether more work remains.
     fn step(&mut self) -> bool;
 
     /// Whether a caller still waits for the result. If not, the pool drops the task.
@@ -31,7 +31,8 @@ pub(crate) trait TimeSlicedTask: Send + 'static {
 pub(crate) enum TaskAborted {
     /// The task's total run time exceeded this limit.
     TimeLimitExceeded(Duration),
-    /// The worker already has too many long-running tasks. The task may be retried.
+    /// The task needed more than one time slice, and its worker already has the maximum number of such tasks.
+    /// The task may be retried.
     Busy,
 }
 
@@ -45,8 +46,8 @@ pub(crate) struct TimeSliceLimits {
 }
 
 impl TimeSliceLimits {
-    /// The limits for pattern matching. Each suspended task holds megabytes, and a typical pattern takes one
-    /// second for a million topics.
+    /// The limits for CPU-bound work such as matching clients' topic patterns. Each suspended task holds
+    /// megabytes, and a typical pattern takes one second for a million topics.
     pub(crate) const PATTERNS: Self = Self { time_max: Duration::from_secs(10), long_tasks_max: 32 };
     /// The limits for disk reads, which are unlimited: the request's own limits bound them, and a slow disk is
     /// not the client's fault.

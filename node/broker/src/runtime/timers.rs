@@ -1,8 +1,8 @@
 //! A single heap of deadlines for the entire node, so that an idle partition costs only memory.
 //!
-//! There is no timer wheel and no task per machine. An owner arms a deadline only when its machine's next
-//! timeout becomes *earlier*; it discovers a later timeout when the old entry fires. Deadlines are never
-//! cancelled: an owner ignores a call that it no longer needs.
+//! There is no timer wheel and no task per state machine. A [`DeadlineHandler`], the owner of a deadline, arms
+//! a new one only when its next timeout becomes *earlier*; it discovers a later timeout when the old entry
+//! fires. Deadlines are never cancelled: an owner ignores a call that it no longer needs.
 
 use crate::runtime::clock::Clock;
 use highwater_core::sync::Mutex;
@@ -16,7 +16,8 @@ use tokio::sync::Notify;
 /// The maximum number of expired deadlines that the timer task fires before it yields to other tasks.
 const FIRED_BEFORE_YIELD_MAX: usize = 256;
 
-/// An owner of deadlines in [`Timers`], such as a cell or a waiting fetch.
+/// A component that [`Timers`] calls back when a deadline that it armed has passed, such as a partition or a
+/// waiting fetch.
 pub(crate) trait DeadlineHandler: Send + Sync {
     /// Called when the deadline armed for `at` has passed. No lock is held, and the handler may arm another
     /// deadline.
@@ -25,8 +26,8 @@ pub(crate) trait DeadlineHandler: Send + Sync {
 
 struct TimerEntry {
     at: Instant,
-    /// Breaks ties between equal deadlines: they fire in the order in which they were armed, so that a run can
-    /// be replayed.
+    /// Breaks ties between equal deadlines: they fire in the order in which they were armed, so that a
+    /// simulation can be replayed.
     sequence: u64,
     owner: Weak<dyn DeadlineHandler>,
 }
@@ -57,7 +58,8 @@ struct TimerHeap {
     sequence: u64,
 }
 
-/// The node's timer service. It stores all armed deadlines and calls their owners when they expire.
+/// The node's timer service. It stores all armed deadlines, and calls the `DeadlineHandler` of each when it
+/// expires.
 pub struct Timers {
     clock: Clock,
     heap: Mutex<TimerHeap>,
@@ -71,7 +73,7 @@ impl std::fmt::Debug for Timers {
 }
 
 impl Timers {
-    /// Creates the service without deadlines. Nothing fires until [`Timers::run`] is running.
+    /// Creates the timer service without deadlines. Nothing fires until [`Timers::run`] is running.
     pub fn new(clock: Clock) -> Self {
         Self { clock, heap: Mutex::default(), earlier_deadline: Notify::new() }
     }
@@ -94,12 +96,12 @@ impl Timers {
         }
     }
 
-    /// Returns the number of armed deadlines, including those whose owner has been dropped.
+    /// Returns the number of armed deadlines, including those whose handler has been dropped.
     pub fn armed_count(&self) -> usize {
         self.heap.lock().entries.len()
     }
 
-    /// Fires deadlines until the task is dropped.
+    /// Calls the handler of each deadline when it expires. Runs until the future is dropped.
     pub async fn run(&self) {
         loop {
             self.fire_expired();
@@ -112,8 +114,9 @@ impl Timers {
         }
     }
 
-    /// Returns the earliest deadline whose owner is alive, and discards the earlier ones. Most fetches complete
-    /// long before their deadline; without this, the task would still wake up once for each of them.
+    /// Returns the earliest deadline whose handler has not been dropped, and discards the earlier ones. Most
+    /// fetches complete long before their deadline; without this, the timer task would still wake up once for
+    /// each of them.
     fn next_deadline(&self) -> Option<Instant> {
         let mut heap = self.heap.lock();
         while let Some(first) = heap.entries.peek_mut() {

@@ -62,7 +62,8 @@ impl TopicTraffic {
 impl Drop for TopicTraffic {
     fn drop(&mut self) {
         let mut topics = self.registry.0.lock();
-        // A new replica of the topic may have registered new counters in the meantime.
+        // A new replica of the topic may have registered new counters since the last reference to these was
+        // dropped.
         if topics.get(&self.topic_id).is_some_and(|listed| listed.strong_count() == 0) {
             topics.remove(&self.topic_id);
         }

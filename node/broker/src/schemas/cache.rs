@@ -4,13 +4,13 @@
 use highwater_core::sorted::SortedMap;
 use highwater_registry::RegistryResponse;
 
-/// The maximum size in bytes of each of the cache's two generations.
+/// The maximum size in bytes of each of the schema cache's two maps, `newer` and `older`.
 const GENERATION_BYTES_MAX: usize = 8 << 20;
-/// The bytes that a cache entry counts in addition to its target and body.
+/// The bytes that a cache entry counts in addition to its request path and response body.
 const ENTRY_OVERHEAD_BYTES: usize = 256;
 
-/// Cached responses by request target, in two generations. When the newer generation is full, it replaces the
-/// older one.
+/// Cached responses to schema lookups by id, keyed by request path. New entries go into `newer`; when that map
+/// is full, it replaces `older`, whose entries are evicted.
 #[derive(Debug, Default)]
 pub(super) struct SchemaResponseCache {
     newer: SortedMap<String, RegistryResponse>,

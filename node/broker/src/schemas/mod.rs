@@ -43,17 +43,18 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// How long a call waits for a leader and its response. It is longer than a leader election, and shorter than
-/// the clients' timeouts.
+/// How long a schema registry request waits for the registry's leader and its response. It is longer than a
+/// leader election, and shorter than the clients' timeouts.
 const CALL_TIMEOUT: Duration = Duration::from_secs(12);
-/// The timeout of a call whose response is in the cache. The leader is still queried first, because only it
-/// knows about deletions.
+/// The timeout of a schema lookup by id whose response is in the local cache. The registry's leader is still
+/// queried first, because only it knows about deletions.
 const CACHED_CALL_TIMEOUT: Duration = Duration::from_millis(250);
-/// The delay between two attempts of a call.
+/// The delay between two attempts to serve a schema registry request.
 const RETRY_BACKOFF: Duration = Duration::from_millis(20);
-/// The memory limit for all calls in flight, in bytes.
+/// The memory limit for all schema registry requests in flight on this node, in bytes. While their total
+/// exceeds it, new requests are rejected as busy.
 const IN_FLIGHT_BYTES_MAX: usize = 256 << 20;
-/// The bytes that each call counts against [`IN_FLIGHT_BYTES_MAX`] in addition to its body.
+/// The bytes that each schema registry request counts against [`IN_FLIGHT_BYTES_MAX`] in addition to its body.
 const CALL_OVERHEAD_BYTES: usize = 64 << 10;
 
 const SCHEMAS_PARTITION: TopicPartition =
@@ -74,7 +75,7 @@ pub struct SchemaCall {
     pub host: IpAddr,
 }
 
-/// Determines whether a call may modify the schema registry.
+/// Determines whether a request may modify the schema registry.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum WritePolicy {
     Allowed,
@@ -99,7 +100,8 @@ pub struct SchemaRegistryService {
     controller: Arc<ControllerCell>,
     membership: Arc<BrokerMembership>,
     security: Arc<NodeSecurity>,
-    /// A steady clock, so that a test that skips time does not time out the waiting calls.
+    /// The clock for request timeouts. It ignores the time that tests skip, so that skipping does not time out
+    /// waiting requests.
     clock: Clock,
     /// Whether the operator has configured a schema registry listener on this node. If not, clients can only
     /// read through this node.
@@ -117,7 +119,8 @@ impl fmt::Debug for SchemaRegistryService {
     }
 }
 
-/// A call's reservation of bytes from [`IN_FLIGHT_BYTES_MAX`], released on drop.
+/// The bytes that one schema registry request counts against [`IN_FLIGHT_BYTES_MAX`]. They are subtracted from
+/// the node's total on drop.
 struct CallReservation<'a>(&'a AtomicUsize, usize);
 
 impl Drop for CallReservation<'_> {
@@ -186,7 +189,8 @@ impl SchemaRegistryService {
         self.call_as(actor, call).await
     }
 
-    /// Serves a call from any source, audits it under `actor`, and counts the response.
+    /// Serves a schema registry request from any port, records it in the audit log under `actor` if it is
+    /// audited, and counts the response for metrics.
     pub(crate) async fn call_as(&self, actor: AuditActor, call: SchemaCall) -> RegistryResponse {
         let line = audit::AuditLine::for_registry_request(actor, &call.method, &call.target, &call.body);
         let response = self.route(&call, WritePolicy::IfEnabled).await.unwrap_or_else(RegistryResponse::from);
@@ -197,8 +201,9 @@ impl SchemaRegistryService {
         response
     }
 
-    /// Serves a mirror's call with the node's own principal, and returns the HTTP status and body. `schemas` is
-    /// `None` once the node has stopped.
+    /// Serves a schema registry request for a mirror, which copies schemas from another cluster, with the
+    /// node's own principal. Returns the HTTP status and body. If `schemas` is `None` because the node has
+    /// stopped, the response is an error.
     pub(crate) async fn call_as_node(
         schemas: Option<Arc<Self>>,
         method: &'static str,
@@ -222,7 +227,8 @@ impl SchemaRegistryService {
         (response.status, response.body)
     }
 
-    /// Authenticates an HTTP client. Waits first until this node's metadata is current.
+    /// Authenticates an HTTP client. First waits until this node's metadata is current, and fails if that takes
+    /// longer than `CALL_TIMEOUT`.
     pub async fn authenticate(
         &self,
         access: &HttpAccess,
@@ -243,7 +249,8 @@ impl SchemaRegistryService {
         self.response_counts.lock().clone()
     }
 
-    /// Returns the registry's size counters, or `None` unless this node leads the registry's partition.
+    /// Returns the size statistics of the schema registry, or `None` unless this node leads the registry's
+    /// partition and has loaded it.
     pub fn counts(&self) -> Option<CatalogCounts> {
         let partition = self.view.partition_table().get(SCHEMAS_PARTITION)?;
         let counts = partition.inspect_coordinators(|coordinators, _| {
@@ -252,13 +259,14 @@ impl SchemaRegistryService {
         counts.ok()?
     }
 
-    /// Marks the node as stopping, so that waiting calls give up.
+    /// Marks the node as stopping, so that waiting schema registry requests fail instead of retrying.
     pub(crate) fn stop(&self) {
         self.is_stopped.store(true, Relaxed);
     }
 
-    /// Sends a call to the node that can serve it, and retries until the deadline. Falls back to the cache for
-    /// a schema by id.
+    /// Serves a schema registry request locally or forwards it to the node that can serve it, and retries until
+    /// `CALL_TIMEOUT`. A non-idempotent request is not retried after an attempt with an unknown outcome. A
+    /// lookup by id returns its cached response, if any, after the first failed attempt.
     async fn route(
         &self,
         call: &SchemaCall,
@@ -318,8 +326,9 @@ impl SchemaRegistryService {
         }
     }
 
-    /// Returns the node that serves registry calls according to the local metadata, or `None` during an
-    /// election.
+    /// Returns the node that serves schema registry requests according to the local metadata: the leader of
+    /// `__schemas`, or the active controller while that topic does not exist. Returns `None` during an
+    /// election. Fails if the cluster's feature level is too low, or a user's topic has that name.
     fn serving_node(&self) -> Result<Option<BrokerId>, RegistryApiError> {
         let image = self.view.image();
         if !image.supports_schemas() {
@@ -396,7 +405,8 @@ impl SchemaRegistryService {
         CallerPermissions(self.security.permissions(&call.principal, call.host))
     }
 
-    /// Returns the cached response to a call, if the caller may see it under the current ACLs.
+    /// Returns the cached response to a schema lookup, if there is one and the current ACLs allow the client to
+    /// describe the schema's topic.
     fn cached(&self, call: &SchemaCall) -> Option<RegistryResponse> {
         let response = self.cache.lock().get(&call.target)?;
         let topic = response.cacheable_for_topic.as_deref()?;

@@ -14,10 +14,11 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 use tokio::sync::oneshot;
 
-/// The frame version of forwarded calls and their replies. It is the only version that this node writes and
-/// reads.
+/// The frame version of forwarded schema registry requests and their replies. It is the only version that this
+/// node writes and reads.
 const VERSION: u8 = 0;
-/// How often a forwarded call checks whether its target is still the node that serves the registry.
+/// How often a node that has forwarded a schema registry request checks whether the receiver still serves the
+/// registry.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The frame header of a forwarded schema registry call; the call's body is the payload. New fields may only be
@@ -64,7 +65,9 @@ fn frame(kind: FrameKind, header: &impl Serialize, body: Bytes) -> Frame {
 }
 
 impl SchemaRegistryService {
-    /// Makes one attempt to have `node` serve the call, and waits for its reply until `deadline`.
+    /// Forwards a schema registry request to `node` once, and waits for the reply. Fails with `NotApplied` if
+    /// the request cannot be sent. Fails with `Unconfirmed` if no reply has arrived when `deadline` passes, the
+    /// connection is reset, `node` stops serving the registry, or this node stops.
     pub(super) async fn forward(
         &self,
         node: BrokerId,

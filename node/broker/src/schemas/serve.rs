@@ -68,8 +68,9 @@ impl SchemaRegistryService {
         }
     }
 
-    /// Serves a call against the empty registry. The first effective change creates the topic and then fails
-    /// with `NotApplied`, so that it is retried at the topic's leader.
+    /// Serves a request on the active controller while `__schemas` does not exist, treating the registry as
+    /// empty. A request that would change the registry creates the topic and then fails with `NotApplied`, so
+    /// that it is retried at the topic's leader.
     async fn serve_as_controller(
         &self,
         call: &SchemaCall,
@@ -120,7 +121,8 @@ impl SchemaRegistryService {
         }
     }
 
-    /// Submits `plan` to this node's controller and waits until it is committed.
+    /// Runs `plan` on this node's controller, waits until its metadata records are committed, and returns its
+    /// result. Fails with `NotApplied` if this node is not, or stops being, the active controller.
     async fn submit<R: Send + 'static>(
         &self,
         plan: impl FnOnce(&Controller) -> Plan<R>,
@@ -141,8 +143,8 @@ impl SchemaRegistryService {
     }
 }
 
-/// Sends a request to the partition's coordinator and awaits the reply. Returns `None` if the partition's cell
-/// panics in the meantime.
+/// Sends a request to the coordinator that keeps its state in `partition`, and awaits the reply. Returns `None`
+/// if the partition panics before it replies.
 async fn query_coordinator<Q: CoordinatorRequest<Reply: Send>>(
     partition: &Partition,
     request: Q,

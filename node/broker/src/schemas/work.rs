@@ -7,7 +7,8 @@ use highwater_registry::{RegistryApiError, RegistryErrorCode, RegistryTask, Regi
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use tokio::sync::oneshot;
 
-/// Adapts a registry task to the time-sliced pool, and sends its outcome to the waiting call.
+/// Adapts a `RegistryTask`, the computation for one schema registry request, to the worker pool that runs
+/// costly work in time slices. Sends the outcome to the waiting request.
 struct SlicedRegistryTask {
     task: RegistryTask,
     outcome: Option<RegistryTaskOutcome>,

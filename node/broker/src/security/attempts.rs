@@ -5,8 +5,8 @@ use highwater_core::time::Instant;
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// The minimum age at which the generations of failure counts rotate, unless the newer one is full. A count is
-/// dropped at its second rotation.
+/// The minimum time after which the map `newer` of authentication failure counts replaces the map `older`,
+/// unless it fills up sooner. A client's count is forgotten after two replacements without an attempt.
 const GENERATION_DURATION: Duration = Duration::from_secs(60);
 const CLIENTS_MAX: usize = 10_000;
 const NAME_BYTES_MAX: usize = 64;
@@ -22,8 +22,10 @@ pub struct FailedAuthAttempts {
 }
 
 impl FailedAuthAttempts {
-    /// Records an attempt, and returns the multiple of the configured delay by which its result must be
-    /// delayed. A success after a failure is delayed too; otherwise the delay itself would reveal a failure.
+    /// Records an authentication attempt, and returns the multiple of the configured delay by which its result
+    /// must be delayed. The multiple is 0 for a success without recent failures. Otherwise it starts at 1 and
+    /// doubles with each earlier consecutive failure, up to 16. A success after a failure is delayed too;
+    /// otherwise the delay itself would reveal a failure.
     pub fn delay_multiplier(&mut self, now: Instant, host: IpAddr, user: &str, has_failed: bool) -> u32 {
         if now.since(self.rotated_at) >= GENERATION_DURATION || self.newer.len() >= CLIENTS_MAX {
             (self.older, self.rotated_at) = (std::mem::take(&mut self.newer), now);

@@ -93,9 +93,9 @@ impl HttpLogin {
     }
 }
 
-/// A cache of verified SCRAM passwords, because a full SCRAM check takes milliseconds. Maps a hash and user to
-/// the credential that matched and a cheap digest of the password. It has at most one entry per hash for each
-/// user that has ever existed.
+/// A cache of verified SCRAM passwords, because a full SCRAM check takes milliseconds. Maps a hash algorithm
+/// and user to the credential that matched and a cheap digest of the password. It has at most one entry per
+/// algorithm for each user that has ever existed.
 pub(super) type VerifiedPasswords = SortedMap<(Hash, String), (ScramCredential, Secret)>;
 
 /// A task that checks one password against one SCRAM credential, off the async runtime.
@@ -132,8 +132,9 @@ impl NodeSecurity {
         listeners.flat_map(|listener| self.settings(&image, listener).mechanisms()).collect()
     }
 
-    /// Authenticates an HTTP client from its certificate and credentials. It gets the principal that it would
-    /// have on one of the port's listeners.
+    /// Authenticates an HTTP client from its certificate and credentials. The client gets the principal that it
+    /// would have on a Kafka listener whose authentication the HTTP port accepts, or is anonymous if the port
+    /// needs no login. Wrong or missing credentials result in `Unauthenticated`.
     pub(crate) async fn authenticate_http_client(
         &self,
         pool: &TimeSlicedPool,

@@ -69,8 +69,8 @@ impl NodeSecurity {
         security
     }
 
-    /// Reacts to metadata records whose image has been published: revokes removed accounts, and warns if this
-    /// node ignores ACLs.
+    /// Applies the security effects of metadata `records`, whose image is already published: revokes the logins
+    /// of removed accounts, and warns once if the cluster uses ACLs that this node does not enforce.
     pub(crate) fn apply_records(&self, records: &[Record], changes: &MetadataChanges) {
         let has_security_record = records.iter().any(|record| matches!(record, Record::Security(_)));
         if planted!(RemovedAccountEnds, false, has_security_record) || changes.has_settings_change {
@@ -82,8 +82,8 @@ impl NodeSecurity {
         }
     }
 
-    /// Registers an authenticated account and returns its shared status, which is revoked when the account is
-    /// removed.
+    /// Registers an account with which a client has authenticated, and returns the revocation flag that all its
+    /// connections share. The flag is set when the account is removed, or at once if it no longer exists.
     fn register_account(&self, account: Account) -> Arc<AccountStatus> {
         let mut active_accounts = self.active_accounts.lock();
         // The account may have been removed since its password was checked.
@@ -95,7 +95,8 @@ impl NodeSecurity {
         Arc::new(status)
     }
 
-    /// Returns a predicate that tests whether an account exists in `image`.
+    /// Returns a predicate that tests whether a SCRAM user, PLAIN user or unexpired delegation token exists in
+    /// `image`.
     fn account_exists_in<'a>(&'a self, image: &'a MetadataImage) -> impl FnMut(&Account) -> bool + 'a {
         let mut jaas_options: SortedMap<Arc<str>, ConfigMap> = SortedMap::new();
         move |account| match account {
@@ -182,8 +183,8 @@ impl NodeSecurity {
         Some(Arc::new(ConnectionPermissions::new(self.clone(), authorizer, principal.clone(), host)))
     }
 
-    /// Counts the denial of a request that a key-bound token does not cover, and logs it with a rate limit. The
-    /// key is user data and is never logged.
+    /// Counts and logs, with a rate limit, the denial of an HTTP request whose bearer token is restricted to
+    /// one record key and does not permit `action`. The key is user data and is never logged.
     pub fn report_bound_token(&self, principal: &str, host: IpAddr, action: &str) {
         self.counters.access_denials.fetch_add(1, Relaxed);
         let denial = format!(

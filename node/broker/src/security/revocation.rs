@@ -7,8 +7,8 @@ use highwater_core::sorted::SortedMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
-/// The account on which an authentication is based. A password change leaves the account the same, so that a
-/// rotation does not disconnect running clients.
+/// The PLAIN user, SCRAM user or delegation token with which a client has authenticated. A password change
+/// leaves the account the same, so that a rotation does not disconnect running clients.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Account {
     /// A PLAIN user in the JAAS configuration of a listener.
@@ -61,7 +61,8 @@ impl AccountStatus {
     }
 }
 
-/// The accounts that have authenticated connections, each with its shared status.
+/// The accounts that have authenticated connections, each with the revocation flag that those connections
+/// share.
 #[derive(Debug, Default)]
 pub(super) struct ActiveAccounts(SortedMap<Account, Weak<AccountStatus>>);
 
@@ -75,7 +76,8 @@ impl ActiveAccounts {
         })
     }
 
-    /// Revokes the accounts that no longer exist, and removes the entries of accounts without connections.
+    /// Revokes the accounts for which `exists` returns `false`, and removes them and all accounts without
+    /// connections from the map.
     pub(super) fn revoke_unless(&mut self, mut exists: impl FnMut(&Account) -> bool) {
         self.0.retain(|account, status| match status.upgrade() {
             Some(status) if !exists(account) => {

@@ -47,12 +47,13 @@ pub(crate) struct SaslSession {
     phase: LoginPhase,
     state: SaslState,
     authenticated: Option<(Mechanism, AuthenticatedPrincipal)>,
-    /// The shared status that shows whether the most recently authenticated account has been removed.
+    /// The shared flag that shows whether the most recently authenticated account has been removed. `None`
+    /// before authentication and with OAUTHBEARER.
     account_status: Option<Arc<AccountStatus>>,
 }
 
 impl SaslSession {
-    /// Creates the session for a new connection. Returns `None` if its listener does not use SASL.
+    /// Creates the SASL state of a new connection. Returns `None` if its listener does not use SASL.
     pub(crate) fn start(security: &Arc<NodeSecurity>, conn: &ConnInfo) -> Option<Box<Self>> {
         let image = security.view.image();
         let settings = security.settings(&image, &conn.listener);
@@ -113,7 +114,8 @@ impl SaslSession {
         Some((reply, Duration::ZERO))
     }
 
-    /// Returns a reply that closes the connection, unless it is authenticated and its session is still valid.
+    /// Returns `None` if the connection is authenticated, its session had not expired at `received_at`, and its
+    /// account still exists. Otherwise marks the connection as closing, and returns a reply that closes it.
     /// `request` names the request in the close reason.
     pub(crate) fn reject_unless_authenticated(
         &mut self,

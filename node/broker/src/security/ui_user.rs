@@ -16,10 +16,12 @@ use std::sync::Arc;
 
 /// The prefix of a postcard-encoded [`UiUser`] in the bytes of a SaslAuthenticate request.
 const MAGIC: &[u8] = b"HWP1";
-/// The version of the SaslAuthenticate request that names the user.
+/// The version of the SaslAuthenticate request with which a node's internal client names the web UI user that
+/// it acts for.
 const VERSION: i16 = 1;
 
-/// A user on whose behalf a node's internal client connects to the brokers. See the [module](self).
+/// A web UI or HTTP user on whose behalf a node's internal client connects to the brokers. See the
+/// [module](self).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct UiUser {
     /// The user's identity and the way in which it was established.
@@ -36,7 +38,7 @@ pub enum UiIdentity {
     User(String),
     /// The user authenticated with `highwater.admin.password`.
     Admin,
-    /// The user connected from the node's own machine, which requires no password.
+    /// The user connected from the host on which the node runs, which requires no password.
     Local,
     /// Not a web UI user, but the principal that owns an HTTP consumer instance, named for the audit log. The
     /// HTTP port has already checked its permissions.
@@ -67,7 +69,8 @@ impl UiUser {
         postcard::from_bytes(bytes.strip_prefix(MAGIC)?).ok()
     }
 
-    /// Returns the principal if this is a user whose ACLs the brokers check.
+    /// Returns the principal of a web UI user who logged in as a broker user, and whose ACLs the brokers
+    /// therefore check. Returns `None` for all other identities, which act with the node's permissions.
     pub fn user(&self) -> Option<&str> {
         match &self.identity {
             UiIdentity::User(principal) => Some(principal),
@@ -75,7 +78,8 @@ impl UiUser {
         }
     }
 
-    /// Returns the principal whose permissions apply: the user's own, or else the node's.
+    /// Returns the principal whose permissions apply: the user's own for [`UiIdentity::User`], and the node's
+    /// for all other identities.
     pub(crate) fn principal(&self) -> Arc<str> {
         self.user().unwrap_or(NODE).into()
     }
@@ -120,12 +124,14 @@ impl UserPermissions {
         self.0.as_ref().is_none_or(|permissions| permissions.is_allowed(operation, resource))
     }
 
-    /// Counts and logs a denial in the web UI.
+    /// Counts and logs that the ACLs denied a web UI user this operation. Does nothing for an unrestricted
+    /// user.
     pub fn report_ui_denial(&self, operation: Operation, resource: Resource<'_>) {
         self.report_denial("WebUI", operation, resource);
     }
 
-    /// Counts and logs a denial. `request` names the denied request in the log.
+    /// Counts and logs that the ACLs denied the user this operation. `request` names the denied request in the
+    /// log. Does nothing for an unrestricted user.
     pub fn report_denial(&self, request: &str, operation: Operation, resource: Resource<'_>) {
         if let Some(permissions) = &self.0 {
             permissions.report_denial(request, operation, resource);
