@@ -38,18 +38,18 @@ const RESEND_INTERVAL: Duration = Duration::from_millis(25);
 /// its command has exited.
 const BACKUP_TIME_MAX: Duration = Duration::from_secs(600);
 
-/// The longest time for which a topic deletion waits for a backup. It is half of the time after which a
-/// forwarded request is resent.
+/// The longest time for which a topic deletion waits for a backup. It is half of the time after which a broker
+/// resends a request that it forwarded to the controller.
 const DELETION_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// The number of backups, and of uploads, whose progress a node tracks. A repeated request for an evicted one
-/// starts it again.
+/// The maximum number of on-demand backups, and separately of uploads, whose progress a node tracks. The oldest
+/// is evicted first, and a repeated request for it starts it again.
 const TRACKED_REQUESTS_MAX: usize = 32;
 
 /// The maximum number of incompletely uploaded partitions that a broker lists in its report.
 const SHORTFALLS_MAX: usize = 100;
 
-/// How long a node that stops tries to release the lease.
+/// How long a stopping node tries to release its lease on the object store.
 const RELEASE_TIME_MAX: Duration = Duration::from_secs(1);
 
 const OPEN_TRANSACTIONS_WARNING: &str = "the backup lacks the records after open transactions";
@@ -60,9 +60,12 @@ struct UploadCommand {
     id: u64,
     /// The topics to upload. Empty means all topics.
     topics: Vec<TopicId>,
-    /// The manifests that refer to a lost object. The flag says whether the partition abandons the records that
-    /// its disk no longer has.
+    /// The manifests (objects that list a partition's uploaded data) that are lost or refer to a lost object,
+    /// and must be replaced. The flag is `true` if the partition may abandon the records that are no longer on
+    /// its disk.
     broken_manifests: Vec<(TopicPartition, ObjectId, bool)>,
+    /// Whether each partition must replace its manifest and upload its records again, even if the manifest is
+    /// intact.
     is_full_upload: bool,
 }
 
@@ -70,7 +73,8 @@ struct UploadCommand {
 #[derive(Debug, Serialize, Deserialize)]
 enum BackupMessage {
     Upload(UploadCommand),
-    /// Asks a broker whether the upload with this id, which the broker has already started, is complete.
+    /// The controller's query to a broker whether the upload with this id, which the broker has already
+    /// started, is complete.
     QueryUpload(u64),
     /// A broker's reply about the upload with this id: `None` while it is in progress, and otherwise the
     /// incompletely uploaded partitions.
@@ -86,7 +90,8 @@ enum BackupMessage {
 #[derive(Debug)]
 struct BackupJob {
     reply: BackupControlReply,
-    /// The brokers that have started their upload, each with its report once it has finished.
+    /// The brokers that have started their upload for this backup. The value is `None` until the broker has
+    /// finished, and then lists the partitions that it uploaded incompletely.
     brokers: SortedMap<BrokerId, Option<PartitionShortfalls>>,
 }
 
@@ -101,8 +106,8 @@ struct UploadProgress {
     shortfalls: PartitionShortfalls,
 }
 
-/// Coordinates on-demand backups. The active controller has all brokers upload and then backs up the metadata;
-/// each broker runs the uploads for the partitions that it leads.
+/// Coordinates on-demand backups. The active controller commands all brokers to upload, and then backs up the
+/// metadata. Each broker runs the uploads for the partitions that it leads.
 #[derive(Debug)]
 pub(crate) struct BackupRequests {
     pub(super) maintenance: StoreMaintenance,
@@ -116,7 +121,8 @@ pub(crate) struct BackupRequests {
     /// The id of the last backup that the controller reported to this node as written, and whether that backup
     /// contains all records.
     last_completed: Mutex<Option<(u64, bool)>>,
-    /// The manifest pointers that referred to lost objects in the last audit.
+    /// The result of the last audit of the object store: the partitions' manifest pointers (their entries in
+    /// the metadata) that refer to missing or damaged objects.
     broken_pointers: Mutex<Vec<garbage::BrokenPointer>>,
     pub(super) status_lock: tokio::sync::Mutex<()>,
 }
@@ -157,21 +163,22 @@ impl BackupRequests {
         self.random.lock().next_u64()
     }
 
-    /// Starts the node's object store maintenance tasks, if this program can open stores.
+    /// Starts the node's object store maintenance tasks, unless the program that runs this node has no support
+    /// for object stores.
     pub(crate) fn start(self: &Arc<Self>) {
         if self.maintenance.bucket.can_open() {
             self.tasks.add(self.maintenance.clone().start(self.clone(), [self.next_id(), self.next_id()]));
         }
     }
 
-    /// Whether a backup can succeed soon. Callers do not wait for a store that is failing or that another
-    /// cluster owns.
+    /// Whether a backup can succeed soon: the cluster's feature level supports the store's lease, this cluster
+    /// owns the store, and the store is not failing. Otherwise callers do not wait for a backup.
     fn can_back_up(&self) -> bool {
         self.maintenance.view.image().supports_store_lease() && self.maintenance.bucket.is_usable()
     }
 
-    /// Asks the active controller to bring the backup up to date before this node stops, and waits for at most
-    /// `highwater.tiering.stop.timeout.ms`.
+    /// Requests an up-to-date backup from the active controller before this node stops, and waits for at most
+    /// `highwater.tiering.stop.timeout.ms`. Logs a warning if the backup may be incomplete.
     pub(crate) async fn back_up_before_stop(&self) {
         let StoreMaintenance { view, controller, bucket, .. } = &self.maintenance;
         let (clock, timeout) = (view.clock().steady(), view.broker_config().tiering.stop_timeout);
@@ -198,14 +205,17 @@ impl BackupRequests {
         );
     }
 
-    /// Releases the store's lease, with a timeout. This is the last step of a shutdown, after the node's store
-    /// tasks have ended.
+    /// Releases this node's lease on the object store, if it holds one, so that the next controller need not
+    /// wait for its expiry. Waits for at most `RELEASE_TIME_MAX`. This is the last step of a shutdown, after
+    /// the node's store tasks have ended.
     pub(crate) async fn release_lease(&self) {
         let clock = self.maintenance.clock().steady();
         clock.before(Some(clock.mono() + RELEASE_TIME_MAX), leasing::release(&self.maintenance)).await;
     }
 
-    /// Returns the ids of the topics in `topics` whose records are uploaded to the object store.
+    /// Returns the ids of those `topics` that are configured to upload their records to the object store.
+    /// Returns none if no store is configured, or the cluster's feature level does not support the store's
+    /// lease.
     pub(crate) fn filter_backed_up(&self, topics: &[&Arc<Topic>]) -> Vec<TopicId> {
         let (view, config) = (&self.maintenance.view, self.maintenance.view.broker_config());
         let image = view.image();
@@ -218,8 +228,9 @@ impl BackupRequests {
             .collect()
     }
 
-    /// Brings the backup of `topics` up to date before they are deleted. The upload of their records may use
-    /// half of the time limit, and the metadata backup the rest.
+    /// Brings the backup of `topics` up to date before they are deleted, and logs a warning if that fails.
+    /// Waits for at most `time_limit`, the stop timeout or `DELETION_WAIT_MAX`, whichever is shortest. The
+    /// upload of the records may use half of that time, and the metadata backup the rest.
     pub(crate) async fn back_up_before_deletion(&self, topics: Vec<TopicId>, time_limit: Option<Duration>) {
         let clock = self.maintenance.clock().steady();
         let limit = self.maintenance.view.broker_config().tiering.stop_timeout.min(DELETION_WAIT_MAX);
@@ -280,8 +291,9 @@ impl BackupRequests {
         }
     }
 
-    /// Runs one backup: audits the store if requested, has all brokers upload, and writes the metadata. Returns
-    /// `None` if the store fails, the uploads time out, or this node is no longer the active controller.
+    /// Runs one backup: audits the store for lost objects if requested, commands all brokers to upload, and
+    /// writes the metadata. Returns the missing objects and incompletely uploaded partitions, or `None` if the
+    /// store fails, the uploads time out, or this node is no longer the active controller.
     async fn back_up(&self, request: &BackupRequest) -> Option<BackupGaps> {
         let deadline = self.maintenance.clock().steady().mono() + BACKUP_TIME_MAX;
         let image = self.maintenance.view.image();
@@ -352,8 +364,9 @@ impl BackupRequests {
         self.upload_on_all_brokers(&upload, self.maintenance.clock().steady().mono() + BACKUP_TIME_MAX).await;
     }
 
-    /// Sends `upload` to every active broker and collects the reports. Returns `None` unless all of them finish
-    /// before `deadline`.
+    /// Sends `upload` to every active broker, and returns the partitions that they uploaded incompletely.
+    /// Returns `None` if a broker has not finished by `deadline`, the store becomes unusable, this node stops
+    /// being the active controller, or the job is no longer tracked.
     async fn upload_on_all_brokers(
         &self,
         upload: &UploadCommand,
@@ -427,8 +440,8 @@ impl BackupRequests {
             }
             other
         };
-        // Swap the progress out, so that no cell is locked under the `uploads` lock. This is safe because only
-        // one controller polls, and its frames are handled sequentially.
+        // Swap the progress out, so that no partition is locked under the `uploads` lock. This is safe because
+        // only one controller polls, and its frames are handled sequentially.
         let mut progress = swap(UploadProgress::default());
         while let Some((partition, request)) = progress.pending.last() {
             if let Some(partition) = partition.upgrade() {
@@ -498,8 +511,9 @@ fn still_missing(image: &MetadataImage, lost: &[garbage::BrokenPointer]) -> Vec<
     missing.collect()
 }
 
-/// Whether the partition's pointer still names the manifest that refers to a lost object, or a later manifest
-/// that extends it.
+/// Whether the loss that an audit recorded in `broken` still affects the partition: the metadata still names
+/// the same manifest (the list of its uploaded objects), or, unless the manifest itself is the lost object, a
+/// later manifest that extends it.
 fn is_current(image: &MetadataImage, broken: &garbage::BrokenPointer) -> bool {
     image.pointer(broken.object.partition).is_some_and(|current| {
         let is_successor = current.is_tiered()

@@ -18,7 +18,8 @@ const TICK_MIN: Duration = Duration::from_millis(50);
 /// The freshness of the metadata backups, as the active controller sees it.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct BackupStatus {
-    /// The time at which this controller wrote its last metadata backup.
+    /// The time at which this controller wrote its last metadata backup, or `None` if it has written none since
+    /// it became active.
     pub written_at: Option<Timestamp>,
     /// The time since which the metadata has had changes that are in no backup. `None` while the last backup is
     /// up to date.
@@ -61,15 +62,18 @@ pub(super) async fn write_now(maintenance: &StoreMaintenance) -> bool {
             .await
 }
 
-/// Writes metadata backups while it holds the lock on the `BackupWriterState`.
+/// Writes metadata backups to the object store. It borrows the locked `BackupWriterState`, so that only one
+/// backup is written at a time.
 struct BackupWriter<'a> {
     maintenance: &'a StoreMaintenance,
     state: &'a mut BackupWriterState,
 }
 
 impl BackupWriter<'_> {
-    /// Writes a backup if the metadata has changed and the interval has passed; `is_urgent` ignores the
-    /// interval. Returns whether the last backup is up to date afterwards.
+    /// Writes a metadata backup if the metadata has changed and the backup interval has passed; `is_urgent`
+    /// ignores the interval. If the last backup is current, reads it back periodically, or always with
+    /// `is_urgent`, and replaces it if it is damaged. Returns whether the last backup is up to date afterwards,
+    /// and `false` if this node is not the active controller or may not write.
     async fn back_up_if_due(&mut self, is_urgent: bool) -> bool {
         let bucket = self.maintenance.bucket.clone();
         if !self.maintenance.controller.is_active() {
@@ -100,7 +104,7 @@ impl BackupWriter<'_> {
         if !self.state.schedule.is_due(now, interval, generation, &image) {
             return false;
         }
-        // The bucket's alarm reports a failure, and the next tick retries.
+        // A failed request raises the object store alarm, and the next tick retries.
         if let Ok(Some(name)) = self.write(&*store, generation, image, now.wall).await {
             tracing::debug!(%name, "wrote a metadata backup");
             self.state.schedule.record_written(now.mono, name);

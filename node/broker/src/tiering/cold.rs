@@ -1,5 +1,5 @@
-//! The shell around the node's [cold read machine](highwater_tier::cold): its lock, its requests to the object
-//! store, and its timer.
+//! Runs the node's [state machine for cold reads](highwater_tier::cold), which are reads of records that exist
+//! only in the object store. This module provides its lock, its requests to the store, and its timer.
 //!
 //! Readers call the machine while they hold a fetch's lock, and waking a fetch needs the same lock. So readers
 //! only notify a single task, which carries out all effects.
@@ -22,8 +22,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// When no cold read has obtained memory for this long, the node closes the connections whose responses have
-/// been unsent for at least as long.
+/// When reads from the object store have been blocked on memory for this long, the node frees memory by closing
+/// the connections whose responses have been unsent for at least as long.
 const MEMORY_STALL_MAX: Duration = Duration::from_secs(5);
 
 /// Reads records that exist only in the object store (cold reads), for all partitions of a node.
@@ -31,7 +31,8 @@ const MEMORY_STALL_MAX: Duration = Duration::from_secs(5);
 pub struct ColdReader {
     clock: Clock,
     state: Mutex<ColdReaderState>,
-    /// Wakes the `run` task when the machine has new effects or an earlier timeout.
+    /// Wakes the `run` task when the state machine for object store reads (`ColdReads`) has new effects to
+    /// carry out, or an earlier timeout.
     notifier: Notify,
     unsent: UnsentResponses,
     /// The worker that verifies data received from the store. Verification takes time per byte, and must not
@@ -42,12 +43,14 @@ pub struct ColdReader {
 #[derive(Debug)]
 struct ColdReaderState {
     reads: ColdReads,
-    /// The deadline of the `run` task's timer, or `None` if no timer is set.
+    /// The deadline of the timer of the `run` task, which carries out the reads from the object store. `None`
+    /// if no timer is set.
     wakes_at: Option<Instant>,
 }
 
 impl ColdReader {
-    /// Creates the node's cold reader. It loads nothing until the [`run`] task has started.
+    /// Creates the node's reader for records that exist only in the object store. It loads nothing until the
+    /// [`run`] task has started.
     pub(crate) fn new(clock: Clock, config: &TieringConfig) -> Arc<Self> {
         let state = Mutex::new(ColdReaderState {
             reads: ColdReads::new(ColdSettings::from_config(config)),
@@ -67,13 +70,14 @@ impl ColdReader {
         &self.verify_jobs
     }
 
-    /// Returns the cold read statistics for operators.
+    /// Returns the statistics of this node's reads from the object store, for operators.
     pub fn stats(&self) -> ColdReadStats {
         self.state.lock().reads.stats()
     }
 
-    /// Runs `step` on the cold read machine under its lock, and wakes the `run` task if necessary. No other
-    /// lock may be acquired inside `step`.
+    /// Runs `step` on `ColdReads`, the state machine for reads from the object store, under its lock. Wakes the
+    /// `run` task if the step produced effects or an earlier timeout. No other lock may be acquired inside
+    /// `step`.
     pub(crate) fn with_reads<T>(&self, step: impl FnOnce(&mut ColdReads, Instant) -> T) -> T {
         let mut state = self.state.lock();
         let result = step(&mut state.reads, self.clock.mono());
@@ -89,8 +93,8 @@ impl ColdReader {
         result
     }
 
-    /// Starts to track a response with cold records that is about to be sent, so that a client that does not
-    /// read it can be disconnected. See [`UnsentResponses`].
+    /// Starts to track a fetch response with records from the object store that is about to be sent, so that a
+    /// client that does not read it can be disconnected to free the memory. See [`UnsentResponses`].
     pub(crate) fn track_response<'a>(
         &self,
         responder: &Responder,
@@ -104,8 +108,9 @@ impl ColdReader {
         }
     }
 
-    /// Reclaims memory from clients that do not read their responses, if other reads have waited too long for
-    /// it. Returns the number of connections closed.
+    /// Frees memory by disconnecting clients that do not read their responses, if other reads from the object
+    /// store have waited for memory for `MEMORY_STALL_MAX`. Returns the number of responses whose connections
+    /// were closed.
     fn close_stalled(&self) -> usize {
         let now = self.clock.mono();
         let lacks_memory_for = self.state.lock().reads.memory_stall_duration(now);
@@ -116,8 +121,8 @@ impl ColdReader {
         }
     }
 
-    /// Applies `settings` and handles timeouts. Returns the effects produced since the last call, and the next
-    /// deadline.
+    /// Applies `settings` to the state machine for object store reads, and fires its due timeouts. Returns the
+    /// effects that it has produced since the last call, and its next deadline.
     fn poll(&self, settings: ColdSettings) -> (Vec<ColdReadEffect>, Option<Instant>) {
         let mut state = self.state.lock();
         let now = self.clock.mono();
@@ -145,7 +150,9 @@ impl ColdReader {
     }
 }
 
-/// Carries out the effects of cold reads until the task is dropped.
+/// The task that serves reads of records that exist only in the object store. It sends GET requests, wakes the
+/// fetches that wait for their results, logs damaged objects and disconnects stalled clients, until it is
+/// dropped.
 pub(crate) async fn run(shell: Arc<PartitionShell>, view: Arc<NodeView>) {
     let cold = &shell.cold;
     loop {
@@ -188,8 +195,8 @@ fn log_closed_connections(shell: &PartitionShell, connections: usize) {
     }
 }
 
-/// Logs, with a rate limit, that clients request cold records although no store is configured. A failing store
-/// raises its own alarm, but a missing store cannot.
+/// Logs, with a rate limit, that clients request records that exist only in the object store although this node
+/// has no store. A failing store raises its own alarm, but a missing store cannot.
 fn log_missing_store(shell: &PartitionShell) {
     if let Some(suppressed) = shell.should_log("cold reads without a store".to_owned()) {
         tracing::error!(

@@ -1,4 +1,5 @@
-//! Tracks fetch responses with cold records that their clients have not read yet.
+//! Tracks the fetch responses with cold records (records read from the object store) that their clients have
+//! not read yet.
 //!
 //! Such a response pins blocks of the cache. A client that has stopped reading would pin them until its
 //! connection times out, and a few such clients would block all cold reads of the node. So the node closes
@@ -11,7 +12,8 @@ use highwater_net_tcp::ReplyQueue;
 use std::fmt;
 use std::sync::{Arc, Weak};
 
-/// A node's responses with cold records that have not been written to their sockets completely.
+/// A node's fetch responses with records from the object store that have not been written to their sockets
+/// completely.
 #[derive(Default)]
 pub(super) struct UnsentResponses(Mutex<Vec<Weak<UnsentResponse>>>);
 
@@ -21,7 +23,8 @@ impl fmt::Debug for UnsentResponses {
     }
 }
 
-/// A fetch response with cold records, which lives until its last records are written to the socket.
+/// The queueing time and connection of a fetch response with records from the object store. It is dropped once
+/// the response's last records are written to the socket.
 struct UnsentResponse {
     queued_at: Instant,
     connection: ReplyQueue,
@@ -40,8 +43,8 @@ impl AsRef<[u8]> for TrackedRecords {
 }
 
 impl UnsentResponses {
-    /// Starts to track a response that is queued on `connection` at `now`, by wrapping each buffer in
-    /// `records`.
+    /// Starts to track a response that is queued on `connection` at `now`. Wraps each buffer in `records`, so
+    /// that tracking ends when the last buffer is dropped.
     pub(super) fn add<'a>(
         &self,
         now: Instant,

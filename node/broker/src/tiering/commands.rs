@@ -100,7 +100,8 @@ async fn status(
     })
 }
 
-/// Returns, for each partition of `topic`, the end offset and time of its last upload according to `image`.
+/// Returns, for each partition of `topic`, the end offset and time of its last upload according to `image`, or
+/// `None` if `image` is absent or has no entry for the partition.
 fn uploaded_ends(topic: &Topic, image: Option<&MetadataImage>) -> Vec<Option<(Offset, Timestamp)>> {
     let end = |index| {
         let pointer = image?.pointer(TopicPartition { topic_id: topic.id, partition: index })?;
@@ -109,15 +110,17 @@ fn uploaded_ends(topic: &Topic, image: Option<&MetadataImage>) -> Vec<Option<(Of
     topic.partitions.iter().map(|(index, _)| end(*index)).collect()
 }
 
-/// Whether the `current` metadata descends from the `saved` metadata of a backup.
+/// Whether the `current` metadata descends from the `saved` metadata of a backup: both have the same store mark
+/// (the cluster's random identity in the object store), and `current` knows the last lease token in `saved`, if
+/// there is one.
 fn is_own_history(current: &MetadataImage, saved: &MetadataImage) -> bool {
     let last_token = saved.store_lease().tokens.last();
     saved.store_mark() == current.store_mark()
         && last_token.is_none_or(|token| current.store_lease().tokens.contains(token))
 }
 
-/// Returns the names of the user topics for which the backup `saved` has records beyond the `current` manifest
-/// pointers.
+/// Returns the names of the user topics for which the backup metadata `saved` refers to uploaded records beyond
+/// the end that the `current` metadata knows.
 fn topics_ahead(saved: &MetadataImage, current: &MetadataImage) -> Vec<String> {
     let ahead = saved.pointers().filter(|(partition, saved_pointer)| {
         saved_pointer.has_records()
@@ -132,8 +135,10 @@ fn topics_ahead(saved: &MetadataImage, current: &MetadataImage) -> Vec<String> {
     names
 }
 
-/// Handles `highwater backup reclaim`: reports who owns the store, and takes ownership if `should_execute` is
-/// set and the newest ownership marker still has the generation `after`.
+/// Executes `highwater backup reclaim`: reports which cluster owns the object store, and takes the store back
+/// if `should_execute` is set and the newest ownership marker (the object that names the owner) still has
+/// `expected_generation`. Only reports if this cluster already owns the store, or the store belongs to an
+/// unrelated cluster.
 async fn reclaim(
     maintenance: &StoreMaintenance,
     image: &MetadataImage,
@@ -150,7 +155,8 @@ async fn reclaim(
     let mut report = ownership_report(maintenance, &*store, image, newest.as_ref()).await?;
     report.is_owned &= newest.as_ref().is_some_and(|(_, marker_owner)| marker_owner.as_ref() == Some(&owner));
     let current_generation = newest.map(|(generation, _)| generation);
-    // `recover-quorum` without any metadata preserves the cluster id, but loses the store mark.
+    // `recover-quorum` without any metadata preserves the cluster id, but loses the store mark, the cluster's
+    // random identity in the store.
     let has_our_id = report.marker.as_ref().is_some_and(|(_, id)| *id == owner.cluster_id);
     report.is_unrelated =
         !report.is_owned && !has_our_id && !ownership::can_reclaim(&*store, &owner, image).await?;
@@ -172,8 +178,9 @@ async fn reclaim(
     take_ownership(maintenance, &*store, generation, owner).await
 }
 
-/// Takes ownership of the store by writing an ownership marker with the unused `generation`, and commits that
-/// generation to the metadata.
+/// Takes ownership of the object store: writes an ownership marker (the object that names the owning cluster)
+/// with the unused number `generation`, and commits that number to the metadata. Fails if another cluster
+/// writes that marker first.
 async fn take_ownership(
     maintenance: &StoreMaintenance,
     store: &dyn Store,

@@ -21,8 +21,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(60);
 /// The interval between audits of the store for lost objects, as a multiple of the metadata backup interval.
 const BACKUPS_PER_AUDIT: u32 = 30;
 
-/// Audits the store periodically or on request while this node holds the lease, and has the leaders upload lost
-/// objects again.
+/// The task that checks the object store for lost objects, periodically or on request, while this node holds
+/// the store's lease. It commands the partition leaders to upload the lost records again.
 pub(super) async fn run_audits(requests: Arc<BackupRequests>) {
     let (maintenance, clock) = (&requests.maintenance, requests.maintenance.clock().steady());
     let mut audited_at = clock.mono();
@@ -40,7 +40,8 @@ pub(super) async fn run_audits(requests: Arc<BackupRequests>) {
     }
 }
 
-/// Collects garbage periodically while this node is the active controller of the cluster that owns the store.
+/// The task that periodically deletes unneeded objects from the object store, while this node is the active
+/// controller of the cluster that owns the store.
 pub(super) async fn run_garbage_collection(maintenance: StoreMaintenance) {
     let clock = maintenance.clock();
     // The time at which the last collection ended, or this node became responsible, and whether that collection
@@ -75,8 +76,9 @@ pub(super) async fn run_garbage_collection(maintenance: StoreMaintenance) {
     }
 }
 
-/// Runs one garbage collection. Returns `None` if this node lacks the lease, or if it stops being the active
-/// controller or the delete delay changes during the run.
+/// Runs one garbage collection of the object store. Returns `None` if the cluster's feature level requires a
+/// lease that this node does not hold, or if the node stops being the active controller or the delete delay
+/// changes during the run.
 async fn collect_while_active(
     maintenance: &StoreMaintenance,
     store: &dyn Store,
@@ -109,8 +111,10 @@ async fn collect_while_active(
     }
 }
 
-/// Logs the number of objects and bytes that a garbage collection deleted. Returns a description of its
-/// failure, if any, unless the bucket already reports that failure.
+/// Logs the number of objects and bytes that a garbage collection deleted. Triggers an ownership check if the
+/// collection found the ownership lost, and counts an unusable metadata backup as damage. Returns a description
+/// of the failure for the caller to log, or `None` if there is none or the store's alarm, ownership or lease
+/// status already reports it.
 fn log_outcome(
     maintenance: &StoreMaintenance,
     outcome: Result<CollectionSummary, CollectionError>,

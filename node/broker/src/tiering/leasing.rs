@@ -25,8 +25,9 @@ const LEASE_UNREADABLE_MESSAGE: &str = "nothing is uploaded or deleted: the leas
 const LEASE_CONTESTED_MESSAGE: &str = "nothing is deleted from the object store: a second cluster has run on a copy of these disks, with \
     the same highwater.tiering.url. Stop the copy, and run `highwater backup reclaim` on the real cluster";
 
-/// The controller epoch, ownership generation and store for which a lease is acquired. A change of any of them
-/// requires a new lease term.
+/// The controller epoch, ownership generation (the number of the store's newest ownership marker) and store
+/// location for which a lease on the object store is acquired. If any of them changes, the lease must be
+/// acquired again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct LeaseScope {
     epoch: LeaderEpoch,
@@ -45,10 +46,13 @@ struct LeaseScope {
 /// - Every state returns to `Acquiring` when the `LeaseScope` changes.
 #[derive(Debug, Default)]
 enum LeaseState {
+    /// This node neither holds the object store's lease nor waits for a predecessor's lease to expire. It tries
+    /// to acquire the lease whenever it is eligible.
     #[default]
     Acquiring,
     /// A previous controller has not released the lease, so this controller waits for the lease to expire.
     Waiting(LeaseObserver),
+    /// This node holds this lease, and renews it in this object store.
     Holding(Lease, Arc<dyn Store>),
     /// Another cluster holds the lease, or this cluster's metadata is older than the store's newest backup.
     Lost,
@@ -61,8 +65,8 @@ struct Leaseholder {
     scope: Option<LeaseScope>,
     token: u64,
     state: LeaseState,
-    /// The token with which this process last held the lease. A lease with this token can be superseded without
-    /// waiting for its expiry.
+    /// The token (the random id of one acquisition) with which this process last held the object store's lease.
+    /// A lease with this token can be superseded without waiting for its expiry.
     previous_token: Option<u64>,
 }
 
@@ -80,7 +84,7 @@ pub(super) async fn hold_lease(maintenance: StoreMaintenance, seed: u64) {
         previous_token: None,
     };
     loop {
-        // The bucket's alarm reports a failure, and the next step retries.
+        // A failed request raises the object store alarm, and the next step retries.
         let _ = holder.step().await;
         let interval = holder.interval();
         let delay = match holder.state {
@@ -220,8 +224,8 @@ impl Leaseholder {
     }
 
     /// Whether the store has a backup that is newer than this cluster's metadata, which means that a disk
-    /// snapshot or a quorum recovery has rolled the metadata back. The controller has just committed a token,
-    /// so it has everything that its cluster ever committed.
+    /// snapshot or a quorum recovery has rolled the metadata back. The controller has just committed a record,
+    /// so it has everything that its cluster ever committed. Returns `false` if `scope` is no longer current.
     async fn is_older_than_backup(&self, scope: LeaseScope, store: &dyn Store) -> Result<bool, StoreError> {
         let newest = backup::list(store).await?.pop().filter(|name| name.generation == scope.generation);
         // If this node is no longer the active controller, its successor may have written the backup.
@@ -230,8 +234,9 @@ impl Leaseholder {
             && is_scope_current())
     }
 
-    /// Whether this controller may acquire the term after the `stored` lease now. If not, may move to the
-    /// `Waiting` or `Lost` state.
+    /// Whether this controller may now supersede the `stored` lease. It may if the metadata knows the lease's
+    /// token, and the lease is released, has expired, or was held by this process or its killed predecessor on
+    /// the same data directory. May move the task to the `Waiting` or `Lost` state.
     async fn can_take_next_term(&mut self, stored: Lease) -> bool {
         let is_known = self.maintenance.view.image().store_lease().tokens.contains(&stored.token);
         if !is_known {

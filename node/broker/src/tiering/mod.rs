@@ -1,6 +1,6 @@
-//! The node's I/O and tasks for tiered storage and backups: access to the object store, uploads, cold reads,
-//! and the active controller's lease, metadata backups and garbage collection. The decisions are made in
-//! `highwater_tier`.
+//! The node's I/O and tasks for tiered storage and backups: access to the object store, uploads, cold reads
+//! (reads of records that exist only in the store), and the active controller's lease, metadata backups and
+//! garbage collection. The state machines that make the decisions are in `highwater_tier`.
 
 mod backup_requests;
 mod backups;

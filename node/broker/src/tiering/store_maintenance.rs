@@ -24,8 +24,9 @@ pub(crate) struct StoreMaintenance {
     pub(super) view: Arc<NodeView>,
     pub(super) controller: Arc<ControllerCell>,
     pub(super) jobs: Arc<JobQueue>,
-    /// Whether the kernel confirms that the previous process wrote to these same files, which proves that the
-    /// data directory is not a copy.
+    /// Whether the kernel confirms that the previous process wrote to the same files that this one uses, which
+    /// proves that the data directory is not a copy. The node may then take over that process's lease without
+    /// waiting for its expiry.
     pub(super) is_original_data_dir: bool,
 }
 
@@ -46,8 +47,8 @@ impl StoreMaintenance {
         }
     }
 
-    /// Spawns the maintenance tasks. They sleep without a timer while no store is configured. `random` must be
-    /// different in each process.
+    /// Spawns the object store tasks for ownership, the lease, audits, metadata backups and garbage collection.
+    /// They sleep without a timer while no store is configured. `seeds` must be different in each process.
     pub(super) fn start(self, requests: Arc<BackupRequests>, random: [u64; 2]) -> [JoinHandle<()>; 5] {
         [
             tokio::spawn(monitor_ownership(self.clone(), random[0])),
@@ -58,8 +59,9 @@ impl StoreMaintenance {
         ]
     }
 
-    /// Submits `plan` to the controller, and returns its reply once it is committed. Returns `None` if this
-    /// node is not the active controller.
+    /// Submits `plan`, which computes metadata records and a reply, to the controller, and returns the reply
+    /// once the records are committed. Returns `None` if this node is not the active controller, or stops being
+    /// it before the commit.
     pub(super) async fn commit<R: Send + 'static>(
         &self,
         plan: impl FnOnce(&Controller) -> Plan<R>,

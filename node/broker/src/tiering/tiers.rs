@@ -16,7 +16,8 @@ pub fn is_uploaded(partition: &Partition, image: &MetadataImage, config: &Tierin
 }
 
 /// Returns the local and remote storage statistics of a partition that this node leads. Returns `None` if the
-/// partition has no records in the store and is not configured for uploads.
+/// partition has no records in the store and is not configured for uploads, or if this node does not lead it or
+/// its replica has failed.
 pub fn partition_tiers(
     partition: &Partition,
     image: &MetadataImage,

@@ -41,7 +41,8 @@ impl UploadQueue {
         self.has_store.store(has_store, Ordering::Relaxed);
     }
 
-    /// Requests a round, in which every partition's uploader runs. Called when the broker's settings change.
+    /// Requests that the uploaders of all partitions that use the object store run once, so that they apply
+    /// changed broker settings.
     pub(crate) fn request_round(&self) {
         self.is_round_requested.store(true, Ordering::Relaxed);
         self.notifier.notify_one();
@@ -58,7 +59,7 @@ impl UploadQueue {
         self.notifier.notify_one();
     }
 
-    /// Waits until a partition is queued, a timer is set, or a round is requested.
+    /// Waits until a partition is queued, a timer is set, or a run of all uploaders is requested.
     pub(super) async fn notified(&self) {
         self.notifier.notified().await;
     }
@@ -99,8 +100,8 @@ impl UploadQueue {
     }
 }
 
-/// The number of semaphore permits that represent the entire upload memory or request limit. The limits are
-/// counted in fractions because their settings can change while permits are held.
+/// The number of semaphore permits that represent the entire upload memory or request limit. Each user acquires
+/// a fraction of them, because the limits' settings can change while permits are held.
 const SHARES: u32 = 1 << 16;
 
 /// The limits on memory, concurrent requests and bandwidth that all uploaders of a node share. Each limit

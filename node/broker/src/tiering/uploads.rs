@@ -66,8 +66,8 @@ impl UploadDriver {
         &self.shell.upload_queue
     }
 
-    /// Runs the uploaders of queued partitions until this task is aborted. The tasks spawned for uploaders with
-    /// work are added to `tasks`.
+    /// Runs the uploaders of queued partitions until this task is aborted, and periodically queues all
+    /// partitions that use the store. The tasks spawned for uploaders with work are added to `tasks`.
     pub(crate) async fn run(self: Arc<Self>, seed: u64, tasks: Arc<StoreTasks>) {
         let clock = self.shell.clock.clone();
         let mut seeds = SplitMix64::new(seed);
@@ -130,8 +130,8 @@ impl UploadDriver {
         self.is_disk_low.store(is_low, Ordering::Relaxed);
     }
 
-    /// Starts a run of the partition's uploader. Spawns a task only if the uploader has work, which most runs
-    /// do not.
+    /// Starts a run of the partition's uploader. If the uploader has work, spawns a task for it and returns the
+    /// task's handle. Most runs have no work, and return `None`.
     fn start_run(
         self: &Arc<Self>,
         partition: Arc<Partition>,
@@ -147,8 +147,8 @@ impl UploadDriver {
         }
     }
 
-    /// Returns the uploader's next task, or `None` if the partition was deleted or has failed. Its uploader
-    /// then never runs again.
+    /// Returns the uploader's next task. Returns `None` if the partition was deleted or has failed, in which
+    /// case its uploader never runs again.
     fn next_task(&self, partition: &Partition, uploader: &mut Uploader) -> Option<UploaderTask> {
         let image = self.view.image();
         // Garbage collection relies on the topic existing in the metadata at the offset that is stamped on its
@@ -198,8 +198,9 @@ impl UploadDriver {
         }
     }
 
-    /// Executes one task and passes its result to the uploader. Returns the uploader, or `None` if the node
-    /// stopped in the meantime.
+    /// Executes one task that a partition's uploader requested, such as a store request or a log read, passes
+    /// the result to the uploader, and logs any failure. Returns the uploader, or `None` if the node stopped in
+    /// the meantime.
     async fn execute_task(
         &self,
         partition: &Arc<Partition>,
@@ -262,8 +263,9 @@ impl UploadDriver {
         Some(uploader)
     }
 
-    /// Passes `input` to the replica on the disk worker, because the input may append to or truncate the log
-    /// and so block on the disk. Returns `None` if the node has stopped.
+    /// Passes the uploader's event `input` to the replica on the disk worker, because the replica may append to
+    /// or truncate the log and so block on the disk. After `DeleteLocal`, also removes the uploaded segments'
+    /// files. Returns `None` if the node has stopped.
     async fn submit_input(
         &self,
         partition: Arc<Partition>,
@@ -297,8 +299,8 @@ impl UploadDriver {
         receiver.await.ok()
     }
 
-    /// Logs an uploader's failure, with a rate limit. The bucket reports a failing store once for the entire
-    /// node.
+    /// Logs an uploader's failure, with a rate limit. A failed request to the store is normally logged only at
+    /// debug level, because the store's alarm reports it once for the entire node.
     fn log_failure(&self, partition: &Partition, failure: &UploaderError) {
         let (topic, number) = (partition.topic(), partition.id().partition.0);
         let has_store = self.shell.bucket.store().is_some();

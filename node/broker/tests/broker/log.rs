@@ -187,8 +187,8 @@ fn appended_records_are_readable_from_any_offset_across_segments() {
     assert!(matches!(log.read(Offset(101), 1, Offset(101), true), Err(LogError::OutOfRange { .. })));
 }
 
-/// A byte limit usually falls inside a batch. Ending the read at a batch boundary from the index avoids sending
-/// that batch twice.
+/// Checks that large reads end at a batch boundary, and together return every record. A byte limit usually
+/// falls inside a batch, and ending at a boundary from the index avoids sending that batch twice.
 #[test]
 fn large_reads_end_at_a_batch_boundary_and_miss_nothing() {
     let fixture = LogFixture::new(LogConfig { segment_bytes: 300 << 10, ..LogConfig::default() });

@@ -281,8 +281,9 @@ fn producers_of(log: &Log) -> Producers {
     producers
 }
 
-/// The producer has received no acknowledgement for its last five batches. Any number of them may be committed,
-/// and the rest may be truncated.
+/// Checks that producer state rebuilt from a compacted and truncated log recognises retried batches as
+/// duplicates, and accepts the next batch. The producer has received no acknowledgement for its last five
+/// batches. Any number of them may be committed, and the rest are truncated.
 #[test]
 fn producer_state_rebuilt_from_a_compacted_log_lets_the_producer_continue() {
     for committed in 7..=12 {
@@ -317,8 +318,8 @@ fn producer_state_rebuilt_from_a_compacted_log_lets_the_producer_continue() {
     }
 }
 
-/// If an emptied batch retained its codec, consumers would try to decompress an empty payload and stall at that
-/// batch forever.
+/// Checks that a batch that compaction empties but retains has no compression codec. Otherwise consumers would
+/// try to decompress an empty payload and stall at that batch forever.
 #[test]
 fn retained_empty_batch_has_no_codec() {
     let temp = tempfile::tempdir().unwrap();
@@ -343,7 +344,8 @@ fn retained_empty_batch_has_no_codec() {
     );
 }
 
-/// As in Kafka, the dirty ratio must strictly exceed the minimum, so a minimum ratio of 1 prevents compaction.
+/// Checks that a minimum dirty ratio of 1 prevents compaction: as in Kafka, the dirty ratio must strictly
+/// exceed the minimum.
 #[test]
 fn log_at_or_below_the_dirty_ratio_is_not_compacted() {
     let temp = tempfile::tempdir().unwrap();

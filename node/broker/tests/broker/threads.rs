@@ -36,8 +36,8 @@ const ROUNDS: i32 = 100;
 /// The test timeout, which is so long that only a hanging test reaches it.
 const TEST_TIMEOUT: Duration = Duration::from_secs(300);
 
-/// Lets other threads run after an unlock. A yield has no effect while cores are free, so the thread
-/// occasionally sleeps for about the duration of a commit.
+/// The hook that lets other threads run after each unlock, to provoke races. A yield has no effect while cores
+/// are free, so the thread occasionally sleeps for about the duration of a commit.
 fn yield_or_sleep() {
     thread_local! { static UNLOCKS: Cell<u32> = const { Cell::new(0) }; }
     if UNLOCKS.replace(UNLOCKS.get() + 1).is_multiple_of(23) {
@@ -135,8 +135,8 @@ impl StressClient {
         Some((Uuid(topic.id.0), topic.partitions.get(&PartitionIndex(0))?.leader?.0 as usize))
     }
 
-    /// Sends a request to the partition leader, and retries until it succeeds. Retries are needed because a
-    /// busy machine may cause elections.
+    /// Sends a request to the partition leader, and retries until it succeeds; `TopicAlreadyExists` counts as
+    /// success. Retries are needed because a busy host may cause elections.
     async fn send_until_ok<R: Request>(
         &mut self,
         request: impl Fn(Uuid) -> R,
@@ -216,8 +216,8 @@ impl StressClient {
         }
     }
 
-    /// Consumes all records and checks their order. The fetches have no effective timeout, so only a wake-up
-    /// completes them.
+    /// Consumes all records and checks their order. The fetches have no effective timeout, so the test hangs if
+    /// the broker fails to wake a waiting fetch.
     async fn consume(mut self) {
         let (mut fetch_offset, mut sequences) = (0, SortedMap::new());
         while fetch_offset < PRODUCERS * i64::from(ROUNDS) {
@@ -285,8 +285,8 @@ fn correctness_does_not_depend_on_thread_order_after_an_unlock() {
     result.expect("the test hangs: a wake-up was lost, or a worker has panicked");
 }
 
-/// The active controller has fenced its own broker, but cannot apply the fencing because its job worker is
-/// blocked, as by a slow disk. The broker must lose its lease anyway.
+/// Checks that a fenced broker loses its lease even if the active controller, on the same node, cannot apply
+/// the fencing because its background job worker is blocked, as by a slow disk.
 #[test]
 fn controller_with_blocked_jobs_grants_no_lease_to_a_fenced_broker() {
     let dir = tempfile::tempdir().unwrap();

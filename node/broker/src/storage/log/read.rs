@@ -21,12 +21,13 @@ pub struct ReadPlan {
     pub regions: Vec<FileRegion>,
     /// The sum of the regions' lengths.
     pub bytes: usize,
-    /// The number of bytes that were available within the size limit, including those trimmed to end at a batch
-    /// boundary.
+    /// The number of bytes that were available within the read's size limit, including those trimmed to end at
+    /// a batch boundary. A first batch that is returned despite exceeding the limit counts in full.
     pub bytes_available: usize,
     /// The base offset of the first batch, or `None` if the plan is empty.
     pub first_offset: Option<Offset>,
-    /// The sum of the truncation counts of the regions' files when the plan was created.
+    /// The sum of the truncation counters of the segment files to be read, taken when the read was planned. A
+    /// different sum later shows that one of the files was truncated.
     truncation_count: u64,
 }
 
@@ -48,13 +49,13 @@ impl ReadPlan {
         self.regions.iter().try_for_each(FileRegion::check)
     }
 
-    /// Returns whether all regions are already verified and undamaged, so that [`ReadPlan::check`] needs no
-    /// I/O.
+    /// Returns whether all of the plan's file regions are already verified and undamaged, so that
+    /// [`ReadPlan::check`] needs no I/O.
     pub(crate) fn is_checked(&self) -> bool {
         self.regions.iter().all(FileRegion::is_checked)
     }
 
-    /// Reads all regions into one buffer. May block on disk I/O.
+    /// Reads all of the plan's file regions into one buffer, without verifying them. May block on disk I/O.
     ///
     /// # Errors
     /// Fails if a segment file cannot be read.
@@ -72,10 +73,10 @@ impl ReadPlan {
 /// The record that a search by timestamp found: its offset, timestamp and leader epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TimestampOffset {
-    /// The record's offset.
+    /// The offset of the record that a search by timestamp found.
     pub offset: Offset,
     pub timestamp: Timestamp,
-    /// The leader epoch of the record's batch.
+    /// The leader epoch of the batch that contains the record that was found.
     pub epoch: LeaderEpoch,
 }
 
@@ -85,8 +86,8 @@ impl Log {
     /// may see. With `min_one_batch`, the plan includes the entire first batch even if it exceeds `bytes_max`
     /// (KIP-74).
     ///
-    /// Reads only index entries and batch headers. Fails if `from` is outside the log, and returns an empty
-    /// plan if `from` is at or after `until`.
+    /// Reads only index entries and batch headers. Fails if `from` is outside the log. Returns an empty plan if
+    /// `from` is at or after `until`, or if the first batch exceeds `bytes_max` and `min_one_batch` is not set.
     pub fn read(
         &self,
         from: Offset,
@@ -137,8 +138,9 @@ impl Log {
         Ok(plan)
     }
 
-    /// Adds a region of `segment` to the plan. The region starts at the batch boundary `from`, and ends at the
-    /// offset `until`, the size limit or a damaged range.
+    /// Adds a byte range of `segment` to the read plan. The range starts at the file position `from`, which is
+    /// a batch boundary. It ends at the offset `until`, the size limit, a damaged range or the segment's end,
+    /// whichever comes first.
     fn extend_plan(
         &self,
         plan: &mut ReadPlan,
@@ -241,14 +243,14 @@ impl Log {
         Ok(BatchContent::from_batch(header, &batch.into()))
     }
 
-    /// Returns the header of the batch whose last offset is `end - 1`, if there is one.
+    /// Returns the header of the batch whose last offset is `end - 1`, or `None` if no batch ends there.
     pub(crate) fn batch_before(&self, end: Offset) -> Result<Option<BatchHeader>, LogError> {
         let Some(batch) = self.batches_from(end.plus(-1)).next() else { return Ok(None) };
         Ok(Some(batch?.header).filter(|header| header.next_offset() == end))
     }
 
-    /// Reads the bytes of the batch that contains `offset`, or else of the next batch, without verifying them.
-    /// Returns `None` if no such batch exists.
+    /// Reads the batch that contains `offset`, or else the next batch, and verifies it unless this process
+    /// already has. Returns `None` if no such batch exists.
     pub fn read_batch(&self, offset: Offset) -> Result<Option<Vec<u8>>, LogError> {
         let first = self.segments.iter().rposition(|s| s.base <= offset).unwrap_or(0);
         for segment in &self.segments[first..] {
@@ -260,8 +262,8 @@ impl Log {
     }
 }
 
-/// Extends the plan to the entire first batch, which exceeds the size limit. Returns `false`, and changes
-/// nothing, if `min_one_batch` is not set or the plan is empty.
+/// Extends a read plan to cover its entire first batch, of `first_bytes` bytes, although that exceeds the size
+/// limit (KIP-74). Returns `false`, and changes nothing, if `min_one_batch` is not set or the plan is empty.
 fn extend_to_first_batch(plan: &mut ReadPlan, first_bytes: usize, min_one_batch: bool) -> bool {
     if !min_one_batch {
         return false;

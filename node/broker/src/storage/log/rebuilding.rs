@@ -1,5 +1,5 @@
-//! Rebuilds small files that are damaged or missing from the rest of the data directory: the recovery points,
-//! and each log's `partition.metadata`.
+//! Rebuilds two kinds of small files when they are damaged or missing: the recovery points file, from the logs'
+//! segments, and a log's `partition.metadata`, from the topic id in the cluster metadata.
 
 use super::checkpoint::{RecoveryPoint, RecoveryPoints, RecoveryPosition};
 use super::data_dir::DataDir;
@@ -14,12 +14,12 @@ use highwater_core::sorted::SortedMap;
 use std::io;
 use std::path::Path;
 
-/// The maximum number of bytes that may be missing from the end of a `partition.metadata` file that still
-/// identifies its topic. 8 of the id's 22 characters (48 bits) then remain.
+/// The maximum number of bytes that may be missing from the end of a `partition.metadata` file for the rest to
+/// still identify its topic. 8 of the topic id's 22 characters (48 bits) then remain.
 const IDENTITY_MISSING_BYTES_MAX: usize = 15;
 
-/// Rebuilds the recovery points file from the logs. All readable data is synced, and counts as flushed from
-/// then on.
+/// Rebuilds the damaged or missing recovery points file from the logs' segments. All readable data is synced,
+/// and counts as flushed from then on. Fails if a log has records but no readable topic id.
 pub(super) fn rebuild_recovery_points(
     context: &LogContext,
     data_dir: &Path,
@@ -112,8 +112,8 @@ impl DataDir {
     /// Rewrites a log's `partition.metadata` if it is damaged, and returns whether it did. The cluster metadata
     /// must assign this replica to this node.
     ///
-    /// The file has no checksum. With a flipped bit it names another topic, and the log would be deleted as a
-    /// stray.
+    /// The file has no checksum. With a flipped bit it names another topic, and the log would be deleted as the
+    /// leftover of a deleted topic.
     pub(crate) fn repair_identity(&self, topic: &str, tp: TopicPartition) -> Result<bool, LogError> {
         let dir = self.path().join(dir_name(topic, tp.partition));
         let path = dir.join(METADATA_FILE);
@@ -135,8 +135,9 @@ impl DataDir {
         Ok(is_damaged)
     }
 
-    /// Returns whether an unreadable `partition.metadata` in `dir` must be damage: the directory has records of
-    /// this partition, and no crash can explain the loss of the file.
+    /// Returns whether an unreadable `partition.metadata` in `dir` must be damage rather than the effect of a
+    /// crash. That is the case if the partition has a recovery point, the directory has records, and either
+    /// some records were flushed or the previous process lost no writes.
     fn has_lost_identity(&self, dir: &Path, tp: TopicPartition) -> bool {
         let Some(point) = self.recovery_points().point(tp) else { return false };
         let entries = self.disk().list(dir).unwrap_or_default();
@@ -146,8 +147,8 @@ impl DataDir {
     }
 }
 
-/// Returns whether `actual` equals `expected` except for one byte or a short missing suffix. A file with
-/// another topic's random id never matches that closely.
+/// Returns whether the content `actual` of a `partition.metadata` file equals `expected`, except for at most
+/// one byte or a short missing suffix. A file with another topic's random id never matches that closely.
 fn is_near_match(actual: &[u8], expected: &[u8]) -> bool {
     if actual.len() == expected.len() {
         return actual.iter().zip(expected).filter(|(actual, expected)| actual != expected).count() <= 1;

@@ -49,7 +49,7 @@ pub struct RecoveryReport {
     /// The number of damaged or missing indexes that were rebuilt from their segments. A small active segment
     /// that never had an index file does not count.
     pub indexes_rebuilt: usize,
-    /// The torn tail that recovery truncated, if any.
+    /// The torn tail (an incomplete write at the log's end) that recovery truncated, if any.
     pub truncated_tail: Option<TruncatedTail>,
     /// The damaged ranges that recovery skipped. Empty unless the caller chose to open a corrupt log.
     pub lost: Vec<LogDamage>,
@@ -58,13 +58,14 @@ pub struct RecoveryReport {
 /// A torn tail that recovery truncated from a log. None of its data was ever flushed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TruncatedTail {
-    /// The segment file in which the log now ends.
+    /// The segment file in which the log ends after its torn tail was truncated.
     pub path: PathBuf,
-    /// The byte position in that segment file at which the log was truncated.
+    /// The byte position at which recovery truncated the log's last remaining segment file.
     pub position: u64,
-    /// The log end offset after the truncation.
+    /// The log end offset after recovery truncated the torn tail.
     pub end: Offset,
-    /// The number of bytes removed, including those of later segments.
+    /// The number of bytes that recovery truncated from the log, including those of the later segments that it
+    /// deleted.
     pub bytes: u64,
     /// The defect that recovery found at the truncation point.
     pub fault: BatchFault,
@@ -100,7 +101,7 @@ pub(super) struct LogRecovery<'a> {
 /// The index bookkeeping for one segment scan: whether the segment should have an index file, and the count of
 /// rebuilt indexes.
 struct IndexRebuildTracker<'a> {
-    /// Whether an index file should exist, which is the case for a sealed segment.
+    /// Whether the segment being scanned should have an index file, which is the case for a sealed segment.
     is_expected: bool,
     /// The counter of rebuilt indexes in the recovery report.
     rebuilt: &'a mut usize,
@@ -126,7 +127,8 @@ pub(super) struct SegmentScan {
 }
 
 impl LogRecovery<'_> {
-    /// Opens the log, and repairs any damage that a crash can have caused.
+    /// Opens the log, and repairs any damage that a crash can have caused. Other damage fails with
+    /// [`LogError::Corrupt`], unless `should_skip_damage` is set and recovery can skip it.
     pub(super) fn open(self) -> Result<(Log, RecoveryReport), LogError> {
         let mut files = self.list_segments()?;
         self.finish_swaps(&mut files)?;
@@ -203,9 +205,9 @@ impl LogRecovery<'_> {
         Ok((log, report))
     }
 
-    /// Checks that the log still reaches the end offset that a killed process [recorded](super::log_ends). If
-    /// this is the last copy (`should_skip_damage`), the log continues without the missing records, as after a
-    /// power loss.
+    /// Checks that the log still reaches the end offset that the previous process [recorded](super::log_ends)
+    /// before it was killed. If this is the last copy of the log (`should_skip_damage`), lowers the recorded
+    /// end instead of failing, so that the log continues without the missing records, as after a power loss.
     fn check_recorded_end(&self, active: &Segment) -> Result<(), LogError> {
         let Some(recorded_end) = self
             .recovery_points
@@ -245,8 +247,8 @@ impl LogRecovery<'_> {
         Ok(files)
     }
 
-    /// Completes interrupted swaps of cleaned segments. A cleaned file is complete and durable before it gets
-    /// its `.swap` name.
+    /// Completes each interrupted replacement of old segments by their compacted version. This is safe because
+    /// a compacted file is complete and durable before it gets its `.swap` name.
     fn finish_swaps(&self, files: &mut SortedMap<Offset, u64>) -> Result<(), LogError> {
         let entries = self.context.disk.list(&self.dir).map_err(LogError::io("list", &self.dir))?;
         for DirEntry { name, len, .. } in &entries {
@@ -287,9 +289,9 @@ impl LogRecovery<'_> {
         Ok(())
     }
 
-    /// Checks that the segment files cover the log start offset, and returns the recovery point. If nothing was
-    /// ever flushed, a power loss may have lost the first segment but left later ones, which are then deleted
-    /// too.
+    /// Checks that the segment files cover the log start offset, and returns the stored recovery point, or the
+    /// default one if none is stored. If no retained record was flushed and the page cache was lost, a missing
+    /// first segment is no error: a power loss explains it, and the later segments are deleted too.
     fn validate_log_start(
         &self,
         files: &mut SortedMap<Offset, u64>,
@@ -380,8 +382,8 @@ impl LogRecovery<'_> {
         Ok(segments)
     }
 
-    /// Scans a segment, and skips damaged ranges if `should_skip_damage` is set. A returned fault is a torn
-    /// tail that a crash can explain. Any other damage is an error.
+    /// Scans a segment, and skips damaged ranges if `should_skip_damage` is set. Returns the scan, and the
+    /// fault at which it stopped if that is a torn tail that a crash can explain. Any other damage is an error.
     fn scan_and_classify(
         &self,
         base: Offset,
@@ -415,8 +417,9 @@ impl LogRecovery<'_> {
         }
     }
 
-    /// Checks that no segment file is missing after a sealed segment, by comparing the end offset in its index
-    /// with the next segment's base offset.
+    /// Checks that no segment file is missing after a sealed segment below the recovery point, by comparing the
+    /// end offset in its index with the next segment's base offset. Passes if the index is missing or
+    /// incomplete.
     fn check_next_segment_exists(
         &self,
         (base, len): (Offset, u64),
@@ -504,8 +507,10 @@ impl LogRecovery<'_> {
         self.last_run.was_clean || self.last_run.is_page_cache_intact
     }
 
-    /// Fails if the batches just before the start of the scan do not match the index checksum, for example
-    /// because they belong to another partition. A misdirected write leaves every batch with a valid CRC (O41).
+    /// Fails if the batches between the last two index entries, just before the position at which recovery
+    /// starts to scan, do not match the index's checksum. This detects a misdirected write, which leaves every
+    /// batch with a valid CRC, so that the broker never serves a misplaced record (O41). Does not fail after a
+    /// power loss, or if `should_skip_damage` is set.
     fn check_last_span(
         &self,
         index: &SegmentIndex,
@@ -532,7 +537,7 @@ impl LogRecovery<'_> {
     }
 
     /// Fails if the segment's index file belongs to another partition or segment, which means that the index,
-    /// and perhaps the segment, is misplaced.
+    /// and perhaps the segment, is misplaced. Skips the check after a power loss.
     fn check_index_owner(&self, base: Offset) -> Result<(), LogError> {
         let file = self.file(base, INDEX_EXTENSION);
         let mut header = [0; HEADER_BYTES];
@@ -612,7 +617,8 @@ impl LogRecovery<'_> {
         })
     }
 
-    /// Returns a fault if the next segment does not continue at the offset where `scan` ended.
+    /// Returns a fault if the next segment does not start at the offset where `scan` ended. A forward gap,
+    /// which compaction can leave, is accepted if a crash cannot have lost data there.
     fn check_gap(
         &self,
         scan: &SegmentScan,
@@ -717,9 +723,9 @@ impl LogRecovery<'_> {
     }
 }
 
-/// Returns whether a batch's offset makes an impossible jump: beyond what one segment can span, or over the
-/// recovery point, at which a batch always ends. The CRC does not cover the base offset, so this is how a
-/// corrupt offset shows.
+/// Returns whether a batch's offset makes an impossible jump: further from the segment's `base` than one
+/// segment can span, or from `expected` over the recovery point `flushed`, at which a batch always ends. The
+/// CRC does not cover the base offset, so only such a jump reveals a corrupt offset.
 fn is_offset_jump(header: &BatchHeader, base: Offset, expected: Offset, flushed: Offset) -> bool {
     let skips_recovery_point = expected < flushed && header.base_offset >= flushed;
     skips_recovery_point || header.last_offset().0 - base.0 > i64::from(i32::MAX)

@@ -23,16 +23,17 @@ use std::path::{Path, PathBuf};
 /// The directory of a deleted log, whose files have not been removed yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeletedLog {
-    /// The path of the renamed directory.
+    /// The path of a deleted log's directory, after it was renamed to mark it as deleted.
     pub dir: PathBuf,
-    /// Whether reads of the log may still be in progress, so that its files must stay for
+    /// Whether reads of the deleted log may still be in progress, so that its files must stay for
     /// `file.delete.delay.ms`.
     pub may_have_readers: bool,
 }
 
 impl DataDir {
-    /// Takes a log out of service and marks its directory as deleted. Reads in progress continue.
-    /// [`DataDir::remove_deleted`] removes the files later.
+    /// Takes a log out of service and renames its directory to mark it as deleted; [`DataDir::remove_deleted`]
+    /// removes the files later. If the directory cannot be renamed, deletes the files immediately. In both
+    /// cases, reads in progress continue.
     pub fn delete_log(&self, log: &mut Log) -> Result<(), LogError> {
         let tp = log.topic_partition();
         self.recovery_points().remove(tp);
@@ -71,8 +72,8 @@ impl DataDir {
     /// directory is retained for the operator, and the broker never removes it. Fails if the partition already
     /// has a quarantined log, so that a faulty device does not fill up with copies.
     ///
-    /// The log's recovery point is durably removed first. After a crash between the two steps, the log that is
-    /// opened under the old name may therefore be truncated at the damage.
+    /// The log's recovery point is durably removed before the directory is moved. After a crash between these
+    /// two steps, the next recovery may therefore truncate the log at the damage.
     ///
     /// `open_log` is the log itself if the damage was found while it was open. Reads in progress continue.
     pub fn quarantine_log(
@@ -103,8 +104,9 @@ impl DataDir {
         Ok(to)
     }
 
-    /// Copies a damaged log's files to the directory `to`, and then deletes the originals. Until the copy is
-    /// complete it has the name of a deleted log, so that the next start removes it after a crash.
+    /// Copies a damaged log's files from the directory `from`, which cannot be renamed, to the directory `to`,
+    /// and then deletes the originals. Until the copy is complete it has the name of a deleted log, so that the
+    /// next start removes it after a crash.
     fn copy_to_quarantine(&self, from: &Path, to: &Path, tp: TopicPartition) -> Result<(), LogError> {
         let disk = self.disk();
         let copy = self.path().join(unfinished_copy_name(tp));
@@ -130,8 +132,8 @@ impl DataDir {
         self.delete_in_place(from)
     }
 
-    /// Returns the logs that were deleted since the last call. The first call also returns those that the
-    /// previous process left.
+    /// Returns the logs that were deleted since the last call, so that the caller can remove their files. The
+    /// first call also returns the deleted logs that the previous process did not remove.
     pub fn take_deleted(&self) -> Vec<DeletedLog> {
         std::mem::take(&mut self.newly_deleted())
     }

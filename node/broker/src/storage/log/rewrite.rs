@@ -8,11 +8,11 @@
 use super::error::LogError;
 use super::file::SegmentFile;
 
-/// Buffers the batches that recovery has read from one segment file, and writes them back at the same
-/// positions.
+/// Writes the batches that recovery has read from one segment file back at the same positions. This marks their
+/// pages dirty again, so that the next sync persists them even if the previous process's sync failed.
 pub(super) struct BatchRewriter<'a> {
     file: &'a SegmentFile,
-    /// The file position of the first byte of `buffer`.
+    /// The position in the segment file at which the buffered batches start.
     position: u64,
     buffer: Vec<u8>,
     /// The buffer size at which the buffered batches are written, so that small batches share one write.
@@ -24,8 +24,8 @@ impl<'a> BatchRewriter<'a> {
         Self { file, position: 0, buffer: Vec::new(), write_bytes }
     }
 
-    /// Buffers a batch that was read at `position`. Flushes the buffer first if it is full or the batch is not
-    /// adjacent to it.
+    /// Buffers a batch that was read at `position`, to be written back there. Flushes the buffer first if it is
+    /// full or the batch does not directly follow its contents.
     pub(super) fn add(&mut self, position: u64, batch: &[u8]) -> Result<(), LogError> {
         let is_adjacent = position == self.position + self.buffer.len() as u64;
         if !is_adjacent || self.buffer.len() >= self.write_bytes {

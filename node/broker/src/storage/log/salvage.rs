@@ -9,8 +9,9 @@ use super::scan::find_next_intact_batch;
 use super::verification::DamagedRange;
 use highwater_core::ids::Offset;
 
-/// Finds the first intact batch after the corruption at which `walk` stopped, and marks the bytes in between as
-/// a hole that the file's readers skip. `len` is the file's length, and `next_offset` is the first offset after the
+/// Finds the first intact batch after the corruption at which `scan` stopped, and marks the bytes in between as
+/// a damaged range that the file's readers skip. Without such a batch, the range extends to the file's end.
+/// Returns the lost offsets. `len` is the file's length, and `next_offset` is the first offset after the
 /// segment.
 pub(super) fn skip_damage(
     file: &SegmentFile,

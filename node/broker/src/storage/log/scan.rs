@@ -50,8 +50,8 @@ impl ReadWindow {
         Self { file, end, start: 0, bytes: Vec::new(), read_bytes }
     }
 
-    /// Returns `len` bytes at `position`, and refills the buffer if necessary. The range must not extend beyond
-    /// `end`.
+    /// Returns the `len` bytes at the file position `position`, and refills the read-ahead buffer if necessary.
+    /// The bytes must not extend beyond `self.end`, the end of the scanned range.
     fn bytes_at(&mut self, position: u64, len: usize) -> io::Result<&[u8]> {
         debug_assert!(position + len as u64 <= self.end, "the caller has checked the bounds");
         let is_buffered =
@@ -160,9 +160,10 @@ pub enum BatchFault {
     /// The batch is intact but misplaced: its offsets or leader epoch do not continue those of the preceding
     /// batch.
     Discontinuous {
-        /// The batch's base offset.
+        /// The base offset of the misplaced batch, or of the segment that does not continue its predecessor.
         base_offset: Offset,
-        /// The batch's leader epoch.
+        /// The leader epoch of the misplaced batch, or `LeaderEpoch::NONE` for a gap or overlap between
+        /// segments.
         epoch: LeaderEpoch,
     },
 }
@@ -217,8 +218,8 @@ impl BatchScanner {
         Ok(Self::with_read_size(file.handle()?, from, end, (offset, epoch), BATCHES_WINDOW_BYTES))
     }
 
-    /// Like [`BatchScanner::new`], but reads ahead only about `read_bytes` at a time, for a caller that needs a
-    /// short range.
+    /// Like [`BatchScanner::new`], but takes an open file, and reads ahead only about `read_bytes` at a time,
+    /// to limit the I/O and memory of the scan.
     pub(super) fn with_read_size(
         file: Arc<dyn DiskFile>,
         from: u64,
@@ -280,11 +281,13 @@ impl BatchScanner {
     }
 }
 
-/// The maximum distance after a damaged batch within which the search for an intact batch continues.
+/// The maximum distance, in bytes, that the search for an intact batch covers after a damaged batch.
 const RESYNC_BYTES_MAX: u64 = 64 << 20;
 
 /// Searches from the file position `from` for the first intact batch that can only have been appended after the
-/// damaged batch at `offset`. Length fields cannot be trusted here, so the search tries every byte position.
+/// damaged batch at `offset`: it has a higher base offset, and a leader epoch of at least `epoch`. Length
+/// fields cannot be trusted here, so the search tries every byte position. Returns `None` if there is no such
+/// batch before `end` and within `RESYNC_BYTES_MAX`.
 pub(super) fn find_next_intact_batch(
     file: &SegmentFile,
     from: u64,

@@ -20,15 +20,16 @@ pub(crate) struct SegmentScrub {
     spans: Option<SavedSpans>,
     base: Offset,
     size: u64,
-    /// The file position up to which the segment has been read.
+    /// The file position up to which the scrub has verified the segment. After an error it is the segment's
+    /// size, which ends the scrub.
     position: u64,
-    /// The base offset of the next segment.
+    /// The base offset of the next segment, at which scrubbing continues.
     next_base: Offset,
 }
 
 impl Log {
-    /// Starts a scrub of the first sealed segment whose base offset is at least `from`. Returns `None` if there
-    /// is no such segment.
+    /// Starts a scrub, which rereads a segment from disk to detect damage, of the first sealed segment whose
+    /// base offset is at least `from`. Returns `None` if there is no such segment.
     pub(crate) fn scrub(&self, from: Offset) -> Option<SegmentScrub> {
         let (_, finished) = self.segments.split_last()?;
         let segment = finished.iter().find(|segment| segment.base >= from)?;
@@ -59,7 +60,7 @@ impl SegmentScrub {
     ///
     /// # Errors
     /// The same as [`ReadPlan::check`](super::ReadPlan::check). The rest of the segment is then skipped until
-    /// the next pass.
+    /// the scrubber's next pass over the log.
     pub(crate) fn step(&mut self, bytes_max: u64) -> Result<u64, LogError> {
         let range = self.position..self.size.min(self.position + bytes_max.max(1));
         let check = RangeCheck {
@@ -72,7 +73,7 @@ impl SegmentScrub {
         let path = self.file.path();
         let start = self.position;
         self.position = self.size;
-        // Open a separate file descriptor, so that the scrub's way of reading does not affect other readers.
+        // Open a separate file descriptor, so that the scrub's uncached reads do not affect other readers.
         let handle = self.disk.open(&path, OpenMode::Read);
         let handle = handle.map_err(|error| LogError::unreadable(&path, 0, self.base, error))?;
         let (verified, result) = check.run_on(&self.file, with_uncached_reads(handle));

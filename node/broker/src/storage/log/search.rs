@@ -17,13 +17,14 @@ pub struct BatchSearch {
     state: SearchTarget,
 }
 
-/// The location of the batch that a `BatchSearch` looks for, as far as the log can tell without reading from
-/// disk.
+/// The location of the batch that a `BatchSearch` looks for, as far as the log can determine it without reading
+/// from disk.
 #[derive(Debug)]
 enum SearchTarget {
-    /// The batch is one of the most recent batches, whose headers the log caches in memory.
+    /// The batch being searched for is one of the most recent batches, whose headers the log caches in memory.
     Found(BatchHeader),
-    /// The batch is in this segment, or is the first batch after the segment.
+    /// The batch being searched for is in this segment, whose headers must be read, or is the first batch after
+    /// the segment.
     Segment { file: Arc<SegmentFile>, size: u64, index_lookup: ScanStart, next_base: Offset },
 }
 
@@ -32,8 +33,8 @@ enum SearchTarget {
 pub enum BatchSearchResult {
     /// The header of the matching batch.
     Found(BatchHeader),
-    /// Compaction has removed all matching batches from the segment. The caller must search again from this
-    /// offset.
+    /// Compaction has removed all batches from the requested offset to the end of its segment. The caller must
+    /// search again from the contained offset, at which the next segment starts.
     ContinueAt(Offset),
 }
 

@@ -58,7 +58,8 @@ pub struct LogContext {
     pub disk: Arc<dyn Disk>,
     /// The cache of open segment files, which limits their number.
     pub files: Arc<OpenFiles>,
-    /// Starts the writeback of appended bytes to the device ahead of the next sync.
+    /// The component that starts writing appended bytes to the device early, so that the next sync has less to
+    /// do.
     pub writeback: Arc<Writeback>,
 }
 
@@ -102,12 +103,15 @@ pub(super) struct Segment {
     pub(super) created: Timestamp,
     /// The timestamp of the first batch, from which `segment.ms` counts.
     pub(super) first_timestamp: Option<Timestamp>,
-    /// The known contents of the segment's aborted transaction index file.
+    /// The entry count and checksum of the segment's aborted transaction index (`.txnindex`) file, or `None` if
+    /// they are unknown.
     pub(super) aborted: Option<TxnIndexChecksum>,
+    /// The state of the segment file's block preallocation and early writeback.
     blocks: SegmentAllocation,
 }
 
-/// How full a segment is just before a batch is appended. Decides whether that batch needs a new segment.
+/// The size, index entry count and first timestamp of a segment just before a batch is appended. They determine
+/// whether that batch needs a new segment.
 #[derive(Clone, Copy)]
 struct SegmentFill {
     size: u64,
@@ -190,7 +194,7 @@ impl Segment {
     }
 
     /// Returns how many of `batches` can be appended without rolling a new segment. The first batch always
-    /// counts.
+    /// counts. Panics if `batches` is empty.
     pub(super) fn count_fitting(
         &self,
         batches: &[NewBatch<'_>],
@@ -277,7 +281,8 @@ impl Segment {
         released.map_err(|e| LogError::io("cut", &self.file.path())(e))
     }
 
-    /// Handles a pause in appends: releases the blocks that were preallocated only because the log was busy.
+    /// Records that appends have paused, and releases the blocks that were preallocated only because the log
+    /// was busy. Preallocation that the log's configuration requests is retained.
     pub(super) fn on_idle(&mut self, config: &LogConfig) -> Result<(), LogError> {
         self.blocks.mark_idle(self.size);
         let is_preallocation_configured = config.preallocate_bytes > 0 || config.spare_bytes > 0;
@@ -289,10 +294,12 @@ impl Segment {
         HeaderIter::new(&self.file, from, self.size).map_err(|e| self.read_error(e))
     }
 
-    /// Finds the segment's first batch whose last offset is at least `offset`.
+    /// Finds the segment's first batch whose last offset is at least `offset`, or returns `None` if there is
+    /// none. Fails if the batch headers around it do not match the checksum in the index.
     pub(super) fn locate(&self, offset: Offset) -> Result<Option<LocatedBatch>, LogError> {
         let (from, check) = self.index.span_of_offset(offset);
-        // The index's check covers a span as a unit, so it cannot verify the rest of a partly damaged span.
+        // The index's checksum covers a span (the batches between two entries) as a unit, so it cannot verify
+        // the rest of a partly damaged span.
         let is_intact = |check: &SpanCheck| {
             let mut holes = self.file.verification().holes().into_iter();
             !holes.any(|hole| hole.from < check.until() && hole.to > check.from())
@@ -323,8 +330,8 @@ impl Segment {
         Ok(found)
     }
 
-    /// Returns a corruption error if the batches of an index span differ from those that were appended there,
-    /// as after a misdirected write.
+    /// Returns a corruption error if the batches between two index entries, whose headers were added to
+    /// `check`, differ from those that were appended there, as after a misdirected write.
     pub(super) fn check_span(&self, check: &SpanCheck, offset: Offset) -> Result<(), LogError> {
         if check.is_valid() {
             return Ok(());
@@ -379,8 +386,8 @@ impl Segment {
         self.reindex()
     }
 
-    /// Indexes the batches from the index's resume position to the segment's end. Returns the offset after the
-    /// last batch.
+    /// Adds the batches after the last index entry to the index again, after a truncation. Returns the offset
+    /// after the segment's last batch.
     fn reindex(&mut self) -> Result<Offset, LogError> {
         let mut end = self.base;
         for batch in self.headers(self.index.resume_position())? {
@@ -424,7 +431,8 @@ impl Segment {
             .map(|extension| dir.join(file_name(self.base, extension)))
     }
 
-    /// Returns the identity of the index of the segment that starts at `base`.
+    /// Returns the identity for the header of a segment's index file: the partition, the base offset, and
+    /// `generation`, the sequence number of the segment file within its log.
     pub(super) const fn identity(partition: TopicPartition, base: Offset, generation: u64) -> IndexIdentity {
         IndexIdentity { partition, base, generation }
     }

@@ -1,8 +1,8 @@
 //! The two files in a log's directory that store snapshots of the producer state.
 //!
-//! The snapshots only save a truncation from reading the entire log, so they are never synced: a lost or
-//! damaged file counts as missing. The partition defines their content, and decides whether a snapshot matches
-//! the log.
+//! The snapshots only spare a truncation the cost of reading the entire log, so they are never synced: a lost
+//! or damaged file counts as missing. The partition defines their content, and decides whether a snapshot
+//! matches the log.
 
 use super::{Log, LogError};
 use crate::storage::disk::{OpenMode, read_all};
@@ -13,7 +13,8 @@ const FILE_NAMES: [&str; 2] = ["producers-a.snapshot", "producers-b.snapshot"];
 const FILE_BYTES_MAX: u64 = 1 << 30;
 
 impl Log {
-    /// Overwrites the producer snapshot file in `slot` (0 or 1) with `content` and its checksum.
+    /// Overwrites one of the log's two producer snapshot files, selected by `slot` (0 or 1), with `content` and
+    /// its checksum. Does not sync the file.
     pub(crate) fn write_snapshot(&self, slot: usize, content: &[u8]) -> Result<(), LogError> {
         self.check_writable()?;
         let path = self.dir.join(FILE_NAMES[slot]);
@@ -23,8 +24,8 @@ impl Log {
         written.map_err(LogError::io("write", &path))
     }
 
-    /// Returns the content that [`Log::write_snapshot`] wrote to `slot`, or `None` if the file is missing or
-    /// damaged.
+    /// Returns the producer snapshot that [`Log::write_snapshot`] wrote to the file `slot` (0 or 1), or `None`
+    /// if the file is missing or damaged.
     pub(crate) fn read_snapshot(&self, slot: usize) -> Option<Vec<u8>> {
         let bytes = read_all(&*self.context.disk, &self.dir.join(FILE_NAMES[slot]), FILE_BYTES_MAX).ok()?;
         let (crc, content) = bytes.split_first_chunk()?;

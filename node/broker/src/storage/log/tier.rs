@@ -14,12 +14,14 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 /// The name of the file that stores the leader epochs and producer state of the records that were deleted from
-/// the local disk. Only the object store could rebuild this state, so it is not stored in sled.
+/// the local disk. This state can only be recovered from the object store, so it is not in the node's sled
+/// database, whose contents may be lost.
 const PRODUCER_SNAPSHOT_FILE: &str = "tiering.border";
 const PRODUCER_SNAPSHOT_TAG: EnvelopeTag = *b"HWbd";
 const PRODUCER_SNAPSHOT_BYTES_MAX: u64 = 1 << 30;
 
-/// A handle to a log's tiering producer snapshot file, which can be used without the cell's lock.
+/// A handle to the file that stores the producer state and leader epochs of a log's records that exist only in
+/// the object store. It can be used without holding the partition's lock.
 #[derive(Debug)]
 pub(crate) struct ProducerSnapshotFile {
     disk: Arc<dyn Disk>,
@@ -61,9 +63,9 @@ impl Log {
         ProducerSnapshotFile { disk: self.context.disk.clone(), path: self.dir.join(PRODUCER_SNAPSHOT_FILE) }
     }
 
-    /// Unlinks the files of the segments that were removed from the log and end at or before `before`. Ignores
-    /// `file.delete.delay.ms`, because at a producer's speed one minute of segments would fill a small disk.
-    /// Current readers keep the files open.
+    /// Unlinks the files of the segments that were uploaded, are no longer part of the log, and end at or
+    /// before `before`. Ignores `file.delete.delay.ms`, because at a producer's speed one minute of segments
+    /// would fill a small disk. Current readers keep the files open.
     ///
     /// The recovery points must have been written since the log start passed `before`.
     pub(crate) fn remove_uploaded(&mut self, before: Offset) -> Result<UnlinkedSegments, LogError> {

@@ -14,14 +14,15 @@ use highwater_core::ids::Offset;
 use highwater_core::time::Timestamp;
 use std::sync::Arc;
 
-/// Access to a log, either directly or through a lock. The provided searches hold the lock only to choose a
-/// segment.
+/// Access to a log, either directly or through a lock, with searches by timestamp. The searches hold the lock
+/// only to choose a segment.
 pub(crate) trait LogAccess {
     /// Runs a short closure on the log. Returns `None` if the log is no longer available.
     fn inspect_log<R>(&self, inspect: impl FnOnce(&Log) -> R) -> Option<R>;
 
     /// Finds the first record at or above the log start whose timestamp is at least `target`. Decodes the
-    /// records of batches, including compressed ones.
+    /// records of batches, including compressed ones. Returns `None` if there is no such record, or the log is
+    /// no longer available.
     fn find_timestamp(&self, target: Timestamp) -> Result<Option<TimestampOffset>, LogError> {
         let mut from = Offset::ZERO;
         while let Some(range) = self.inspect_log(|log| log.first_range_reaching(target, from)).flatten() {
@@ -112,7 +113,8 @@ impl SegmentRange {
         }
     }
 
-    /// Iterates over the batches of this range, skipping those that the index shows to be older than `target`.
+    /// Iterates over the batch headers of this part of a segment. With a `target` timestamp, skips the leading
+    /// batches that the index shows to be older.
     fn batches(
         &self,
         target: Option<Timestamp>,

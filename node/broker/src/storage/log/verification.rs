@@ -33,9 +33,10 @@ const VERIFIED_RANGES_MAX: usize = 64;
 /// A byte range of a segment file that contains damaged batches, and that readers skip.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct DamagedRange {
-    /// The position of the first damaged byte.
+    /// The position of the first damaged byte in the segment file.
     pub(super) from: u64,
-    /// The position of the next intact batch, or the segment's end.
+    /// The file position at which the damage ends (exclusive): the start of the next intact batch, or the
+    /// segment's end.
     pub(super) to: u64,
 }
 
@@ -56,11 +57,13 @@ pub(super) struct FileVerification {
 /// The verified, unverified and damaged ranges of a segment file.
 #[derive(Debug, Default)]
 struct VerificationState {
-    /// The file position from which all bytes are trusted without verification.
+    /// The file position from which all bytes are trusted without verification, because this process wrote them
+    /// or scanned them during recovery.
     trusted_from: u64,
     /// The ranges before `trusted_from` that have been verified, sorted, and neither overlapping nor adjacent.
     verified: Vec<Range<u64>>,
-    /// The saved index spans against which the unverified batches are checked.
+    /// The entries of the segment's index file, whose checksums show whether the unverified batches are those
+    /// that were appended here. `None` if there is no saved index.
     spans: Option<SavedSpans>,
     base: Offset,
     /// The known damaged ranges, sorted by position.
@@ -84,8 +87,9 @@ impl FileVerification {
         !self.needs_checks.load(Ordering::Acquire)
     }
 
-    /// Marks the bytes before `until` as unverified, because this process found them on disk and has not read
-    /// them yet. Keeps the known holes.
+    /// Marks the bytes before `trusted_from` as unverified, because this process found them on disk and has not
+    /// read them yet. They will be checked against the index entries in `spans`. Retains the known damaged
+    /// ranges.
     pub(super) fn mark_unverified_before(&self, trusted_from: u64, base: Offset, spans: Option<SavedSpans>) {
         let mut state = self.state.lock();
         *state = VerificationState {
@@ -134,7 +138,8 @@ impl FileVerification {
         self.needs_checks.store(state.needs_checks(), Ordering::Release);
     }
 
-    /// Returns a check for the first unverified part of `range`, or `None` if all of it is verified.
+    /// Returns a task that verifies the first unverified part of the byte range `range`, or `None` if all of it
+    /// is verified.
     fn next_check(&self, range: &Range<u64>) -> Option<RangeCheck> {
         let state = self.state.lock();
         let end = range.end.min(state.trusted_from);
@@ -254,10 +259,11 @@ impl SegmentFile {
 
 /// The index's information about the next span, which is the run of batches between two index entries.
 enum SpanExpectation {
-    /// The index records which batches were appended to this span, so the span can be verified against it.
+    /// The index has a checksum of the batches that were appended between these two index entries, so the
+    /// batches can be verified against it.
     Known(SpanCheck),
-    /// The span's index entry is damaged or missing, so only the batches' own checksums and continuity can be
-    /// verified.
+    /// The index entry for the next batches is damaged or missing, so only the batches' own checksums and
+    /// continuity can be verified.
     Unknown {
         /// The file position of the next intact index entry, or the end of the checked region.
         until: u64,
@@ -356,12 +362,14 @@ impl RangeCheck {
         Ok(())
     }
 
-    /// Returns the first offset of the current index span, or the segment's base offset if that is unknown.
+    /// Returns the offset at the index entry from which verification is proceeding, or the segment's base
+    /// offset if that is unknown. Used to report the location of misplaced batches.
     fn span_base_offset(&self, spans: &Option<SpanCursor<'_>>) -> Offset {
         spans.as_ref().and_then(SpanCursor::start).map_or(self.base, |(_, offset, _)| offset)
     }
 
-    /// Returns the index's information about the span that the walk enters next.
+    /// Returns the expected checksum and extent of the next run of batches between two index entries, or
+    /// `Unknown` if the index has no usable entry for it.
     fn next_expectation(&self, spans: &mut Option<SpanCursor<'_>>) -> SpanExpectation {
         let Some(spans) = spans else { return SpanExpectation::Unknown { until: self.limit } };
         match spans.check() {

@@ -21,7 +21,7 @@ pub trait MetaStore: fmt::Debug + Send + Sync {
     /// Returns the value of `key`, or `None` if the value is absent or damaged.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, MetaStoreError>;
 
-    /// Applies all of `puts` atomically. They are visible immediately, and persisted after
+    /// Applies all of `puts` atomically. They are visible immediately, and written to the device by
     /// [`MetaStore::flush`].
     fn put_batch(&self, puts: &[Put]) -> Result<(), MetaStoreError>;
 

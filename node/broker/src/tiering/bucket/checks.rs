@@ -34,8 +34,8 @@ impl Bucket {
         Some(format!("remote.storage.enable=true is refused: {reason}."))
     }
 
-    /// Probes each store that a configuration change would put into use. Returns the reason for rejecting the
-    /// change, or `None` if all stores are usable.
+    /// Sends test requests to each object store that a configuration change would put into use. Returns the
+    /// reason for rejecting the change, or `None` if all stores are usable.
     pub(crate) async fn store_settings_rejection(
         &self,
         stores: &[StoreSettings],

@@ -1,5 +1,5 @@
-//! The bucket's view of the cluster's lease on the object store. [`leasing`](crate::tiering::leasing) acquires
-//! and renews the lease.
+//! The node's record of the cluster's lease on the object store, and the write permission that depends on it.
+//! [`leasing`](crate::tiering::leasing) acquires and renews the lease.
 
 use super::{Bucket, MeteredStore, store_location};
 use crate::controller::ControllerCell;
@@ -41,8 +41,8 @@ impl Bucket {
         self.state.lock().lease_fault
     }
 
-    /// Records the lease that this controller holds, and the lease's fault, if any. Logs a fault only when it
-    /// changes.
+    /// Records the lease on the object store that this controller holds, if any, and the operator message for a
+    /// lost, damaged or contested lease. Logs the message only when it changes.
     pub(in crate::tiering) fn set_lease(&self, lease: Option<Lease>, fault: Option<&'static str>) {
         let mut state = self.state.lock();
         if let Some(message) = fault.filter(|_| state.lease_fault != fault) {

@@ -16,8 +16,8 @@ use std::time::Duration;
 /// failing store thus raises one alarm instead of hundreds.
 const ALARM_CLEAR_DELAY: Duration = Duration::from_secs(3);
 
-/// The time after a rejected request before a success of another operation type clears the alarm. It is long
-/// because credentials may allow reads but not writes.
+/// After the store has rejected a request, the time that must pass before a success of another operation type
+/// clears the failure alarm. It is long because credentials may allow reads but not writes.
 const REJECTION_ALARM_CLEAR_DELAY: Duration = Duration::from_secs(300);
 
 /// The slowest transfer rate that is tolerated: a request's timeout grows by one second for this many bytes.
@@ -94,7 +94,8 @@ struct StoreAlarm {
     last_failed_at: Instant,
     operation: StoreOperation,
     error: StoreError,
-    /// Whether a request that shows recovery from this failure has succeeded since the last error.
+    /// Whether a request has succeeded since the last error. After a rejection, only a write or a request of
+    /// the rejected type counts, because credentials may allow reads but not writes.
     has_succeeded: bool,
 }
 
@@ -119,7 +120,8 @@ impl StoreMeter {
         self.alarm.lock().as_ref().is_some_and(|active| active.error.kind == StoreErrorKind::Rejected)
     }
 
-    /// Whether the last conclusive request to the store failed.
+    /// Whether a request to the store has failed, and none has succeeded since. After a rejection, only a write
+    /// or a request of the rejected type counts as a success.
     pub(super) fn has_last_request_failed(&self) -> bool {
         self.alarm.lock().as_ref().is_some_and(|active| !active.has_succeeded)
     }
@@ -181,11 +183,12 @@ pub(super) struct MeteredStore {
     pub(super) inner: Arc<dyn Store>,
     pub(super) meter: Arc<StoreMeter>,
     pub(super) timeout: Duration,
-    /// Whether this cluster may write: it has the newest ownership marker and any required lease. Handles to
-    /// the same store with other credentials share this flag.
+    /// Whether this cluster may write to the object store: it is the store's current owner, and holds any
+    /// required lease. Handles to the same store with other credentials share this flag.
     pub(super) may_write: Arc<AtomicBool>,
-    /// Whether the store contains an ownership marker. A store without one may be unmounted or mistyped, so its
-    /// `NotFound` does not prove that an object is lost.
+    /// Whether the store contains an ownership marker, the object that names the owning cluster. A store
+    /// without one may be unmounted or have a mistyped URL, so its `NotFound` does not prove that an object is
+    /// lost.
     pub(super) has_ownership_marker: Arc<AtomicBool>,
 }
 
@@ -244,8 +247,8 @@ impl Store for MeteredStore {
         self.write_rejection().unwrap_or_else(|| self.send_put(bytes, self.inner.put(name, parts)))
     }
 
-    /// Creates an object without checking the write permission, because the ownership marker itself is written
-    /// this way.
+    /// Creates an object without checking the write permission, because the ownership marker, the object that
+    /// grants that permission, is itself written this way.
     fn put_new(&self, name: &str, body: Bytes) -> StoreFuture<()> {
         self.send_put(body.len(), self.inner.put_new(name, body))
     }

@@ -47,7 +47,8 @@ pub struct Bucket {
     configured: Notify,
     /// Wakes the task that acquires and renews the store's lease.
     pub(super) lease_notifier: Notify,
-    /// Whether an audit is requested, because the store may lack objects that the metadata refers to.
+    /// Whether a check of the object store for lost objects is requested, because the store may lack objects
+    /// that the metadata refers to.
     is_audit_requested: AtomicBool,
     pub(super) backups: Mutex<BackupStatus>,
     /// The state of the metadata backup writer. The lock is held while a backup is written.
@@ -58,15 +59,16 @@ pub struct Bucket {
 struct BucketState {
     settings: Option<StoreSettings>,
     store: Option<Arc<MeteredStore>>,
-    /// Which cluster owns the store. `None` until the ownership marker has been read.
+    /// Which cluster owns the object store. `None` until the ownership marker, the object that names the owner,
+    /// has been read.
     ownership: Option<OwnershipStatus>,
     /// The reason why the node does not write to the store although the store responds, as a message for the
     /// operator.
     write_blocker: Option<String>,
-    /// Whether the metadata allows writes: the current controller holds the lease, or the cluster's feature
-    /// level requires no lease.
+    /// Whether the metadata allows writes to the object store: the current controller holds the store's lease,
+    /// or the cluster's feature level requires no lease.
     is_leased: bool,
-    /// The lease that this node holds as the active controller.
+    /// The lease on the object store that this node holds as the active controller, if any.
     lease: Option<Lease>,
     /// The operator message for a lost, damaged or contested lease. Only the active controller sets it.
     lease_fault: Option<&'static str>,
@@ -77,12 +79,14 @@ impl BucketState {
         self.ownership.as_ref()?.generation().filter(|_| self.is_leased)
     }
 
-    /// Whether another cluster holds the lease, or the lease is unreadable.
+    /// Whether this controller cannot hold the object store's lease, because another cluster holds it, the
+    /// metadata is older than the store's newest backup, or the lease is unreadable.
     const fn has_lost_lease(&self) -> bool {
         self.lease_fault.is_some() && self.lease.is_none()
     }
 
-    /// Copies the write permission, and whether an ownership marker exists, into the metered store's flags.
+    /// Updates the two flags that the store wrapper (`MeteredStore`) checks on each request: whether this
+    /// cluster may write, and whether the store has an ownership marker.
     fn update_store_flags(&self) {
         if let Some(store) = &self.store {
             store.allow_writes(self.generation().is_some());
@@ -99,7 +103,7 @@ impl fmt::Debug for Bucket {
 }
 
 impl Bucket {
-    /// Creates the bucket of a node, and opens the store that `config` specifies, if any.
+    /// Creates a node's handle to its object store, and opens the store that `config` specifies, if any.
     pub(crate) fn new(open: Option<OpenStore>, clock: &Clock, config: &TieringConfig) -> Arc<Self> {
         let bucket = Self {
             open,
@@ -117,15 +121,16 @@ impl Bucket {
         Arc::new(bucket)
     }
 
-    /// Returns the current store. Use it only for a few requests, because a change of credentials replaces it.
-    /// It allows reads regardless of the owner, and rejects writes and deletions unless this cluster owns the
-    /// store.
+    /// Returns the current object store, or `None` if none is open. Use it only for a few requests, because a
+    /// change of credentials replaces it. It allows reads regardless of the owner. It rejects `put` and
+    /// `delete` unless this cluster owns the store and holds any required lease.
     pub fn store(&self) -> Option<Arc<dyn Store>> {
         Some(self.metered()?)
     }
 
-    /// Returns the ownership generation under which this cluster writes, or `None` if it may not write or does
-    /// not know yet.
+    /// Returns the generation (sequence number) of this cluster's ownership of the object store, under which it
+    /// writes. Returns `None` if it may not write, because another cluster owns the store or the lease is not
+    /// held, or if the owner is not known yet.
     pub fn generation(&self) -> Option<u32> {
         self.state.lock().generation()
     }
@@ -136,14 +141,15 @@ impl Bucket {
         self.state.lock().ownership.clone()
     }
 
-    /// Subscribes to changes of [`Bucket::store`] and [`Bucket::ownership`]. Only one task per node should wait
-    /// on this, because the order in which a watch channel wakes several tasks is not determined by a
-    /// simulation's seed.
+    /// Subscribes to changes of [`Bucket::store`], [`Bucket::ownership`] and the permission to write. Only one
+    /// task per node should wait on this, because the order in which a watch channel wakes several tasks is not
+    /// determined by a simulation's seed.
     pub fn changed(&self) -> watch::Receiver<()> {
         self.changed.subscribe()
     }
 
-    /// Wakes the tasks that read the ownership marker and the lease, so that they check both immediately.
+    /// Wakes the tasks that monitor which cluster owns the object store and holds its lease, so that they check
+    /// both immediately.
     pub fn recheck_ownership(&self) {
         self.ownership_notifier.notify_one();
         self.lease_notifier.notify_one();

@@ -1,5 +1,5 @@
-//! The task with which every node polls the store's newest ownership marker. The active controller also writes
-//! the cluster's first marker.
+//! The task with which every node polls the store's newest ownership marker, the object that names the cluster
+//! that may write to the store. The active controller also writes the cluster's first marker.
 
 use super::{MeteredStore, TAKEOVER_HINT};
 use crate::tiering::store_maintenance::StoreMaintenance;
@@ -10,19 +10,20 @@ use highwater_tier::ownership::{self, OwnershipError, OwnershipStatus, StoreOwne
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The initial polling interval while a node waits for an ownership marker. The interval then doubles with each
-/// poll.
+/// The initial interval at which a node polls the object store while it waits for its cluster to become the
+/// owner. The interval then doubles with each poll.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(50);
 
-/// The longest polling interval while the store is failing or this cluster does not own it. It bounds how soon
-/// uploads start after a restore or an outage.
+/// The longest interval between checks of the object store's owner while the store is failing or this cluster
+/// does not own it. It bounds the delay before uploads start after a restore or an outage.
 const POLL_INTERVAL_WAITING_MAX: Duration = Duration::from_secs(2);
 
-/// The polling interval while this cluster owns a working store. It bounds how soon the cluster stops writing
-/// after another cluster takes the store over.
+/// The interval between checks of the object store's owner while this cluster owns a working store. It bounds
+/// how long the cluster continues to write after another cluster takes the store over.
 const POLL_INTERVAL_OWNING: Duration = Duration::from_secs(10);
 
-/// How often a node lists all ownership markers. A listing costs ten times as much as a GET, and finds more
+/// How often a node lists all ownership markers (the objects that name the store's owner), instead of only
+/// requesting successors of the one that it knows. A listing costs ten times as much as a GET, and finds more
 /// only if markers were deleted.
 const LISTING_INTERVAL: Duration = Duration::from_secs(300);
 
@@ -30,15 +31,16 @@ const LISTING_INTERVAL: Duration = Duration::from_secs(300);
 /// stale metadata, and the controller needs a moment to write the ownership marker.
 const GRACE_PERIOD: Duration = Duration::from_secs(5);
 
-/// How long the controller may lack the lease before that is reported. The successor of a killed controller
-/// must first wait for the old lease to expire.
+/// How long the controller may be without the object store's lease before that is reported to the operator. The
+/// successor of a killed controller must first wait for the old lease to expire.
 const LEASE_GRACE_PERIOD: Duration = Duration::from_secs(60);
 
 const SAME_URL_HINT: &str =
     "Give every node the same highwater.tiering.url, also those that are only controllers";
 
-/// Polls the store's ownership marker for as long as the node runs. `mark` is a random number that becomes the
-/// cluster's store mark if it has none yet.
+/// Polls which cluster owns the object store, for as long as the node runs. `store_mark` is a random number
+/// that becomes the cluster's identity in the store if it has none yet, and distinguishes it from other
+/// clusters with the same id.
 pub(crate) async fn monitor_ownership(maintenance: StoreMaintenance, mark: u64) {
     let clock = maintenance.clock().clone();
     let mut monitor = OwnershipMonitor { maintenance, mark, listed_at: None, waiting_since: None };
@@ -57,19 +59,19 @@ pub(crate) async fn monitor_ownership(maintenance: StoreMaintenance, mark: u64) 
     }
 }
 
-/// The state of the task that polls the store's ownership marker.
+/// The state of the task that polls which cluster owns the object store.
 struct OwnershipMonitor {
     maintenance: StoreMaintenance,
     mark: u64,
     listed_at: Option<Instant>,
-    /// The time since which the node has been waiting for a feature level, an ownership marker, the lease or
-    /// the end of a restore.
+    /// The time since which writes to the object store have been waiting for a feature level, an ownership
+    /// marker, the lease or the end of a restore. `None` if they wait for none of these.
     waiting_since: Option<Instant>,
 }
 
 impl OwnershipMonitor {
-    /// Reads the ownership marker once, and updates the bucket. Returns whether this cluster owns the store and
-    /// the store works.
+    /// Reads once which cluster owns the object store, and updates the node's write permission and operator
+    /// message accordingly. Returns whether this cluster may write and the store has no fault.
     async fn poll(&mut self) -> bool {
         let bucket = self.maintenance.bucket.clone();
         if bucket.metered().is_none() {
@@ -90,7 +92,7 @@ impl OwnershipMonitor {
         let Some(owner) = self.owner(&image) else { return false };
         match self.read_ownership(&store, &image, &owner).await {
             Ok(status) => self.update_write_blocker(&status, &image),
-            // The bucket's alarm reports store errors.
+            // A failed request has already raised the object store alarm.
             Err(OwnershipError::Store(_) | OwnershipError::Backup(BackupError::Store(..))) => {}
             Err(error @ OwnershipError::Unreadable { .. }) => self.report_if_persistent(error.to_string()),
             Err(error) => bucket.set_write_blocker(Some(format!("nothing is uploaded: {error}"))),
@@ -98,8 +100,9 @@ impl OwnershipMonitor {
         bucket.generation().is_some() && bucket.fault_message().is_none() && self.waiting_since.is_none()
     }
 
-    /// Returns this cluster's identity for ownership markers, or `None` while the metadata lacks the cluster
-    /// id, the feature level or the store mark. The active controller proposes a missing store mark.
+    /// Returns the identity under which this cluster owns an object store. Returns `None` while the metadata
+    /// lacks the cluster id, the required feature level, or the store mark (a random number that distinguishes
+    /// clusters with the same id). The active controller proposes a missing store mark.
     fn owner(&mut self, image: &MetadataImage) -> Option<StoreOwner> {
         image.cluster_id()?;
         if !image.supports_pointers() {
@@ -195,8 +198,8 @@ impl OwnershipMonitor {
         }
     }
 
-    /// Returns an operator message that names a broker without an object store, if there is one. A store in the
-    /// cluster-wide broker defaults applies to every broker.
+    /// Returns an operator message that names a broker without an object store. Returns `None` if there is no
+    /// such broker, or if the cluster-wide broker defaults configure a store for all brokers.
     fn brokers_without_store(&self, image: &MetadataImage) -> Option<String> {
         let is_set_for_all =
             image.config(&ConfigResource::BrokerDefault).contains_key("highwater.tiering.url");
@@ -210,8 +213,8 @@ impl OwnershipMonitor {
         self.report_after(GRACE_PERIOD, reason);
     }
 
-    /// Reports `reason` as the bucket's write blocker once the wait has lasted for `grace_period`. The period
-    /// restarts while the cluster has no active controller.
+    /// Reports `reason` to the operator as the cause of this node not writing to the object store, once writes
+    /// have been blocked for `grace_period`. The period restarts while the cluster has no active controller.
     fn report_after(&mut self, grace_period: Duration, reason: String) {
         let now = self.maintenance.clock().mono();
         if self.maintenance.controller.active_controller().is_none() {
