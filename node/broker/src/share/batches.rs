@@ -57,7 +57,8 @@ pub(super) struct ScannedBatches {
     pub(super) missing: Vec<(Offset, Offset)>,
 }
 
-/// Scans the batches of a local read from offset `from`, until they cover `offsets_max` offsets. Reads only the
+/// Splits a planned read of the local log into deliverable batches and offset ranges without records. Starts at
+/// offset `from`, and stops once the deliverable batches cover at least `offsets_max` offsets. Reads only the
 /// batch headers.
 pub(super) fn scan_local_batches(
     fetched: &PlannedFetch,
@@ -77,7 +78,8 @@ pub(super) fn scan_local_batches(
     Ok(classifier.scanned)
 }
 
-/// Scans the batches that were read from the object store, from offset `from`.
+/// Splits the batches that were read from the object store into deliverable batches and offset ranges without
+/// records, starting at offset `from`.
 pub(super) fn scan_cold_batches(batches: &ColdBatches, from: Offset) -> ScannedBatches {
     let mut classifier = BatchClassifier::new(from, &batches.aborted);
     for (header, batch) in complete_batches(batches.bytes.clone()) {

@@ -1,5 +1,5 @@
-//! The leader's cell for one partition and one share group. It wraps the state machine that assigns records to
-//! members in a lock, and connects it to the log, the share coordinator and the dead-letter queue.
+//! The leader's state for one partition and one share group. [`ShareCell`] wraps the state machine that assigns
+//! records to members in a lock, and connects it to the log, the share coordinator and the dead-letter queue.
 //!
 //! A fetch first finds the available batches ([`ShareCell::peek`]) and then acquires records from them
 //! ([`ShareCell::acquire`]). A fetch that finds nothing waits ([`ShareCell::wait`]), and is woken when records
@@ -35,13 +35,14 @@ use highwater_protocol::ErrorCode;
 use highwater_tier::cold::{ColdLog, ColdReadError, ColdReadGoal, ColdReadRange, TimeSearch};
 use std::sync::{Arc, Weak};
 
-/// The callback that receives the result of an acknowledgement.
+/// The callback that learns whether a share group member's acknowledgements were accepted and persisted.
 pub(crate) type AcknowledgeCallback = Box<dyn FnOnce(Result<(), AcknowledgementError>) + Send>;
 
 /// A waiting fetch, and the index of this partition within that fetch.
 type WaitingShareFetch = (Weak<dyn WakeTarget>, usize);
 
-/// The state under a [`ShareCell`]'s lock.
+/// The lock-protected state of one share partition: the delivery state of its records, its waiting fetches and
+/// its queued tasks.
 type ShareCellState = cell::ShareCell<AcknowledgeCallback, WaitingShareFetch>;
 
 /// Serves one partition to one share group on the partition's leader. See the [module](self).
@@ -54,8 +55,8 @@ pub(crate) struct ShareCell {
     states: Arc<ShareStateClient>,
     shell: Arc<PartitionShell>,
     cell: CellLock<ShareCellState>,
-    /// The start time and progress of the search for the group's start offset, retained while that search waits
-    /// for the object store.
+    /// The reference time and progress of the by-timestamp search for the group's start offset. `Some` only
+    /// while that search waits for the object store, so that the retry continues the same search.
     start_offset_search: Mutex<Option<(Timestamp, TimeSearch)>>,
 }
 
@@ -68,7 +69,7 @@ pub(crate) struct ShareFetchView {
     batches: Vec<LocatedBatch>,
     /// The number of bytes available to the fetch, or 0 if there are no batches.
     pub(crate) bytes: usize,
-    /// The goal of the object store read that is still pending, if the fetch has to wait for one.
+    /// The object store read that the fetch must wait for, or `None` if no such read is pending.
     pending_cold_read: Option<ColdReadGoal>,
 }
 
@@ -82,7 +83,8 @@ impl std::fmt::Debug for ShareCell {
 }
 
 impl ShareCell {
-    /// Creates a cell. The caller must then call [`ShareCell::claim`] to load the group's state.
+    /// Creates the leader's state for the share partition `key`. The caller must then call [`ShareCell::claim`]
+    /// to load the group's persisted state.
     pub(super) fn new(
         key: ShareKey,
         leader_epoch: LeaderEpoch,
@@ -109,17 +111,21 @@ impl ShareCell {
         self.partition.traffic()
     }
 
-    /// Returns the group and partition that this cell serves.
+    /// Returns the group and partition that identify this share partition.
     pub(super) const fn key(&self) -> &ShareKey {
         &self.key
     }
 
-    /// Whether this cell is still the one to use in `leader_epoch`. If not, the caller creates a new cell.
+    /// Whether this share partition was created in `leader_epoch` and need not be recreated. `false` if its
+    /// lock is poisoned or it was closed, except when the share coordinator fenced it: a new one in the same
+    /// epoch would be fenced too.
     pub(super) fn is_valid_for(&self, leader_epoch: LeaderEpoch) -> bool {
         self.cell.lock().is_ok_and(|state| !state.should_replace(leader_epoch))
     }
 
-    /// Claims the group's state from the share coordinator for this leader epoch.
+    /// Requests ownership of the group's persisted state from the share coordinator for this leader epoch.
+    /// Depending on the reply, the share partition starts to serve fetches, closes because a newer leader
+    /// exists, or retries later.
     pub(super) fn claim(&self) {
         let Ok(request) = self.cell.lock().map(|state| state.claim_request()) else { return };
         let me = self.weak_self.clone();
@@ -142,8 +148,9 @@ impl ShareCell {
         }
     }
 
-    /// Ends the cell if the partition has a newer leader epoch or no longer exists, and returns whether it did.
-    /// Called before retries, because a cell without members would not otherwise learn of an election.
+    /// Closes the share partition if its partition has a newer leader epoch or no longer exists, and returns
+    /// whether it did. Called before retries, because without members' requests nothing else would detect an
+    /// election.
     fn end_if_superseded(&self) -> bool {
         let is_replaced = self.shares.upgrade().is_some_and(|shares| {
             shares
@@ -263,8 +270,8 @@ impl ShareCell {
         let at = range.offset;
         match self.partition.read_cold(log, range) {
             Ok(batches) => {
-                // A cold read stops at the end of its block, so waiting would not add data. Report the full
-                // limit as available.
+                // A read from the object store stops at the end of its block, so waiting would not add data.
+                // Report the full limit as available.
                 let available_bytes = batches.bytes.len().max(range.limit.bytes_max);
                 return self.build_view(scan_cold_batches(&batches, at), available_bytes, empty_view);
             }
@@ -292,8 +299,8 @@ impl ShareCell {
         }
     }
 
-    /// Builds the fetch's view from the scanned batches, and reports the offsets without records to the
-    /// machine.
+    /// Returns `base` with the scanned batches and their byte count. Also reports the offset ranges without
+    /// records to the share partition's state machine, so that it never delivers them.
     fn build_view(
         &self,
         ScannedBatches { batches, missing }: ScannedBatches,
@@ -329,8 +336,9 @@ impl ShareCell {
         self.step(|state, now| state.handle_input(now, SharePartitionInput::Missing(at, last)));
     }
 
-    /// Handles a read at an offset outside the log. If the log now starts after that offset, reports the new
-    /// log start to the machine.
+    /// Returns an empty result for a fetch whose `offset` is outside the log. If the log now starts after
+    /// `offset`, reports the new log start to the share partition's state machine, so that it skips the deleted
+    /// records.
     fn handle_out_of_range(
         &self,
         at: Offset,
@@ -343,8 +351,8 @@ impl ShareCell {
         Ok(ShareFetchView { offset: Some(at), end: high_watermark, ..empty_view })
     }
 
-    /// Acquires records from the batches in `view` for a member. Returns the acquired ranges and the locations
-    /// of their batches.
+    /// Acquires records for the member `holder` from the batches that [`ShareCell::peek`] found. Returns the
+    /// acquired ranges and the locations of their batches.
     pub(crate) fn acquire(
         &self,
         holder: HolderId,
@@ -361,8 +369,9 @@ impl ShareCell {
         (acquired, locations)
     }
 
-    /// Registers `fetch` to be woken when more is available than `view` showed. Returns `false` if that is
-    /// already the case.
+    /// Registers `fetch` to be woken when there is more to acquire than in `available`, the result of its last
+    /// [`ShareCell::peek`]. Returns `false`, without registering it, if the next acquirable offset has changed
+    /// since then, or the share partition is closed or poisoned.
     pub(crate) fn wait(&self, fetch: Weak<dyn WakeTarget>, index: usize, view: &ShareFetchView) -> bool {
         let now = self.shell.clock.now();
         let is_waiting = self.cell.lock().is_ok_and(|mut state| {
@@ -379,7 +388,7 @@ impl ShareCell {
         is_waiting
     }
 
-    /// Registers a watch that fires when the object store read for `goal` has completed.
+    /// Arranges for the waiting fetches to be woken when the object store read `goal` has completed.
     fn watch_store(&self, goal: ColdReadGoal) {
         if !self.cell.lock().is_ok_and(|mut state| state.arm_store_watch()) {
             return self.partition.wake_if_store_responded(goal);
@@ -390,7 +399,8 @@ impl ShareCell {
         }
     }
 
-    /// Registers a watch for new records at the partition, if any fetch is waiting for them.
+    /// Registers a one-time callback with the partition that wakes the waiting fetches when new records arrive.
+    /// Does nothing if no fetch needs one.
     fn watch(&self) {
         let now = self.shell.clock.now();
         let request = self.cell.lock().ok().and_then(|mut state| state.prepare_watch(now));
@@ -404,7 +414,8 @@ impl ShareCell {
         }
     }
 
-    /// Removes the cell's watch from the partition, because the cell is no longer in use.
+    /// Cancels the callback that the partition would invoke for new records, because this share partition is no
+    /// longer in use.
     pub(super) fn unwatch(&self) {
         if let Some(token) = self.cell.lock().ok().and_then(|mut state| state.take_watch()) {
             self.partition.cancel_wait(token);
@@ -463,7 +474,8 @@ impl ShareCell {
         self.step(|state, now| state.handle_input(now, SharePartitionInput::Return { holder, acquired }));
     }
 
-    /// Returns the stats of this share partition, or `None` if the cell is not serving.
+    /// Returns the stats of this share partition, or `None` if its state is still loading, or it is closed or
+    /// poisoned.
     pub(crate) fn stats(&self) -> Option<ShareStats> {
         let now = self.shell.clock.now();
         self.cell.lock().ok()?.machine().map(|machine| machine.stats(now))
@@ -482,12 +494,14 @@ impl ShareCell {
         }
     }
 
-    /// Whether the cell can be dropped and later recreated without losing any state.
+    /// Whether this share partition can be dropped: no session uses it and recreating it would lose no pending
+    /// work, or its lock is poisoned.
     pub(super) fn is_idle(&self) -> bool {
         self.cell.lock().map_or(true, |state| state.is_idle())
     }
 
-    /// Ends the cell and unregisters it. Waiting requests fail with `code`.
+    /// Closes this share partition and unregisters it from the [`ShareService`], unless it is closed already.
+    /// Waiting requests fail with `code`.
     pub(super) fn end(&self, code: ErrorCode) {
         if self.step(|state, _| state.close(code)) != Some(true) {
             return;
@@ -498,8 +512,9 @@ impl ShareCell {
         }
     }
 
-    /// Runs `step` under the lock, then runs the resulting tasks unless another thread is already running them.
-    /// Returns `None` if the cell is poisoned.
+    /// Runs `step` on the share partition's state under its lock, and arms the next timer. Then runs the
+    /// resulting tasks unless another thread is already running them, and unregisters the share partition if it
+    /// has become idle. Returns `None` if the lock is poisoned.
     fn step<R>(&self, step: impl FnOnce(&mut ShareCellState, Now) -> R) -> Option<R> {
         let now = self.shell.clock.now();
         let (result, has_task_permit, is_unused) = {
@@ -516,7 +531,7 @@ impl ShareCell {
                 self.run_task(task);
             }
         }
-        // Check for idleness here, because the last event that the cell waited for may have produced no task.
+        // Check for idleness here, because the last awaited event may have produced no task.
         if is_unused
             && self.is_idle()
             && let Some(shares) = self.shares.upgrade()
@@ -655,14 +670,15 @@ impl ShareCell {
     }
 }
 
-/// Wakes a share cell's waiting fetches when its partition changes. Does not keep the cell alive.
+/// Wakes a share partition's waiting fetches when the partition has new records or changes its role. Does not
+/// keep the [`ShareCell`] alive.
 struct PartitionWatcher {
     cell: Weak<ShareCell>,
     number: u64,
 }
 
 impl WakeTarget for PartitionWatcher {
-    /// Called when the partition has new records or its role has changed.
+    /// Wakes the waiting share fetches, because the partition has new records or its role has changed.
     fn wake(&self, _index: usize) {
         let Some(cell) = self.cell.upgrade() else { return };
         if let Ok(mut state) = cell.cell.lock() {
@@ -672,7 +688,7 @@ impl WakeTarget for PartitionWatcher {
     }
 }
 
-/// Wakes a share cell's waiting fetches when a read from the object store has completed.
+/// Wakes a share partition's waiting fetches when a read from the object store has completed.
 struct StoreWatcher(Weak<ShareCell>);
 
 impl WakeTarget for StoreWatcher {
@@ -707,7 +723,8 @@ impl DeadlineHandler for ShareCell {
     }
 }
 
-/// Whether an error code means that this broker no longer leads the partition in the cell's leader epoch.
+/// Whether an error code means that this broker does not lead the partition in the leader epoch that the read
+/// specified.
 pub(super) const fn is_deposed(code: ErrorCode) -> bool {
     matches!(
         code,

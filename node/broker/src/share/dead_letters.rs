@@ -1,8 +1,9 @@
 //! Writes dead letters: the records that a share group gives up go to the group's dead-letter topic (KIP-1191).
 //!
-//! The share cell requests dead letters for ranges of records. This module reads the records, builds one batch
-//! at a time, and sends it to the leader of the dead-letter partition, which may be this broker. The cell then
-//! learns whether all in-sync replicas have stored the batch, and retries if not.
+//! A `ShareCell`, the leader's state for one group and partition, requests dead letters for ranges of records.
+//! This module reads the records, builds one batch at a time, and sends it to the leader of the dead-letter
+//! partition, which may be this broker. The `ShareCell` then learns whether all in-sync replicas have stored
+//! the batch, and retries if not.
 //!
 //! Until its dead letter is stored, a record stays pending in the group: no member receives it, and it blocks
 //! no other record. A failover in between can cause a duplicate dead letter, but never a missing one.
@@ -36,14 +37,14 @@ const RECORD_OVERHEAD_BYTES: usize = 100;
 /// batch.
 const DEAD_LETTER_OVERHEAD_BYTES: i32 = 64 << 10;
 
-/// The reason why dead letters were not written. The write is retried.
+/// The reason why dead letters were not written. The write is retried, except after `Deposed`.
 #[derive(Debug)]
 pub(super) enum DeadLetterError {
     /// The dead-letter topic is being created.
     CreatingTopic,
     /// The dead-letter topic does not exist, and its automatic creation is disabled.
     NoTopic(String),
-    /// The topic's configuration does not allow its use as a dead-letter topic.
+    /// The named topic lacks `errors.deadletterqueue.group.enable=true`, so it cannot be a dead-letter topic.
     NotAllowed(String),
     /// The source partition's new leader does not know yet that the records are committed.
     Uncommitted,
@@ -58,7 +59,8 @@ pub(super) enum DeadLetterError {
     Rejected(String, ErrorCode),
     /// A dead letter exceeds the size limit of the dead-letter topic.
     TooLarge(String),
-    /// Another broker now leads the source partition, and will write the outstanding dead letters.
+    /// This broker no longer leads the source partition. The new leader will write the outstanding dead
+    /// letters.
     Deposed,
     /// Reading the records or storing the dead letters failed for the given reason.
     Failed(String),
@@ -123,16 +125,16 @@ impl fmt::Display for DeadLetterError {
 /// The outcome of an attempt to write one batch of dead letters.
 #[derive(Debug)]
 pub(super) struct DeadLetterWriteOutcome {
-    /// The requests that this batch covered.
+    /// The ranges of source records that this batch of dead letters covered.
     pub(super) requests: Vec<DeadLetterRequest>,
     /// The number of dead letters in the batch.
     pub(super) count: u64,
     /// The number of records that got no dead letter, because they are dead letters that have already been
-    /// through the target topic.
+    /// through this dead-letter topic.
     pub(super) skipped: u64,
     /// `Ok` if the batch was stored, or if there was nothing to store.
     pub(super) result: Result<(), DeadLetterError>,
-    /// The requests that did not fit into this batch and still have to be written.
+    /// The ranges of source records whose dead letters were left for a later batch.
     pub(super) remaining: Vec<DeadLetterRequest>,
 }
 
@@ -287,7 +289,9 @@ struct DeadLetterBatchBuilder<'a> {
 }
 
 impl DeadLetterBatchBuilder<'_> {
-    /// Adds the dead letter for a record. Returns `false` if it must go into a later batch.
+    /// Adds the dead letter for a record, or counts the record as skipped if it has already been through this
+    /// dead-letter topic. Returns `false` if the dead letter must go into a later batch, because this one is
+    /// full or the topic would accept only one of them.
     fn add(&mut self, request: &DeadLetterRequest, (record, codec): (&Record, Codec)) -> bool {
         let (topic, partition, group_id) = self.origin;
         let given_up = FailedRecord { topic, partition, record, group_id };
@@ -335,8 +339,9 @@ fn target_partition(topic: &Topic, source_partition: PartitionIndex) -> Option<(
     Some((TopicPartition { topic_id: topic.id, partition }, leader))
 }
 
-/// Passes the log's records from `first` to `last` inclusive to `add_record`. If that returns `false`, stops
-/// and returns the offset of the declined record.
+/// Passes the log's records from `first` to `last` inclusive to `add_record`, omitting deleted and permanently
+/// lost ones. If that returns `false`, stops and returns the offset of the declined record. Returns `None`
+/// after the whole range.
 fn read(
     source: &DeadLetterSource<'_>,
     first: Offset,

@@ -1,8 +1,9 @@
 //! Share group support for the partitions that this broker leads (KIP-932).
 //!
-//! [`ShareService`] holds the members' share sessions and the [cells](ShareCell) of the partitions that they
-//! read. [`ShareStateClient`] reaches the share coordinator that persists each group's state. The request
-//! handlers are in `api/share`, and the group coordinator manages membership.
+//! [`ShareService`] holds the members' share sessions, and one [`ShareCell`] for each group and partition: the
+//! leader's record of which member has acquired which records. [`ShareStateClient`] reaches the share
+//! coordinator that persists each group's state. The request handlers are in `api/share`, and the group
+//! coordinator manages membership.
 
 mod batches;
 mod cell;
@@ -49,7 +50,8 @@ struct SessionsAndCells {
 }
 
 impl SessionsAndCells {
-    /// Whether `cell` is the cell that is currently registered for its group and partition.
+    /// Whether `cell` is the share partition that is currently registered for its group and partition, and has
+    /// been neither replaced nor removed.
     fn is_current(&self, cell: &ShareCell) -> bool {
         self.cells.get(cell.key()).is_some_and(|known| std::ptr::eq(&raw const **known, cell))
     }
@@ -62,7 +64,7 @@ impl std::fmt::Debug for ShareService {
 }
 
 impl ShareService {
-    /// Creates the service without sessions or cells.
+    /// Creates the share group service of this broker, without share sessions or share partitions.
     pub fn new(
         shell: Arc<PartitionShell>,
         view: Arc<NodeView>,
@@ -139,7 +141,7 @@ impl ShareService {
         self.release(ended);
     }
 
-    /// Releases the records that the member of an ended session had acquired.
+    /// Releases the records that the member of an ended share session had acquired. Does nothing for `None`.
     fn release(&self, ended: Option<EndedShareSession>) {
         let Some(EndedShareSession { group_id, holder, used_partitions }) = ended else { return };
         for partition in used_partitions {
@@ -154,8 +156,9 @@ impl ShareService {
         }
     }
 
-    /// Returns the share cell for a group and a partition that this broker leads. The first call in a leader
-    /// epoch creates the cell, which claims the group's state from the share coordinator.
+    /// Returns the [`ShareCell`] that delivers `partition` to a share group. If none is valid in the current
+    /// leader epoch, creates one, which loads the group's state from the share coordinator. Fails if the
+    /// partition is unknown or this broker does not lead it.
     pub(crate) fn cell(
         &self,
         group_id: &str,
@@ -192,8 +195,8 @@ impl ShareService {
     }
 
     /// Returns how long the group's members hold acquired records. Every response includes it, so it is read
-    /// from one of the group's cells if possible: assembling the group's configuration costs more than an
-    /// acknowledgement.
+    /// from a loaded share partition of the group if possible: assembling the group's configuration costs more
+    /// than an acknowledgement.
     pub(crate) fn lock_duration(&self, group_id: &str) -> Duration {
         let first = ShareKey { group_id: group_id.to_owned(), partition: TopicPartition::default() };
         let known = {
@@ -207,12 +210,13 @@ impl ShareService {
         }
     }
 
-    /// Returns the share cell for a group and partition if it exists, without creating one.
+    /// Returns the [`ShareCell`] that delivers `partition` to a share group, or `None` if there is none. Never
+    /// creates one.
     pub(crate) fn existing_cell(&self, group_id: &str, partition: TopicPartition) -> Option<Arc<ShareCell>> {
         self.inner.lock().cells.get(&ShareKey { group_id: group_id.to_owned(), partition }).cloned()
     }
 
-    /// Unregisters a cell that has ended, unless a newer cell has replaced it.
+    /// Unregisters the closed share partition `cell`, unless a newer one has replaced it.
     fn remove_cell(&self, cell: &ShareCell) {
         let mut inner = self.inner.lock();
         if inner.is_current(cell) {
@@ -220,7 +224,8 @@ impl ShareService {
         }
     }
 
-    /// Unregisters a cell if no session reads its partition and it has no pending work.
+    /// Unregisters the share partition `cell` if it is still registered, no share session reads it, and it has
+    /// no pending work.
     fn remove_cell_if_idle(&self, cell: &ShareCell) {
         let removed = {
             let mut inner = self.inner.lock();
@@ -235,7 +240,7 @@ impl ShareService {
         }
     }
 
-    /// Applies the changed configuration of these groups to their cells.
+    /// Applies the changed configuration of these share groups to their loaded share partitions.
     pub(crate) fn configure(&self, groups: &SortedSet<String>) {
         for group_id in groups {
             let cells: Vec<_> = {
@@ -250,8 +255,8 @@ impl ShareService {
         }
     }
 
-    /// Ends a cell after an operator has altered or deleted the group's offsets. The next fetch creates a new
-    /// cell from the persisted state.
+    /// Closes the share partition `key` after an operator has altered or deleted the group's offsets. The next
+    /// fetch loads it again from the share coordinator.
     pub(crate) fn invalidate_cell(&self, key: &ShareKey) {
         let cell = self.inner.lock().cells.get(key).cloned();
         if let Some(cell) = cell {

@@ -129,8 +129,8 @@ impl ShareStateClient {
         });
     }
 
-    /// Like [`ShareStateClient::request_state`], but retries for a while if the coordinator is not available
-    /// yet. Used for client requests, which would otherwise see that error.
+    /// Sends a request to the share coordinator of its group, and retries for up to `COORDINATOR_WAIT_MAX`
+    /// while no coordinator is available. Used for client requests, which would otherwise see that error.
     pub(crate) fn request_with_retries<Q, T>(
         &self,
         request: Q,
@@ -226,7 +226,8 @@ impl ShareStateClient {
         }
     }
 
-    /// Serves a request from this broker or from another one.
+    /// Executes a share group request from this broker or another one: accesses persisted state, reports high
+    /// watermarks or backlogs, closes share partitions after an offset reset, or appends dead letters.
     fn serve_locally(
         &self,
         peer_request: SharePeerRequest,

@@ -45,8 +45,8 @@ pub(crate) struct StartupResources {
 }
 
 impl StartupResources {
-    /// Opens the data directory, the metadata log and the peer listener, and bootstraps the cluster if this
-    /// node is its only controller.
+    /// Opens the data directory, the metadata log and the peer transport, and validates the node's roles. If
+    /// this node is the only voter, also bootstraps the cluster unless it exists already.
     pub(crate) fn open(mut config: NodeSetup, platform: Platform, clock: Clock) -> Result<Self, StartError> {
         let now = clock.now();
         check_new_data_dir(&config, &*platform.disk)?;
@@ -162,9 +162,9 @@ fn stored_initial_controllers(data_dir: &DataDir) -> Result<Vec<InitialControlle
     })
 }
 
-/// Fails if this node is configured as one of several initial controllers, but bootstrapped its own cluster in
-/// an earlier start without that setting. The node would look healthy, and accept records that were meant for
-/// the other cluster.
+/// Fails if this node is configured as one of several initial controllers, but bootstrapped its own
+/// single-broker cluster in an earlier start without that setting. The node would look healthy, and accept
+/// records that were meant for the other cluster. The survivor of a lost quorum is exempt.
 fn check_named_controllers(
     config: &NodeSetup,
     data_dir: &DataDir,
@@ -189,7 +189,8 @@ fn check_named_controllers(
 }
 
 /// Logs a warning if `--initial-controllers` names only other nodes, but the data directory already belongs to
-/// a cluster whose only controller is this node. The option then has no effect.
+/// a cluster whose only controller is this node. The option then has no effect. The survivor of a lost quorum
+/// gets no warning.
 fn warn_if_controllers_ignored(config: &NodeSetup, starting_controller: &StartingController) {
     let is_self_named = config.initial_controllers.iter().any(|controller| controller.id == config.node_id);
     // The survivor of a lost quorum is still configured with the lost voters, and its directory is the only
@@ -253,7 +254,7 @@ fn peer_endpoint(config: &NodeSetup) -> Option<Endpoint> {
 
 /// Rebinds the peer listener to the address that the initial controllers or the metadata list for this node,
 /// unless the configuration fixes the address. Other nodes connect to the listed address, even after all nodes
-/// restart.
+/// restart. Fails only if the address from the initial controllers cannot be bound and the metadata lists none.
 fn bind_listed_peer_address(
     config: &mut NodeSetup,
     starting_controller: &StartingController,

@@ -44,7 +44,8 @@ pub struct NodeSetup {
     /// A hard limit on client connections that applies regardless of `max.connections`, so that connections
     /// cannot use up the file descriptors that logs need.
     pub connections_max: usize,
-    /// The random seed for ids and sessions. The simulator derives it from the seed of the run.
+    /// The random bytes from which the node derives new cluster, directory and incarnation ids, and seeds its
+    /// random generators. The simulator derives them from the seed of the run.
     pub seed: [u8; 32],
 }
 
@@ -102,7 +103,8 @@ pub enum StartError {
     Logs(LogError),
     /// The [`MetaStore`], which holds rebuildable data, can be neither opened nor replaced.
     MetaStore(MetaStoreError),
-    /// The node's configured roles or controllers conflict with the quorum state in its data directory.
+    /// The node's configured roles or controllers conflict with the quorum state in its data directory, or give
+    /// it no way to find a controller.
     Roles(String),
     /// The node cannot bind the peer address at which the other nodes expect it.
     Listener(String),

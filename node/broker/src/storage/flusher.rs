@@ -1,12 +1,12 @@
 //! Group commit: one flusher for each data directory syncs everything that was appended since its previous run.
 //!
-//! A cell with unsynced bytes enqueues itself once. The flusher records each log's end offset under the cell's
-//! lock, releases the lock, syncs, and then reports the flushed offset to the cell. Appends continue meanwhile,
-//! and all appends that arrive during one sync share the next sync.
+//! A log with unsynced bytes enqueues itself once, as a [`FlushableLog`]. The flusher records each log's end
+//! offset under the lock of the log's owner, releases the lock, syncs, and then reports the flushed offset to
+//! the owner. Appends continue during the sync, and all of them share the next sync.
 //!
 //! A slow disk may complete a sync or an append asynchronously ([`Submitted::Pending`]). The flusher polls the
-//! disk while any operation is pending, and delivers the results to their cells. Operations on real files are
-//! never pending.
+//! disk while any operation is pending, and delivers the results to the logs' owners. Operations on real files
+//! are never pending.
 
 use crate::runtime::background::{Worker, WorkerNotifier};
 use crate::storage::disk::{Completion, Disk, OpId, Submitted};
@@ -23,21 +23,24 @@ const COMPLETION_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// The delay before the flusher retries after it failed to persist log start offsets.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The flusher's interface to a cell that owns a log: provides the work to sync, and receives the results.
+/// The flusher's interface to the owner of a log, such as a partition: provides the work to sync, and receives
+/// the results.
 pub trait Flush: Send + Sync {
-    /// Returns the syncs that the log needs, or `None` if it needs none. After this call, the next append
-    /// enqueues the cell again.
+    /// Returns the syncs that the log needs, or `None` if it needs none. After this call, the next append must
+    /// enqueue the log with the flusher again.
     fn flush_job(&self) -> Option<FlushJob>;
 
-    /// Receives the result of the flush job that `ticket` belongs to.
+    /// Receives the result of syncing the log. `ticket` comes from the [`FlushJob`] and holds the offset up to
+    /// which the log was synced.
     fn on_flushed(&self, ticket: &FlushTicket, result: io::Result<()>);
 
-    /// Returns the log start offset to persist in the recovery points, or `None` if that is no longer needed.
+    /// Returns the log start offset to persist in the recovery points file, or `None` if that is no longer
+    /// needed.
     fn log_start_ticket(&self) -> Option<LogStartTicket> {
         None
     }
 
-    /// Called after the log start offset in `ticket` has been persisted in the recovery points.
+    /// Called after the log start offset in `ticket` has been persisted in the recovery points file.
     fn on_log_start_persisted(&self, ticket: &LogStartTicket) {
         let _ = ticket;
     }
@@ -49,24 +52,24 @@ pub trait Flush: Send + Sync {
     }
 }
 
-/// The background worker that syncs the logs of one data directory, with its queues of cells that wait for a
+/// The background worker that syncs the logs of one data directory, with its queues of logs that wait for a
 /// sync.
 #[derive(Debug)]
 pub struct Flusher {
     disk: Arc<dyn Disk>,
     recovery_points: Arc<RecoveryPoints>,
     sync_queue: Mutex<FlushQueue>,
-    /// The cells whose log start offset has advanced and must be persisted to survive a crash.
+    /// The logs whose start offset has advanced and must be persisted to survive a crash.
     log_start_queue: Mutex<FlushQueue>,
     pending_ops: Mutex<PendingDiskOps>,
     notifier: WorkerNotifier,
 }
 
-/// The cells that wait for the flusher, in order of arrival.
+/// The logs that wait for the flusher, in order of arrival.
 #[derive(Default)]
 struct FlushQueue(Vec<Arc<dyn Flush>>);
 
-/// The appends and syncs that the disk has not completed yet, each with the cell that waits for the result.
+/// The appends and syncs that the disk has not completed yet, each with the log that waits for the result.
 #[derive(Default)]
 struct PendingDiskOps {
     appends: SortedMap<OpId, Arc<dyn Flush>>,
@@ -110,7 +113,7 @@ impl Flusher {
         &self.notifier
     }
 
-    /// Enqueues a cell for a sync. The cell must ensure that it is in the queue at most once.
+    /// Enqueues a log for a sync. The caller must ensure that the log is in the queue at most once.
     pub fn request_flush(&self, cell: Arc<dyn Flush>) {
         let mut sync_queue = self.sync_queue.lock();
         let was_empty = sync_queue.0.is_empty();
@@ -121,14 +124,14 @@ impl Flusher {
         }
     }
 
-    /// Enqueues a cell whose log start offset must be persisted. The flusher calls
-    /// [`Flush::on_log_start_persisted`] afterwards.
+    /// Enqueues a log whose start offset must be persisted. The flusher calls
+    /// [`FlushableLog::on_log_start_persisted`] afterwards.
     pub(crate) fn request_log_start_persist(&self, cell: Arc<dyn Flush>) {
         self.log_start_queue.lock().0.push(cell);
         self.notifier.notify();
     }
 
-    /// Writes the recovery points if any queued cell has a log start offset to persist. Returns `true` if the
+    /// Writes the recovery points file if any queued log has a start offset to persist. Returns `true` if the
     /// write failed and must be retried.
     fn persist_log_starts(&self) -> bool {
         let cells = std::mem::take(&mut self.log_start_queue.lock().0);
@@ -149,7 +152,7 @@ impl Flusher {
         false
     }
 
-    /// Registers the pending append `id`, so that the flusher delivers its result to `cell`.
+    /// Registers the pending append `id`, so that the flusher delivers its result to `log`.
     pub fn track_pending_append(&self, id: OpId, cell: Arc<dyn Flush>) {
         self.pending_ops().appends.insert(id, cell);
         self.notifier.notify();
@@ -166,7 +169,8 @@ impl Flusher {
     }
 
     /// Polls the disk for completed operations, delivers their results and resumes the flush jobs that waited.
-    /// Returns whether sealed segments were synced.
+    /// Returns whether a job with sealed segments completed, in which case the recovery points file needs an
+    /// update.
     fn deliver_completions(&self) -> bool {
         if self.has_no_pending_ops() {
             return false;
@@ -188,15 +192,16 @@ impl Flusher {
                 (Some(InFlightFlush { cell, job, .. }), Err(error)) => {
                     cell.on_flushed(&job.ticket, Err(error))
                 }
-                // No cell waits for this operation.
+                // No log waits for this operation.
                 (None, _) => {}
             }
         }
         has_synced_sealed
     }
 
-    /// Syncs the job's targets from index `next_target` on, and reports the result to the cell. If a sync is
-    /// pending, saves the job to resume later. Returns whether the job completed and included sealed segments.
+    /// Syncs the job's files and directories from index `next_target` on, and reports the result to `log`. If a
+    /// sync is pending, saves the job to resume later. Returns whether the job succeeded and included sealed
+    /// segments.
     fn sync(&self, cell: Arc<dyn Flush>, job: FlushJob, next_target: usize) -> bool {
         for (index, target) in job.targets.iter().enumerate().skip(next_target) {
             match target.sync(&*self.disk) {
@@ -230,7 +235,7 @@ impl Worker for Flusher {
                 }
             }
         }
-        // Segments are sealed rarely, and the cells that waited for a sync have already been notified.
+        // Segments are sealed rarely, and the logs that waited for a sync have already been notified.
         if has_synced_sealed && let Err(error) = self.recovery_points.write() {
             tracing::error!(%error, "failed to write the recovery points; the next start will read more of the logs");
         }

@@ -27,11 +27,11 @@ const WINDOW: Duration = Duration::from_secs(60);
 #[derive(Debug)]
 struct SlowDiskThresholds {
     name: &'static str,
-    /// The duration from which a single operation counts as slow.
+    /// The duration from which a single write or sync counts as slow.
     slow_min: Duration,
-    /// The minimum total duration of the slow operations in one window for a warning.
+    /// The minimum total duration of the slow disk operations within one `WINDOW` for a warning.
     total_min: Duration,
-    /// The minimum percentage of a window's operations that must be slow for a warning.
+    /// The minimum percentage of the disk operations within one `WINDOW` that must be slow for a warning.
     percent_min: u64,
 }
 
@@ -90,7 +90,8 @@ impl DiskMeter {
 struct OperationMeter {
     latency: LatencyHistogram,
     thresholds: SlowDiskThresholds,
-    /// The current window of slow operations, if any. Only a slow operation acquires this lock.
+    /// The totals of the slow operations in the current time window, or `None` before the first one. Only a
+    /// slow operation acquires this lock.
     window: Mutex<Option<SlowOperationWindow>>,
 }
 
@@ -98,7 +99,8 @@ struct OperationMeter {
 #[derive(Debug)]
 struct SlowOperationWindow {
     opened_at: Instant,
-    /// The number of operations, slow or not, that had completed before the window opened.
+    /// The number of disk operations, slow or not, that had completed before the first slow one that these
+    /// totals cover.
     count_before: u64,
     slow_count: u64,
     total: Duration,

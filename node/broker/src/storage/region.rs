@@ -21,8 +21,8 @@ impl FilePart for RegionPart {
     }
 }
 
-/// Record batches in a reply to a follower. The link reads them from the segment file only when the peer is
-/// ready for them.
+/// Record batches in a reply to a follower. The peer connection reads them from the segment file only when the
+/// follower is ready for them.
 ///
 /// The batches are not committed, so the log may be truncated while they wait. That invalidates the part, and
 /// the rest of it is sent as zeroes, as after a read error. The follower rejects the zeroes and fetches again.
@@ -31,7 +31,8 @@ impl FilePart for RegionPart {
 pub struct FollowerPart(ReadPlan);
 
 impl FollowerPart {
-    /// Wraps a plan that consists of exactly one file region. Returns any other plan as the error.
+    /// Wraps a planned log read for sending to a follower, if it consists of exactly one file region. Returns
+    /// any other plan as the error.
     pub fn new(plan: ReadPlan) -> Result<Self, ReadPlan> {
         if plan.regions.len() == 1 { Ok(Self(plan)) } else { Err(plan) }
     }

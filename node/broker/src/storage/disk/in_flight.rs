@@ -11,10 +11,12 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize};
 /// Counters of the in-flight writes and syncs on one disk, used to detect stalls.
 #[derive(Debug, Default)]
 pub(crate) struct InFlightDiskOps {
-    /// The index in `counts` of the generation that new operations join.
+    /// The index in `counts` of the counter that new disk operations increment. The other counter holds only
+    /// older operations, so it reaches zero unless one of them is stalled.
     current_generation: AtomicUsize,
     counts: [AtomicU32; 2],
-    /// The number of consecutive polls that found operations of the older generation still in flight.
+    /// The number of consecutive polls that found a disk operation from before the last switch of counters
+    /// still in flight.
     stalled_polls: AtomicU32,
     is_stalling_node: AtomicBool,
 }
@@ -50,8 +52,8 @@ impl InFlightDiskOps {
     }
 
     /// Returns whether the disk is currently stalled in a cluster that moves leadership away from nodes with
-    /// stalled disks. The node may not learn of such a move, because it must store metadata before it applies
-    /// them.
+    /// stalled disks. The node may not learn of such a move, because it must write metadata records to that
+    /// disk before it applies them.
     pub(crate) fn is_stalling_node(&self) -> bool {
         self.is_stalling_node.load(Relaxed)
     }

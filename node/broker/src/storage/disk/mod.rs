@@ -126,7 +126,8 @@ pub struct Space {
 /// The amount of dirty page cache: data that was written to memory but has not reached a device yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DirtyMemory {
-    /// The dirty bytes of all processes, including `bytes_queued`.
+    /// The dirty bytes of all processes on the host or in the cgroup, including those that are being written
+    /// back (`bytes_queued`).
     pub bytes: u64,
     /// The number of dirty bytes at which the kernel starts background writeback.
     pub bytes_max: u64,
@@ -148,7 +149,7 @@ pub trait DirLock: Debug + Send + Sync {}
 /// The file system operations that storage needs. The trait is object-safe, and a node holds one
 /// `Arc<dyn Disk>`.
 pub trait Disk: Debug + Send + Sync {
-    /// Opens a file.
+    /// Opens or creates the file at `path`, as `mode` specifies.
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>>;
 
     /// Opens or creates a file that is never synced, and whose content need not survive a power loss.
@@ -295,7 +296,7 @@ pub trait DiskFile: Debug + Send + Sync {
         Ok(true)
     }
 
-    /// Asks the kernel to start writing a range to the device. This is only a hint, and guarantees no
+    /// Requests that the kernel start writing a range to the device. This is only a hint, and guarantees no
     /// durability. Blocks while the device's queue is full.
     fn start_writeback(&self, from: u64, len: u64) {
         let _ = (from, len);
@@ -361,8 +362,9 @@ const SMALL_FILE_BYTES: u64 = 4096;
 /// Atomically replaces the content of a small file, so that a crash leaves either the old or the new content
 /// intact. Writes a temporary file, syncs it, swaps the names and syncs the directory.
 ///
-/// The two files alternate: the previous content stays under the extension `.new`, and the next call overwrites
-/// it. Both files have preallocated space to grow, so this works even on a full disk.
+/// The two files alternate if the file system can swap names: the previous content stays under the extension
+/// `.new`, and the next call overwrites it. Both files have preallocated space to grow, so this works even on a
+/// full disk.
 pub fn replace_file(disk: &dyn Disk, path: &Path, content: &[u8]) -> io::Result<()> {
     let temp_path = path.with_extension("new");
     let dir = path.parent().ok_or(io::ErrorKind::InvalidInput)?;

@@ -88,12 +88,13 @@ pub struct SpareSpace {
     /// Wakes the worker that restores the spare space. The lock also serializes releasing and restoring the
     /// space.
     notifier: Mutex<Option<WorkerNotifier>>,
-    /// Whether the spare space is unavailable, because it was released or could never be reserved.
+    /// Whether the disk counts as full: the file that reserves spare space was removed, or there was too little
+    /// space to create it.
     is_exhausted: AtomicBool,
     /// The number of writers that have removed the spare file and are still waiting for its space to become
     /// free.
     pending_releases: AtomicU32,
-    /// Wakes the task that monitors the disk when `is_exhausted` changes.
+    /// Wakes the task that monitors the disk when the disk becomes full or has space again (`is_exhausted`).
     changed: Notify,
     in_flight_ops: InFlightDiskOps,
 }
@@ -125,8 +126,8 @@ impl SpareSpace {
         Arc::new(SpareSpaceDisk(self.clone()))
     }
 
-    /// Returns whether the broker may accept records from clients, which is the case unless the spare space is
-    /// exhausted.
+    /// Returns whether the broker may accept records from clients. `false` from the moment the disk is found
+    /// full until the spare space is reserved again.
     pub fn has_free_space(&self) -> bool {
         !self.is_exhausted.load(Ordering::Relaxed)
     }
@@ -147,8 +148,9 @@ impl SpareSpace {
         *self.lock_notifier() = Some(notifier.clone());
     }
 
-    /// Reserves the full spare space, and accepts records again if that succeeds. A missing spare file is
-    /// recreated only if the disk has twice its size available.
+    /// Reserves the full spare space, and accepts records again unless the disk is too full for that. A missing
+    /// spare file is recreated only if the disk has twice its size available. Any other error is logged, and
+    /// the broker accepts records.
     pub fn restore(&self) {
         let notifier = self.lock_notifier();
         let has_free_space = self.try_restore().unwrap_or_else(|error| {

@@ -46,8 +46,9 @@ const THROTTLE_START_PERCENT: u64 = 80;
 const THROTTLE_MAX_PERCENT: u64 = 98;
 
 /// The lowest throttle time, in nanoseconds per KiB, which corresponds to 4 GB/s. It doubles
-/// `THROTTLE_DOUBLINGS` times, in equal steps between the two throttle percentages, down to a rate of 4 MB/s.
-/// Each producer may always write at that rate, even while the device is stalled.
+/// `THROTTLE_DOUBLINGS` times as dirty memory grows from `THROTTLE_START_PERCENT` to `THROTTLE_MAX_PERCENT`,
+/// down to a rate of 4 MB/s. Each producer may always write at that last rate, even while the device is
+/// stalled.
 const NANOS_PER_KIB_MIN: u64 = 250;
 const THROTTLE_DOUBLINGS: u64 = 10;
 
@@ -82,7 +83,7 @@ impl fmt::Debug for Writeback {
 
 impl Writeback {
     /// Creates the writeback state for `disk`. No writeback happens until the caller starts the [`Worker`] with
-    /// [`Writeback::notifier`].
+    /// [`WritebackWorker::notifier`].
     pub fn new(disk: Arc<dyn Disk>) -> Arc<Self> {
         Self::with_gauge(Box::new(move || disk.dirty_memory()))
     }

@@ -76,8 +76,9 @@ impl Log {
         self.append_prefix(&[NewBatch { header, head, rest }], now).1
     }
 
-    /// Like [`Log::append`], but writes the first batch together with all following batches that fit into the
-    /// same segment. Also returns the number of batches that the result applies to.
+    /// Like [`Log::append`], but one write covers the first batch and the following batches, as long as they
+    /// are in order and fit into the same segment. Also returns the number of batches that the result applies
+    /// to. Panics if `batches` is empty or an append is pending.
     pub fn append_together(
         &mut self,
         batches: &[StampedBatch],
@@ -94,7 +95,7 @@ impl Log {
         batches: &[NewBatch<'_>],
         now: Timestamp,
     ) -> (usize, Submitted<AppendInfo, LogError>) {
-        assert!(self.pending.is_none(), "one append at a time: the shell queues while one is pending");
+        assert!(self.pending.is_none(), "one append at a time: the caller must queue appends while one is pending");
         let has_rolled = match self.validate_and_roll(batches[0].header, now) {
             Ok(has_rolled) => has_rolled,
             Err(error) => return (1, Submitted::Done(Err(error))),
@@ -165,8 +166,8 @@ impl Log {
         }
     }
 
-    /// Completes the pending append with the disk's result. On an error, removes the append's batches and
-    /// poisons the log.
+    /// Completes the pending append with the disk's result. On an error, removes the append's batches, and the
+    /// log rejects all further writes. Panics unless `id` identifies the pending append.
     pub(crate) fn complete_append(
         &mut self,
         id: OpId,
@@ -184,7 +185,9 @@ impl Log {
         Ok(pending.appended)
     }
 
-    /// Releases the disk space that a busy log preallocates. Called when nothing has been appended for a while.
+    /// Releases the disk space that a log preallocates during heavy writing, unless its settings call for
+    /// preallocation, it is deleted, or an append is pending. Called when nothing has been appended for a
+    /// while.
     pub fn mark_idle(&mut self) -> Result<(), LogError> {
         if self.is_deleted || self.pending.is_some() {
             return Ok(());

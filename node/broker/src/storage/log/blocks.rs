@@ -35,12 +35,13 @@ const ALLOCATION_OVERHEAD_BYTES_MAX: u64 = 64 << 10;
 pub(super) struct SegmentAllocation {
     /// The file position up to which blocks are preallocated. 0 if none are.
     reserved_end: u64,
-    /// Whether preallocation failed because it is unsupported or the disk is full. It is then not attempted
-    /// again for this segment.
+    /// Whether preallocation has failed, for example because it is unsupported, and is not attempted again for
+    /// this segment. A full disk also counts, except for a log with `LogConfig::spare_bytes`, which retries.
     has_preallocation_failed: bool,
     /// The file position up to which the data has been queued for writeback.
     written_back: u64,
-    /// The file's size when its log was last idle.
+    /// The segment file's size when its log was last idle. Growth beyond it determines whether the log is busy
+    /// enough to preallocate space.
     idle_size: u64,
 }
 
@@ -126,7 +127,8 @@ impl SegmentAllocation {
         if std::mem::take(&mut self.reserved_end) > size { file.truncate(size) } else { Ok(()) }
     }
 
-    /// Records that the log is idle at a file size of `size`, so that it no longer counts as busy.
+    /// Records that the log is idle at a file size of `size`, so that it stops preallocating for heavy writing
+    /// until it has grown by `BUSY_BYTES_MIN` again.
     pub(super) const fn mark_idle(&mut self, size: u64) {
         self.idle_size = size;
     }

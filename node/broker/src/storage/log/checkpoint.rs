@@ -30,7 +30,8 @@ const HEADER_BYTES: usize = 13;
 /// The maximum size of the recovery points file that is read, enough for about 5 million partitions.
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
-/// The placeholder that a rebuilt recovery points file stores instead of a page cache id.
+/// The placeholder that a rebuilt recovery points file stores instead of a page cache id. The next start then
+/// reports damage in a log instead of truncating it as the result of a power loss.
 const REBUILT_PAGE_CACHE_ID: &str = "rebuilt";
 
 /// A byte position in a log: a segment, and a position in that segment's file.
@@ -50,8 +51,8 @@ pub struct RecoveryPoint {
     /// The offset below which all records are durable. Missing or invalid data below it is corruption, never a
     /// torn tail.
     pub flushed: Offset,
-    /// The file position up to which the log is durable. It is stored in addition to `flushed` because batch
-    /// checksums do not cover offsets, so an offset on disk may be corrupt undetected.
+    /// The file position up to which the log is durable. It is stored in addition to the flushed offset because
+    /// batch checksums do not cover offsets, so an offset on disk may be corrupt undetected.
     pub position: RecoveryPosition,
     /// The offset below which the log has been compacted, if the topic's cleanup policy includes compaction.
     pub cleaned: Offset,
@@ -89,7 +90,8 @@ struct RecoveryPointsFile {
 pub struct RecoveryPoints {
     disk: Arc<dyn Disk>,
     path: PathBuf,
-    /// The id of the page cache that this process writes to.
+    /// The id of the operating system's page cache that this process writes to. If the next start finds the
+    /// same id, no unsynced write was lost.
     page_cache_id: String,
     content: Mutex<RecoveryPointsFile>,
     /// The flushed offset of each log as last written to the file. The lock is held during a write, so that
@@ -252,8 +254,10 @@ impl RecoveryPoints {
         written
     }
 
-    /// Durably lowers a log's recovery point. Must be called before the log is truncated below the point, so
-    /// that a crash between the two steps does not look like lost records.
+    /// Durably lowers a log's recovery point: its flushed offset to at most `flushed`, and its start and
+    /// compacted offsets to at most `end`. Does nothing if neither the flushed offset nor the start offset is
+    /// higher. Must be called before the log is truncated below the point, so that a crash between the two
+    /// steps does not look like lost records.
     pub(super) fn lower(&self, tp: TopicPartition, flushed: Offset, end: Offset) -> Result<(), LogError> {
         {
             let mut content = self.content.lock();

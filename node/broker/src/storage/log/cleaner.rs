@@ -1,7 +1,7 @@
 //! Log compaction: retains only the newest record of each key, at its original offset.
 //!
 //! A [`CleaningPass`] is one pass over one log. It reads only sealed segments and writes cleaned copies, so it
-//! needs no lock. Each completed copy replaces its source segments under the cell's lock
+//! needs no lock. Each completed copy replaces its source segments under the partition's lock
 //! ([`Log::swap_cleaned`]).
 //!
 //! ```text
@@ -58,7 +58,8 @@ pub struct CleaningRules {
 /// The result of one step of a compaction pass, which determines the caller's next call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CleaningStep {
-    /// The step has used up its byte budget. Call [`CleaningPass::step`] again.
+    /// The compaction step has processed the allowed number of bytes, and work remains. Call
+    /// [`CleaningPass::step`] again.
     More,
     /// A cleaned segment is ready. Call [`Log::swap_cleaned`] next.
     Swap,
@@ -116,8 +117,8 @@ pub struct CleaningPass {
     generation: u64,
     flush: Option<FlushJob>,
     is_flushed: bool,
-    /// The dirty segments whose keys are not in the offset map yet, newest first. `map_reader` reads the last
-    /// element.
+    /// The uncompacted segments whose keys are not in the offset map yet, newest first. The last element is the
+    /// segment that is being read.
     unmapped: Vec<SourceSegment>,
     map_reader: Option<BatchScanner>,
     first_dirty: Offset,
@@ -139,8 +140,9 @@ impl Log {
         self.cleaned_through
     }
 
-    /// Plans a compaction pass over the sealed segments below `rules.bound`. Returns `None` unless Kafka's
-    /// rules (dirty ratio and compaction lags) call for one.
+    /// Plans a compaction pass over the sealed segments below `rules.bound`. Returns `None` if the topic is not
+    /// compacted, the log has failed, or Kafka's rules (dirty ratio and compaction lags) do not call for a
+    /// pass.
     pub fn plan_cleaning(&mut self, rules: CleaningRules, now: Timestamp) -> Option<CleaningPass> {
         if !self.config.is_compact_policy || self.poisoned.is_some() {
             return None;
@@ -208,8 +210,9 @@ impl Log {
             .is_some_and(|batch| now.ms_since(batch.header.max_timestamp) > self.config.compaction_lag_ms_max)
     }
 
-    /// Replaces the source segments with the pass's completed cleaned segment. Returns `false`, and discards
-    /// the cleaned segment, if truncation or retention has changed the sources meanwhile.
+    /// Replaces the source segments with the compaction pass's completed cleaned segment. Returns `false` if
+    /// there is no such segment. Also returns `false`, and discards it, if the sources are not flushed, or
+    /// truncation or retention has changed them since the pass was planned.
     pub fn swap_cleaned(&mut self, cleaning: &mut CleaningPass) -> Result<bool, LogError> {
         self.check_writable()?;
         let Some(copy) = cleaning.copy.take() else { return Ok(false) };
@@ -338,9 +341,9 @@ impl CleaningPass {
         Self { should_drop_tombstones, ..self }
     }
 
-    /// Takes the offsets of the transaction markers that the next swap may remove. The replica must forget
-    /// their transactions before the swap, or a consumer would skip the producer's records while waiting for a
-    /// marker that no longer exists.
+    /// Takes the offsets of the transaction markers that the next [`Log::swap_cleaned`] may remove. The replica
+    /// must forget their transactions before that call, or a consumer would skip the producer's records while
+    /// waiting for a marker that no longer exists.
     pub(crate) fn take_removable_markers(&mut self) -> SortedSet<Offset> {
         std::mem::take(&mut self.transactions.removable_markers)
     }
@@ -438,8 +441,8 @@ impl CleaningPass {
         }
     }
 
-    /// Ends the mapping phase, and groups small consecutive segments so that each group becomes one cleaned
-    /// segment.
+    /// Completes the offset map, and prepares the copying by grouping small consecutive segments, so that each
+    /// group becomes one cleaned segment.
     fn finish_map(&mut self) {
         self.is_mapped = true;
         self.map_reader = None;
@@ -531,8 +534,9 @@ impl CleaningPass {
         }
     }
 
-    /// Returns the batch with only its retained records, or `None` if the entire batch is dropped. A batch with
-    /// `is_last` set is never dropped.
+    /// Returns the batch with only the records that compaction retains, or `None` if the entire batch is
+    /// dropped. The last batch of a cleaned segment (`is_last`) and batches that carry a live producer's state
+    /// are retained even if they become empty.
     fn filter(
         &mut self,
         header: &BatchHeader,
@@ -580,8 +584,9 @@ impl CleaningPass {
         Ok(Some((*batch.header(), batch.bytes().clone())))
     }
 
-    /// Returns whether compaction retains `record`: it must be the newest record of its key, and not an expired
-    /// tombstone.
+    /// Returns whether compaction retains `record`: it must have a key, be the newest record of that key, and
+    /// not be a tombstone that this pass may remove because its batch's delete horizon has passed
+    /// (`is_expired`).
     fn should_retain(&self, record: &Record, is_expired: bool) -> bool {
         // A record without a key is invalid in a compacted log. Kafka's cleaner also drops it.
         let Some(key) = &record.key else { return false };

@@ -25,14 +25,15 @@ pub struct LogConfig {
     pub retention_bytes: Option<u64>,
     /// `min.cleanable.dirty.ratio`, multiplied by 1,000,000,000.
     pub dirty_billionths_min: u32,
-    /// `min.compaction.lag.ms`.
+    /// `min.compaction.lag.ms`: the minimum age of a record before compaction may remove it.
     pub compaction_lag_ms_min: i64,
-    /// `max.compaction.lag.ms`.
+    /// `max.compaction.lag.ms`: the age of an uncompacted record at which compaction runs regardless of the
+    /// dirty ratio.
     pub compaction_lag_ms_max: i64,
     /// `delete.retention.ms`: how long a tombstone is retained after compaction first processes it.
     pub delete_retention_ms: i64,
     /// `preallocate`: the maximum bytes preallocated after a segment's end. The amount never exceeds the
-    /// segment's current size. 0 disables the setting.
+    /// segment's current size. With 0, only a log under heavy writing or with `spare_bytes` preallocates.
     pub preallocate_bytes: u32,
     /// The bytes that are always preallocated after the log's end, even across a shutdown, so that the log can
     /// grow on a full disk.
@@ -79,8 +80,8 @@ impl LogConfig {
         self.step_bytes / 4
     }
 
-    /// Returns the maximum number of offsets that one step of counting records covers. This limits the number
-    /// of aborted transactions that the step copies under a lock.
+    /// Returns the maximum number of offsets over which records are counted at a time. This limits the number
+    /// of aborted transactions that must be copied under the partition's lock.
     pub(crate) const fn step_offsets(&self) -> i64 {
         (self.step_bytes / 32) as i64
     }

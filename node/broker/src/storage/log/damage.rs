@@ -80,8 +80,8 @@ impl Segment {
             None => (self.size, self.end),
         };
         if self.is_intact_batch(from, to) {
-            // The batch is intact, so it or a later batch is misplaced. The index checksum covers the span only
-            // as a unit.
+            // The batch is intact, so it or a later batch is misplaced. The index checksum covers the batches
+            // between two index entries only as a unit.
             return (DamagedRange { from, to }, next);
         }
         match self.next_batch(corruption, to) {

@@ -95,7 +95,8 @@ pub enum DataDirError {
         /// The id that the node expected.
         wanted: String,
     },
-    /// The directory's recovery points cannot be read, rebuilt or written.
+    /// The directory's recovery points cannot be read, rebuilt or written, or its deleted logs cannot be
+    /// listed.
     Corrupt(LogError),
 }
 
@@ -331,8 +332,8 @@ impl DataDir {
         self.deleted.lock()
     }
 
-    /// Returns the recovery points. The shell writes them about once a minute, after retention, and before it
-    /// responds to DeleteRecords.
+    /// Returns the recovery points, which record how much of each log is durable. The broker writes them to
+    /// disk about once a minute, after retention, and before it responds to DeleteRecords.
     pub const fn recovery_points(&self) -> &Arc<RecoveryPoints> {
         &self.recovery_points
     }
@@ -453,8 +454,9 @@ impl DataDir {
     }
 
     /// Checks that `partition.metadata` in `dir` contains this topic's id, not that of another topic of the
-    /// same name. An unreadable file is corruption if the log has flushed records. Otherwise the directory is
-    /// new or was left by a crash, and the file is written.
+    /// same name. A missing or damaged file is corruption if the directory contains records and the log was
+    /// flushed. Otherwise the directory is new or was left by a crash: its other files are deleted, and
+    /// `partition.metadata` is written.
     fn check_identity(&self, dir: &Path, tp: TopicPartition) -> Result<(), LogError> {
         let disk = self.disk();
         let path = dir.join(METADATA_FILE);
@@ -484,9 +486,9 @@ impl DataDir {
         Err(LogError::Corrupt(super::Corruption { path, position: 0, offset, cause }))
     }
 
-    /// Rewrites a `partition.metadata` file that was never flushed. After a failed sync, the file may be
-    /// readable but not on the device, just like batches (ST-01). The same bytes are written in place, so a
-    /// crash cannot change them.
+    /// Rewrites a `partition.metadata` file unless its log was flushed or the last shutdown was clean. After a
+    /// failed sync, the file may be readable but not on the device, just like batches (ST-01). The same bytes
+    /// are written in place, so a crash cannot change them.
     fn rewrite_identity(&self, path: &Path, tp: TopicPartition, text: &[u8]) -> Result<(), LogError> {
         let is_durable = self.recovery_points.point(tp).is_some_and(|point| point.flushed > Offset::ZERO);
         if is_durable || self.last_run.was_clean {

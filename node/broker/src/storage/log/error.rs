@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 /// The reason why a log operation failed or was rejected.
 #[derive(Debug)]
 pub enum LogError {
-    /// A disk operation failed. A failed write or sync poisons the log.
+    /// A disk operation failed. After a failed write or sync, the log rejects all further writes.
     Io {
         /// The operation that failed, such as "sync".
         what: &'static str,

@@ -26,7 +26,7 @@ pub struct OpenFiles {
 }
 
 impl OpenFiles {
-    /// Creates a pool that keeps at most about `open_max` files open.
+    /// Creates a pool that keeps at most about `open_max` files open. Panics if `open_max` is 0.
     pub fn new(open_max: usize) -> Arc<Self> {
         assert!(open_max > 0, "no file could ever be open");
         Arc::new(Self { open_max, open: Mutex::default() })
@@ -71,8 +71,8 @@ impl OpenFiles {
 struct FileHandleState {
     path: PathBuf,
     handle: Option<Arc<dyn DiskFile>>,
-    /// Whether the pool must not close the handle, because the path no longer refers to this file and readers
-    /// could not reopen it.
+    /// Whether the pool of open files must not close the handle, because the path no longer refers to this file
+    /// and readers could not reopen it.
     is_pinned: bool,
 }
 

@@ -1,11 +1,11 @@
-//! The log's side of group commit: collects the required syncs under the cell's lock, so that the flusher can
-//! run them without the lock.
+//! The log's side of group commit: collects the required syncs under the partition's lock, so that the flusher
+//! can run them without the lock.
 //!
-//! ```text
-//! cell lock:   job = log.flush_job(All)                 collects the unsynced files and the end offset
-//! no lock:     job.run(disk)                            fdatasync of segments, fsync of directories
-//! cell lock:   log.complete_flush(&job.ticket, result)  advances the flushed offset, or poisons the log
-//! ```
+//! | lock | call | effect |
+//! | --- | --- | --- |
+//! | held | [`Log::flush_job`] | collects the unsynced files and the end offset |
+//! | released | [`FlushJob::run`] | runs fdatasync on segments and fsync on directories |
+//! | held | [`Log::complete_flush`] | advances the flushed offset, or poisons the log after an error |
 
 use super::checkpoint::{RecoveryPoint, RecoveryPosition};
 use super::error::LogError;
@@ -68,8 +68,8 @@ pub struct FlushTicket {
     truncation_count: u64,
 }
 
-/// A log start offset that is being persisted in the recovery points, with the truncation count that shows
-/// whether it is still current.
+/// A log start offset that is being persisted in the recovery points file, with the number of times that the
+/// log had been truncated. A later truncation makes the offset stale.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogStartTicket {
     pub start: Offset,
@@ -79,7 +79,8 @@ pub struct LogStartTicket {
 /// The syncs that make a log durable up to the end offset that it had when the job was created.
 #[derive(Clone, Debug)]
 pub struct FlushJob {
-    /// The ticket to pass to [`Log::complete_flush`] after the syncs.
+    /// Records the offset and position up to which this flush job makes the log durable. Pass it to
+    /// [`Log::complete_flush`] after the syncs.
     pub ticket: FlushTicket,
     /// The targets to sync, in order: files first, then directories.
     pub targets: Vec<SyncTarget>,
@@ -154,7 +155,8 @@ impl Log {
         self.flush.through()
     }
 
-    /// Returns whether the log has unflushed records within `scope`. Always `false` for a poisoned log.
+    /// Returns whether the log has unflushed records within `scope`. Always `false` once an I/O error has made
+    /// the log reject writes.
     pub fn is_dirty(&self, scope: FlushScope) -> bool {
         self.poisoned.is_none() && self.flush.through < self.flush_end(scope)
     }
@@ -188,8 +190,8 @@ impl Log {
         self.active_mut().index.save_unless_disk_full()
     }
 
-    /// Returns the syncs that make the log durable within `scope`, or `None` if it is already durable or is
-    /// poisoned.
+    /// Returns the syncs that make the log durable within `scope`, or `None` if it is already durable or an I/O
+    /// error has made it reject writes.
     pub fn flush_job(&mut self, scope: FlushScope) -> Option<FlushJob> {
         let through = self.flush_end(scope);
         let is_dir_synced = self.flush.synced_dir_version == self.flush.dir_version;
@@ -229,8 +231,9 @@ impl Log {
         Some(FlushJob { ticket, targets, has_sealed_segments })
     }
 
-    /// Applies the result of a flush job, and returns the flushed offset. An error poisons the log, because the
-    /// kernel has dropped the dirty bytes and a second sync would falsely succeed (ST-01).
+    /// Applies the result of a flush job, and returns the flushed offset. The offset does not advance if the
+    /// log was truncated or deleted since the job was created. After an error, the log rejects all further
+    /// writes, because the kernel has dropped the dirty bytes and a second sync would falsely succeed (ST-01).
     pub fn complete_flush(
         &mut self,
         ticket: &FlushTicket,
@@ -296,8 +299,8 @@ impl Log {
         matches!(self.segments.as_slice(), [only] if only.base == Offset::ZERO && only.end == Offset::ZERO)
     }
 
-    /// Returns a ticket for the log start offset that the next write of the recovery points persists. See
-    /// [`Log::is_log_start_ticket_valid`].
+    /// Returns the log start offset that the next write of the recovery points persists, in a form with which
+    /// [`Log::is_log_start_ticket_valid`] can later check that it is still current.
     pub(crate) const fn log_start_ticket(&self) -> LogStartTicket {
         LogStartTicket { start: self.log_start, truncation_count: self.flush.truncation_count }
     }

@@ -158,28 +158,29 @@ impl SpanCheck {
         Self { span: SpanChecksum { from, crc: seed }, until: until.position, expected: until.span_crc }
     }
 
-    /// Returns the file position at which the span of batches starts.
+    /// Returns the file position at which the batches being verified start.
     pub(super) fn from(&self) -> u64 {
         u64::from(self.span.from)
     }
 
-    /// Returns the file position at which the span of batches ends (exclusive).
+    /// Returns the file position at which the batches being verified end (exclusive).
     pub(super) fn until(&self) -> u64 {
         u64::from(self.until)
     }
 
-    /// Returns whether a batch at `position` starts before the end of the span.
+    /// Returns whether a batch at `position` starts before the index entry that ends the range of batches being
+    /// verified.
     pub(super) fn covers(&self, position: u64) -> bool {
         position < u64::from(self.until)
     }
 
-    /// Adds the span's next batch to the running checksum.
+    /// Adds the next batch between two index entries to the running checksum.
     pub(super) fn add(&mut self, header: &BatchHeader) {
         self.span.add(header);
     }
 
     /// Returns whether the added batches match the checksum in the index. The caller must have added every
-    /// batch of the span.
+    /// batch between the two index entries.
     pub(super) fn is_valid(&self) -> bool {
         guard!(IndexSpan, self.span.crc == self.expected)
     }
@@ -200,10 +201,10 @@ pub(super) struct SpanCursor<'a> {
     /// The last valid position in the segment file. Index entries after it describe batches that no longer
     /// exist.
     limit: u64,
-    /// The index entry at which the current span starts. `None` at the start of the segment, and after a
-    /// damaged entry.
+    /// The index entry at which the cursor's current range of batches starts. `None` at the start of the
+    /// segment, and after a damaged entry.
     start_entry: Option<IndexEntry>,
-    /// The number of the index entry at which the current span ends.
+    /// The number of the index entry at which the cursor's current range of batches ends.
     next: usize,
     /// The last block of entries read from the file: the number of its first entry, and the entries (`None` if
     /// damaged).
@@ -211,8 +212,8 @@ pub(super) struct SpanCursor<'a> {
 }
 
 impl SavedSpans {
-    /// Returns a cursor that starts at the span that contains `position`, and ignores index entries after the
-    /// file position `limit`.
+    /// Returns a cursor over the ranges of batches between consecutive index entries. It starts at the range
+    /// that contains `position`, and ignores index entries after the file position `limit`.
     pub(super) fn cursor(&self, position: u64, limit: u64) -> SpanCursor<'_> {
         let mut cursor =
             SpanCursor { spans: self, limit, start_entry: None, next: 0, block: (0, Vec::new()) };
@@ -244,8 +245,9 @@ impl SavedSpans {
 }
 
 impl SpanCursor<'_> {
-    /// Returns the start of the current span: its file position, its base offset, and the leader epoch before
-    /// it. `None` if the span starts at no valid index entry.
+    /// Returns the index entry at which the cursor's current range of batches starts: its file position, its
+    /// base offset, and the leader epoch before it. `None` at the start of the segment, and after a damaged
+    /// entry.
     pub(super) fn start(&self) -> Option<(u64, Offset, LeaderEpoch)> {
         self.start_entry.map(|entry| (u64::from(entry.position), entry.base_offset, entry.epoch))
     }
@@ -260,8 +262,8 @@ impl SpanCursor<'_> {
         entry.filter(|entry| u64::from(entry.position) <= self.limit)
     }
 
-    /// Returns the checksum verifier for the current span, or `None` if an index entry that bounds the span is
-    /// missing or damaged.
+    /// Returns the checksum verifier for the batches between the cursor's two current index entries, or `None`
+    /// if one of those entries is missing or damaged.
     pub(super) fn check(&mut self) -> Option<SpanCheck> {
         let until = self.entry(self.next)?;
         let is_first = self.next == 0;
@@ -274,7 +276,8 @@ impl SpanCursor<'_> {
         (self.next..self.spans.saved).find_map(|number| self.entry(number)).map(|e| u64::from(e.position))
     }
 
-    /// Moves the cursor to the span that starts at `position`, where the previous span ended.
+    /// Moves the cursor to the next range of batches between index entries, which starts at the file position
+    /// `position`, where the previous range ended.
     pub(super) fn advance(&mut self, position: u64) {
         self.start_entry = None;
         while self.next < self.spans.saved {
@@ -323,16 +326,16 @@ impl IndexFile {
         }
         let seed = identity.seed();
         let entries = entries.as_chunks::<ENTRY_BYTES>().0.iter();
-        // Entries after a damaged one prove nothing, and the broker ignores them too.
+        // Stop at the first damaged entry, because the batches after it have no known start position.
         let entries: Vec<_> = entries.map_while(|entry| IndexEntry::decode(entry, seed)).collect();
         let mut entries = entries.into_iter();
         let check = entries.next().map(|first| SpanCheck::new(seed, 0, &first));
         IndexFileMatch::Own(Self { seed, entries, check })
     }
 
-    /// Processes the segment's next batch, or the segment's end if `header` is `None`. If a span between two
-    /// index entries ends at `position`, returns the span's start position and whether its batches match the
-    /// index checksum.
+    /// Processes the segment's next batch, or the segment's end if `header` is `None`. If the batches between
+    /// two index entries end at `position`, returns their start position and whether they match the index
+    /// checksum.
     pub fn observe(&mut self, position: u64, header: Option<&BatchHeader>) -> Option<(u64, bool)> {
         let check = self.check.as_mut()?;
         let ended = (!check.covers(position)).then(|| (check.from(), check.is_valid()));
@@ -381,13 +384,17 @@ pub(super) enum ScanStart {
     Saved(Box<SegmentIndex>),
 }
 
-/// The result of searching one block of saved index entries for the last entry that precedes a target.
+/// The result of searching one block of saved index entries for the last entry that precedes a searched offset,
+/// timestamp or position.
 struct BlockSearchResult {
-    /// The entry number and segment position of the block's last entry that precedes the target, if any.
+    /// The entry number and segment position of the last index entry that precedes the searched offset,
+    /// timestamp or position, if the block of entries has one.
     last: Option<(usize, u64)>,
-    /// Whether the block also contains a valid entry after `last`.
+    /// Whether the block of index entries also contains a valid entry that does not precede the searched value,
+    /// directly after those that do.
     has_next: bool,
-    /// Whether every entry in the block precedes the target.
+    /// Whether every index entry in the block precedes the searched value, so that the result may be in a later
+    /// block.
     is_exhausted: bool,
 }
 
@@ -612,8 +619,8 @@ impl SegmentIndex {
         self.file.clone().filter(|_| std::mem::take(&mut self.is_unsynced))
     }
 
-    /// Drops the index entries at or after `position`, without changing the file. The caller must observe the
-    /// batches from [`SegmentIndex::resume_position`] on again.
+    /// Drops the index entries at or after `position`, without changing the file. The caller must then pass the
+    /// batches from [`SegmentIndex::resume_position`] on to [`SegmentIndex::observe`] again.
     pub(super) fn truncate(&mut self, position: u64) {
         while self.unsaved.last().is_some_and(|e| u64::from(e.position) >= position) {
             self.unsaved.pop();
@@ -669,8 +676,8 @@ impl SegmentIndex {
         }
     }
 
-    /// Like [`SegmentIndex::position_of_offset`], but also returns the checksum verifier for the span of
-    /// batches that starts there. The verifier is `None` if no index entry follows.
+    /// Like [`SegmentIndex::position_of_offset`], but also returns the checksum verifier for the batches from
+    /// there to the next index entry. The verifier is `None` if no readable entry follows.
     pub(super) fn span_of_offset(&self, offset: Offset) -> (u64, Option<SpanCheck>) {
         let (next, position) = self.last_before(|e| e.base_offset <= offset);
         let from = u32::try_from(position).expect("entries have positions of 32 bits");
@@ -684,7 +691,8 @@ impl SegmentIndex {
         Some(SavedSpans { file, seed: self.seed, saved: self.saved })
     }
 
-    /// Returns the first index entry after the file position `position`.
+    /// Returns the first index entry after the file position `position`, or `None` if there is none or it is
+    /// unreadable.
     pub(super) fn entry_after(&self, position: u64) -> Option<IndexEntry> {
         let (next, _) = self.last_before(|e| u64::from(e.position) <= position);
         self.entry(next)
@@ -695,8 +703,9 @@ impl SegmentIndex {
         self.last_before(|e| u64::from(e.position) <= position).1
     }
 
-    /// Returns the checksum verifier for the span of batches that ends at the last index entry. Recovery uses
-    /// it before it resumes from that entry.
+    /// Returns the checksum verifier for the batches between the last two index entries, or before the only
+    /// one. `None` if there is no entry or one of them is unreadable. Recovery uses it before it resumes from
+    /// the last entry.
     pub(super) fn last_span(&self) -> Option<SpanCheck> {
         let last = self.len().checked_sub(1)?;
         let from = if last == 0 { 0 } else { self.entry(last - 1)?.position };

@@ -23,15 +23,16 @@ use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 /// The name of the log end offsets file in the data directory.
 pub(super) const LOG_ENDS_FILE: &str = "log-ends";
 
-/// The size of one log's slot: topic id, partition, end offset and checksum. No slot spans two pages, so a
-/// killed process cannot leave one partly written.
+/// The size of one log's slot in the `log-ends` file: topic id, partition, end offset and checksum. No slot
+/// spans two pages, so a killed process cannot leave one partly written.
 const SLOT_BYTES: usize = 32;
 const CHECKSUM_POSITION: usize = 28;
 
 /// The maximum size of the `log-ends` file that is read, enough for about 8 million partitions.
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
-/// The burst size of the rate limit: the number of consecutive appends that are recorded after an idle period.
+/// The burst size of the rate limit on writes to the `log-ends` file: the number of consecutive appends that
+/// are recorded after an idle period.
 const BURST: i64 = 1000;
 
 /// The `log-ends` file, which records a lower bound on each log's end offset. See the [module](self). No other
@@ -81,8 +82,8 @@ impl LogEnds {
         self.table.lock().slots.get(&tp).map(|slot| slot.end)
     }
 
-    /// Returns whether the rate limit allows another write now, and consumes one permit if so. Two threads may
-    /// get the same permit, which only costs an extra write.
+    /// Returns whether the rate limit allows another write to the `log-ends` file now, and consumes one permit
+    /// if so. Two threads may get the same permit, which only costs an extra write.
     pub(super) fn try_acquire_permit(&self, now: Timestamp) -> bool {
         let used_until = self.used_until.load(Relaxed);
         let has_clock_regressed = used_until > now.0 + BURST;

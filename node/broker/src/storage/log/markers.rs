@@ -30,7 +30,8 @@ impl CleanerTransactionState {
         Self { aborted: AbortedBatches::from_transactions(aborted), should_drop_markers, ..Self::default() }
     }
 
-    /// Processes the log's next batch. Returns whether it is a transaction marker that is no longer needed.
+    /// Processes the next batch of a compaction pass. Returns whether it is a transaction marker that may be
+    /// removed: no batch of its transaction remains, and this pass is allowed to drop markers.
     pub(super) fn observe(&mut self, batch: &BatchHeader) -> bool {
         if !batch.attributes.is_transactional() {
             return false;

@@ -1,8 +1,9 @@
 //! The partition log, modelled on Kafka's: a directory for each partition, segments that store record batches
 //! as the client sent them, and a sparse index next to each segment.
 //!
-//! The log knows nothing about the high watermark, producers or replicas, and makes no decisions. The replica
-//! (`highwater_core::replica`) decides, and the shell calls the log under the cell's lock.
+//! The log knows nothing about the high watermark, producers or replicas, and makes no decisions. The replica's
+//! state machine (`highwater_core::replica`) decides, and the partition calls the log under the partition's
+//! lock.
 //!
 //! | task | call |
 //! | --- | --- |
@@ -121,10 +122,10 @@ pub struct Log {
     recent_batches: VecDeque<LocatedBatch>,
     pending: Option<PendingAppend>,
     poisoned: Option<String>,
-    /// Whether the error that poisoned the log was a full disk.
+    /// Whether the I/O error after which the log rejects all writes was a full disk.
     is_poisoned_by_full_disk: bool,
-    /// Whether the log was deleted or retired. In-flight syncs may then find their files missing, and their
-    /// results are ignored.
+    /// Whether the log was deleted or otherwise taken out of service. In-flight syncs may then find their files
+    /// missing, and their results are ignored.
     is_deleted: bool,
     /// The segments that were removed from the log, and whose files are deleted after `file.delete.delay.ms`.
     segments_to_delete: VecDeque<RemovedSegment>,
@@ -198,7 +199,8 @@ impl Log {
         self.is_poisoned_by_full_disk
     }
 
-    /// Returns whether the log was deleted or retired. Only reads that had already started continue.
+    /// Returns whether the log was deleted or otherwise taken out of service. Only reads that had already
+    /// started continue.
     pub(crate) const fn is_deleted(&self) -> bool {
         self.is_deleted
     }
@@ -234,7 +236,8 @@ impl Log {
         self.roll_to(self.end(), now)
     }
 
-    /// Starts a new active segment at `base`, which must be at or after the log end offset.
+    /// Starts a new active segment at `base`, which must be at or after the log end offset. After a failure,
+    /// the log rejects all writes.
     fn roll_to(&mut self, base: Offset, now: Timestamp) -> Result<(), LogError> {
         let rolled = self.roll_files(base, now);
         self.poison_on_error(rolled)
@@ -315,8 +318,8 @@ impl Log {
         }
     }
 
-    /// Poisons the log if `result` is an error, and returns `result`. This happens synchronously, because the
-    /// next call must find the log poisoned (ST-05).
+    /// If `result` is an error, poisons the log so that it rejects all further writes. Returns `result`. This
+    /// happens synchronously, because the next call must find the log poisoned (ST-05).
     fn poison_on_error<T>(&mut self, result: Result<T, LogError>) -> Result<T, LogError> {
         if let Err(error) = &result
             && self.poisoned.is_none()
@@ -327,14 +330,17 @@ impl Log {
         result
     }
 
-    /// Truncates the log so that it ends at `offset`, or at the start of the batch that contains `offset`.
-    /// Returns the new log end offset.
+    /// Truncates the log so that it ends at `offset`, or at the start of the batch that contains `offset`. Does
+    /// nothing if the log ends at or before `offset`. Returns the new log end offset.
     ///
     /// The truncation is durable on return, so that truncated records cannot reappear after new ones. A
     /// truncation below the recovery point first lowers that point.
+    ///
+    /// # Panics
+    /// If an append is pending.
     pub fn truncate_to(&mut self, offset: Offset, now: Timestamp) -> Result<Offset, LogError> {
         self.check_writable()?;
-        assert!(self.pending.is_none(), "the shell queues while an append is pending");
+        assert!(self.pending.is_none(), "the caller must queue a truncation while an append is pending");
         if offset >= self.end() {
             return Ok(self.end());
         }
@@ -412,8 +418,9 @@ impl Log {
     }
 
     /// Advances the log start offset (for DeleteRecords or retention), and removes the segments below it from
-    /// the log. Never lowers the offset. [`Log::delete_due_segments`] deletes the files later. The new start
-    /// survives a crash once [`RecoveryPoints::write`] has returned.
+    /// the log. Never lowers the offset, and fails if `to` is after the log end offset.
+    /// [`Log::delete_due_segments`] deletes the files later. The new start survives a crash once
+    /// [`RecoveryPoints::write`] has returned.
     pub fn advance_log_start(&mut self, to: Offset, now: Timestamp) -> Result<(), LogError> {
         if to > self.end() {
             return Err(LogError::OutOfRange { offset: to, start: self.log_start, end: self.end() });

@@ -72,7 +72,8 @@ impl OffsetMap {
         }
     }
 
-    /// Returns the newest offset of `key`, or `None` if the key is not in the map.
+    /// Returns the newest offset of `key`, or `None` if the key is not in the map. Panics unless
+    /// [`OffsetMap::sort_and_dedup`] was called after the last addition.
     pub(super) fn offset(&self, key: &[u8]) -> Option<Offset> {
         assert!(self.is_sorted, "the map must be sorted before a lookup");
         let key = hash(key);

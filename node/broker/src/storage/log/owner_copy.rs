@@ -36,8 +36,8 @@ pub(super) fn update(disk: &dyn Disk, dir: &Path) {
     }
 }
 
-/// Restores `meta.properties` from the backup copy if it is missing, is truncated in the middle of a line, or
-/// has one flipped bit.
+/// Restores `meta.properties` from the backup copy if it is missing or lost to a device error, is truncated in
+/// the middle of a line, or has one flipped bit. Does nothing without a valid copy.
 pub(super) fn restore(disk: &dyn Disk, dir: &Path) -> Result<(), DataDirError> {
     let Some(copy) = read(disk, dir) else { return Ok(()) };
     let path = dir.join(PROPERTIES_FILE);
