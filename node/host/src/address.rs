@@ -18,7 +18,8 @@ pub struct HostPort {
 }
 
 impl HostPort {
-    /// Parses an address, which may have a protocol or listener name as its prefix (`PLAINTEXT://HOST:PORT`).
+    /// Parses `HOST:PORT` or `[IPv6]:PORT`, which may have a protocol or listener name as its prefix
+    /// (`PLAINTEXT://HOST:PORT`). A prefix that requests TLS or SASL is an error.
     ///
     /// `default_port` applies if the text has no port. If `default_port` is `None`, a missing port is an error.
     pub fn parse(text: &str, default_port: Option<u16>) -> Result<Self, String> {

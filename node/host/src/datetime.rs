@@ -8,7 +8,8 @@ use jiff::tz::{Offset, TimeZone};
 use jiff::{Span, Timestamp as Instant};
 
 /// Parses a point in time: `2026-11-22`, `2026-11-22T19:30`, `2026-11-22 19:30:05.250+0200`, `1h ago`, `-1h`,
-/// `now`, or `@` followed by a Unix timestamp. A date without a UTC offset is in UTC.
+/// `now`, or `@` followed by a Unix timestamp. An integer of at least 10 digits needs no `@`. A date without a
+/// UTC offset is in UTC.
 pub fn parse(text: &str) -> Result<Timestamp, String> {
     parse_at(text, Instant::now())
 }
@@ -73,16 +74,16 @@ fn parse_date_time(text: &str) -> Option<Instant> {
     components.to_numeric_offset().unwrap_or(Offset::UTC).to_timestamp(date_time).ok()
 }
 
-/// Parses a duration and subtracts it from `now`. The sign is ignored, because there are no records to read in
-/// the future.
+/// Parses a duration and subtracts it from `now`. The sign is ignored, because users give these times to select
+/// records that already exist. Returns `None` if the text is not a duration or the result is out of range.
 fn parse_relative(text: &str, now: Instant) -> Option<Instant> {
     let span: Span = text.parse().ok()?;
     let past = now.to_zoned_datetime(TimeZone::UTC).checked_sub(span.abs()).ok()?;
     Some(past.timestamp())
 }
 
-/// Formats a timestamp as RFC 3339 in UTC. Returns `none` for −1, and `@` with the milliseconds for other
-/// values that are out of range.
+/// Formats a timestamp as RFC 3339 in UTC. Returns `none` for −1, and `@` with the milliseconds for any other
+/// negative value and for a time too far in the future to have a four-digit year.
 pub fn format(timestamp: Timestamp) -> String {
     let ms = timestamp.0;
     // Negative timestamps and years with more than four digits are not real times.

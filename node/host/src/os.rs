@@ -14,7 +14,7 @@ use std::time::Duration;
 const IO_SLICES_MAX: usize = 1024;
 
 /// Writes `parts` at `position` without moving the file's cursor (`pwritev`). Returns the number of bytes
-/// written, which may be fewer than `parts` contain.
+/// written, which may be fewer than `parts` contain. Buffers beyond the first `IO_SLICES_MAX` are not written.
 pub fn write_vectored_at(fd: BorrowedFd<'_>, parts: &[IoSlice<'_>], position: u64) -> io::Result<usize> {
     let position = offset(position)?;
     let count = parts.len().min(IO_SLICES_MAX) as libc::c_int;
@@ -93,7 +93,8 @@ pub fn evict_from_page_cache(_fd: BorrowedFd<'_>, _from: u64, _len: u64) -> io::
     Err(io::ErrorKind::Unsupported.into())
 }
 
-/// Reserves blocks for a range without changing the file's length.
+/// Reserves disk blocks for `len` bytes of a file from position `from`, without changing the file's length
+/// (`fallocate`).
 #[cfg(target_os = "linux")]
 pub fn preallocate(fd: BorrowedFd<'_>, from: u64, len: u64) -> io::Result<()> {
     let (from, len) = (offset(from)?, offset(len)?);
@@ -204,7 +205,8 @@ pub fn unique_mount_id(_path: &Path) -> Option<u64> {
 /// setrlimit(2).
 const MACOS_OPEN_MAX: libc::rlim_t = 10_240;
 
-/// Raises this process's soft limit on open files as far as the system allows, and returns the resulting limit.
+/// Raises this process's soft limit on open files to the hard limit, or to at most `MACOS_OPEN_MAX` if the
+/// system rejects that. Returns the resulting limit, which is unchanged if both attempts fail.
 pub fn raise_open_files_limit() -> io::Result<u64> {
     let limit = open_files_limit()?;
     raise_soft_limit(&limit, |soft_limit| {
@@ -216,9 +218,11 @@ pub fn raise_open_files_limit() -> io::Result<u64> {
     Ok(open_files_limit()?.rlim_cur as u64)
 }
 
-/// Calls `set` to raise the soft limit to the hard limit, and falls back to `MACOS_OPEN_MAX` if `set` returns
-/// false. macOS rejects an unlimited hard limit, and Linux rejects a hard limit above `fs.nr_open` if that was
-/// lowered later.
+/// Raises the soft limit on open files by calling `set` with the hard limit. If `set` returns false, tries
+/// again with at most `MACOS_OPEN_MAX`. Never lowers the soft limit.
+///
+/// The first attempt can fail because macOS rejects an unlimited value, and Linux rejects a hard limit above
+/// `fs.nr_open` if that was lowered later.
 fn raise_soft_limit(limit: &libc::rlimit, mut set: impl FnMut(libc::rlim_t) -> bool) {
     for soft_limit in [limit.rlim_max, MACOS_OPEN_MAX.min(limit.rlim_max)] {
         if limit.rlim_cur >= soft_limit || set(soft_limit) {
@@ -308,7 +312,8 @@ impl ProcessSignal {
     }
 }
 
-/// Sends a signal to a single process. Rejects a `pid` that would address a process group or all processes.
+/// Sends a signal to a single process. Fails with `InvalidInput` for a `pid` of 0 or 1, or above `i32::MAX`, so
+/// that the signal never reaches a process group, all processes or the init process.
 pub fn signal(pid: u32, signal: ProcessSignal) -> io::Result<()> {
     let pid = checked_pid(pid)?;
     // SAFETY: takes integers only.
@@ -322,8 +327,9 @@ pub fn signal_group(leader: u32, signal: ProcessSignal) -> io::Result<()> {
     check(|| unsafe { libc::killpg(group, signal.number()) })
 }
 
-/// Converts `pid` to a `pid_t` above 1. To `kill` and `killpg`, the values 0, 1 and negative numbers can mean
-/// the caller's own group, another group or all processes.
+/// Converts `pid` to a `pid_t`, and fails with `InvalidInput` unless the result is above 1. To `kill` and
+/// `killpg`, the values 0, 1 and negative numbers can mean the caller's own group, another group or all
+/// processes.
 fn checked_pid(pid: u32) -> io::Result<libc::pid_t> {
     let pid = libc::pid_t::try_from(pid).ok().filter(|pid| *pid > 1);
     pid.ok_or_else(|| io::ErrorKind::InvalidInput.into())
@@ -365,7 +371,8 @@ pub fn cpu_time() -> io::Result<Duration> {
 
 /// Requests scheduler time slices of the given length for the calling thread. Since Linux 6.12, a thread with
 /// shorter slices runs sooner after it wakes, without receiving more CPU time overall
-/// (Documentation/scheduler/sched-eevdf.rst). Older kernels accept the call and ignore it.
+/// (Documentation/scheduler/sched-eevdf.rst). Older kernels accept the call and ignore it. Does nothing if the
+/// thread's scheduling policy is not the default, `SCHED_OTHER`.
 #[cfg(target_os = "linux")]
 pub fn request_time_slice(slice: Duration) -> io::Result<()> {
     let mut attributes = scheduling_attributes()?;
@@ -381,7 +388,7 @@ pub fn request_time_slice(slice: Duration) -> io::Result<()> {
 
 /// Whether a seccomp filter would kill the process if it called [`request_time_slice`], as systemd's
 /// `SystemCallFilter=~@resources` does. A filter cannot be queried, so if one is installed, a forked child
-/// tries the call.
+/// tries the call. Also returns true if that child cannot be forked or waited for.
 #[cfg(target_os = "linux")]
 pub fn is_time_slice_request_fatal() -> bool {
     let status = std::fs::read_to_string("/proc/thread-self/status").unwrap_or_default();
@@ -545,7 +552,7 @@ mod tests {
                 let program = libc::sock_fprog { len: 4, filter: steps.as_mut_ptr() };
                 // SAFETY: takes integers only.
                 assert_eq!(unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) }, 0);
-                // SAFETY: `program` and its steps are live, and the kernel copies them.
+                // SAFETY: `program` and its instructions are live, and the kernel copies them.
                 assert_eq!(
                     unsafe {
                         libc::prctl(libc::PR_SET_SECCOMP, libc::SECCOMP_MODE_FILTER, &raw const program)

@@ -9,12 +9,12 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-/// How to decode input that is not valid UTF-8 or UTF-16.
+/// How to treat input that has no byte-order mark, does not look like UTF-16, and is not valid UTF-8.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EncodingFallback {
-    /// Reject the input, because the file format allows only Unicode.
+    /// Reject input that is not valid UTF-8, because the file format allows only Unicode.
     Reject,
-    /// Decode the input as Latin-1, in which each byte is the code point of one character.
+    /// Decode input that is not valid UTF-8 as Latin-1, in which each byte is the code point of one character.
     Latin1,
 }
 
@@ -43,7 +43,8 @@ pub fn open(path: &Path) -> io::Result<Box<dyn Read + Send>> {
     Ok(if path == Path::new("-") { Box::new(io::stdin()) } else { Box::new(File::open(path)?) })
 }
 
-/// Reads a file of at most `bytes_max` bytes as text. The error does not name the file.
+/// Reads and decodes a text file, or standard input for `-`. Fails if the input exceeds `bytes_max` bytes. The
+/// error does not name the file.
 pub fn read_file(path: &Path, bytes_max: usize, fallback: EncodingFallback) -> Result<String, String> {
     let file = open(path).map_err(|error| error.to_string())?;
     let mut bytes = Vec::new();
@@ -56,7 +57,7 @@ pub fn read_file(path: &Path, bytes_max: usize, fallback: EncodingFallback) -> R
 }
 
 /// Decodes UTF-8 or UTF-16 bytes into a string, without the byte-order mark. `fallback` decides how to treat
-/// invalid UTF-8.
+/// invalid UTF-8 that has no mark. Rejects UTF-32, and text that contains a NUL character.
 pub fn decode(bytes: &[u8], fallback: EncodingFallback) -> Result<String, TextDecodeError> {
     if is_utf32(bytes) {
         return Err(TextDecodeError::Utf32);
@@ -97,8 +98,9 @@ fn is_utf32(bytes: &[u8]) -> bool {
     bytes.starts_with(&[0xff, 0xfe, 0, 0]) || bytes.starts_with(&[0, 0, 0xfe, 0xff])
 }
 
-/// Detects UTF-16 without a byte-order mark, and returns its byte order. In UTF-16 every second byte of ASCII
-/// text is zero, whereas text in other encodings has no zero bytes.
+/// Detects UTF-16 without a byte-order mark, and returns its byte order. Returns `None` unless the first 32
+/// bytes (or all, if there are fewer) are ASCII text in UTF-16. Every second byte of such text is zero, whereas
+/// text in other encodings has no zero bytes.
 pub fn detect_utf16_without_bom(bytes: &[u8]) -> Option<&'static Encoding> {
     const SAMPLE_BYTES: usize = 32;
     let bytes = &bytes[..bytes.len().min(SAMPLE_BYTES) & !1];
@@ -153,7 +155,8 @@ impl ReadBuffer {
 }
 
 impl<R: Read> BomStrippingReader<R> {
-    /// Wraps `source`, which must be at the start of its stream.
+    /// Creates a reader that strips the byte-order mark from `source`, which must be at the start of its
+    /// stream.
     pub fn new(source: R) -> Self {
         let (head, decoded) = (ReadBuffer::default(), ReadBuffer::default());
         Self { source, has_checked_bom: false, head, decoder: None, decoded, is_at_end: false }

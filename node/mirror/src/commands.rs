@@ -27,12 +27,13 @@ const QUERY_BYTES_MAX: usize = 64 << 10;
 /// The maximum number of mirror commands that a node executes concurrently. Each command may send requests to
 /// all brokers and to the source.
 pub(crate) const COMMANDS_MAX: usize = 16;
-/// The maximum number of notes in the reply to one command. Further notes are only counted.
+/// The maximum number of notes (messages for the operator) in the reply to one mirror command. One further note
+/// counts the rest.
 const SENTENCES_MAX: usize = 100;
 
 impl MirrorService {
-    /// Whether the encoded command is read-only. Returns false for a command that changes something or cannot
-    /// be decoded.
+    /// Whether an encoded mirror command is read-only. Returns false for a command that changes something,
+    /// cannot be decoded or exceeds `QUERY_BYTES_MAX`.
     pub fn is_read_only(command: &[u8]) -> bool {
         command.len() <= QUERY_BYTES_MAX
             && matches!(
@@ -45,8 +46,9 @@ impl MirrorService {
             )
     }
 
-    /// Executes an encoded command in the background, and passes the response to `on_response`. The caller must
-    /// have authorized the command.
+    /// Executes an encoded mirror command in the background, and passes the response to `on_response`. Rejects
+    /// the command retriably if `COMMANDS_MAX` commands are already running. The caller must have authorized
+    /// the command.
     pub fn serve(self: &Arc<Self>, command: Bytes, on_response: Box<dyn FnOnce(MirrorResponse) + Send>) {
         let Ok(permit) = self.command_permits.clone().try_acquire_owned() else {
             let reason = "The controller is busy with other commands about mirrors.".to_owned();
@@ -71,8 +73,9 @@ impl MirrorService {
         });
     }
 
-    /// Executes a decoded command. A command that reads the source runs as a job, and its encoded `bytes` are
-    /// the key by which a retry finds that job.
+    /// Executes a decoded mirror command. A command that reads the source cluster may outlast its request, so
+    /// it runs as a background job. Except for a promotion, the encoded command `bytes` are the key by which a
+    /// retry finds that job.
     async fn execute(
         self: &Arc<Self>,
         command: MirrorControlRequest,
@@ -130,8 +133,8 @@ impl MirrorService {
         }
     }
 
-    /// Returns the run of the named mirror. Fails if the mirror does not exist, and fails retriably if its
-    /// tasks do not use its current definition yet.
+    /// Returns the state that the named mirror's tasks share. Fails if the mirror does not exist, and fails
+    /// retriably if its tasks do not use its current definition yet.
     fn current_run(&self, name: &str) -> Result<Arc<MirrorRun>, MirrorRejection> {
         let image = self.host.image();
         plan::find_mirror(&image, name)?;

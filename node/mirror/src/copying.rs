@@ -12,13 +12,15 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use tokio::sync::{mpsc, oneshot};
 
-/// The maximum number of stopped partitions that are logged individually at one time. One further line counts
-/// the rest.
+/// The maximum number of partitions that are logged individually when copying stops for several at once. One
+/// further log line counts the rest.
 const STOPS_LOGGED_MAX: usize = 10;
 
-/// An event for the copy task: a metadata change, a request for a report, or a response from the source.
+/// An event for the task that copies a mirror's records: a metadata change on the target, a request for a
+/// progress report, or a response from the source.
 pub(crate) enum CopyTaskEvent {
-    /// The metadata has changed, so the task must recompute which partitions it copies.
+    /// The target cluster's metadata has changed, so the mirror's copy task must recompute which partitions it
+    /// copies.
     Assign,
     Report(oneshot::Sender<Vec<PartitionReport>>),
     Metadata(Result<MetadataResponse, SourceError>),
@@ -26,8 +28,8 @@ pub(crate) enum CopyTaskEvent {
     Fetched(BrokerId, Result<FetchResponse, SourceError>),
 }
 
-/// The handle through which events are sent to a mirror's copy task. The channel is unbounded but stays short,
-/// because the copier has one request in flight for each source broker.
+/// The handle through which events are sent to the task that copies a mirror's records. The channel is
+/// unbounded but stays short, because the task has one request in flight for each source broker.
 pub(crate) struct CopyTaskHandle {
     events: mpsc::UnboundedSender<CopyTaskEvent>,
     is_outdated: AtomicBool,

@@ -18,8 +18,8 @@ use std::sync::Arc;
 const PREVIEW_NAME: &str = "NAME";
 
 impl MirrorService {
-    /// Creates a mirror, or updates an existing one. If `options` is `None`, the mirror retains its current
-    /// options.
+    /// Creates a mirror, or updates an existing one, after checking that its source is readable. Creates the
+    /// mirror's topics before it returns. If `options` is `None`, the mirror retains its current options.
     pub(crate) async fn create(
         self: Arc<Self>,
         name: String,
@@ -62,8 +62,9 @@ impl MirrorService {
         Ok(MirrorControlReply::Done(notes))
     }
 
-    /// Reads the source's catalog for a new or changed mirror. Rejects a source that is unreadable, is this
-    /// cluster itself, or denies permissions that the mirror needs.
+    /// Reads the source cluster's catalog (its topics, settings, ACLs and quotas) for a new or changed mirror.
+    /// Rejects a source that is unreadable, is this cluster itself, denies permissions that the mirror needs,
+    /// or has an unusable schema registry.
     async fn read_new_source(
         &self,
         image: &MetadataImage,
@@ -110,8 +111,8 @@ impl MirrorService {
             })
     }
 
-    /// Returns notes that tell the operator what happens to the topics and groups that the mirror already
-    /// copies, but that the new selection excludes.
+    /// Returns notes for the operator about the topics and groups that a mirror already copies, but that its
+    /// new `selection` excludes. Such topics continue to be copied, whereas the offsets of such groups do not.
     fn narrowing_notes(&self, image: &MetadataImage, name: &str, selection: &MirrorSelection) -> Vec<String> {
         let topics = syncing::copied_topics(image, name).into_iter();
         let topics = Vec::from_iter(
@@ -136,8 +137,9 @@ impl MirrorService {
             .collect()
     }
 
-    /// Plans a new mirror and everything that it would copy against a scratch copy of the metadata, and returns
-    /// the findings. Commits nothing.
+    /// Simulates the creation of a mirror, and of everything in the source's `catalog` that it would copy, on a
+    /// scratch copy of the metadata. Returns the differences between source and target that would remain.
+    /// Commits nothing.
     pub(crate) async fn preview(
         self: Arc<Self>,
         mirror: Mirror,
@@ -160,8 +162,9 @@ impl MirrorService {
     }
 }
 
-/// Copies the existing client settings into `requested` if the command has no `--source-config`. Does so only
-/// if the broker and registry addresses are unchanged, so that the secrets are never sent to another address.
+/// Copies the client settings of the `existing` mirror into its `requested` new definition, if the command has
+/// no `--source-config`. Does so only if the bootstrap servers are unchanged and the registry URL is unchanged
+/// or removed, so that the secrets are never sent to another address.
 fn inherit_credentials(existing: &Mirror, requested: &mut Mirror) {
     let has_no_settings =
         decode_client_settings(&requested.client).is_some_and(|settings| settings.is_empty());

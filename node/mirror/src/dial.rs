@@ -41,7 +41,7 @@ impl<D: Dial> AnyDial for D {
 pub struct SourceDial(Arc<dyn AnyDial>);
 
 impl SourceDial {
-    /// Wraps `dial`, to which all calls are delegated.
+    /// Erases the type of `dial`, which opens the connections to a mirror's source cluster.
     pub fn new(dial: impl Dial) -> Self {
         Self(Arc::new(dial))
     }

@@ -26,8 +26,8 @@ use std::time::Duration;
 
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// The approximate maximum size of the offsets in one commit. A coordinator writes a commit as one batch, so
-/// the offsets of a large group are split into parts.
+/// The approximate maximum size of the group offsets that a mirror sends in one commit. A coordinator writes a
+/// commit as one batch, so the offsets of a large group are split into parts.
 const PART_BYTES_MAX: usize = 256 << 10;
 /// The estimated size of an offset record without its group id and metadata string. The topic name accounts for
 /// most of it.
@@ -39,7 +39,8 @@ pub(crate) type TargetGroups = SortedMap<String, MirroredGroupStatus>;
 /// The reason why the target cluster's group offsets could not be read. The mirror then sends all source
 /// offsets, and the coordinators' replies show which groups are active on the target.
 pub(crate) enum TargetGroupsError {
-    /// The cluster's feature level is too low: brokers of an earlier release would not reply to the query.
+    /// The target cluster's feature level is too low to query its groups' offsets, because brokers of an
+    /// earlier release would not reply.
     FeatureLevelTooLow,
     /// A group coordinator was unavailable, timed out or replied with this error.
     Coordinator(ErrorCode),
@@ -82,8 +83,8 @@ pub(crate) async fn read_target_groups(
     failure.map_or(Ok(target_groups), |code| Err(TargetGroupsError::Coordinator(code)))
 }
 
-/// Returns the selected groups that have not yet started to consume some mirrored topic on the target, and so
-/// still follow the source.
+/// Returns the target's groups that the mirror selects and that have at least one mirrored topic which they
+/// have not started to consume on the target. Their offsets in such a topic still follow the source.
 pub(crate) fn following_groups<'a>(
     target_groups: &'a TargetGroups,
     selection: &'a MirrorSelection,
@@ -93,8 +94,9 @@ pub(crate) fn following_groups<'a>(
     })
 }
 
-/// Returns the groups of an earlier migration wave that have not yet started on the target, and that a later
-/// `--groups` no longer matches. Their copied offsets are going stale.
+/// Returns the target's groups that match neither `--groups` nor `--exclude-groups`, but have a mirrored topic
+/// which they have not started to consume on the target. The mirror copied their offsets under an earlier
+/// `--groups`, and those offsets are going stale.
 fn deselected_groups<'a>(
     target_groups: &'a TargetGroups,
     selection: &'a MirrorSelection,
@@ -108,7 +110,8 @@ fn error_code(code: i16) -> ErrorCode {
     ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError)
 }
 
-/// Compares the group offsets of source and target, and copies those that differ.
+/// Compares the group offsets of a mirror's source and target, and copies those that differ. Also records in
+/// the metadata which groups may have wrong offsets on the target.
 ///
 /// `promoting` lists the topics for which this is the last copy before a promotion. Their offsets must be
 /// stable: no open transaction may contain them.
@@ -174,8 +177,9 @@ pub(crate) async fn copy(
     Ok(compared)
 }
 
-/// Sends the changed offsets to the target's coordinators, and records a finding for each group whose offsets
-/// were rejected.
+/// Sends the offsets in `compared.changes` to the target's group coordinators, and adds a finding to `compared`
+/// for each group whose offsets were rejected. If the target's offsets could not be read (`has_target_offsets`
+/// is false), a group that is active on the target is recorded as moved instead.
 async fn commit_changes(
     mirrors: &Arc<MirrorService>,
     run: &MirrorRun,
@@ -240,8 +244,8 @@ fn unstable_offset_findings(groups: &[SourceGroup], promoting: &[String]) -> Vec
     findings
 }
 
-/// Removes from `changes` the offsets of topics that the source no longer shows or has recreated, and returns a
-/// finding for each such topic.
+/// Removes from `changes`, the group offsets about to be written to the target, those of topics that the source
+/// no longer shows or has recreated. Returns a finding (a note for the operator) for each such topic.
 ///
 /// A source drops the offsets of a deleted topic, and hides those of a topic that the mirror's user may not
 /// describe. The target's leaders may not have noticed yet, and a failover needs those offsets. So the source's

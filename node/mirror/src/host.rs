@@ -46,8 +46,9 @@ pub trait MirrorHost: TargetLogs + Send + Sync {
     /// message could not even be sent.
     fn send(&self, to: BrokerId, message: Bytes) -> bool;
 
-    /// Passes a group's copied offsets to its coordinator, if the coordinator is on this node. With
-    /// `should_attach`, they replace the offsets that the group itself committed on the target.
+    /// Passes a group's offsets from the source to its coordinator on the target, and sends the outcome to
+    /// `done`. Drops `done` or reports a failure if the coordinator is not on this node. With `should_attach`,
+    /// the offsets replace those that the group itself committed on the target.
     fn copy_offsets(
         &self,
         offsets: GroupOffsets,

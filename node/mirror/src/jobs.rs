@@ -14,18 +14,21 @@ use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
-/// How long one request waits for its job before it is rejected with `STILL_READING`.
+/// How long a mirror command waits for its background job before it is rejected with `STILL_READING`, which
+/// makes the client retry.
 const WAIT_TIMEOUT: Duration = Duration::from_millis(1500);
-/// The time after which a job is cancelled if no request has joined it, because its client has given up.
+/// The time without a request after which a mirror command's background job counts as abandoned by its client.
+/// The next request for any job cancels the abandoned ones.
 const ABANDONED_AFTER: Duration = Duration::from_secs(5);
 const JOBS_MAX: usize = 16;
 
-/// How many of the `JOBS_MAX` job slots are available to a command.
+/// The priority of a mirror command's background job, which determines how many of the `JOBS_MAX` job slots it
+/// may use.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum JobPriority {
     Normal,
-    /// The job starts only while fewer than half of the slots are in use, so that users with read-only access
-    /// cannot lock the operator out.
+    /// A mirror command's background job starts only while fewer than `JOBS_MAX / 2` jobs exist, so that users
+    /// with read-only access cannot lock the operator out.
     Low,
 }
 
@@ -33,8 +36,8 @@ type JobResult = Result<Box<dyn Any + Send>, MirrorRejection>;
 
 struct CommandJob {
     _task: AbortOnDrop,
-    /// Receives the job's result. Only one request at a time waits on the receiver, and only that request
-    /// obtains the result.
+    /// Receives the result of a mirror command's background job. Only one request at a time waits on the
+    /// receiver, and the request that obtains the result sets this to `None`.
     outcome: Arc<tokio::sync::Mutex<Option<oneshot::Receiver<JobResult>>>>,
     last_joined_at: Instant,
 }
@@ -44,8 +47,9 @@ struct CommandJob {
 pub(crate) struct CommandJobs(Mutex<SortedMap<Bytes, CommandJob>>);
 
 impl CommandJobs {
-    /// Waits for the result of the job with this key, and first starts `work` as that job if none exists. Fails
-    /// with `STILL_READING` if the job does not finish within `WAIT_TIMEOUT`.
+    /// Waits for the result of the background job with this key, and first starts `work` as that job if none
+    /// exists. Fails with `STILL_READING` if the job does not finish within `WAIT_TIMEOUT`; the job then
+    /// continues. Fails retriably if too many jobs exist to start one of this `priority`.
     pub(crate) async fn join<T: Send + 'static>(
         &self,
         key: Bytes,
@@ -99,7 +103,7 @@ impl CommandJobs {
         timeout(WAIT_TIMEOUT, waiting).await.ok().flatten().unwrap_or_else(still_reading)
     }
 
-    /// Cancels all jobs.
+    /// Cancels the background jobs of all mirror commands.
     pub(crate) fn clear(&self) {
         let jobs = std::mem::take(&mut *self.0.lock());
         drop(jobs);

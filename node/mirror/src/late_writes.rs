@@ -16,14 +16,14 @@ use highwater_mirror::selection::MirrorSelection;
 pub(crate) struct LateWrites {
     /// For each topic with late writes, the number of offsets that the source has beyond the end of the copy.
     late_offsets: SortedMap<TopicId, i64>,
-    /// A finding for each topic that may have late writes, but whose end offsets could not be read from the
-    /// source.
+    /// A finding (a message for the operator) for each topic whose end offsets could not be read from the
+    /// source, so that records written there after a promotion or failover may go unnoticed.
     unreadable: Vec<MirrorFinding>,
 }
 
 impl LateWrites {
-    /// Reads the source's end offsets of the mirror's writable topics, and counts the late writes. A topic
-    /// whose end offsets cannot be read retains its count from `previous`.
+    /// Counts the offsets that the source has gained since each of the mirror's topics became writable on the
+    /// target. A topic whose end offsets cannot be read from the source retains its count from `previous`.
     pub(crate) async fn read(
         (source, selection): (&SourceClient, &MirrorSelection),
         image: &MetadataImage,

@@ -8,8 +8,9 @@
 //!                                                            [commands] ◀── highwater mirror
 //! ```
 //!
-//! Each node runs four tasks for each mirror, regardless of the number of partitions. The tasks access the
-//! local broker through [`MirrorHost`].
+//! Each node runs four tasks for each mirror, regardless of the number of partitions: `copying` copies records,
+//! `syncing` copies topics, settings, ACLs and offsets, `schemas` copies the schema registry, and `promoting`
+//! expires abandoned promotions. The tasks access the local broker through [`MirrorHost`].
 //!
 //! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they change
 //! without notice. So rustdoc hides them, unless `RUSTDOCFLAGS` has `--cfg internal_docs`.
@@ -76,14 +77,15 @@ enum SupervisorState {
     Stopped,
 }
 
-/// The state that the tasks of one mirror share. The run and its tasks are replaced when the mirror's
-/// definition or options change, except for its pause flag and rate limit.
+/// The state that the tasks of one mirror share on this node. The state and the tasks are replaced when the
+/// mirror's definition or options change, unless only its pause flag or rate limit changes.
 struct MirrorRun {
     name: String,
     mirror: Mirror,
     options: Arc<MirrorOptions>,
-    /// The client of the source cluster and the mirror's selection, or the reason why they are unusable. Record
-    /// fetches use a separate client, so that they do not delay the requests of this one.
+    /// The client of the source cluster and the selection of topics, groups and ACLs to copy, or the reason why
+    /// they are unusable. Record fetches use a separate client, so that they do not delay the requests of this
+    /// one.
     source: Result<(SourceClient, MirrorSelection), SourceError>,
     copying: copying::CopyTaskHandle,
     syncing: syncing::SharedSyncState,
@@ -106,8 +108,8 @@ impl fmt::Debug for MirrorService {
 }
 
 impl MirrorService {
-    /// Creates the service without starting any task. `seed` determines the first id of the requests to other
-    /// nodes.
+    /// Creates a node's mirror service without starting any task. `seed` determines the first id of the
+    /// requests to other nodes. Panics if called outside a tokio runtime.
     pub fn new(host: Box<dyn MirrorHost>, open_source: Option<OpenSource>, seed: u64) -> Arc<Self> {
         Arc::new(Self {
             host,
@@ -122,8 +124,9 @@ impl MirrorService {
         })
     }
 
-    /// Makes the supervisor re-read the metadata, and starts it if a mirror exists. The node calls this at
-    /// startup, after it applies metadata that may affect a mirror, and when the active controller changes.
+    /// Wakes the supervisor task, which starts and stops each mirror's tasks to match the metadata. Starts that
+    /// task when the first mirror exists. The node calls this at startup, after it applies metadata that may
+    /// affect a mirror, and when the active controller changes.
     pub fn refresh(self: &Arc<Self>) {
         self.change_notifier.notify_one();
         let mut supervisor = self.supervisor.lock();
@@ -132,7 +135,8 @@ impl MirrorService {
         }
     }
 
-    /// Stops all mirror tasks and jobs permanently.
+    /// Permanently stops the tasks of all mirrors on this node, and cancels the background jobs of mirror
+    /// commands.
     pub fn stop(&self) {
         self.jobs.clear();
         if let SupervisorState::Running(task) =
@@ -208,9 +212,9 @@ impl MirrorService {
         PlanContext { node: self.host.id(), static_config: self.host.fixed() }
     }
 
-    /// Calls `plan` immediately on the newest metadata, and submits its records. The future completes when the
-    /// records are committed and applied on this node. It fails if `plan` rejects the change or this node is
-    /// not the active controller.
+    /// Calls `plan` immediately on the newest metadata, and submits the metadata records that it returns. The
+    /// future yields the plan's result when the records are committed and applied on this node. It fails if
+    /// `plan` returns a rejection or this node is not the active controller.
     fn commit<R: Send + 'static>(
         &self,
         plan: impl FnOnce(&MetadataImage) -> Result<(Vec<Record>, R), MirrorRejection>,
@@ -238,8 +242,8 @@ fn not_controller() -> MirrorRejection {
 }
 
 impl MirrorRun {
-    /// Whether this run still matches the mirror's definition in `image`, so that its tasks can continue. The
-    /// pause flag and the rate limit are ignored.
+    /// Whether the definition and options with which a mirror's tasks were started still match those in
+    /// `image`, so that the tasks can continue. The pause flag and the rate limit are ignored.
     fn is_current(&self, image: &MetadataImage) -> bool {
         let normalize = |it: &Mirror| Mirror { is_paused: false, bytes_per_second_max: None, ..it.clone() };
         image.mirrors().get(&self.name).is_some_and(|latest| normalize(latest) == normalize(&self.mirror))
@@ -251,8 +255,9 @@ impl MirrorRun {
     }
 }
 
-/// Converts a failed metadata commit into a transient source error. The sync round ends as if the source were
-/// unavailable, and the next round or the next controller continues.
+/// Converts a failed metadata commit into a transient source error. The current attempt to copy topics,
+/// settings and offsets then ends as if the source were unavailable, and the next attempt or the next
+/// controller continues.
 fn commit_error(rejection: MirrorRejection) -> SourceError {
     SourceError::Unavailable(rejection.message)
 }

@@ -27,8 +27,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How long a successful readiness check stays valid. If the command receives an older result, the source is
-/// read again.
+/// How long a check that found topics ready for promotion stays valid. If the `promote` command receives an
+/// older result, the source is read again.
 const READINESS_VALIDITY: Duration = Duration::from_secs(1);
 /// How long a failover waits for the partition leaders to report the offsets at which they stopped copying.
 const STOP_REPORT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -46,26 +46,26 @@ pub(crate) struct PromotionAttempts {
     fenced: SortedSet<TopicId>,
 }
 
-/// The topics of a promotion or failover command that are not writable yet.
+/// The topics of a promotion or failover command that are not writable on the target yet.
 #[derive(Clone)]
 struct PendingTopics {
     ids: Vec<TopicId>,
     names: Vec<String>,
-    /// Whether the command named no topics, and so applies to all topics of the source.
+    /// Whether the promotion or failover command named no topics, and so applies to all topics of the source.
     is_for_all_topics: bool,
 }
 
 /// The result of one attempt to prepare a promotion: the conditions that it still waits for, or readiness.
 enum PromotionReadiness {
     Waiting(Vec<String>),
-    /// The copy was complete at the given time, so the topics can be promoted. Also holds the source's end
-    /// offsets and the leaders' reports from that check.
+    /// The mirror had copied all records at the given time, so the topics can be promoted. Also holds the
+    /// source's end offsets and the target leaders' progress reports from that check.
     Ready(Instant, Vec<(TopicId, SourceEnds)>, PartitionReports),
 }
 
 impl MirrorService {
-    /// Records that a command is still waiting for the topics in `scope`, which postpones the expiry. Returns
-    /// the topics that are not writable yet.
+    /// Records that a `promote` or `failover` command is still waiting for the topics in `scope`, so that the
+    /// operation is not cancelled as abandoned. Returns those topics that are not writable on the target yet.
     fn renew_request(&self, run: &MirrorRun, scope: &MirrorScope) -> Result<PendingTopics, MirrorRejection> {
         let image = self.host.image();
         let topics =
@@ -143,8 +143,9 @@ impl MirrorService {
         ))
     }
 
-    /// Makes one attempt to prepare a promotion. A problem that only an operator can fix is a rejection instead
-    /// of a reason to wait, because producers are stopped while the command waits.
+    /// Makes one attempt to prepare the promotion of the `pending` topics: fences the source's producers if
+    /// `should_fence` is set, and checks whether the copy is complete. A problem that only an operator can fix
+    /// is a rejection instead of a reason to wait, because producers are stopped while the command waits.
     async fn prepare(
         self: &Arc<Self>,
         run: &MirrorRun,
@@ -178,7 +179,8 @@ impl MirrorService {
         }
     }
 
-    /// Runs a sync round, and returns the findings that block the promotion of the `pending` topics.
+    /// Synchronises topics, settings and group offsets with the source once, and returns the findings
+    /// (remaining differences, including those of schemas) that block the promotion of the `pending` topics.
     async fn blocking_findings(
         self: &Arc<Self>,
         run: &MirrorRun,
@@ -277,8 +279,9 @@ impl MirrorService {
         Ok(MirrorControlReply::FailedOver(Box::new(status)))
     }
 
-    /// Polls the leaders until all partitions of the `pending` topics have stopped copying, or
-    /// `STOP_REPORT_TIMEOUT` has passed. Returns the reports of the partitions that stopped.
+    /// Polls the target's partition leaders during a failover, until all partitions of the `pending` topics
+    /// have stopped copying or `STOP_REPORT_TIMEOUT` has passed. Returns the reports of the partitions that
+    /// stopped.
     async fn wait_for_final_reports(
         self: &Arc<Self>,
         run: &MirrorRun,
@@ -323,8 +326,8 @@ async fn source_ends(
     Ok(ends)
 }
 
-/// Records the latest end offsets at the source, and returns the topics whose end offsets have not been
-/// unchanged for `SOURCE_QUIET_PERIOD` yet.
+/// Records the source's latest end offsets in the mirror's promotion state. Returns the `pending` topics whose
+/// end offsets changed, or were first read, within the last `SOURCE_QUIET_PERIOD`; their promotion must wait.
 fn growing_topics<'a>(
     run: &MirrorRun,
     pending: &'a PendingTopics,
@@ -344,7 +347,8 @@ fn growing_topics<'a>(
     growing
 }
 
-/// Returns the time since which the source's end offsets of all `pending` topics have been unchanged.
+/// Returns the time since which the source's end offsets of all `pending` topics have been unchanged, or `None`
+/// if none have been read yet.
 fn unchanged_since(run: &MirrorRun, pending: &PendingTopics) -> Option<Instant> {
     let attempts = run.syncing.attempts.lock();
     pending.ids.iter().filter_map(|id| Some(attempts.ends.get(id)?.1)).max()

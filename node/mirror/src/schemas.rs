@@ -20,9 +20,9 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
-/// The minimum number of sync intervals between two full copies of a registry that shows no changes. For a
-/// large registry the pause is longer: [`PAUSE_TO_COPY_RATIO`] times the duration of the last copy, up to
-/// `COPY_PAUSE_MAX`.
+/// The minimum pause between two full copies of a schema registry that shows no changes, as a multiple of the
+/// mirror's sync interval. For a large registry the pause is longer: [`PAUSE_TO_COPY_RATIO`] times the duration
+/// of the last copy, up to `COPY_PAUSE_MAX`.
 const IDLE_ROUNDS_MIN: u32 = 6;
 const PAUSE_TO_COPY_RATIO: u32 = 100;
 const COPY_PAUSE_MAX: Duration = Duration::from_secs(3600);
@@ -46,7 +46,7 @@ pub type OpenRegistry = fn(&str, &ConfigMap, LocalRegistry) -> Result<Box<dyn Sc
 /// The kinds of change that a schema copy may make in the target cluster's registry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SchemaChanges {
-    /// Copy new versions, deletions and settings.
+    /// Copy new schema versions, deletions and settings from the source registry.
     All,
     /// Add only the schemas that the target lacks. Applications have moved to the target, so their settings and
     /// deletions there are preserved.
@@ -56,7 +56,7 @@ pub enum SchemaChanges {
 /// The differences that remain between the source and target registries after a copy.
 #[derive(Debug)]
 pub struct SchemaReport {
-    /// One message for each subject that cannot be copied.
+    /// One message for each subject that cannot be copied to the target's schema registry.
     pub conflicts: Vec<String>,
     /// The subjects for which the target retains versions, deletions or settings that differ from the source.
     pub deviations: Vec<String>,
@@ -65,7 +65,8 @@ pub struct SchemaReport {
 /// Copies a source schema registry into this cluster's registry. Each error is a message for the operator, and
 /// contains no secret.
 pub trait SchemaCopier: Send {
-    /// Checks cheaply whether the source has a subject or schema id that the last copy did not see.
+    /// Checks cheaply whether the source registry has a subject or schema id that the last full copy did not
+    /// see.
     fn has_updates(&mut self) -> RegistryFuture<'_, Result<bool, String>>;
 
     /// Whether the source registry is known to be this cluster's own registry.
@@ -75,7 +76,8 @@ pub trait SchemaCopier: Send {
     fn copy(&mut self, changes: SchemaChanges) -> RegistryFuture<'_, Result<SchemaReport, String>>;
 }
 
-/// The state that a mirror's schema task shares with commands, and the notifier that wakes the task.
+/// The state that a mirror's task for copying schemas shares with mirror commands, and the notifier that wakes
+/// the task.
 #[derive(Default)]
 pub(crate) struct SchemaTaskHandle {
     state: Mutex<SchemaCopyState>,
@@ -84,9 +86,11 @@ pub(crate) struct SchemaTaskHandle {
 
 #[derive(Default)]
 struct SchemaCopyState {
-    /// The start time and duration of the last full copy.
+    /// The start time and duration of the last full copy of the source's schema registry, or `None` before the
+    /// first.
     last_copy: Option<(Instant, Duration)>,
-    /// A promotion or comparison is waiting for a full copy that starts at or after this time.
+    /// A promotion or comparison has requested a full copy of the source's schema registry that starts at or
+    /// after this time.
     requested_after: Option<Instant>,
     conflicts: Vec<String>,
     deviations: Vec<String>,
@@ -112,8 +116,8 @@ impl SchemaCopyState {
 }
 
 impl SchemaTaskHandle {
-    /// Returns findings for the differences between the registries as of the last copy, and for a current
-    /// failure to copy.
+    /// Returns findings (messages for the operator) for the differences between the source and target schema
+    /// registries as of the last copy, and for a current failure to copy.
     fn findings(&self, mirror: &str) -> Vec<MirrorFinding> {
         let remedy = format!(
             "If the version's number is taken here, delete that version permanently with `highwater schema delete`, unless \
@@ -137,15 +141,16 @@ impl SchemaTaskHandle {
 }
 
 impl MirrorService {
-    /// Returns the mirror that copies the schemas for the topics of `run`: that mirror itself, or else another
-    /// mirror of the same source. `None` if none of them copies a registry.
+    /// Returns the running mirror that copies the schemas for the topics of the mirror `run`: that mirror
+    /// itself, or else another mirror of the same source. `None` if none of them copies a registry.
     pub(crate) fn schema_copier(&self, run: &MirrorRun) -> Option<Arc<MirrorRun>> {
         let image = self.host.image();
         let names = std::iter::once(run.name.as_str()).chain(image.mirrors().siblings(&run.name));
         names.filter_map(|name| self.find_run(name)).find(|run| run.mirror.schemas_url.is_some())
     }
 
-    /// Returns the schema findings of the mirror that copies the schemas for `run`.
+    /// Returns the schema differences and copy failures that affect the mirror `run`. Another mirror of the
+    /// same source may be the one that copies the schemas.
     pub(crate) fn schema_findings(&self, run: &MirrorRun) -> Vec<MirrorFinding> {
         self.schema_copier(run).map(|copier| copier.schemas.findings(&copier.name)).unwrap_or_default()
     }
@@ -161,8 +166,8 @@ pub(crate) async fn wait_for_copy_after(mirrors: &MirrorService, run: &MirrorRun
     }
 }
 
-/// Whether the mirror's schemas must still be copied. Copying ends once all topics are writable on the target,
-/// including those of later migration waves whose own mirrors copy no registry.
+/// Whether a mirror must still copy schemas: it has no topics yet, or a topic is not writable on the target
+/// yet. That topic may also belong to another mirror of the same source that copies no registry itself.
 fn should_copy_schemas(mirrors: &MirrorService, run: &MirrorRun) -> bool {
     let image = mirrors.host.image();
     let all = image.mirrors();
@@ -173,9 +178,9 @@ fn should_copy_schemas(mirrors: &MirrorService, run: &MirrorRun) -> bool {
     has_no_topic || has_copies(&run.name) || all.siblings(&run.name).any(relies_on_this)
 }
 
-/// Asks the schema task for a full copy that starts after `time`, so that the target has the schemas of all
-/// records up to then. Returns the reason why a promotion must still wait, or `None` once that copy is complete
-/// or if the mirror copies no registry.
+/// Requests a full copy of the source's schema registry that starts after `time`, so that the target has the
+/// schemas of all records up to then. Returns the reason why a promotion must still wait, or `None` once that
+/// copy is complete or if the mirror copies no registry.
 pub(crate) fn request_copy_after(run: &MirrorRun, time: Instant) -> Option<String> {
     let mut state = run.schemas.state.lock();
     if run.mirror.schemas_url.is_none() || state.is_copied_after(time) {
@@ -279,8 +284,9 @@ async fn round(
     Ok(())
 }
 
-/// Returns the changes that the next copy may make. Returns `None` while the mirror is paused and no command
-/// has requested a copy, and once copying has ended.
+/// Returns the kinds of change that a mirror's next schema copy may make in the target registry. Returns `None`
+/// if nothing may be copied: the mirror is paused and no command has requested a copy, or the mirror was
+/// deleted, or all topics that need its schemas are writable on the target.
 fn allowed_changes(mirrors: &MirrorService, run: &MirrorRun) -> Option<SchemaChanges> {
     let image = mirrors.host.image();
     let is_paused = image.mirrors().get(&run.name)?.is_paused;

@@ -12,13 +12,13 @@ use highwater_mirror::status::{MirrorDetails, MirrorStatus, PartitionReports, Pa
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long the controller waits for the leaders' reports. The timeout is short because an operator may be
-/// waiting for the status.
+/// How long the controller waits for the copy progress reports of the target's partition leaders. The timeout
+/// is short because an operator may be waiting for the mirror's status.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(1500);
 
 impl MirrorService {
-    /// Returns each mirror's status as of its last sync round, for the metrics. Empty unless this node is the
-    /// active controller.
+    /// Returns each mirror's status as of its last periodic comparison with the source, for the metrics. Sends
+    /// no requests. Empty unless this node is the active controller.
     pub fn last_statuses(&self) -> Vec<MirrorStatus> {
         if !self.host.is_active_controller() {
             return Vec::new();
@@ -31,8 +31,8 @@ impl MirrorService {
         running.iter().filter_map(status).collect()
     }
 
-    /// Collects copy progress reports from the leaders of the mirror's partitions that are not writable yet.
-    /// Omits the partitions of a leader that does not reply in time.
+    /// Collects copy progress reports from the target's leaders of the mirror's partitions that are not
+    /// writable yet. Omits the partitions of a leader that does not reply in time.
     pub(crate) async fn collect_reports(self: &Arc<Self>, name: &str) -> PartitionReports {
         let image = self.host.image();
         let mut leaders = SortedSet::new();

@@ -23,29 +23,33 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-/// The shortened delay after a sync round that left work pending or failed transiently. It applies to at most
-/// `FAST_RETRIES_MAX` consecutive rounds.
+/// The shortened delay after a mirror's periodic copy of topics, settings and offsets left work pending or
+/// failed transiently. It applies at most `FAST_RETRIES_MAX` times in a row.
 const FAST_RETRY_DELAY: Duration = Duration::from_millis(300);
 const FAST_RETRIES_MAX: u32 = 10;
 
-/// The state that a mirror's sync task shares with commands and with the task that expires promotions.
+/// The state that a mirror's sync task, which copies topics, settings, ACLs and offsets, shares with mirror
+/// commands and with the task that expires promotions.
 #[derive(Default)]
 pub(crate) struct SharedSyncState {
     pub(crate) last_round: Mutex<SyncRoundResults>,
-    /// The state that carries over between sync rounds. The lock is held from reading the source until the
-    /// result is written to the target, so that older offsets never overwrite newer ones.
+    /// The state that carries over between a mirror's sync rounds (passes that copy topics, settings and
+    /// offsets). The lock is held from reading the source until the result is written to the target, so that
+    /// older offsets never overwrite newer ones.
     pub(crate) round_state: tokio::sync::Mutex<SyncRoundState>,
     pub(crate) attempts: Mutex<PromotionAttempts>,
     pub(crate) expiry_notifier: Notify,
     notifier: Notify,
 }
 
-/// The results of a mirror's most recent sync round, from which its status is built.
+/// The results of a mirror's most recent sync round (one pass that copies topics, settings and offsets), from
+/// which the mirror's status is built.
 #[derive(Clone, Default)]
 pub(crate) struct SyncRoundResults {
     pub(crate) synced_at: Option<Timestamp>,
     pub(crate) failure: Option<OngoingFailure>,
-    /// The differences between source and target. `None` until a round has compared everything.
+    /// The differences between a mirror's source and target. `None` until this controller has completed one
+    /// full comparison.
     pub(crate) findings: Option<Arc<[MirrorFinding]>>,
     pub(crate) copied_groups: Vec<String>,
     pub(crate) active_groups: Vec<String>,
@@ -55,34 +59,40 @@ pub(crate) struct SyncRoundResults {
     pub(crate) reports: Arc<PartitionReports>,
 }
 
-/// The state that one sync round passes to the next.
+/// The state that one sync round of a mirror (a pass that copies topics, settings and offsets) leaves for the
+/// next.
 #[derive(Default)]
 pub(crate) struct SyncRoundState {
     cached_catalog: Option<CachedCatalog>,
-    /// The index in the catalog of the next topic whose settings a round re-reads from the source.
+    /// The index, among the source's cached topics, of the next topic whose settings are re-read. The mirror
+    /// re-reads a few topics at a time, round-robin.
     next_topic: usize,
     /// When the source's end offsets of the promoted and failed-over topics were last read.
     late_writes_checked_at: Option<Instant>,
     pub(crate) offset_tracker: GroupOffsetTracker,
 }
 
-/// The source catalog that was read last, with the time of the read and the differences from the target at that
-/// time.
+/// The source cluster's catalog (its topics, settings, ACLs and quotas) as it was last read, with the time of
+/// the read and the differences from the target at that time.
 struct CachedCatalog {
     catalog: SourceCatalog,
     read_at: Instant,
     findings: Vec<MirrorFinding>,
 }
 
-/// The kind of a sync round, which determines how much it reads from the source.
+/// The kind of a mirror's sync round (one pass that copies topics, settings and offsets), which determines how
+/// much it reads from the source.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum SyncRoundKind<'a> {
-    /// A periodic round. It always reads the group offsets, but reads the rest only when due, to limit the cost
-    /// of an idle mirror.
+    /// A periodic sync of a mirror with its source. It reads the group offsets each time, but topics, settings
+    /// and ACLs only when due, to limit the cost of an idle mirror. While the mirror is paused, it copies
+    /// nothing.
     Regular,
-    /// A round that reads everything, even while the mirror is paused.
+    /// A sync that reads all topics, settings, ACLs and group offsets from the source, even while the mirror is
+    /// paused.
     Complete,
-    /// A round that reads everything, immediately before the given topics are promoted.
+    /// A sync that reads all topics, settings, ACLs and group offsets from the source, immediately before the
+    /// given topics are promoted.
     BeforePromotion(&'a [String]),
 }
 
@@ -116,8 +126,9 @@ pub(crate) async fn run(mirrors: Arc<MirrorService>, run: Arc<MirrorRun>) {
     }
 }
 
-/// Runs one sync round, and records and logs its failure or recovery. Returns the differences between source
-/// and target, except for schemas and for records that reached the source after a promotion.
+/// Copies a mirror's topics, settings, ACLs, quotas and group offsets once, and records and logs a failure or
+/// recovery. Returns the remaining differences between source and target, except for schemas and for records
+/// that reached the source after a promotion.
 pub(crate) async fn round(
     mirrors: &Arc<MirrorService>,
     run: &MirrorRun,
@@ -152,8 +163,9 @@ pub(crate) async fn round(
     compared
 }
 
-/// Compares source and target, and copies what differs. Returns the findings and, if a part of the source could
-/// not be read, the reason.
+/// Compares the topics, settings, ACLs, quotas and group offsets of a mirror's source and target, and copies
+/// what differs. Returns the remaining differences and, if a part of the source could not be read, the reason.
+/// A regular round of a paused mirror copies nothing, and returns no differences.
 async fn compare(
     mirrors: &Arc<MirrorService>,
     run: &MirrorRun,
@@ -276,8 +288,9 @@ pub(crate) fn copied_topics(image: &MetadataImage, name: &str) -> SortedSet<Stri
     members.map(|(topic, _)| topic.name.to_string()).collect()
 }
 
-/// Reads the source's catalog if a read is due, and applies it to the target. Returns the differences between
-/// the target and the last catalog that was read.
+/// Reads the source's catalog (its topics, settings, ACLs and quotas) and applies it to the target. A regular
+/// round skips both until a refresh is due. Returns the differences between the target and the last catalog
+/// that was read.
 async fn sync_catalog(
     mirrors: &Arc<MirrorService>,
     run: &MirrorRun,
@@ -313,8 +326,8 @@ async fn sync_catalog(
     Ok(findings)
 }
 
-/// Commits batches of metadata records until the target matches `catalog` as far as it can. Returns the
-/// remaining differences.
+/// Commits batches of metadata records until the target matches `catalog`, the source's topics, settings, ACLs
+/// and quotas, as far as it can. Returns the remaining differences.
 pub(crate) async fn apply_catalog(
     mirrors: &Arc<MirrorService>,
     name: &str,

@@ -31,7 +31,7 @@ pub struct ListenerTls {
     title: String,
     /// The name of the listener whose `ssl.*` settings apply.
     listener: String,
-    /// The most recently loaded certificate and trusted certificate authorities.
+    /// The listener's or port's most recently loaded certificate and trusted certificate authorities.
     pub tls: ReloadableTls,
 }
 
@@ -69,14 +69,15 @@ pub struct NodeCredentials {
     pub(crate) login: Option<PeerAuthenticator>,
     /// The threads that run TLS handshakes and authentication between nodes, or `None` if both are off.
     pub(crate) handshakes: Option<HandshakeThreads>,
-    /// The addresses of the configured controllers and the security protocol of their listener. Set only if
-    /// that protocol is weaker than what this node requires of peers.
+    /// The addresses of the configured controllers and the security protocol of their listener. Set only on a
+    /// broker-only node, and only if that protocol is weaker than the node's requirements for peers. The node
+    /// falls back to it when it dials those addresses.
     pub(crate) weaker_controllers: Option<(Vec<HostPort>, SecurityProtocol)>,
     /// The TLS configuration of the admin port, if it uses TLS.
     pub admin: Option<Arc<ListenerTls>>,
     /// The TLS configuration of the schema registry's port, if it uses TLS.
     pub schemas: Option<Arc<ListenerTls>>,
-    /// The TLS configuration of the HTTP port for records, if it uses TLS.
+    /// The TLS configuration of the port that produces and consumes records over HTTP, if it uses TLS.
     pub http: Option<Arc<ListenerTls>>,
     oauth_validators: Vec<(String, Arc<JwksValidator>)>,
 }
@@ -155,7 +156,8 @@ impl NodeCredentials {
             .chain(&self.http)
     }
 
-    /// Returns the earliest expiry time among the certificates, in seconds since the Unix epoch.
+    /// Returns the earliest expiry time among the node's TLS certificates, in seconds since the Unix epoch, or
+    /// `None` if it has no certificate.
     pub fn expiry(&self) -> Option<i64> {
         self.all_tls()
             .filter_map(|tls| tls.tls.current().certificate_summary())
@@ -163,8 +165,9 @@ impl NodeCredentials {
             .min()
     }
 
-    /// Passes the OAuth keys to `node`, and starts a thread that reloads changed certificates and keys for as
-    /// long as the node runs.
+    /// Passes the OAuth keys to `node`, and gives peer authentication access to the node's metadata. If there
+    /// are any certificates or OAuth keys, also starts a thread that reloads them when they change, for as long
+    /// as the node runs.
     pub fn attach_to(self: Arc<Self>, node: &Node) -> io::Result<()> {
         if let Some(login) = &self.login {
             *login.view.lock() = Arc::downgrade(node.view());

@@ -47,8 +47,9 @@ const PREFACE: [u8; 4] = *b"KFK1";
 /// waits for the reply to its hello.
 const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long the peer listener waits for the authentication magic or the client preface on a new connection. A
-/// slower connection is passed to the peer transport, unless authentication is required and missing.
+/// How long the peer listener waits for a new connection's `peer_auth::MAGIC`, which starts authentication, and
+/// again for the `PREFACE` of an internal client. A slower connection is passed to the peer transport, unless
+/// authentication is required and missing.
 const PREFACE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The timeout for connecting to one of a broker's client listeners, when its peer listener does not accept
@@ -65,10 +66,11 @@ type AcceptedConnection = (MaybeTlsStream, SocketAddr);
 #[derive(Debug)]
 pub(crate) struct PeerDemultiplexer {
     listener: TcpListen,
-    /// Limits the number of connections in `routing_tasks`.
+    /// Limits how many connections to the peer port may be waiting for their handshake and routing at the same
+    /// time.
     pending_connections: Arc<PendingConnections>,
-    /// One task for each connection that is not routed yet. A task returns the socket if the connection is for
-    /// the peer transport.
+    /// One task for each connection that is not yet known to come from another node or from an internal Kafka
+    /// client. A task returns the socket if the connection is for the peer transport.
     routing_tasks: JoinSet<(SocketAddr, io::Result<Option<MaybeTlsStream>>)>,
     keys: Arc<NodeCredentials>,
     rejection_log_limiter: LogRateLimiter<String>,
@@ -159,8 +161,9 @@ impl Listen for PeerDemultiplexer {
     }
 }
 
-/// Completes the TLS handshake if the remote side starts one. Rejects a plaintext connection if TLS is
-/// required.
+/// Completes the TLS handshake on a new connection to the peer port if the remote side starts one. Rejects
+/// plaintext if peer TLS is required, TLS if peer TLS is off, and a connection that sends nothing within
+/// `FIRST_BYTE_TIMEOUT`.
 async fn accept_tls(keys: &NodeCredentials, stream: TcpStream) -> io::Result<MaybeTlsStream> {
     let mut first = [0];
     let reject = |reason: &str| Err(io::Error::new(io::ErrorKind::InvalidData, reason));
@@ -183,8 +186,8 @@ async fn accept_tls(keys: &NodeCredentials, stream: TcpStream) -> io::Result<May
     }
 }
 
-/// Authenticates the remote side if it starts the authentication exchange. Rejects a connection that does not
-/// if authentication is required.
+/// Authenticates a new connection to the peer port if the remote side starts the SCRAM exchange. Without that
+/// exchange, the connection is rejected only if peer authentication is required.
 async fn accept_authentication(keys: &NodeCredentials, stream: &mut MaybeTlsStream) -> io::Result<()> {
     let is_required = keys.login.as_ref().is_some_and(|login| login.demand == EnforcementLevel::Required);
     match timeout(PREFACE_TIMEOUT, stream.starts_with(peer_auth::MAGIC)).await {
@@ -200,8 +203,9 @@ async fn accept_authentication(keys: &NodeCredentials, stream: &mut MaybeTlsStre
     }
 }
 
-/// Completes TLS and authentication on a new connection, and forwards an internal client to `client_sender`.
-/// Returns the socket if the connection is not from an internal client.
+/// Completes TLS and authentication on a new connection to the peer port, and forwards an internal Kafka client
+/// to `client_sender`. Returns `None` for such a client, and otherwise the socket, which is for the peer
+/// transport.
 async fn route_connection(
     keys: &NodeCredentials,
     stream: TcpStream,
@@ -265,7 +269,9 @@ impl Dial for PeerDial {
     }
 }
 
-/// Dials the brokers of the local cluster for a node's internal Kafka client, through their peer listeners.
+/// Dials the brokers of the local cluster for a node's internal Kafka client, through their peer listeners. If
+/// peer security is off and a peer listener closes the connection, falls back to that broker's client
+/// listeners.
 #[derive(Clone, Debug)]
 pub struct InternalDial {
     view: Arc<NodeView>,
@@ -282,12 +288,14 @@ impl InternalDial {
         Self { view, keys, local_address: connectable_address(peer_port), ui_user: None }
     }
 
-    /// Makes the connections act with the permissions of `ui_user`. With `None`, they have all permissions.
+    /// Makes this dialer's connections act with the permissions of the web UI user `ui_user`. With `None`, they
+    /// have all permissions.
     pub fn on_behalf_of(self, ui_user: Option<UiUser>) -> Self {
         Self { ui_user, ..self }
     }
 
-    /// Connects to a peer listener and exchanges the preface that identifies an internal client.
+    /// Connects to a node's peer listener, with TLS and authentication as configured, and exchanges the
+    /// `PREFACE` bytes that identify an internal Kafka client.
     async fn connect_to_peer_listener(&self, host: &str, port: u16) -> io::Result<MaybeTlsStream> {
         let is_local = host.parse() == Ok(self.local_address.ip()) && port == self.local_address.port();
         let mut stream = self

@@ -39,7 +39,7 @@ const REJECTION_PREFIX: &str = "e=";
 const AUTHENTICATION_DISABLED: &str = "highwater.peer.login is none on the node that is called";
 const MESSAGE_BYTES_MAX: usize = 2048;
 const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long the node waits before it tells a peer that its authentication failed.
+/// How long a node delays its rejection of a peer that failed to authenticate.
 const REJECTION_DELAY: Duration = Duration::from_millis(500);
 
 /// Authenticates this node to its peers, and verifies the peers that connect to this node.
@@ -47,11 +47,12 @@ const REJECTION_DELAY: Duration = Duration::from_millis(500);
 pub(crate) struct PeerAuthenticator {
     pub(crate) demand: EnforcementLevel,
     account: NodeAccount,
-    /// The SCRAM credentials derived from passwords in the node's settings, keyed by hash function and user
-    /// name.
+    /// The SCRAM credentials against which this node verifies its peers, keyed by hash function and user name.
+    /// They are derived from the passwords in the node's settings.
     credentials: Vec<((Hash, String), ScramCredential)>,
     super_users: Vec<String>,
-    /// Gives access to the super users' SCRAM credentials in the metadata. Empty until the node runs.
+    /// A weak reference to the node's view of the metadata, from which the super users' SCRAM credentials are
+    /// read. It cannot be upgraded until the node runs.
     pub(crate) view: Mutex<Weak<NodeView>>,
 }
 

@@ -18,11 +18,11 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 
 /// The bound socket on which a node will accept other nodes. It can be rebound to another address until the
-/// node opens it.
+/// peer transport starts to accept on it.
 #[derive(Clone, Debug)]
 pub struct PeerListener {
     bound: Arc<Mutex<BoundSocket>>,
-    /// The runtime on which connections are accepted.
+    /// The node's control runtime, with which the peer listener's socket is registered.
     control: Handle,
     keys: Arc<NodeCredentials>,
 }
@@ -35,7 +35,8 @@ struct BoundSocket {
 }
 
 impl PeerListener {
-    /// Wraps `listener`, which must be registered with the runtime `control`.
+    /// Creates a peer listener without TLS or authentication from a bound socket, which must be registered with
+    /// the runtime `control`.
     pub fn new(listener: TcpListen, control: Handle) -> io::Result<Self> {
         let address = listener.local_addr()?;
         Ok(Self {
@@ -59,7 +60,7 @@ impl PeerListener {
     /// Kafka clients that connect to the same port.
     ///
     /// `pending_max` limits the connections that are not established yet, and `links_max` limits the accepted
-    /// peer connections.
+    /// peer connections. The returned function panics if the peer transport has already taken the socket.
     pub fn open(&self, pending_max: usize, links_max: usize) -> (OpenPeers, InternalClientListener) {
         // A pending connection waits in one of three stages: for its handshake, for its hello, or as a client
         // to be accepted.
@@ -85,8 +86,9 @@ impl PeerListener {
         (open, client_listener)
     }
 
-    /// Returns a function that rebinds the listener to an advertised address, for use before the listener is
-    /// opened. If `host` is set, the function binds to that local host instead of the advertised host.
+    /// Returns a function that rebinds the peer listener to an advertised address, for use before the peer
+    /// transport starts. If `host` is set, the function binds to that local host instead of the advertised
+    /// host.
     pub fn rebinder(&self, host: Option<String>) -> MoveDoor {
         let peer_listener = self.clone();
         Box::new(move |advertised: &PeerAddress| {

@@ -87,8 +87,8 @@ impl<S: MaybePlain> SendfileStream<S> {
         Self { stream, is_sendfile_unsupported: false }
     }
 
-    /// The fallback for `sendfile`: reads a chunk of `part` into a buffer, and writes as much of it as the
-    /// stream accepts.
+    /// The fallback for `sendfile`: reads up to `bytes_max` bytes of the file range `part` from `pos` into a
+    /// buffer, and writes as many as the stream accepts. Returns the number of bytes written.
     fn poll_read_and_write(
         &mut self,
         cx: &mut Context<'_>,
@@ -156,8 +156,8 @@ impl<S: MaybePlain> Stream for SendfileStream<S> {
                 Ok(0) => {}
             }
         }
-        // Fall back to a read, which lets the part handle an unreadable file. If `sendfile` is unsupported,
-        // later parts are read as on any other stream.
+        // Fall back to an ordinary read, so that `FilePart::read_at` can handle an unreadable file. If
+        // `sendfile` is unsupported, later parts are read as on any other stream.
         self.poll_read_and_write(cx, part, pos, bytes_max)
     }
 

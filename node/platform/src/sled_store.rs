@@ -27,7 +27,7 @@ const LOCKED_ERROR_TEXT: &str = "could not acquire lock";
 /// The interval between attempts to open a locked store.
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(10);
 
-/// A [`MetaStore`] on sled.
+/// A [`MetaStore`], the key-value store for a node's checkpoints, implemented on the embedded database sled.
 #[derive(Debug)]
 pub struct SledMeta {
     /// The sled database, or `None` if the disk was too full to open it. Reads then find nothing, and writes
@@ -47,8 +47,9 @@ enum OpenDbError {
 }
 
 impl SledMeta {
-    /// Opens the store in `dir`. An unreadable store is moved aside and replaced with an empty one, which
-    /// [`SledMeta::thrown_away`] reports.
+    /// Opens the checkpoint store in `dir`. An unreadable store is moved aside and replaced with an empty one,
+    /// which [`SledMeta::thrown_away`] reports. If the disk is too full to open the store, the returned store
+    /// reads as empty and discards all writes.
     ///
     /// Blocks while another process has the store open, and fails if that lasts longer than [`LOCK_TIMEOUT`].
     pub fn open(dir: &Path) -> Result<Self, MetaStoreError> {
@@ -98,8 +99,8 @@ impl SledMeta {
         Self::from_db(None)
     }
 
-    /// Runs `operation` on the database. Only the first failure is returned as an error. After that, or without
-    /// a database, the result is the default value.
+    /// Runs `operation` on the sled database, and returns its result. Once an operation has failed, or if the
+    /// database could not be opened, skips `operation` and returns `Ok(T::default())`.
     fn with_db<T: Default>(
         &self,
         operation: impl FnOnce(&sled::Db) -> sled::Result<T>,
@@ -113,8 +114,8 @@ impl SledMeta {
         }
     }
 
-    /// Returns the reason why the previous store was unreadable and was discarded, if it was. Its contents must
-    /// then be rebuilt.
+    /// Returns the reason why opening found the previous checkpoint store unreadable and discarded it, or
+    /// `None` if nothing was discarded. The contents of a discarded store must be rebuilt.
     pub fn thrown_away(&self) -> Option<&str> {
         self.discard_reason.as_deref()
     }

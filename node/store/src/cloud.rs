@@ -45,7 +45,7 @@ struct BucketOperations {
 const ARCHIVE_CLASSES: [&str; 2] = ["GLACIER", "DEEP_ARCHIVE"];
 
 impl fmt::Debug for CloudStore {
-    /// Omits the client, which holds the credentials.
+    /// Formats the store without its bucket client, which holds the credentials.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("CloudStore").field("context", &self.operations.context).finish_non_exhaustive()
     }

@@ -41,7 +41,8 @@ impl Connection for Box<dyn StoreStream> {
     }
 }
 
-/// Opens connections for hyper's pool.
+/// Opens the connections of hyper's pool to an object store or credential service: through the proxy if one
+/// applies, and with TLS for `https` URLs.
 #[derive(Clone, Debug)]
 pub(crate) struct StoreConnector {
     tcp: HttpConnector,

@@ -41,8 +41,8 @@ pub(crate) struct DirectoryStore {
 #[derive(Debug)]
 struct ObjectFiles {
     root: PathBuf,
-    /// Whether this process has seen the store's staging directory. If the directory vanishes afterwards, the
-    /// store counts as unavailable rather than empty.
+    /// Whether this process has seen the staging directory `STAGING_DIR`, which shows that the store is
+    /// mounted. If the directory vanishes afterwards, the store counts as unavailable rather than empty.
     was_seen: AtomicBool,
     /// When this process last removed the staging files that crashed writers left.
     last_cleanup: Mutex<Option<Instant>>,
@@ -119,7 +119,9 @@ impl ObjectFiles {
         }
     }
 
-    /// Renames a synced staging file to the object's path, and syncs the parent directories.
+    /// Moves a fully written and synced temporary file to the object's `path`. Creates missing parent
+    /// directories, and syncs them up to the store's root. With `IfExists::Fail`, fails with `AlreadyExists` if
+    /// the object exists.
     fn publish(&self, mut file: NamedTempFile, path: &Path, if_exists: IfExists) -> io::Result<()> {
         let directory = path.parent().expect("an object's path is inside the root");
         for _ in 0..PUBLISH_ATTEMPTS_MAX {
@@ -200,8 +202,8 @@ impl ObjectFiles {
     }
 
     /// Appends the objects under `directory` whose names start with `prefix` and sort after `after` to
-    /// `objects`, in name order, until a page is full. `directory` is relative to the root, and is empty or
-    /// ends with a slash.
+    /// `objects`, in name order, until `objects` has `LIST_PAGE_SIZE` entries. `directory` is relative to the
+    /// store's root, and is empty or ends with a slash.
     fn walk(
         &self,
         directory: &str,

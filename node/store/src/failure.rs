@@ -9,8 +9,8 @@ use std::error::Error;
 use std::time::{Duration, SystemTime};
 use std::{fmt, io};
 
-/// The clock skew from which a denied request is attributed to a wrong clock. Stores reject a signature whose
-/// time is 15 minutes off, and some are stricter.
+/// The smallest difference between the local clock and the server's at which a denied request is attributed to
+/// a wrong clock. Stores reject a signature whose time is 15 minutes off, and some are stricter.
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(5 * 60);
 /// The maximum number of characters of a server's error text to quote in a message.
 const QUOTED_CHARS_MAX: usize = 500;
@@ -35,7 +35,8 @@ enum RequestFailureCause {
 #[derive(Debug)]
 pub(crate) struct ErrorResponse {
     status: StatusCode,
-    /// The store's error code, such as `NoSuchKey`. Empty if the server is not an object store.
+    /// The store's error code, such as `NoSuchKey`. Empty if the response has none, as when it comes from a
+    /// proxy.
     code: String,
     message: String,
     /// The bucket's region, if the response names it.
@@ -50,7 +51,8 @@ pub(crate) struct ErrorContext {
     pub(crate) bucket: String,
     /// The host and port of the store. A request to any other server is a request for credentials.
     pub(crate) server: String,
-    /// Describes where the credentials come from, so that an error message can tell the operator what to check.
+    /// The settings, variables or machine identity from which the store's credentials come, in words. Error
+    /// messages name this source as the thing to check.
     pub(crate) credentials_source: &'static str,
     /// The secret values to redact from error messages, even if the server echoes them.
     pub(crate) secrets: RedactedSecrets,
@@ -84,7 +86,8 @@ impl ErrorResponse {
         }
     }
 
-    /// Whether the same request may succeed later.
+    /// Whether a request that received this error response may succeed later: after a server error other than
+    /// 501, throttling, a timeout or a conflict with a concurrent request.
     pub(crate) fn is_transient(&self) -> bool {
         let is_overloaded = self.status.is_server_error() && self.status != StatusCode::NOT_IMPLEMENTED;
         is_overloaded

@@ -6,9 +6,9 @@
 //!       └─ cloud ── object_store ── http ── connect    signed requests; `failure` names what went wrong
 //! ```
 //!
-//! Each store has its own small runtime, so any executor can poll its futures, and dropping a future cancels
-//! its request. A store retries a request once, and leaves further retries to the caller. Error messages never
-//! contain credentials.
+//! Each store has its own small runtime, so any executor can poll its futures. Dropping a future cancels a
+//! cloud request, but does not interrupt a file operation that has started. A cloud store retries a request
+//! once, and leaves further retries to the caller. Error messages never contain credentials.
 
 #![forbid(unsafe_code)]
 
@@ -28,8 +28,8 @@ use location::StoreLocation;
 use providers::EnvironmentVariables;
 use std::sync::Arc;
 
-/// The maximum number of bytes that one read returns. Highwater writes no larger object, and the limit keeps an
-/// object from another writer from exhausting memory.
+/// The maximum number of bytes that one read from an object store returns. Highwater writes no larger object,
+/// so a larger one belongs to another writer, and must not exhaust this node's memory.
 const READ_BYTES_MAX: u64 = 1 << 30;
 
 /// Opens the object store that `settings` describe. Validates the settings, but sends no request and writes

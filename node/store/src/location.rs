@@ -106,7 +106,8 @@ fn parse_bucket(provider: CloudProvider, rest: &str) -> Result<StoreLocation, St
     Ok(StoreLocation::BucketLocation(BucketLocation { provider, name: name.to_owned(), prefix }))
 }
 
-/// Whether `text` can be used in a host name or a URL path without escaping.
+/// Whether `text` starts with an ASCII letter or digit, and otherwise has only those, `.`, `-` and `_`. Such a
+/// name needs no escaping in a host name or a URL path.
 pub(crate) fn is_plain_name(text: &str) -> bool {
     text.starts_with(|c: char| c.is_ascii_alphanumeric())
         && text.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_'))

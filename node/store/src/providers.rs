@@ -49,7 +49,8 @@ impl EnvironmentVariables {
         names.iter().find_map(|name| self.get(name))
     }
 
-    /// Returns the variables that start with `prefix` and name a configuration key of `object_store`.
+    /// Returns the `object_store` configuration key and the value of each environment variable that starts with
+    /// `prefix` and names such a key.
     fn options<Key: std::str::FromStr>(&self, prefix: &str) -> Vec<(Key, &str)> {
         let matching = self.0.iter().filter(|(name, _)| name.starts_with(prefix));
         matching
@@ -284,8 +285,8 @@ fn one_retry() -> RetryConfig {
     RetryConfig { max_retries: 1, retry_timeout: Duration::from_secs(2), ..RetryConfig::default() }
 }
 
-/// Checks that the setting `name` has a value that is valid in an HTTP header. `object_store` panics on an
-/// invalid value.
+/// Checks that the value of the setting `name` has only visible ASCII characters and no spaces, so that it is
+/// safe in an HTTP header. `object_store` panics on an invalid header value.
 pub(crate) fn check_header(name: &str, value: &str) -> Result<(), StoreError> {
     if value.chars().all(|c| c.is_ascii_graphic()) {
         return Ok(());
@@ -306,9 +307,9 @@ fn google_key(credentials: &str) -> std::io::Result<String> {
 
 /// The validated URL of an object store's server.
 struct StoreEndpoint {
-    /// The URL, without a trailing slash.
+    /// The URL of the object store's server, without a trailing slash.
     url: String,
-    /// The host and port, as they appear in request URIs.
+    /// The host and port of the object store's server, as they appear in request URIs.
     server: String,
 }
 

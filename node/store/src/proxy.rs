@@ -29,7 +29,8 @@ pub(crate) struct TunnelProxy {
 pub(crate) struct ProxyFailure(String);
 
 impl TunnelProxy {
-    /// Parses the value of `highwater.tiering.proxy`. The error does not quote the value, which may contain a
+    /// Creates the proxy configuration from `setting`, the value of `highwater.tiering.proxy`. `endpoint` is
+    /// the object store's URL, if one is configured. The error does not quote `setting`, which may contain a
     /// password.
     pub(crate) fn new(setting: &str, endpoint: Option<&str>, tcp: HttpConnector) -> Result<Self, StoreError> {
         let invalid_setting = || {
@@ -52,9 +53,9 @@ impl TunnelProxy {
         Ok(Self { tunnel, server, store_host })
     }
 
-    /// Whether a connection to `uri` goes through the proxy, as those to the store and all HTTPS connections
-    /// do. Instance metadata services use plain HTTP and respond only to the machine itself, so they bypass the
-    /// proxy.
+    /// Whether a connection to `uri` goes through the proxy: it uses HTTPS, or its host ends with the host of
+    /// the store's configured endpoint. Instance metadata services use plain HTTP and respond only to the
+    /// machine itself, so they bypass the proxy.
     pub(crate) fn should_tunnel(&self, uri: &Uri) -> bool {
         let is_store = self
             .store_host

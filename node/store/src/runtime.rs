@@ -66,7 +66,8 @@ impl StoreRuntime {
         }))
     }
 
-    /// Runs blocking file I/O on the runtime's blocking threads.
+    /// Runs blocking file I/O on the store's blocking threads, without a timeout. Dropping the returned future
+    /// does not interrupt work that has started.
     pub(crate) fn run_blocking<T: Send + 'static>(
         &self,
         work: Box<dyn FnOnce() -> Result<T, StoreError> + Send>,

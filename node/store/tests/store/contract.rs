@@ -38,7 +38,8 @@ pub(crate) fn error_kind<T>(outcome: Result<T, StoreError>) -> Option<StoreError
     outcome.err().map(|error| error.kind)
 }
 
-/// Runs all contract checks against an empty store, and leaves the store empty.
+/// Checks that a `Store` implementation reads back what was written, lets exactly one conditional write win,
+/// and sorts and paginates its listings. The store must be empty, and is left empty.
 pub(crate) fn check(store: &dyn Store) {
     reads_return_what_was_written(store);
     exactly_one_conditional_write_wins(store);

@@ -25,8 +25,8 @@ impl MockServer {
         Self::start(response, None)
     }
 
-    /// Starts a server that uses TLS with a self-signed certificate. Returns the server and the certificate in
-    /// PEM format.
+    /// Starts a mock server that sends `response` to every request, over TLS with a self-signed certificate.
+    /// Returns the server and the certificate in PEM format.
     #[allow(deprecated, reason = "the store's client uses ring, too")]
     pub(crate) fn with_tls(response: String) -> (Self, String) {
         let generated = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).expect("a certificate");
