@@ -1,6 +1,7 @@
 //! The deterministic simulators of Highwater, and their oracles.
 //!
-//! A run is a pure function of its plan and the build. There are two drivers:
+//! A run is a pure function of its plan and the build. There are two drivers, that is, two ways to execute a
+//! run:
 //!
 //! - [`direct`] steps the core state machines from one event loop, and exists in every build.
 //! - `whole` runs full nodes on madsim, and exists only under `cfg(madsim)`.

@@ -1,4 +1,5 @@
-//! `highwater-sim`, the command-line program of the direct driver. `highwater sim run` starts it.
+//! `highwater-sim`, the command-line program of the direct driver, the simulator that steps all state machines
+//! from one event loop. `highwater sim run` starts it.
 //!
 //! | exit code | meaning |
 //! | --- | --- |

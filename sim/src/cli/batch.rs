@@ -48,7 +48,7 @@ pub(crate) struct SeedBatch<'a> {
     pub(crate) seeds: SeedRange,
     /// The number of runs that execute in parallel.
     pub(crate) jobs: u16,
-    /// Whether each run uses the oracles and records key events.
+    /// The options of each run: whether the oracles check it, and whether it records its key events as text.
     pub(crate) options: RunOptions,
     /// Whether the batch continues after a failed run.
     pub(crate) keep_going: bool,

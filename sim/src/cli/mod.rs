@@ -1,4 +1,5 @@
-//! The command-line interface of the direct driver.
+//! The command-line interface of `highwater-sim`. It runs a scenario with one or many seeds, reports the
+//! results, and can shrink a failing run.
 
 mod batch;
 mod report;
@@ -125,8 +126,9 @@ fn run_all(args: &RunArgs) -> Result<RunVerdict, Box<dyn std::error::Error>> {
     Ok(summary.worst())
 }
 
-/// Prints the key events of a failed run. With `--shrink`, first shrinks the scenario, writes it to the given
-/// file, and prints the key events of the shrunk run.
+/// Reruns a failed run, and prints its key events: the last 40, or all with `--story`. With `--shrink`, first
+/// shrinks the scenario and writes it to the given file, and then prints all key events of the shrunk run.
+/// Prints no events with `--json`.
 fn report_failure(args: &RunArgs, failed: &RunResult) -> Result<(), Box<dyn std::error::Error>> {
     let recording = RunOptions { is_checking: true, is_recording: true };
     let Some(file) = &args.shrink else {

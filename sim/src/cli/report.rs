@@ -39,7 +39,8 @@ pub(crate) struct BatchSummary {
     progress_printed_at: Instant,
 }
 
-/// The largest batch for which a line is printed for every seed. Larger batches print only the failing seeds.
+/// The largest number of seeds for which the human-readable output has a line for every seed. With more seeds,
+/// only the failing ones get a line.
 const LISTED_SEEDS_MAX: u64 = 20;
 
 impl BatchSummary {
@@ -64,7 +65,8 @@ impl BatchSummary {
         self.worst
     }
 
-    /// Adds a run to the totals, and prints its line if the output format and batch size call for one.
+    /// Adds a run to the totals. Prints a line for the run if the output is JSON, the run failed, or the batch
+    /// has at most `LISTED_SEEDS_MAX` seeds. `cpu` is the CPU time that the run used.
     pub(crate) fn record(&mut self, outcome: &RunResult, cpu: Duration) {
         self.runs += 1;
         self.cpu += cpu;

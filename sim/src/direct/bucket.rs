@@ -63,13 +63,15 @@ impl StorePlan {
         Some(Self { rng, faults })
     }
 
-    /// Picks a random value for each tiering setting of the nodes, and returns the (name, value) pairs.
+    /// Picks a random value for each broker setting in `SETTING_CHOICES`, which configure tiered storage.
+    /// Returns the (name, value) pairs.
     pub(crate) fn draw_settings(&mut self) -> Vec<(&'static str, &'static str)> {
         SETTING_CHOICES.iter().map(|(name, values)| (*name, *self.rng.pick(values))).collect()
     }
 
-    /// Returns the kinds of cluster changes that the operator makes: the scenario's, randomly extended with
-    /// replica moves and unclean elections. Both of these force replicas to restart their logs from the store.
+    /// Returns the kinds of cluster changes that the simulated operator makes: the scenario's, randomly
+    /// extended with replica moves and unclean elections if the cluster has at least three nodes and replicas.
+    /// Both of these force replicas to restart their logs from the object store.
     pub(crate) fn draw_reshapes(&mut self, scenario: &Scenario) -> Vec<ReconfigurationKind> {
         let mut kinds = scenario.reconfigurations.clone();
         for kind in [ReconfigurationKind::Replicas, ReconfigurationKind::Unclean] {
@@ -82,8 +84,9 @@ impl StorePlan {
         kinds
     }
 
-    /// Generates the store-related faults of a run: outages, missing objects, low disk space, and pauses that
-    /// force the share group's members to read from the store.
+    /// Generates the faults of a run that concern tiered storage: store outages, missing objects, low disk
+    /// space, and client pauses that make the share group fall behind and read from the store. `share_members`
+    /// holds the client indices of that group's members.
     pub(crate) fn draw_faults(
         &mut self,
         scenario: &Scenario,
@@ -139,7 +142,7 @@ impl StorePlan {
 }
 
 /// Generates faults that make about a third of the disks run low on space. Half of those disks stay low, and
-/// oracle O73 then expects them to retain one segment.
+/// oracle O73 then checks that they retain only one segment of a tiered log.
 fn draw_low_disk_faults(scenario: &Scenario) -> Vec<PlannedFault> {
     let mut rng = Rng::new(scenario.seed ^ LOW_DISK_RNG_STREAM);
     let faults_end_ms = scenario.seconds * 1000;
@@ -165,7 +168,8 @@ pub(crate) struct SimBucket {
     pub(crate) clock: Arc<TaskClock>,
     /// The fault rates of requests to the store, which apply until the run's faults end.
     pub(crate) faults: StoreFaults,
-    /// The probability, in permille, that an uploader's proposal or input is delayed.
+    /// The probability, in permille, that a partition's uploader stalls before it proposes a metadata change or
+    /// passes an input to its replica.
     stall_permille: u32,
     /// The zero-based indices of the nodes whose disks are low on space.
     pub(crate) low_disks: SortedSet<usize>,
@@ -174,13 +178,13 @@ pub(crate) struct SimBucket {
 }
 
 impl SimBucket {
-    /// Returns a client through which `node` accesses the store.
+    /// Returns a client through which the node with the zero-based index `node` accesses the object store.
     pub(crate) fn client(&self, node: usize) -> StoreClient {
         StoreClient { store: self.store.clone(), node, clock: self.clock.clone() }
     }
 
-    /// Randomly decides whether an uploader stalls between a decision and its execution, while its replica
-    /// keeps running. Returns the length of the stall, or `None` for no stall.
+    /// Randomly decides whether a partition's uploader stalls between a decision and its execution, while its
+    /// replica keeps running. Returns the length of the stall, or `None` for no stall.
     pub(crate) fn draw_stall(&mut self) -> Option<SimTime> {
         if !self.rng.happens(self.stall_permille) {
             return None;
@@ -197,7 +201,8 @@ impl SimBucket {
         }
     }
 
-    /// Ends all faults of the store, and stops stalling uploaders.
+    /// Ends all faults of the object store, and stops stalling the uploaders. Disks that are low on space stay
+    /// low.
     pub(crate) fn end_faults(&mut self) {
         self.stall_permille = 0;
         self.store.lock().end_faults();
@@ -250,7 +255,7 @@ pub struct TierTotals {
     pub low_disk_deletions: u64,
     /// The number of reads that returned records from the object store.
     pub cold_reads: u64,
-    /// The subset of `cold_reads` that served the share group.
+    /// The number of reads from the object store that served the share group.
     pub shared_cold_reads: u64,
     /// The number of offset lookups by timestamp that were resolved in the object store.
     pub cold_searches: u64,
@@ -265,7 +270,8 @@ pub struct TierTotals {
     /// The number of objects that garbage collection deleted.
     #[serde(rename = "swept")]
     pub objects_collected: u64,
-    /// The number of restores from a backup that the oracles planned as a check.
+    /// The number of times that the oracles checked a restore from a backup (O75: a restored cluster has a
+    /// prefix of each committed log).
     pub restores: u64,
 }
 

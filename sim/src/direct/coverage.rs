@@ -1,15 +1,17 @@
 //! Rejection coverage: lists the guards that never, or hardly ever, reject under the direct driver, with the
-//! reasons.
+//! reasons. A guard is a named safety check in production code, and it rejects when its condition is false.
 //!
 //! Every guard that is not listed here must reject in some run of a seed sweep, because a guard that never
 //! rejects is untested.
 
 use highwater_core::guard::Guard;
 
-/// A reason why guards never reject under the direct driver, and the guards to which the reason applies.
+/// A reason why some guards (named safety checks) never reject anything in this simulator, and the guards to
+/// which the reason applies.
 type ExemptionGroup = (&'static str, &'static [Guard]);
 
-/// The guards that need not reject in any run of a seed sweep, grouped by reason.
+/// The guards (named safety checks) whose condition need not be false in any run of a seed sweep, grouped by
+/// the reason for the exemption.
 const EXEMPT_GUARDS: &[ExemptionGroup] = &[
     (
         "a planted bug that replaces a correct expression, not a condition that is evaluated",
@@ -186,8 +188,8 @@ const EXEMPT_GUARDS: &[ExemptionGroup] = &[
     ("replicas move only where a scenario reshapes them", &[Guard::ReassignmentKeepsMinimum]),
 ];
 
-/// Returns the reason why the guard called `name` need not reject under the direct driver, or `None` if the
-/// guard must reject in some run of a seed sweep.
+/// Returns the reason why the guard (safety check) called `name` need not reject anything in this simulator.
+/// Returns `None` if the guard is not exempt, so that it must reject in some run of a seed sweep.
 pub fn exemption_reason(name: &str) -> Option<&'static str> {
     let contains_guard = |guards: &[Guard]| guards.iter().any(|guard| guard.name() == name);
     EXEMPT_GUARDS.iter().find(|(_, guards)| contains_guard(guards)).map(|(reason, _)| *reason)

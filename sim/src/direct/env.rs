@@ -1,5 +1,5 @@
 //! The environment that all steps of a run share: the time, the event queue, the network, the disks' fault
-//! state, the trace and the ground truth.
+//! state, the trace and the oracles' model of the cluster.
 
 use super::bucket::{SimBucket, TierTotals};
 use super::message::{ClientRequestId, SimEvent, SimMessage};
@@ -38,7 +38,7 @@ pub(crate) struct DiskFaultState {
     pub(crate) slow_append_permille: u32,
     /// The maximum extra delay of a slow append or flush.
     pub(crate) slow_max: SimTime,
-    /// Whether the next flush fails.
+    /// Whether the next flush of a partition's log fails, which crashes the node.
     pub(crate) fail_next_flush: bool,
     /// Whether the next write or sync of a partition's log fails. The node then continues without that replica.
     pub(crate) fail_next_log_write: bool,
@@ -47,17 +47,18 @@ pub(crate) struct DiskFaultState {
     pub(crate) operations_until_crash: Option<u32>,
 }
 
-/// An event that a step records for the oracles. They check it after the step has ended, when all nodes can be
-/// inspected.
+/// An event that a node records for the oracles while it handles an input. The oracles check it after that step
+/// has ended, when they can inspect all nodes.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum OracleHook {
     /// The replica of `partition` on `node` became the leader.
     BecameLeader { node: usize, partition: TopicPartition },
-    /// The high watermark of the leader on `node` advanced.
+    /// The high watermark of `partition` advanced on its leader, `node`.
     Committed { node: usize, partition: TopicPartition },
     /// An acks=all produce request was acknowledged for all offsets before `end`.
     Acked { partition: TopicPartition, end: Offset },
-    /// A batch that a producer wrote to the mirrored topic was acknowledged.
+    /// The leader acknowledged a batch that a producer in the target cluster wrote to the mirrored topic.
+    /// `writer` is the producer's index, and `offset` is the batch's base offset.
     MirrorAcked { writer: usize, sequence: Sequence, offset: Offset },
     /// A follower truncated its log.
     Truncated { node: usize, partition: TopicPartition },
@@ -78,31 +79,36 @@ pub(crate) enum OracleHook {
     Crashed { node: usize },
 }
 
-/// Follow-up work that a cell's step queues for its own node to carry out after the step.
+/// Follow-up work that a node queues for itself while it handles an input, and carries out after that step has
+/// ended.
 #[derive(Debug)]
 pub(crate) enum LocalTask {
     /// The leader of `partition` proposes a new ISR, which the node forwards to the controller.
     ProposeIsr { partition: TopicPartition, proposal: IsrProposal },
     /// The log of the local replica of `partition` has failed.
     LogFailed { partition: TopicPartition },
-    /// A partition has an update for the replication session of the follower `broker`.
+    /// A partition has an update for the replication session of the follower `broker`. `watch` identifies the
+    /// partition in that session, and the registration for updates that fired.
     FollowerUpdate { broker: BrokerId, watch: (FetchSlot, WatchNumber) },
     /// A partition has an update for a client's waiting fetch or fetch session.
     FetchUpdate { watcher: FetchWatcher, watch: (FetchSlot, WatchNumber) },
-    /// A partition that the share group watches has an update.
+    /// `partition` has more records to read for the share group, which had registered for updates under the
+    /// number `watch`.
     ShareUpdate { partition: TopicPartition, watch: u64 },
     /// A read from the object store on behalf of the share group has completed.
     ShareStoreReadDone { partition: TopicPartition },
-    /// The share coordinator has replied to a request. An error means that it could not be reached.
+    /// The share coordinator has replied to the request with this `correlation` id. An error means that the
+    /// coordinator could not be reached.
     ShareStateReplied { correlation: u64, reply: Result<ShareStateReply, ErrorCode> },
-    /// A transaction message must be routed to another cell.
+    /// A message between a transaction coordinator and a partition leader must be routed to its destination, on
+    /// this node or another.
     Transaction(Box<TxnMessage>),
     /// A consumer heartbeat must be resubmitted to its group coordinator, now with the topics that match its
     /// subscription pattern.
     PatternMatched { caller: ClientRequestId, coordinator: PartitionIndex, request: Box<GroupRequest> },
-    /// A schema registry request is ready for its next step.
+    /// A pending schema registry request can continue, so the node must resume processing it.
     Schemas(Box<PendingSchemaRequest>),
-    /// A follower's fetch position or leader has changed.
+    /// The local follower of `partition` has a new fetch position or leader.
     FollowChanged { partition: TopicPartition, change: FollowChange },
 }
 
@@ -128,9 +134,11 @@ pub struct RunTotals {
     pub transactions: u64,
     /// The number of schema registrations that were acknowledged.
     pub schemas: u64,
-    /// The number of administrative requests that succeeded.
+    /// The number of the cluster operator's requests that succeeded, plus the number of mirror commands that
+    /// were submitted to the metadata log.
     pub admin: u64,
-    /// The subset of `admin` that changed replica assignments, leaders, partition counts or voters.
+    /// The number of successful administrative requests that the operator's `ReconfigurationPlanner` chose:
+    /// changes of replica assignments, leaders, partition counts or voters.
     pub reshaped: u64,
     /// The number of times that a replica became the leader of a partition.
     pub elections: u64,
@@ -158,9 +166,10 @@ pub struct FetchTotals {
     pub sessions_lost: u64,
     /// The number of fetches that waited, and received records before their wait expired.
     pub filled: u64,
-    /// The number of fetches that waited for the full `max.wait`.
+    /// The number of fetches that waited until their maximum wait time expired.
     pub expired: u64,
-    /// The subset of `expired` fetches that returned some records, but less than `min.bytes`.
+    /// The number of fetches whose maximum wait time expired and that returned some records, but fewer bytes
+    /// than their minimum.
     pub short: u64,
 }
 
@@ -176,11 +185,12 @@ impl std::ops::AddAssign for FetchTotals {
     }
 }
 
-/// The simulated environment that is passed to every step of a node or client.
+/// The simulated environment that a node or client receives with every event: the time, the event queue, the
+/// network, the disks' faults, the trace and the oracles' state.
 #[derive(Debug)]
 pub(crate) struct SimEnv {
     pub(crate) now: SimTime,
-    /// The node that executes the current step. Meaningless during a client's step.
+    /// The node that is handling the current event. Meaningless while a client handles an event.
     pub(crate) current_node: CurrentNode,
     pub(crate) queue: EventQueue<SimEvent>,
     pub(crate) network: SimNetwork,
@@ -261,8 +271,9 @@ impl SimEnv {
         self.last_id
     }
 
-    /// Sends a message over the simulated network, which may delay, duplicate or drop it. A node that has
-    /// crashed in this step sends nothing.
+    /// Sends a message over the simulated network, which may delay, duplicate or drop it. A dropped response
+    /// reaches the client as a connection reset. A node that has crashed while handling the current event sends
+    /// nothing.
     pub(crate) fn send(&mut self, from: EndpointId, to: EndpointId, message: SimMessage) {
         if self.has_crashed(from) {
             return;
@@ -282,8 +293,8 @@ impl SimEnv {
         }
     }
 
-    /// Whether `endpoint` is a node whose process has crashed during the current step. All later output of its
-    /// machines is discarded.
+    /// Whether `endpoint` is a node whose process has crashed while handling the current event. All later
+    /// output of its state machines is discarded.
     pub(crate) fn has_crashed(&self, endpoint: EndpointId) -> bool {
         self.disks.get(endpoint as usize).is_some_and(|disk| disk.operations_until_crash == Some(0))
     }
@@ -327,8 +338,9 @@ impl SimEnv {
         100 * MICRO + self.disk_rng.below(scale)
     }
 
-    /// Randomly decides whether a thread is preempted between two steps that share no lock, and returns for how
-    /// long. The node's other threads keep running during the preemption.
+    /// Randomly decides whether a simulated thread is preempted between two steps that share no lock. Returns
+    /// the length of the preemption, during which the node's other threads keep running, or `None` for no
+    /// preemption.
     pub(crate) fn draw_preemption(&mut self) -> Option<Duration> {
         let rng = self.preemption_rng.as_mut()?;
         rng.happens(500).then(|| Duration::from_nanos(1 + rng.below(PREEMPTION_MAX)))

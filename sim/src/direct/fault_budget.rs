@@ -26,8 +26,13 @@ pub(crate) struct DataLossTimes {
 }
 
 impl SimWorld {
-    /// Whether the fault budget allows `node` to crash now: acknowledged records must survive every injected
-    /// fault (KIP-966).
+    /// Whether `node` may crash now without a legitimate loss of acknowledged records, which must survive every
+    /// injected fault (KIP-966).
+    ///
+    /// A crash is always allowed if acks=all waits for a flush and no log is damaged or recovering from
+    /// corruption. It is also allowed if no data is at risk: this crash is no power loss, no node has damage or
+    /// is recovering from a power loss, and no other node has a failure armed. Otherwise, fewer than
+    /// `min.insync.replicas` nodes, including `node`, may be incomplete.
     ///
     /// A killed process loses no data, but its broker cannot prove that. So when any node has lost power, a
     /// kill counts as much as another power loss.
@@ -69,16 +74,20 @@ impl SimWorld {
         self.nodes[node].corrupt_log(&self.env, id);
     }
 
-    /// Silently damages a client's batch on the disk of `node`, if the fault budget allows it. The replica is
-    /// lost once the batch is read.
+    /// Silently damages a batch of the workload's main topic on the disk of `node`, unless the loss of that
+    /// replica would endanger acknowledged records. The replica is lost once the batch is read. `log` selects
+    /// both the log and the batch.
     pub(super) fn damage_log(&mut self, node: usize, log: usize) {
         if let Some(id) = self.choose_losable_log(node, log, &[MAIN_TOPIC]) {
             self.nodes[node].damage_log(&mut self.env, id, log);
         }
     }
 
-    /// Chooses a log of `node`, from one of `topics`, that the fault budget allows to be lost now. `log`
-    /// selects among the candidates, modulo their number. Returns `None` if no log may be lost.
+    /// Chooses a log of `node`, from one of `topics`, whose loss does not endanger acknowledged records: its
+    /// partition has another broker in the ISR or ELR. `log` selects among the candidates, modulo their number.
+    ///
+    /// Returns `None` if there is no candidate, if `node` is not up, or if `min.insync.replicas` nodes,
+    /// including `node`, would be incomplete.
     fn choose_losable_log(&self, node: usize, log: usize, topics: &[&str]) -> Option<TopicPartition> {
         let others = (0..self.nodes.len()).filter(|other| *other != node);
         let incomplete = others.filter(|other| self.is_incomplete(*other)).count();
@@ -104,8 +113,9 @@ impl SimWorld {
         logs.get(log % logs.len().max(1)).copied()
     }
 
-    /// Kills `node` and replaces its disk with an empty one. Happens at most once per run, and only while all
-    /// other nodes are up to vote and enough of them have complete replicas.
+    /// Kills `node` and replaces its disk with an empty one. Does nothing if the run has already lost a disk,
+    /// if another node is not up to vote, or if `min.insync.replicas` nodes, including `node`, would then lack
+    /// records.
     pub(super) fn lose_disk(&mut self, node: usize) {
         let others = || (0..self.nodes.len()).filter(|other| *other != node);
         let incomplete = others().filter(|other| self.is_incomplete(*other)).count();
@@ -133,8 +143,9 @@ impl SimWorld {
             || self.is_recovering(node, sim_node.losses.crashed_at)
     }
 
-    /// Whether `node` may still lack records after the loss at `lost_at`, because it has not yet proven that it
-    /// is back in sync. Returns `false` if `lost_at` is `None`.
+    /// Whether `node` may still lack records after a data loss at `lost_at`: it is not up or not registered,
+    /// the loss is less than a second old, or one of its replicas is outside the ISR. Returns `false` if
+    /// `lost_at` is `None`.
     pub(super) fn is_recovering(&self, node: usize, lost_at: Option<SimTime>) -> bool {
         let broker = broker_of(node);
         let image = &self.env.ground_truth.image;

@@ -55,12 +55,13 @@ pub enum Fault {
     Pause { node: usize },
     /// Resumes a paused node. Timers that expired during the pause fire late.
     Resume { node: usize },
-    /// Suspends a client until a `ResumeClient`.
+    /// Suspends the client with this zero-based index until a `ResumeClient`.
     PauseClient { client: usize },
     /// Resumes a paused client.
     ResumeClient { client: usize },
-    /// Permanently kills a group member. If the scenario sets `has_random_settings`, it can also kill a producer or
-    /// consumer. Direct driver only.
+    /// Permanently kills the client with this index if it is a classic group member, or a share group member
+    /// other than the last. If the scenario sets `has_random_settings`, it can also kill a producer or
+    /// consumer. Only the direct driver applies this fault.
     KillClient { client: usize },
     /// Disconnects or restores one direction of the link between two nodes.
     Cut {
@@ -105,8 +106,8 @@ pub enum Fault {
         /// The way in which requests to the store fail. `None` ends the outage.
         outage: Option<StoreOutage>,
     },
-    /// Removes one of the partitions' objects from the store, as an accidental deletion would. Direct driver
-    /// only.
+    /// Removes an object of a tiered partition from the object store, as an accidental deletion would. Direct
+    /// driver only.
     TakeObject {
         /// The zero-based index of the object to remove, modulo the number of objects.
         object: usize,
@@ -117,15 +118,15 @@ pub enum Fault {
     /// Direct driver only.
     LowDisk {
         node: usize,
-        /// `true` starts the shortage of disk space, and `false` ends it. Unlike other faults, it persists
-        /// after the run's fault phase unless it is ended explicitly.
+        /// `true` starts the shortage of disk space, and `false` ends it. Unlike other faults, the shortage
+        /// persists after the run's fault phase unless it is ended explicitly.
         is_low: bool,
     },
 }
 
 impl Fault {
-    /// Whether only the direct driver supports this fault. The full-node driver makes logs fail through disk
-    /// faults, and generates its own object store faults.
+    /// Whether only the direct driver, which steps the state machines from one event loop, supports this fault.
+    /// The full-node driver makes logs fail through disk faults, and generates its own object store faults.
     pub const fn needs_direct_driver(&self) -> bool {
         matches!(self, Self::LogError { .. } | Self::CorruptLog { .. } | Self::DamageLog { .. })
             || matches!(self, Self::StoreOutage { .. } | Self::TakeObject { .. } | Self::PutBackObjects)
@@ -174,14 +175,15 @@ pub struct PlannedFault {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum FaultProfile {
-    /// All kinds of faults. Each run randomly disables about half of the kinds.
+    /// Generates all kinds of faults. Each run randomly disables about half of the kinds.
     #[default]
     Mixed,
-    /// Frequent isolations and kills, so that leaders change constantly.
+    /// Generates frequent isolations, one-way disconnections, kills and shutdowns, so that leaders change
+    /// constantly.
     FastElections,
     /// No node fails, but messages and responses are lost, delayed and duplicated.
     LostAnswers,
-    /// Power losses, failed flushes, and crashes between disk operations.
+    /// Generates power losses, failed flushes, slow disks, and crashes between disk operations.
     PowerLoss,
     /// Nodes and clients are paused and later resume with stale state.
     Zombie,
@@ -380,7 +382,8 @@ fn add_log_damage(faults: &mut Vec<PlannedFault>, nodes: usize, end_ms: u64, rng
     }
 }
 
-/// Adds one fault episode: the fault at `start_ms`, and the event that ends it.
+/// Adds one fault episode to `faults`: a fault of the given kind at `start_ms`, and the later events that end
+/// it. `node` is a node id, starting at 1.
 fn add_episode(
     faults: &mut Vec<PlannedFault>,
     kind: FaultKind,

@@ -40,8 +40,8 @@ pub(crate) enum SimMessage {
     BrokerReply(BrokerReply),
     /// A follower's fetch request to its leader.
     ReplicaFetch(ReplicaFetch),
-    /// A leader's reply to a follower's fetch. `parts` holds the batches of each partition in the reply that
-    /// has any.
+    /// A leader's reply to a follower's fetch. `parts` holds one list of record batches for each partition that
+    /// returns records.
     ReplicaFetchReply { reply: ReplicaFetchReply, parts: Vec<Vec<StampedBatch>> },
     /// A request from a partition leader to the share coordinator, which leads `partition` of the share state
     /// topic.
@@ -56,8 +56,8 @@ pub(crate) enum SimMessage {
 }
 
 impl SimMessage {
-    /// Returns a copy of the message if the network may duplicate it. That applies to most messages between
-    /// nodes, but never to a client's connection.
+    /// Returns a copy of the message for the network to deliver twice. Returns `None` for messages that are
+    /// never duplicated: client requests and responses, share state messages and link notifications.
     pub(crate) fn duplicate(&self) -> Option<Self> {
         Some(match self {
             Self::SimRequest { .. } | Self::SimResponse { .. } => return None,
@@ -71,8 +71,8 @@ impl SimMessage {
             Self::ReplicaFetchReply { reply, parts } => {
                 Self::ReplicaFetchReply { reply: reply.clone(), parts: parts.clone() }
             }
-            // A duplicated request for ownership of share state would act as a second owner, so such requests
-            // are never resent.
+            // A duplicated request for ownership of share state would act as a second owner, so the network
+            // never duplicates these messages.
             Self::ShareState { .. } | Self::ShareStateReply { .. } | Self::Link { .. } => return None,
         })
     }
@@ -155,15 +155,16 @@ pub(crate) struct ShareRequest {
     pub(crate) limits: FetchLimits,
 }
 
-/// Identifies the share partition instance that delivered records to a member, for the oracles.
+/// Identifies, for the oracles, the instance of a share partition that delivered records to a member.
 ///
-/// A cell that loses ownership of the group's state is replaced by a cell that may have older state. That
-/// happens if an ownership request arrives long after a newer one.
+/// The leader epoch alone is not enough. A leader replaces an instance that loses ownership of the group's
+/// state at the share coordinator, and the new instance may have older state. That happens if an ownership
+/// request arrives long after a newer one.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SharePartitionOwner {
     pub(crate) leader_epoch: LeaderEpoch,
-    /// The process's incarnation in the upper 32 bits, and the number of the share cell within that process in
-    /// the lower bits.
+    /// Identifies one instance of a share partition on its broker. The upper 32 bits hold the process's
+    /// incarnation, and the lower bits a number that the process assigns to each instance that it opens.
     pub(crate) instance: u64,
 }
 
@@ -213,10 +214,10 @@ pub(crate) enum SimEvent {
     Deliver { from: EndpointId, to: EndpointId, message: SimMessage },
     /// A timer of a node fires. It is ignored unless the node still runs the given process incarnation.
     Node { node: u16, incarnation: u32, timer: NodeTimer },
-    /// A client's timer fires.
+    /// The timer of the client at the endpoint `client` fires. `alarm` is always 0.
     Client { client: u16, alarm: u64 },
-    /// The fault with this index in the run's fault plan is injected. Numbers near `u32::MAX` instead restart a
-    /// node that went down on its own.
+    /// The fault with this index in the run's fault plan is injected. The number `u32::MAX - n` instead
+    /// restarts the node with index `n`, after that node crashed or shut down.
     Fault(u32),
     /// The oracles check the backups in the object store.
     CheckBackups,
@@ -227,7 +228,7 @@ pub(crate) enum SimEvent {
 /// A timer inside a simulated node: a deadline, or the completion of a delayed operation.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum NodeTimer {
-    /// A timer of the cell of one partition.
+    /// A timer of the node's replica of this partition, or of the replica's log or coordinator.
     Cell(TopicPartition, CellTimer),
     /// A deadline of the quorum state machine has expired.
     Quorum,
@@ -236,7 +237,8 @@ pub(crate) enum NodeTimer {
     QuorumFlushed { through: Offset, truncations: u32 },
     /// A quorum vote has been synced to disk.
     VoteStored(VoteRecord),
-    /// A deadline of the broker's lifecycle, or of the controller's broker sessions, has expired.
+    /// A deadline of the broker's registration and heartbeats, or of the controller's broker sessions, has
+    /// expired.
     Broker,
     /// The broker epoch of a registration has been synced to disk.
     RegistrationPersisted(BrokerEpoch),
@@ -246,28 +248,31 @@ pub(crate) enum NodeTimer {
     Session(BrokerId),
     /// The maximum wait time of the consumer fetch with this id has expired.
     Fetch(u64),
-    /// A deadline of the share group's cell for this partition has expired.
+    /// A deadline of the share group's delivery state for this partition, such as an acquisition lock's, has
+    /// expired.
     Share(TopicPartition),
     /// The maximum wait time of the share fetch with this id has expired.
     ShareFetch(u64),
     /// The request to the share coordinator with this correlation id has timed out.
     ShareStateTimeout(u64),
-    /// The background task that prepares this schema registry change has finished, so the change can be
-    /// proposed.
+    /// The background task that prepares the schema registry change with this id has finished, so the change
+    /// can be proposed.
     SchemaProposal(u64),
     /// A timer of the node's tiered storage.
     Tier(TieringTimer),
 }
 
-/// A timer of a partition's cell: a deadline, or the completion of a delayed disk operation.
+/// A timer of one partition's replica, log or coordinator on a node: a deadline, or the completion of a delayed
+/// disk operation.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum CellTimer {
-    /// A deadline of the cell's state machines has expired.
+    /// A deadline of the partition's replica or coordinator has expired.
     Deadline,
     /// A flush of the partition's log has completed. `through` and `truncations` are the log's end offset and
-    /// truncation count when the flush started.
+    /// truncation count when the flush started. `cell_number` identifies the replica instance that started it.
     Flushed { through: Offset, cell_number: u64, truncations: u32 },
-    /// A delayed append has completed.
+    /// A delayed append to the partition's log has completed. It is ignored if the replica instance
+    /// `cell_number` has been replaced since.
     Appended { cell_number: u64 },
     /// A coordinator has finished reading its log.
     Loaded(LogLoadId),

@@ -14,16 +14,19 @@
 //!   minimises a failing scenario.
 //! - `node` starts, crashes and restarts a process on top of the state that its simulated disk persists
 //!   (`log_dir`, `meta_disk`).
-//! - `node::process` is the shell around the machines. It uses `cell` for one partition, `replication` and
-//!   `following` to replicate all partitions, `meta` for the metadata log, and `broker` for registration.
-//!   `fetching` and `sharing` serve consumers. `config` holds the node's settings.
+//! - `node::process` feeds inputs to a node's state machines and carries out their effects. It uses `cell` for
+//!   one partition's replica, log and coordinator, `replication` and `following` to replicate all partitions,
+//!   `meta` for the metadata log, and `broker` for registration. `fetching` and `sharing` serve consumers.
+//!   `config` holds the node's settings.
 //! - `bucket` is the object store of a run with tiered storage, and `node::tiering` is a node's use of that
 //!   store.
 //! - `mirror` is the mirror of a run that has one, together with its source cluster.
-//! - `clients` produce, consume and administer. `oracles` hold the ground truth and check each step.
-//! - `faults` plans the injected faults, and `budget` limits them to what the cluster must survive.
+//! - `clients` produce, consume and administer. `oracles` maintain a model of the cluster, and check each step
+//!   against it.
+//! - `faults` plans the injected faults, and `fault_budget` limits them to those that the cluster must survive.
 //!
-//! The other driver runs full nodes on madsim, with their shell and wire protocol: see [`crate`].
+//! The other driver runs complete brokers on madsim, including their I/O code and the wire protocol: see
+//! [`crate`].
 
 mod bucket;
 mod clients;

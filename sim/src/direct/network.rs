@@ -19,7 +19,7 @@ pub struct NetworkFaults {
     /// The probability, in permille, that a message between nodes is duplicated. The duplicate may arrive much
     /// later.
     pub duplicate_permille: u32,
-    /// The probability, in permille, that a message takes 10 to 1,000 times the normal latency.
+    /// The probability, in permille, that a message takes 10, 100 or 1,000 times the normal latency.
     pub tail_permille: u32,
     /// The probability, in permille, that a response to a client is lost.
     #[serde(rename = "lost_answer_permille")]
@@ -52,7 +52,7 @@ pub(crate) struct SimNetwork {
     /// For each node, the factor by which the latency of its links is multiplied.
     latency_factors: Vec<u32>,
     /// For each link from or to a client, the arrival time of the latest message. Later messages arrive after
-    /// it, which preserves order.
+    /// that time, which preserves their order.
     last_arrival: Vec<SimTime>,
     pub(crate) sent: u64,
     pub(crate) lost: u64,
@@ -141,7 +141,8 @@ impl SimNetwork {
     }
 
     /// Computes a message's latency from the random number `draw`: a base, an exponential part, and
-    /// occasionally a heavy tail. Also returns the unused bits of `draw`.
+    /// occasionally a heavy tail, multiplied by the endpoints' latency factors and capped at `DELAY_MAX`. Also
+    /// returns the unused bits of `draw`.
     fn delay(&mut self, draw: u64, from: EndpointId, to: EndpointId) -> (SimTime, u64) {
         // The number of trailing zeros of a random integer is geometrically distributed, which approximates an
         // exponential distribution.

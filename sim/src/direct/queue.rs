@@ -18,8 +18,8 @@ pub(crate) const SECOND: SimTime = 1_000_000_000;
 /// they are never moved.
 #[derive(Debug)]
 pub(crate) struct EventQueue<E> {
-    /// The heap of keys. Each key packs an event's time, insertion number and slot into one integer, which
-    /// compares without branching.
+    /// A min-heap with one key per event. Each key packs the event's time, its insertion number and its index
+    /// in `slots` into one integer, which compares without branching.
     heap: BinaryHeap<Reverse<u128>>,
     slots: Vec<Option<E>>,
     free: Vec<u32>,

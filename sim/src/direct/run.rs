@@ -53,7 +53,8 @@ const SLOW_PAYERS_RNG_STREAM: u64 = 0x4441_5744_4c45_5253;
 /// Mixed into the seed to give the choice of the share group's offset reset policy a separate random stream.
 const SHARE_RESET_RNG_STREAM: u64 = 0x5348_4152_4500_0000;
 
-/// The number of additional clients in a run with an object store.
+/// The number of additional clients in a run with an object store: a producer and an operator for the tiered
+/// topics.
 const STORE_CLIENTS: usize = 2;
 
 /// Options that control how a run is checked and recorded.
@@ -61,7 +62,7 @@ const STORE_CLIENTS: usize = 2;
 pub struct RunOptions {
     /// Whether the oracles check the run.
     pub is_checking: bool,
-    /// Whether the run's key events are recorded as text.
+    /// Whether the run records its key events as text. Key events are those that may explain a violation.
     pub is_recording: bool,
 }
 
@@ -90,7 +91,8 @@ pub enum RunVerdict {
 pub struct RunResult {
     /// The seed of the run.
     pub seed: u64,
-    /// The hash of all events of the run, with which oracle O42 checks determinism.
+    /// The hash of all events of the run. Oracle O42 compares it to check that the same seed always produces
+    /// the same run.
     pub trace_hash: u64,
     /// Whether the run succeeded, or how it failed.
     pub verdict: RunVerdict,
@@ -100,31 +102,37 @@ pub struct RunResult {
     pub totals: RunTotals,
     /// The simulated duration of the run, in nanoseconds.
     pub simulated_ns: u64,
-    /// The run's key events, one line each. Empty unless the run was recorded.
+    /// The events that may explain a violation, one line of text each. Empty unless `RunOptions::is_recording`
+    /// was set.
     pub key_events: Vec<String>,
     /// The run's scenario with all generated faults written out, so that it can be saved or shrunk.
     pub scenario: Scenario,
-    /// How often each guard accepted and rejected. Empty unless the build has guard switches.
+    /// How often the condition of each guard (named safety check) was true and false. Empty unless the build
+    /// has `cfg(sim)`.
     pub guards: Vec<GuardCount>,
 }
 
-/// The number of times that one guard accepted and rejected during a run.
+/// The number of times that the condition of one guard, a named safety check in production code, was true and
+/// false during a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct GuardCount {
     pub name: &'static str,
-    /// The number of times that the guard's condition was true.
+    /// The number of times that the guard (safety check) found its condition true.
     pub accepts: u64,
-    /// The number of times that the guard's condition was false.
+    /// The number of times that the guard (safety check) found its condition false.
     pub rejects: u64,
 }
 
-/// Whether this build can disable guards and count their evaluations.
+/// Whether this build can disable guards, the named safety checks in production code, and count their
+/// evaluations.
 pub const HAS_SWITCHES: bool = cfg!(sim);
 
-/// Runs a scenario to its end, or until the first violation.
+/// Runs a scenario to its end, or until the first violation or panic. The result reports both of these as its
+/// verdict.
 ///
 /// # Errors
-/// Fails if the scenario removes a guard that does not exist, or that this build cannot disable.
+/// Fails if the scenario disables a guard (named safety check) that does not exist, or that this build cannot
+/// disable.
 pub fn run(scenario: &Scenario, options: RunOptions) -> Result<RunResult, ScenarioError> {
     reset_guards(scenario)?;
     let mut rng = Rng::new(scenario.seed);

@@ -66,8 +66,9 @@ impl ScenarioShrinker {
         self.runs >= self.runs_max || self.error.is_some()
     }
 
-    /// Runs `candidate`, and adopts it as the smallest scenario if the same oracle reports a violation. Returns
-    /// whether it was adopted.
+    /// Runs `candidate`, and adopts it as the smallest failing scenario if the oracle of the original failure
+    /// reports a violation. Returns whether it was adopted. Runs nothing if the candidate is unchanged, the run
+    /// limit is reached, or an error has occurred.
     fn try_candidate(&mut self, candidate: Scenario) -> bool {
         if self.should_stop() || candidate == self.best {
             return false;
@@ -88,7 +89,8 @@ impl ScenarioShrinker {
         }
     }
 
-    /// Shortens the scenario's fault phase as far as possible, dropping the faults that fall after its end.
+    /// Shortens the scenario's fault phase as long as the run still fails, dropping the faults that fall after
+    /// the new end.
     fn shorten(&mut self) {
         let mut step = self.best.seconds / 2;
         while step > 0 {

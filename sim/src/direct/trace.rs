@@ -1,10 +1,11 @@
-//! The trace of a run: a hash of all events (O42), and the key events as text when the run is replayed for a
-//! report.
+//! The trace of a run: a hash of all events, which shows that the same seed produces the same run (O42). When a
+//! run is replayed for a report, the trace also keeps the key events, which may explain a violation, as text.
 
 use super::queue::{SECOND, SimTime};
 use std::fmt::{Display, Write};
 
-/// The hash of a run's events and, if recording is enabled, its key events as lines of text.
+/// The hash of a run's events and, if recording is enabled, a line of text for each event that may explain a
+/// violation.
 #[derive(Debug)]
 pub(crate) struct Trace {
     hash: u64,
@@ -12,8 +13,8 @@ pub(crate) struct Trace {
     lines: Vec<String>,
 }
 
-/// The number of most recent key events that the trace always retains. Older ones may be dropped, because the
-/// end of a run matters most.
+/// The number of most recent lines of text that the trace always retains. Older ones may be dropped, because
+/// the end of a run matters most.
 const LINES_MAX: usize = 20_000;
 
 impl Trace {
@@ -45,7 +46,7 @@ impl Trace {
         self.lines.push(line);
     }
 
-    /// Whether key events are being recorded.
+    /// Whether the trace records events as lines of text, in addition to hashing them.
     pub(crate) const fn is_recording(&self) -> bool {
         self.is_recording
     }

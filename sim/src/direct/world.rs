@@ -17,8 +17,8 @@ use highwater_core::metadata::MetadataImage;
 use highwater_core::quorum::VoterSet;
 use highwater_tier::names::TOPICS_PREFIX;
 
-/// Fault number `RESTART_FAULT_BASE - n` is not in the fault plan: it restarts the node with index `n` after
-/// the node crashed or shut down on its own.
+/// The base of the fault numbers that restart a node. Number `RESTART_FAULT_BASE - n` is not in the fault plan:
+/// it restarts the node with index `n` after that node crashed or shut down cleanly.
 const RESTART_FAULT_BASE: u32 = u32::MAX;
 
 /// The interval at which the oracles check the backups in the object store.
@@ -47,7 +47,8 @@ impl SimWorld {
         Self { env, nodes, clients, plan, mirror: None, deferred_events, paused_clients, is_healed: false }
     }
 
-    /// Starts all nodes, and schedules the clients' first timers and all planned faults.
+    /// Starts all nodes, and schedules the clients' first timers, all planned faults, and the first backup
+    /// check and mirror step if the run has them.
     pub(crate) fn start(&mut self) {
         for node in &mut self.nodes {
             node.start(&mut self.env);
@@ -321,9 +322,10 @@ impl SimWorld {
         }
     }
 
-    /// Kills a client permanently, if its kind allows that. The last member of the share group survives, to
-    /// finish the remaining records. The shared group-member and transaction workloads simulate their own
-    /// client deaths, because both drivers run them.
+    /// Permanently kills the client with this index if it is a classic group member, a share group member or,
+    /// where the fault plan allows it, a producer or consumer. The last member of the share group survives, to
+    /// finish the remaining records. The group-member and transaction workloads simulate their own client
+    /// deaths, because both simulators run them.
     fn kill_client(&mut self, client: usize) {
         let share_members =
             self.clients.iter().filter(|client| matches!(client, SimClient::ShareMember(_))).count();
@@ -344,8 +346,9 @@ impl SimWorld {
         }
     }
 
-    /// Ends all faults: starts and resumes every node, restores all links, clocks and disks, and lets the
-    /// clients wind down.
+    /// Ends the run's fault phase: starts and resumes every node, restarts those with a failed log, restores
+    /// all links, clocks, disks and the object store, and lets the clients wind down. Disks that are low on
+    /// space stay low.
     pub(crate) fn heal(&mut self) {
         self.env.trace.record_key_event(self.env.now, "run", "all faults end");
         self.is_healed = true;
@@ -373,8 +376,8 @@ impl SimWorld {
         }
     }
 
-    /// Handles the hooks that the last step recorded: runs the matching oracles, and takes down nodes that
-    /// crashed or stopped.
+    /// Runs the oracles for the events (`OracleHook`) that were recorded during the last step. Also takes down
+    /// the nodes that crashed or stopped in that step, and schedules their restart.
     fn run_hooks(&mut self) {
         let mut hooks = std::mem::take(&mut self.env.hooks);
         for hook in hooks.drain(..) {
@@ -465,8 +468,10 @@ impl SimWorld {
         }
     }
 
-    /// Checks O39: all replicas of the metadata log agree on the committed records, and a majority of the
-    /// voters have flushed them. Then adopts the node's metadata image as the ground truth, if it is newer.
+    /// Checks O39 after `node` has committed the metadata log up to `through`. If the node is the leader that
+    /// committed the records (`is_first`), a majority of the voters must have flushed them. Then, if the node's
+    /// metadata image is newer than the oracles' image, adopts it and checks its changes to tiered storage and
+    /// partition states.
     fn check_metadata_commit(&mut self, node: usize, through: Offset, is_first: bool) {
         let broker = super::node::step_context::broker_of(node);
         let Some(meta) = self.nodes[node].meta() else { return };
@@ -502,8 +507,10 @@ impl SimWorld {
         }
     }
 
-    /// Checks the partition states that changed in `image`: each committed state is consistent (O9, O38), and
-    /// each leader counts every replica that may be elected (O10).
+    /// Checks the partition states that changed in `image`: the leader, ISR and ELR are consistent with each
+    /// other and with the brokers' fencing (O9, O38), each leader counts the controller's entire ISR as in sync
+    /// (O10), and every electable replica holds all committed records (O7). Also checks each node's broker
+    /// registration.
     fn check_partition_states(&mut self, image: &MetadataImage) {
         if !self.env.ground_truth.is_checking {
             return;
@@ -554,8 +561,9 @@ impl SimWorld {
         self.check_leader_candidates(partition, high_watermark);
     }
 
-    /// Checks O7: every replica that the controller may elect, from the ISR or the ELR, holds all committed
-    /// records.
+    /// Checks O7: every replica that the controller may elect, from the ISR or the ELR, holds all records
+    /// before `high_watermark`. Skips partitions that may lose records, and brokers that are down or not
+    /// registered.
     fn check_leader_candidates(&mut self, partition: TopicPartition, high_watermark: Offset) {
         let Some(partition_truth) = self.env.ground_truth.partition(partition) else { return };
         let Some(state) = partition_truth.state.as_ref().filter(|_| !partition_truth.may_lose_records) else {
@@ -582,7 +590,9 @@ impl SimWorld {
         node.cell(partition).filter(|_| is_counted).map(|cell| cell.log())
     }
 
-    /// Checks O14: when an acks=all request is acknowledged, enough replicas hold the records before `end`.
+    /// Checks O14: when an acks=all request is acknowledged, `min.insync.replicas` replicas, or all if there
+    /// are fewer, hold the records before `end`. Skips partitions that may lose records. A node that is
+    /// recovering from a power loss counts as holding them.
     fn check_ack(&mut self, partition: TopicPartition, end: Offset) {
         // Take the required number from the scenario, because the replica may have misread its settings.
         let copies_min = self.plan.min_isr;

@@ -1,5 +1,5 @@
 //! A simulated consumer, which reads its assigned partitions from the start and checks everything it receives
-//! against the ground truth.
+//! against the oracles' model of the cluster.
 
 use super::context::{ClientContext, REQUEST_TIMEOUT};
 use super::fetch_session::{FetchSession, RequestedPartitions};
@@ -18,10 +18,10 @@ use highwater_core::sorted::SortedMap;
 /// The interval of the consumer's timer.
 const TICK: SimTime = 40 * MILLI;
 
-/// How long a reader stops fetching a partition after an error or a voluntary pause.
+/// How long a simulated consumer stops fetching a partition after an error or a random pause.
 const PAUSE: SimTime = 30 * MILLI;
 
-/// The probability, in permille, that the reader pauses a partition after a successful fetch.
+/// The probability, in permille, that a simulated consumer pauses a partition after a successful fetch.
 const PAUSING_PERMILLE: u32 = 20;
 
 /// The probability, in permille per timer tick and partition, that a rewinding consumer seeks backwards.
@@ -30,13 +30,13 @@ const REWINDING_PERMILLE: u32 = 8;
 /// The consumer's `max.partition.fetch.bytes`.
 const PARTITION_BYTES_MAX: i32 = 8_000;
 
-/// A reader's position in one partition.
+/// A simulated consumer's position in one partition.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct FetchPosition {
     pub(crate) offset: Offset,
     pub(crate) last_epoch: Option<LeaderEpoch>,
-    /// The leader epoch of the last record before the committed offset at which the reader resumed. The reader
-    /// does not fetch from a leader with an older epoch, which cannot know that record (KIP-320).
+    /// The leader epoch of the last record before the committed offset at which the consumer resumed. The
+    /// consumer does not fetch from a leader with an older epoch, which cannot know that record (KIP-320).
     pub(crate) min_leader_epoch: Option<LeaderEpoch>,
     retry_at: SimTime,
 }
@@ -104,7 +104,8 @@ impl PartitionReader {
         }
     }
 
-    /// Handles the response to the fetch request `id`, and sends the next fetches.
+    /// Checks the response to the fetch request `id` against the oracles' model, advances the positions, and
+    /// sends the next fetches. Ignores a response that no fetch session is waiting for.
     pub(crate) fn on_response(
         &mut self,
         env: &mut SimEnv,
@@ -132,8 +133,9 @@ impl PartitionReader {
         self.poll(env, context);
     }
 
-    /// Handles the fetch result of one partition. Ignores the result if the reader's position has changed since
-    /// the request.
+    /// Applies the fetch result of one partition: checks the records and advances the position or, after an
+    /// error, backs off and refreshes the metadata. Ignores the result if the position has changed since the
+    /// request.
     fn on_partition_result(
         &mut self,
         env: &mut SimEnv,
@@ -171,7 +173,8 @@ impl PartitionReader {
         }
     }
 
-    /// Whether the reader has read all committed records of its partitions.
+    /// Whether the position in every assigned partition has reached the high watermark in the oracles' model of
+    /// the cluster.
     pub(crate) fn has_read_all(&self, ground_truth: &GroundTruth) -> bool {
         self.positions.iter().all(|(partition, position)| {
             ground_truth
@@ -205,7 +208,7 @@ impl SimConsumer {
         }
     }
 
-    /// Stops rewinding, so that the consumer only reads forwards from now on.
+    /// Stops the consumer's random backward seeks, so that it only reads forwards from now on.
     pub(crate) const fn wind_down(&mut self) {
         self.should_rewind = false;
     }
@@ -218,7 +221,7 @@ impl SimConsumer {
         &self.reader
     }
 
-    /// Handles a broken connection to `node`. The requests in flight on it will time out.
+    /// Reconnects to `node` after the connection broke. The requests that were in flight on it will time out.
     pub(crate) fn on_disconnect(&mut self, node: EndpointId) {
         self.context.reconnect(node);
     }
@@ -298,8 +301,9 @@ impl SimConsumer {
 }
 
 impl GroundTruth {
-    /// Checks a fetch result against the committed records (O2, O5, O16), and advances `position`. Returns the
-    /// number of records read.
+    /// Checks a fetch result against the committed records, and advances `position`. The consumer must receive
+    /// only committed batches (O2), no high watermark beyond the true one (O5), and skip no record (O16).
+    /// Partitions that may lose records are exempt. Returns the number of records read.
     fn check_fetch(
         &mut self,
         partition: TopicPartition,
@@ -348,8 +352,8 @@ impl GroundTruth {
         records
     }
 
-    /// Checks that an `OffsetOutOfRange` error for `position` is justified (O19), and if so resets the position
-    /// to the log start.
+    /// Checks that an `OffsetOutOfRange` error is justified (O19): `position` is outside the committed log, or
+    /// the partition may lose records. If so, resets the position to the log start.
     fn check_out_of_range(&mut self, partition: TopicPartition, position: &mut FetchPosition) {
         let Some(partition_truth) = self.partition(partition) else { return };
         if position.offset <= partition_truth.high_watermark()
@@ -365,8 +369,9 @@ impl GroundTruth {
         position.last_epoch = None;
     }
 
-    /// Checks a latest offset that a leader returned to a client (O5). It must not exceed the high watermark,
-    /// or be lower than an offset returned in an earlier leader epoch.
+    /// Checks a latest offset that the leader of `epoch` returned to a client (O5). It must not exceed the high
+    /// watermark, or be lower than an offset returned in an earlier leader epoch. Partitions that may lose
+    /// records are exempt.
     fn check_latest_offset(&mut self, partition: TopicPartition, epoch: LeaderEpoch, offset: Offset) {
         let Some(partition_truth) = self.partitions.get_mut(&partition) else { return };
         if offset > partition_truth.high_watermark() && !partition_truth.may_lose_records {

@@ -125,8 +125,9 @@ pub(crate) struct ClientConnections {
 }
 
 impl ClientConnections {
-    /// Returns whether the request with this sequence is delivered, and if so expects the following one. A
-    /// request is delivered if it opens a connection or is the next on the current connection.
+    /// Returns whether the node receives the client's request with this connection and request number, and if
+    /// so expects the following request. The node receives a request that is the next on the current
+    /// connection, or the first on that or a newer connection.
     pub(crate) fn accept(&mut self, client: EndpointId, sequence: RequestSequence) -> bool {
         let next = self.next.entry(client).or_default();
         let is_new = sequence.number == 0 && sequence.connection >= next.connection;

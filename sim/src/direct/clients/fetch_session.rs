@@ -12,7 +12,7 @@ use highwater_core::ids::TopicPartition;
 use highwater_core::sorted::SortedMap;
 use std::time::Duration;
 
-/// The probability, in permille, that a fetch closes the session and runs without one.
+/// The probability, in permille, that a fetch request closes its fetch session (KIP-227) and runs without one.
 const CLOSING_PERMILLE: u32 = 20;
 
 /// The partitions that a client fetches from one broker, each with its fetch parameters.
@@ -82,8 +82,9 @@ impl FetchSession {
         self.in_flight = Some(InFlightFetch { id, sent_at: env.now, requested });
     }
 
-    /// Handles the response to the fetch `id`, whose `session_id` is 0 if there is no session. Returns the
-    /// partitions that the fetch requested, or `None` if this session is not waiting for that response.
+    /// Completes the fetch request `id`: advances the session's epoch, or resets the session if the response's
+    /// `session_id` is 0. Returns the partitions that the fetch requested, or `None` if this session is not
+    /// waiting for that response.
     pub(crate) fn on_response(&mut self, id: u64, session_id: i32) -> Option<RequestedPartitions> {
         let InFlightFetch { requested, .. } = self.in_flight.take_if(|in_flight| in_flight.id == id)?;
         *self = match session_id {

@@ -20,7 +20,8 @@ const METADATA_AGE_MAX: SimTime = 1000 * MILLI;
 /// for the other members.
 const JOIN_EXTRA_TIMEOUT: SimTime = 3000 * MILLI;
 
-/// Extracts the topics of the group-member workload from a metadata image.
+/// Extracts the topics that the group-member workload uses from a metadata image. Returns `None` if the main
+/// topic does not exist yet.
 pub(crate) fn topics_of(image: &MetadataImage) -> Option<WorkloadTopics> {
     WorkloadTopics::new(
         MAIN_TOPIC,
@@ -28,8 +29,8 @@ pub(crate) fn topics_of(image: &MetadataImage) -> Option<WorkloadTopics> {
     )
 }
 
-/// A simulated client that sends the requests of one actor of the group-member workload, and passes the replies
-/// back to the actor.
+/// A simulated client that sends the group and topic requests that one `GroupActor` of the group-member
+/// workload generates, and passes the replies back to it.
 #[derive(Debug)]
 pub(crate) struct GroupWorkloadClient {
     pub(super) context: ClientContext,

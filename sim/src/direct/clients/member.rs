@@ -50,7 +50,8 @@ enum MemberPhase {
         request: u64,
         sent_at: SimTime,
     },
-    /// The member is waiting for the group's committed offsets of its assigned partitions.
+    /// The member is waiting for the OffsetFetch response with the group's committed offsets of its assigned
+    /// partitions.
     FetchingOffsets {
         request: u64,
         sent_at: SimTime,
@@ -66,7 +67,8 @@ struct InFlightCommit {
     sent_at: SimTime,
     id: CommitId,
     offsets: Vec<(i32, i64)>,
-    /// Whether some member already knew a newer generation when the commit was sent.
+    /// Whether some member of the group already knew a newer generation than the offset commit's when the
+    /// commit was sent.
     is_stale: bool,
 }
 
@@ -138,7 +140,7 @@ impl ClassicGroupMember {
         (&self.group, self.generation, &self.assigned)
     }
 
-    /// Handles a broken connection to `node`. The requests in flight on it will time out.
+    /// Reconnects to `node` after the connection broke. The requests that were in flight on it will time out.
     pub(crate) fn on_disconnect(&mut self, node: EndpointId) {
         self.context.reconnect(node);
     }
@@ -187,7 +189,7 @@ impl ClassicGroupMember {
         self.context.refresh_metadata(env);
     }
 
-    /// Records an action of this member as a key event in the trace.
+    /// Records an action of this group member as a line of text in the run's trace.
     fn record_key_event(&self, env: &mut SimEnv, event: std::fmt::Arguments<'_>) {
         let actor = format_args!("client {}", self.context.endpoint);
         env.trace.record_key_event(env.now, actor, format_args!("{} {event}", self.group));
@@ -351,8 +353,8 @@ impl ClassicGroupMember {
         self.rejoin(env);
     }
 
-    /// Returns the leader epoch of the record before `offset` in partition `index` (KIP-320). Returns `None`
-    /// unless the member's position is `offset`.
+    /// Returns the leader epoch of the record before `offset` in partition `index`, to be stored with an offset
+    /// commit (KIP-320). Returns `None` if the member's position is not `offset`, or the epoch is unknown.
     fn epoch_before(&self, index: i32, offset: i64) -> Option<LeaderEpoch> {
         let partition = TopicPartition { topic_id: self.topic_id, partition: PartitionIndex(index) };
         let position =
@@ -375,8 +377,8 @@ impl ClassicGroupMember {
         }
     }
 
-    /// Sometimes commits the offsets of the member's previous generation, which the coordinator must reject
-    /// (OF-01).
+    /// Sometimes commits the offsets of the member's previous generation, to test that the coordinator rejects
+    /// a commit from an old generation (known bug OF-01).
     fn commit_stale_offsets(&mut self, env: &mut SimEnv) {
         if let Some((generation, offsets)) = self.stale_offsets.take()
             && generation < self.generation
@@ -548,7 +550,7 @@ impl ClassicGroupMember {
     }
 
     /// Reacts to the error code of a heartbeat or commit response, by rejoining the group or refreshing the
-    /// metadata.
+    /// metadata. Does nothing unless the member is in the `Stable` phase.
     fn handle_membership_error(&mut self, env: &mut SimEnv, code: ErrorCode) {
         if !matches!(self.phase, MemberPhase::Stable) {
             return;

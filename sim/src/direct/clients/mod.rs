@@ -59,7 +59,7 @@ impl SimClient {
         }
     }
 
-    /// Handles the client's timer: checks timeouts and sends the requests that are due.
+    /// Runs the client's timer action: checks for timeouts, and sends the requests that are due.
     pub(crate) fn on_timer(&mut self, env: &mut SimEnv) {
         match self {
             Self::Producer(client) => client.on_timer(env),
@@ -75,7 +75,7 @@ impl SimClient {
         }
     }
 
-    /// Handles the response to the client's request `id`.
+    /// Passes the response to the request `id` to the client. A killed client ignores it.
     pub(crate) fn on_response(&mut self, env: &mut SimEnv, id: u64, response: SimResponse) {
         match self {
             Self::Producer(client) => client.on_response(env, id, response),
@@ -91,7 +91,8 @@ impl SimClient {
         }
     }
 
-    /// Handles a broken connection to `node`, which loses all requests in flight on that connection.
+    /// Notifies the client that its connection to `node` broke, which loses all requests in flight on it. The
+    /// client reconnects.
     pub(crate) fn on_disconnect(&mut self, env: &mut SimEnv, node: EndpointId) {
         match self {
             Self::Producer(client) => client.on_disconnect(env, node),
@@ -108,7 +109,7 @@ impl SimClient {
     }
 
     /// Notifies the client that the faults have ended, so that it starts no new work and finishes its pending
-    /// work.
+    /// work. The group, registry and transaction workloads learn this from the oracles' state instead.
     pub(crate) const fn wind_down(&mut self) {
         match self {
             Self::Producer(client) => client.stop(),

@@ -23,21 +23,23 @@ const SET_OPERATION: i8 = 0;
 #[derive(Debug)]
 pub(crate) struct ClusterOperator {
     context: ClientContext,
-    /// The remaining setup requests, in reverse order. They must succeed before the operator sends anything
-    /// else.
+    /// The remaining requests that create the run's topics, in reverse order. They must succeed before the
+    /// operator sends anything else.
     setup: Vec<AdminRequest>,
     in_flight: Option<(u64, SimTime)>,
-    /// The most recent request, if it came from `reshaper`, which must be informed of the response.
+    /// The operator's most recent request, if `reconfiguration_planner` chose it. That planner must be informed
+    /// of the response.
     reshaping: Option<AdminRequest>,
     reshaper: ReshapePlanner,
     /// The node that receives the next request, because the operator believes it to be the active controller.
     controller: EndpointId,
     /// The probability, in permille, that a timer tick creates, deletes, grows or reconfigures a scratch topic.
     churn_permille: u32,
-    /// The probability, in permille, that a timer tick starts a leader move.
+    /// The probability, in permille, that a timer tick starts to move a partition's leadership to another
+    /// replica and back.
     leader_moves_permille: u32,
-    /// The remaining requests of a leader move, in reverse order. Each is sent as soon as the previous one
-    /// succeeds.
+    /// The remaining reassignment and election requests that move a partition's leadership away and back, in
+    /// reverse order. Each is sent as soon as the previous one succeeds.
     moves: Vec<AdminRequest>,
     topics_created: u64,
     is_stopping: bool,
@@ -160,17 +162,18 @@ impl ClusterOperator {
         &mut self.context
     }
 
-    /// Stops starting new changes. The operator still completes the changes in progress.
+    /// Stops the operator from starting new changes to the cluster. It still completes the changes in progress.
     pub(crate) const fn stop(&mut self) {
         self.is_stopping = true;
     }
 
-    /// Whether the setup is complete, no request is in flight, and no voter change is half done.
+    /// Whether the operator has created the run's topics, has no request in flight, and has added back any
+    /// quorum voter that it removed.
     pub(crate) fn is_finished(&self) -> bool {
         self.in_flight.is_none() && self.setup.is_empty() && self.reshaper.is_done()
     }
 
-    /// Handles a broken connection to `node`. The requests in flight on it will time out.
+    /// Reconnects to `node` after the connection broke. The requests that were in flight on it will time out.
     pub(crate) fn on_disconnect(&mut self, node: EndpointId) {
         self.context.reconnect(node);
     }
@@ -218,7 +221,7 @@ impl ClusterOperator {
     }
 
     /// Returns the next change of replicas, leaders, partitions or voters, if any. Once the operator is
-    /// stopping, returns only the request that completes a half-done change.
+    /// stopping, returns only the request that adds a removed quorum voter back.
     fn plan_reshaping(&mut self, env: &mut SimEnv) -> Option<AdminRequest> {
         if self.is_stopping {
             return self.reshaper.finish();

@@ -34,7 +34,8 @@ pub(crate) struct ProducerMode {
 struct PendingBatch {
     batch: ValidBatch,
     value: u64,
-    /// The batch's zero-based number among the batches that this producer session created for the partition.
+    /// The batch's zero-based number among the batches that the producer has created for the partition since it
+    /// last reset its producer id and pending batches.
     number: u64,
     /// The in-flight request that carries this batch: its id, send time and destination node. `None` if the
     /// batch waits to be sent.
@@ -45,11 +46,12 @@ struct PendingBatch {
 #[derive(Debug, Default)]
 struct PartitionQueue {
     next_sequence: Sequence,
-    /// The number of batches created for the partition in this producer session.
+    /// The number of batches that the producer has created for the partition since it last reset its producer
+    /// id and pending batches.
     batches_created: u64,
     pending: VecDeque<PendingBatch>,
-    /// The end of the backoff after a failure. No batch is sent before this time, or while requests of the
-    /// partition are still in flight.
+    /// The end of the backoff after a failure, or `None` if there is no backoff. While it is set, no batch is
+    /// sent before this time, or before all in-flight requests of the partition have completed.
     retry_at: Option<SimTime>,
 }
 
@@ -136,7 +138,8 @@ impl SimProducer {
         self.context.set_timer(env, self.pace / 2 + jitter);
     }
 
-    /// Creates a batch for a random partition and tries to send it.
+    /// Creates a batch for a random partition and tries to send it. Creates none if the topic is unknown, or
+    /// the partition's window of unacknowledged batches is full.
     fn create_batch(&mut self, env: &mut SimEnv) {
         let Some(image) = self.context.image() else { return self.context.refresh_metadata(env) };
         let pick = self.context.rng.clone().next_u64();
@@ -225,8 +228,8 @@ impl SimProducer {
         }
     }
 
-    /// Handles a broken connection to `node`, by queueing its in-flight batches for a retry. Each of them may
-    /// or may not have been appended.
+    /// Reconnects to `node` after the connection broke, and queues the batches that were in flight on it for a
+    /// retry. Each of them may or may not have been appended.
     pub(crate) fn on_disconnect(&mut self, env: &mut SimEnv, node: EndpointId) {
         self.context.reconnect(node);
         for queue in self.queues.values_mut() {
@@ -303,8 +306,10 @@ impl SimProducer {
         }
     }
 
-    /// Drops all pending batches and the producer id, because a broker has rejected this producer session.
-    /// Reports a violation of O3 if the rejection was unjustified.
+    /// Drops all pending batches and the producer id, because a broker has rejected the producer's id, epoch or
+    /// sequence number. Reports a violation of O3 (idempotence) if the newest leader rejected the batch, unless
+    /// the partition may have lost records or forgotten the producer, or the producer's first batch is still
+    /// pending.
     fn restart_session(
         &mut self,
         env: &mut SimEnv,
@@ -341,7 +346,8 @@ impl SimProducer {
 }
 
 impl crate::direct::oracles::ground_truth::GroundTruth {
-    /// Checks that a batch that was acknowledged at offset `base` is committed at that offset (O1).
+    /// Checks O1: the batch identified by `value`, which was acknowledged at offset `base`, is committed at
+    /// that offset. Partitions that may lose records are exempt.
     pub(crate) fn check_acked(&mut self, partition: TopicPartition, base: Offset, value: u64) {
         let Some(partition_truth) = self.partition(partition) else { return };
         let result = match partition_truth.committed_at(base) {

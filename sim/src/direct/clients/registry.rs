@@ -8,12 +8,12 @@ use crate::direct::node::schemas::PARTITION;
 use crate::direct::queue::{MILLI, SimTime};
 use crate::shared::schemas::{RegistryActor, RegistryCall, RegistryResponse};
 
-/// The probability, in permille, that a request goes to a random node, which may be a deposed leader, instead
-/// of the known leader.
+/// The probability, in permille, that a schema registry request goes to a random node, which may be a deposed
+/// leader, instead of the known leader of the schemas topic.
 const ANY_NODE_PERMILLE: u32 = 150;
 
-/// A simulated client that sends the calls of one actor of the schema registry workload, and passes the replies
-/// back to the actor.
+/// A simulated client that sends the schema registry calls that one `RegistryActor` of the workload generates,
+/// and passes the responses back to it.
 #[derive(Debug)]
 pub(crate) struct RegistryWorkloadClient {
     pub(super) context: ClientContext,

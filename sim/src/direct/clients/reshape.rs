@@ -16,28 +16,30 @@ use highwater_core::metadata::MetadataImage;
 use highwater_core::sorted::SortedSet;
 use highwater_protocol::messages as wire;
 
-/// The probability, in permille, that a timer tick of the operator produces a reshaping request.
+/// The probability, in permille, that a timer tick of the operator produces a request that changes replicas,
+/// leaders or voters.
 const REQUEST_PERMILLE: u32 = 250;
 
 /// The probability, in permille, that a replica move is a request to cancel a running reassignment instead
 /// (KIP-455).
 const CANCELLED_PERMILLE: u32 = 150;
 
-/// The partition count beyond which no partitions are added to the topic.
+/// The partition count beyond which the operator adds no partitions to the workload's main topic.
 const PARTITIONS_MAX: i32 = 12;
 
-/// Chooses random changes to replicas, leaders, partition counts and voters, and tracks a half-done voter
-/// change.
+/// Chooses the simulated operator's random changes to replicas, leaders, partition counts and quorum voters. It
+/// remembers a removed voter until that voter is added back.
 #[derive(Debug)]
 pub(crate) struct ReshapePlanner {
     kinds: Vec<ReconfigurationKind>,
     /// The probability, in permille, that a timer tick adds a partition to the main topic.
     partitions_permille: u32,
     nodes: usize,
-    /// The node that may currently be removed from the quorum's voters. It must be added back before another
-    /// voter is removed.
+    /// The node whose removal from the quorum's voters was requested, and may have taken effect. It must be
+    /// added back before another voter is removed.
     removed_voter: Option<BrokerId>,
-    /// The nodes that were successfully added back as voters, so that their current disk holds the vote.
+    /// The nodes that were successfully added back as quorum voters, so that the voter set names their current
+    /// disk.
     replaced: SortedSet<BrokerId>,
 }
 
@@ -57,7 +59,8 @@ impl ReshapePlanner {
         self.removed_voter.is_none()
     }
 
-    /// Randomly chooses the next request, or returns `None` to do nothing in this timer tick.
+    /// Randomly chooses the operator's next change of replicas, leaders, partition counts or voters, or returns
+    /// `None` to do nothing in this timer tick.
     pub(crate) fn plan(&mut self, rng: &mut Rng, image: &MetadataImage) -> Option<AdminRequest> {
         if self.partitions_permille > 0 && rng.happens(self.partitions_permille) {
             return add_partition(image);
@@ -81,12 +84,13 @@ impl ReshapePlanner {
         }
     }
 
-    /// Returns the request that adds the removed voter back, or `None` if no voter change is half done.
+    /// Returns the request that adds the removed quorum voter back, or `None` if no voter is waiting for that.
     pub(crate) fn finish(&self) -> Option<AdminRequest> {
         self.removed_voter.map(AdminRequest::AddVoter)
     }
 
-    /// Handles the result of a planned request. A successful `AddVoter` completes the voter change.
+    /// Records the result of a planned request. An `AddVoter` that succeeds or returns `DuplicateVoter`
+    /// completes the voter change. Other results have no effect.
     pub(crate) fn on_response(&mut self, request: &AdminRequest, code: ErrorCode) {
         if matches!(request, AdminRequest::AddVoter(_))
             && matches!(code, ErrorCode::None | ErrorCode::DuplicateVoter)
@@ -112,8 +116,9 @@ impl ReshapePlanner {
         Some(reassign(topic, index, Some(&drawn)))
     }
 
-    /// Returns the next request to replace the voter of a lost disk with the node's new disk: first a removal,
-    /// then an addition (KIP-853).
+    /// Returns the next request that replaces the quorum voter of a lost disk with the node's new disk: first a
+    /// removal, then an addition (KIP-853). Returns `None` if no registered broker has a new disk that still
+    /// needs this.
     fn replace_lost_voter(&mut self, image: &MetadataImage) -> Option<AdminRequest> {
         if let Some(removed_voter) = self.removed_voter {
             return Some(AdminRequest::AddVoter(removed_voter));

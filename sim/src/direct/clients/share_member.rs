@@ -51,7 +51,8 @@ struct InFlightShareRequest {
     id: u64,
     sent: Instant,
     sent_at: SimTime,
-    /// The true leader and epoch of each partition when the request was sent.
+    /// The actual leader and epoch of each partition when the request was sent, according to the oracles' model
+    /// of the cluster.
     leaderships: SortedMap<TopicPartition, LeaderTerm>,
     acknowledged: SortedMap<TopicPartition, Vec<AcquiredRun>>,
 }
@@ -88,7 +89,8 @@ impl ShareGroupMember {
         self.is_winding_down = true;
     }
 
-    /// Handles a broken connection to `node`, which also ends the share session with that node.
+    /// Reconnects to `node` after the connection broke, and drops the share session with that node, including
+    /// its unsent acknowledgements.
     pub(crate) fn on_disconnect(&mut self, node: EndpointId) {
         self.context.reconnect(node);
         self.sessions.remove(&node);
@@ -280,7 +282,8 @@ impl ShareGroupMember {
     }
 
     /// Randomly chooses how to acknowledge a range of acquired records, and queues the acknowledgement for the
-    /// next request.
+    /// next request to `broker`. Occasionally queues none, so that the acquisition lock expires. A member that
+    /// is winding down always accepts.
     fn choose_acknowledgement(
         &mut self,
         broker: EndpointId,

@@ -49,8 +49,8 @@ pub(crate) struct TieringOperator {
     controller: EndpointId,
     /// The probability, in permille, that a timer tick sends a request.
     request_permille: u32,
-    /// The topics whose records this client may delete. The transaction topics are excluded, because their
-    /// clients need every record.
+    /// The topics whose records this client may delete, or whose tiering it may switch off. The transaction
+    /// topics are excluded, because their clients need every record.
     deletable: Vec<&'static str>,
     is_stopping: bool,
 }

@@ -12,8 +12,8 @@ use crate::shared::transactions::{
 };
 use highwater_protocol::ErrorCode;
 
-/// A simulated client that sends the requests of one actor of the transaction workload, and passes the
-/// responses back to the actor.
+/// A simulated client that sends the requests that one `TransactionActor` of the transaction workload
+/// generates, and passes the responses back to it.
 #[derive(Debug)]
 pub(crate) struct TransactionClient {
     context: ClientContext,

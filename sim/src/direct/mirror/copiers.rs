@@ -20,7 +20,7 @@ use highwater_protocol::messages::{FetchResponse, ListOffsetsResponse, MetadataR
 use std::cell::RefCell;
 use std::time::Duration;
 
-/// The maximum time after which a request over a disconnected link fails.
+/// The maximum time after which a request to the source cluster fails while the link to it is disconnected.
 const SOURCE_REQUEST_TIMEOUT: SimTime = 2 * SECOND;
 
 /// The source cluster's response to a copier's [`SourceRequest`], or the error that replaced it.
@@ -43,29 +43,35 @@ enum RequestPhase {
     Inbound(SourceResponse),
 }
 
-/// The mirror copier of one process incarnation, with its in-flight requests.
+/// The `MirrorCopier` of one run of a node's process, which copies records from the source cluster, with its
+/// in-flight requests.
 #[derive(Debug)]
 struct ProcessCopier {
     incarnation: u32,
     copier: MirrorCopier,
-    /// The offset of the metadata image from which the copier's partitions were last assigned.
+    /// The offset of the metadata image from which the partitions to copy were last assigned to the mirror's
+    /// copier.
     assignment_offset: Offset,
-    /// The copier's in-flight requests, each with the time at which it advances to its next phase.
+    /// The in-flight requests to the source cluster, each with the time at which it advances to its next
+    /// `RequestPhase`.
     requests: Vec<(SimTime, RequestPhase)>,
 }
 
-/// The copiers of all nodes, and the state of their common link to the source cluster.
+/// The mirror copiers of all nodes, which copy records from the source cluster, and the state of their common
+/// link to that cluster.
 #[derive(Debug)]
 pub(super) struct NodeCopiers {
     rng: Rng,
     by_node: Vec<Option<ProcessCopier>>,
     /// The time until which the link to the source is disconnected.
     disconnected_until: SimTime,
-    /// The probability, in permille per step, that the link to the source is disconnected.
+    /// The probability, in permille per simulation step, that an outage of the link to the source cluster
+    /// starts.
     disconnect_permille: u32,
 }
 
-/// Adapts the cells of one process to the interface through which the copier accesses the target's logs.
+/// Exposes the partition replicas of one simulated process as `TargetLogs`, the interface through which a
+/// mirror's copier accesses the target's logs.
 struct ProcessLogs<'a>(RefCell<(&'a mut PartitionCells, &'a mut SimEnv)>);
 
 impl TargetLogs for ProcessLogs<'_> {
@@ -142,8 +148,8 @@ impl NodeCopiers {
         }
     }
 
-    /// Collects the copiers' reports, keeping the one with the newest leader epoch for each partition. Randomly
-    /// skips some nodes, to simulate lost reports.
+    /// Collects each node's reports on its copying progress, keeping the one with the newest leader epoch for
+    /// each partition. Skips nodes that are not up, and randomly some others, to simulate lost reports.
     pub(super) fn reports(&mut self, env: &mut SimEnv, nodes: &mut [Node]) -> PartitionReports {
         let mut reports = PartitionReports::new();
         for node in nodes.iter_mut().filter(|node| node.run_state == NodeRunState::Up) {
@@ -168,8 +174,8 @@ impl NodeCopiers {
     }
 }
 
-/// Creates the process's copier if necessary, and assigns it the partitions from the process's current
-/// metadata. Returns `None` if that metadata has no mirror yet.
+/// Creates the process's mirror copier in `slot` if necessary, and assigns it the partitions to copy according
+/// to the process's current metadata. Returns `None` if that metadata has no mirror yet.
 fn update_assignment<'a>(
     slot: &'a mut Option<ProcessCopier>,
     process: &SimProcess,
@@ -195,8 +201,8 @@ fn update_assignment<'a>(
 }
 
 impl ProcessCopier {
-    /// Advances the in-flight requests that are due, passes arrived responses to the copier, and sends the
-    /// copier's new requests.
+    /// Advances the in-flight requests to the source cluster that are due, passes arrived responses to the
+    /// `MirrorCopier`, and sends its new requests.
     fn step(&mut self, process: &mut SimProcess, env: &mut SimEnv, link: &mut SourceLink<'_>) {
         let (time, now) = (env.now, env.clock());
         let logs = ProcessLogs(RefCell::new((&mut process.partitions.cells, env)));
@@ -241,8 +247,8 @@ impl SourceLink<'_> {
         if self.rng.happens(20) { self.rng.below(600 * MILLI) } else { 0 }
     }
 
-    /// Sends a response back over the link. Returns its arrival time, with the response or, if the link is
-    /// disconnected, an error.
+    /// Sends a response from the source cluster back to the target node. Returns the arrival time, with the
+    /// response or, if the link is disconnected, an error.
     fn transmit_response<T>(&mut self, now: SimTime, response: T) -> (SimTime, Result<T, SourceError>) {
         if self.is_disconnected {
             return (

@@ -1,5 +1,5 @@
-//! Simulates a mirror in the direct driver: the production copier and planning code copy from a model of a
-//! source cluster into the nodes' cells.
+//! Simulates a mirror in the direct driver: the production copier and planning code copy a topic from a model
+//! of a source cluster into the simulated nodes, which form the target cluster.
 //!
 //! ```text
 //!  source ◀──requests── copiers ──changes──▶ leaders' cells ◀──batches── writers
@@ -7,8 +7,8 @@
 //! ```
 //!
 //! All components execute one step every few milliseconds. Simulated logs have no offset gaps, so only the
-//! full-node driver covers compaction and `--keep-longer`. It also covers groups and the tasks of
-//! `node/mirror`.
+//! full-node driver covers compaction and `--keep-longer`. That driver also covers consumer groups and the
+//! node's background tasks for mirrors.
 
 mod copiers;
 mod operator;
@@ -38,8 +38,8 @@ pub(crate) const MIRRORED_TOPIC: &str = "copied";
 /// Mixed into the seed to give the mirror a separate random stream.
 const MIRROR_RNG_STREAM: u64 = 0x4d49_5252_4f52_0000;
 
-/// Whether the cell is a replica of the mirrored topic whose first batch predates the run, so that the
-/// producers of the copied records may have expired.
+/// Whether `cell` holds a replica of the mirrored topic whose first batch has a timestamp before the start of
+/// the run, so that the producers of the copied records may have expired.
 pub(crate) fn has_old_records(cell: &SimPartitionCell) -> bool {
     let first = cell.log().batches().next();
     cell.id().topic_id == operator::TARGET_TOPIC_ID
@@ -107,7 +107,8 @@ impl MirrorSimulation {
         env.queue.push(env.now + self.rng.within(MILLI, 20 * MILLI), SimEvent::Mirror);
     }
 
-    /// Handles a leader's acknowledgement of a batch from one of the target's producers.
+    /// Records that the target's leader acknowledged, at `offset`, the batch with `sequence` from the target's
+    /// producer with index `writer`.
     pub(crate) fn on_acknowledged(
         &mut self,
         env: &mut SimEnv,
@@ -118,8 +119,8 @@ impl MirrorSimulation {
         self.writers.on_acknowledged(env, writer, sequence, offset);
     }
 
-    /// Checks that the cutover has completed and the topic has accepted all batches of the target's producers
-    /// (L13), and then audits all replicas.
+    /// Checks L13: the promotion or failover has completed, so that the topic has accepted all batches of the
+    /// target's producers. Then checks the final logs of all replicas (O78 to O81).
     pub(crate) fn check_done(&self, env: &SimEnv, nodes: &[Node]) -> Result<(), OracleFailure> {
         if !self.writers.is_done() {
             let copy = env

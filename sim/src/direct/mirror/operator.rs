@@ -1,5 +1,6 @@
-//! Simulates the mirror's operator and the active controller's work for the mirror. Each plan is based on a
-//! slightly stale observation of the source and the leaders.
+//! Simulates the mirror's operator and the active controller's work for the mirror. The operator alternates
+//! between observing the source cluster and the target's partition leaders, and planning a command from that
+//! slightly stale observation.
 
 use super::source::{SOURCE_CLUSTER_ID, SourceCluster};
 use super::{MIRROR_NAME, MIRRORED_TOPIC};
@@ -29,8 +30,8 @@ pub(super) enum OperatorGoal {
     FailOver,
 }
 
-/// A snapshot of the source's catalog and end offsets and of the leaders' reports, on which the controller
-/// bases its next plan.
+/// A snapshot of the source's topics and end offsets, and of the target leaders' reports on their copying
+/// progress. The controller plans the next mirror command from it.
 #[derive(Debug)]
 struct MirrorObservation {
     catalog: SourceCatalog,
@@ -42,7 +43,8 @@ struct MirrorObservation {
 #[derive(Debug)]
 pub(super) struct MirrorOperator {
     rng: Rng,
-    /// The time of the next observation or, if an observation is pending, of the plan that uses it.
+    /// The time at which the operator next observes the source and the copying progress or, if it holds an
+    /// observation already, plans a command from it.
     due_at: SimTime,
     observation: Option<MirrorObservation>,
     /// The reasons why the last `promote` attempt could not complete, for violation messages.
@@ -71,8 +73,8 @@ impl MirrorOperator {
         self.due_at = env.now + self.rng.below(age_max);
     }
 
-    /// If an observation is pending and its plan is due, plans and submits the next mirror command on a node
-    /// that believes it is the active controller.
+    /// Once the pending `MirrorObservation` is due, consumes it to plan and submit the next mirror command on a
+    /// node that believes it is the active controller. Drops the observation if no such node is up.
     pub(super) fn act_if_due(&mut self, env: &mut SimEnv, nodes: &mut [Node]) {
         let Some(observation) = self.observation.take_if(|_| env.now >= self.due_at) else { return };
         self.due_at = env.now + self.rng.within(10 * MILLI, 200 * MILLI);
@@ -97,7 +99,8 @@ impl MirrorOperator {
         });
     }
 
-    /// Chooses the operator's next command, and returns the command's name and its plan.
+    /// Chooses the operator's next mirror command, and returns the command's name with its planned metadata
+    /// records and notes, or its rejection.
     fn plan(
         &mut self,
         image: &MetadataImage,

@@ -16,8 +16,8 @@ use highwater_mirror::status::{CopyState, PartitionReports, Stop};
 
 #[derive(Debug, Default)]
 pub(super) struct MirrorOracles {
-    /// For each cell number, the cell's latest leader epoch at the last check, and the offset up to which its
-    /// log has been checked.
+    /// For each replica instance, by its `instance_id`: its latest leader epoch at the last check, and the
+    /// offset up to which its log has been checked.
     cursors: SortedMap<u64, (LeaderEpoch, Offset)>,
 }
 
@@ -35,7 +35,9 @@ fn format_violation(node: usize, cell: &SimPartitionCell, reason: &str) -> Strin
 }
 
 impl MirrorOracles {
-    /// Checks the batches that each replica has committed since the previous check (O77, O78).
+    /// Checks that the batches that each replica of the mirrored topic has committed since the previous check
+    /// match the source's (O77). On leaders, occasionally also checks that a `read_committed` consumer would
+    /// see exactly the committed transactions (O78).
     pub(super) fn check_new_commits(&mut self, env: &mut SimEnv, nodes: &[Node], source: &SourceCluster) {
         for (node, cell) in mirrored_cells(&env.ground_truth.image, nodes) {
             let (epoch, end) =
@@ -60,7 +62,8 @@ impl MirrorOracles {
     }
 }
 
-/// Checks L13: each partition that has stopped copying reports a reason that is actually true.
+/// Checks L13: each mirrored partition whose current leader reports that it has stopped copying gives a reason
+/// that is actually true.
 pub(super) fn check_stops(
     env: &mut SimEnv,
     nodes: &[Node],
@@ -90,7 +93,8 @@ pub(super) fn check_stops(
     }
 }
 
-/// Checks O77: each copied batch existed at the source, and has the same predecessor as it had there.
+/// Checks O77 for the copied batches between `from` and `end`: each existed at the source, and has the same
+/// predecessor as it had there, unless the source has deleted that predecessor.
 fn check_copied(
     cell: &SimPartitionCell,
     source: &SourceCluster,
@@ -114,8 +118,9 @@ fn check_copied(
     Ok(())
 }
 
-/// Checks O78: with the last stable offset and the list of aborted transactions, a read-committed consumer sees
-/// exactly the transactional batches that have a commit marker.
+/// Checks O78: with the last stable offset and the list of aborted transactions, a `read_committed` consumer of
+/// this replica sees exactly the transactional batches that have a commit marker. Skips the check while the log
+/// on disk lags behind the replica's state.
 fn check_committed_read(cell: &SimPartitionCell) -> Result<(), String> {
     let (replica, log) = (cell.replica(), cell.log());
     let stable = replica.last_stable_offset();
@@ -144,7 +149,12 @@ fn check_committed_read(cell: &SimPartitionCell) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks the final state of every replica after the target's producers have finished (O78 to O81).
+/// Checks the final state of every replica of the mirrored topic after the target's producers have finished:
+///
+/// - The log holds each batch in `acked`, and no other batch of those producers (O80).
+/// - No transaction is open (O81).
+/// - A `read_committed` consumer sees exactly the committed transactions (O78).
+/// - Unless `is_failover`, the target has every partition and retained batch of the source (O79).
 pub(super) fn audit(
     env: &SimEnv,
     nodes: &[Node],

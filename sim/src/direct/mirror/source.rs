@@ -45,12 +45,13 @@ pub(super) struct SourceLog {
     pub(super) batches: Vec<StampedBatch>,
     leader: BrokerId,
     epoch: LeaderEpoch,
-    /// The time before which a newly elected leader rejects requests for the latest offset (KIP-207).
+    /// The time before which a newly elected leader of the source partition rejects requests for the latest
+    /// offset (KIP-207).
     end_available_at: SimTime,
 }
 
-/// A fetch session at the source: the epoch of its next fetch, and its partitions, each with the log start
-/// offset and high watermark that were last returned.
+/// A fetch session at the source cluster: the epoch of its next fetch, and its partitions, each with the log
+/// start offset and high watermark that were last returned.
 #[derive(Debug, Default)]
 struct SourceFetchSession {
     epoch: i32,
@@ -58,7 +59,8 @@ struct SourceFetchSession {
     topic_id: Uuid,
 }
 
-/// The model of the source cluster.
+/// A model of the cluster from which the mirror copies. It responds to requests as Kafka does, and remembers
+/// every batch that it ever held, for the oracles.
 #[derive(Debug)]
 pub(super) struct SourceCluster {
     rng: Rng,
@@ -75,7 +77,8 @@ pub(super) struct SourceCluster {
     pub(super) predecessors: SortedMap<SourceBatchId, Option<u32>>,
     /// The batches that the source lost in unclean elections, or when its topic was recreated.
     pub(super) lost: SortedSet<SourceBatchId>,
-    /// For each partition, the highest log start offset that it has ever had.
+    /// For each partition of the source, the highest log start offset that it has ever had, even before the
+    /// topic was recreated.
     pub(super) deleted_before: [Offset; PARTITIONS_MAX],
 }
 
@@ -166,7 +169,8 @@ impl SourceCluster {
         }
     }
 
-    /// Executes one step of the source: may append a batch, and occasionally injects a fault.
+    /// Advances the source cluster by one simulation step: may append a batch, and occasionally elects a
+    /// leader, loses or deletes records, drops its fetch sessions, adds a partition or recreates the topic.
     pub(super) fn step(&mut self, env: &mut SimEnv) {
         let index = self.rng.below(self.logs.len() as u64) as usize;
         if self.rng.happens(400) {
@@ -380,8 +384,9 @@ impl SourceCluster {
         Ok(())
     }
 
-    /// Builds the response to the fetch that `start_fetch` registered. Returns `None` if `can_wait` is set and
-    /// no partition has records, an error or a divergence to report.
+    /// Builds the response to the fetch that `start_fetch` registered under `key`. Returns `None`, so that the
+    /// fetch keeps waiting, if `can_wait` is set and no partition has records, an error or a divergence to
+    /// report.
     pub(super) fn finish_fetch(
         &mut self,
         key: (usize, BrokerId),

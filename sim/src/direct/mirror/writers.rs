@@ -12,7 +12,8 @@ use highwater_core::batch::{BatchBuilder, Codec, ValidBatch};
 use highwater_core::ids::{Offset, PartitionIndex, ProducerEpoch, ProducerId, Sequence, TopicPartition};
 use highwater_core::time::Timestamp;
 
-/// The number of batches that each producer writes to each partition.
+/// The number of batches that each producer in the target cluster writes to each partition of the mirrored
+/// topic.
 const BATCHES_PER_WRITER: i32 = 12;
 const SEND_INTERVAL: SimTime = 100 * MILLI;
 
