@@ -10,11 +10,13 @@ use highwater_core::metadata::{Controller, PlanContext, Record};
 use highwater_core::quorum::{QuorumInput, ReplicaKey, Voter, VoterChangeError};
 use std::time::Duration;
 
-/// The time that a new voter has to catch up. It is shorter than the simulated operator's request timeout.
+/// The time that a new voter of the metadata quorum has to catch up with the leader. It is shorter than the
+/// request timeout of the simulated admin client.
 const VOTER_CATCH_UP_TIMEOUT: Duration = Duration::from_millis(1500);
 
-/// Handles an admin request of the simulated operator. Responds with `NotController` unless this node is the
-/// active controller.
+/// Carries out a request of the simulated admin client (the operator), and responds once the resulting metadata
+/// or change of voters is committed or has failed. Responds with `NotController` unless this node is the active
+/// controller.
 pub(crate) fn serve(
     env: &mut SimEnv,
     meta: &mut MetadataReplica,
@@ -52,7 +54,8 @@ fn remove_voter(env: &mut SimEnv, meta: &mut MetadataReplica, operator: ClientRe
     meta.change_voters(env, operator, |token| QuorumInput::RemoveVoter { token, voter });
 }
 
-/// Converts the result of a change of voters to the error code that the operator receives.
+/// Converts the result of a change of the metadata quorum's voters to the error code for the simulated admin
+/// client.
 pub(crate) const fn voter_change_error_code(result: Result<(), VoterChangeError>) -> ErrorCode {
     match result {
         Ok(()) => ErrorCode::None,
@@ -64,7 +67,7 @@ pub(crate) const fn voter_change_error_code(result: Result<(), VoterChangeError>
 }
 
 /// Plans an admin request on the controller. Returns the metadata records to append, and the error code for the
-/// response, which for most requests is that of their first item.
+/// response, which for most requests is that of their first item. Panics on a request to add or remove a voter.
 fn plan(
     controller: &Controller,
     context: PlanContext<'_>,

@@ -33,7 +33,8 @@ pub(crate) struct SimBroker {
     alarm: WakeupTimer,
     session_tracker: BrokerSessionTracker,
     heartbeats: HeartbeatHistory,
-    /// The controller that was last reported to the broker lifecycle.
+    /// The controller that was last reported to `BrokerLifecycle`, the state machine that registers this
+    /// broker, or `None` if no controller is known.
     controller: Option<BrokerId>,
 }
 
@@ -88,8 +89,8 @@ impl SimBroker {
         self.lifecycle.epoch()
     }
 
-    /// Whether the broker's lease is valid, so that no controller can have fenced the broker for missed
-    /// heartbeats and elected other leaders.
+    /// Whether the broker's lease, which successful heartbeats to the controller extend, is still valid. While
+    /// it is, no controller can have fenced the broker for missed heartbeats and elected other leaders.
     pub(crate) fn holds_lease(&self, now: Now) -> bool {
         self.lifecycle.has_lease(now.mono)
     }
@@ -104,7 +105,8 @@ impl SimBroker {
         }
     }
 
-    /// Passes an input to the broker lifecycle. Returns the effects that the rest of the node must carry out.
+    /// Passes an input to `BrokerLifecycle`, the state machine for this broker's registration and heartbeats,
+    /// and sends its requests to the controller. Returns its other effects, which the caller must carry out.
     pub(crate) fn input(&mut self, env: &mut SimEnv, input: LifecycleInput) -> Vec<LifecycleEffect> {
         if let LifecycleInput::Reply(reply) = &input {
             self.heartbeats.record_reply(reply);
@@ -113,8 +115,9 @@ impl SimBroker {
         self.drain_effects(env)
     }
 
-    /// Handles the timer of the broker lifecycle and of the controller's broker sessions; the deadline may have
-    /// moved since the timer was set. Returns the effects that the rest of the node must carry out.
+    /// Runs the due work of the broker's registration, such as heartbeats, and the due tasks of the active
+    /// controller, such as fencing. Returns the effects that the caller must carry out. The timer may fire when
+    /// nothing is due.
     pub(crate) fn handle_timeout(
         &mut self,
         env: &mut SimEnv,
@@ -126,7 +129,8 @@ impl SimBroker {
         self.drain_effects(env)
     }
 
-    /// Sends the lifecycle's requests and re-arms the timers. Returns all other effects of the lifecycle.
+    /// Sends the requests that `BrokerLifecycle` has queued for the controller, and re-arms the timers. Returns
+    /// its other effects, which the caller must carry out.
     fn drain_effects(&mut self, env: &mut SimEnv) -> Vec<LifecycleEffect> {
         let mut effects = Vec::new();
         for effect in self.outbox.drain() {
@@ -210,7 +214,9 @@ impl SimBroker {
         }
     }
 
-    /// Handles a broker's request to the controller. The requester may be this node's own broker.
+    /// Handles a broker's request to the controller: records it if it is a heartbeat, plans the metadata
+    /// records, and replies once they are committed. Replies with `NotController` unless this node is the
+    /// active controller. The requester may be this node's own broker.
     pub(crate) fn handle_request(
         &mut self,
         env: &mut SimEnv,

@@ -1,5 +1,6 @@
-//! A partition replica on a simulated node: the production partition cell on a simulated log, and the clients
-//! that wait on that cell.
+//! A partition replica on a simulated node. `SimPartitionCell` runs the production `PartitionCell`, which holds
+//! the replica's state machine and its coordinators, on a simulated log. It delivers the results to the waiting
+//! clients, and runs the oracles after each step.
 
 use super::fetching::FetchWatcher;
 use super::storage::{PartitionLogIo, SimPartitionStorage};
@@ -28,10 +29,11 @@ use highwater_core::time::Now;
 /// The maximum number of batches that one read of a partition returns to a fetch.
 const FETCH_BATCHES_MAX: usize = 50;
 
-/// The cells of all partition replicas that a node has open.
+/// All partition replicas that a simulated node has open, by partition.
 pub(crate) type PartitionCells = SortedMap<TopicPartition, SimPartitionCell>;
 
-/// A requester that waits at a partition cell, registered under a token.
+/// A requester that waits for a result or for new records from a simulated partition replica. It is registered
+/// under a token.
 #[derive(Debug)]
 pub(crate) enum SimPartitionWaiter {
     /// A producer that waits for the acknowledgement of a batch; `records` is the batch's record count.
@@ -41,30 +43,33 @@ pub(crate) enum SimPartitionWaiter {
     MirrorWriter { writer: usize, sequence: Sequence },
     /// A consumer's fetch or fetch session that waits for the partition to have more to read.
     Fetch { watcher: FetchWatcher, watch_key: (FetchSlot, WatchNumber) },
-    /// The share group, waiting for the partition to have more to read.
+    /// The share group, waiting for the partition to have more to read. `watch` identifies this registration
+    /// when the group is woken.
     ShareGroup { watch: u64 },
     /// The share group, waiting for a read from the object store to complete.
     ShareColdRead,
-    /// An operator that waits for the deletion of the records before the offset `before`.
+    /// The simulated admin client, waiting for the deletion of the records before the offset `before`.
     DeleteRecords { caller: ClientRequestId, before: Offset },
     /// A follower's fetch session that waits for an update of this partition.
     Follower { broker: BrokerId, watch_key: (FetchSlot, WatchNumber) },
 }
 
-/// One replica of a partition on a simulated node: the production cell, its simulated log, and bookkeeping for
-/// the oracles.
+/// One replica of a partition on a simulated node: the production `PartitionCell` with the replica's state
+/// machine and coordinators, a simulated log, and bookkeeping for the oracles.
 #[derive(Debug)]
 pub(crate) struct SimPartitionCell {
     core: cell::PartitionCell<SimPartitionWaiter, SimEnv>,
-    /// Distinguishes this cell from earlier cells of the same partition, which issued the same tokens.
+    /// Distinguishes this open replica from earlier replicas of the same partition on this node, so that their
+    /// timers and waiter tokens, which may have the same values, are ignored.
     pub(crate) instance_id: u64,
     pub(crate) storage: SimPartitionStorage,
-    /// The high watermark that the oracles saw after the cell's previous step.
+    /// The replica's high watermark after its previous step, from which the oracles detect that it has moved.
     pub(crate) seen_high_watermark: Offset,
-    /// The log end offset at the last audit of this cell's coordinators (O24).
+    /// The log end offset at the last consistency check of the coordinators on this partition (O24). The check
+    /// runs again only when the log end changes.
     pub(crate) audited_end: Offset,
-    /// The leader epoch that the oracles saw at their last check, or `None` if the replica was not the leader
-    /// then.
+    /// The replica's leader epoch after its previous step, or `None` if it was not the leader then. A change
+    /// shows that the oracles must be notified of a new leader.
     seen_epoch: Option<LeaderEpoch>,
     /// The replica's tiered-storage state, or `None` if the run has no object store.
     pub(crate) tier: Option<ReplicaTiering>,
@@ -104,7 +109,8 @@ impl SimPartitionCell {
         self.storage.id
     }
 
-    /// Returns the production cell, which holds the replica's and the coordinators' state machines.
+    /// Returns the production `PartitionCell`, which holds the state machines of the replica and its
+    /// coordinators.
     pub(crate) const fn core(&self) -> &cell::PartitionCell<SimPartitionWaiter, SimEnv> {
         &self.core
     }
@@ -159,7 +165,8 @@ impl SimPartitionCell {
         self.run(env);
     }
 
-    /// Handles a client's produce request for one batch.
+    /// Passes one batch of a client's produce request to the replica. The response goes to `caller` when the
+    /// replica replies.
     pub(crate) fn produce(
         &mut self,
         env: &mut SimEnv,
@@ -178,7 +185,8 @@ impl SimPartitionCell {
         self.input(env, ReplicaInput::Produce { token, batch, acks: Acks::All, leader_epoch: None });
     }
 
-    /// Handles an operator's request to delete the oldest `permille` thousandths of the committed records.
+    /// Starts deleting the oldest `permille` thousandths of the committed records, at the request of the
+    /// simulated admin client. On a leader, also records for the oracles that those records may now disappear.
     pub(crate) fn delete_records(&mut self, env: &mut SimEnv, caller: ClientRequestId, permille: i64) {
         let replica = self.replica();
         let before =
@@ -288,7 +296,9 @@ impl SimPartitionCell {
         }
     }
 
-    /// Serves this partition's part of a follower's fetch session.
+    /// Reads this partition for a follower's fetch session, and registers the session's watch for updates if
+    /// the request has one. Reports damaged batches to the replica. Checks that the reply truncates no valid
+    /// records (O7) and contains no damaged batch (O41).
     pub(crate) fn serve_follower(
         &mut self,
         env: &mut SimEnv,
@@ -349,7 +359,8 @@ impl SimPartitionCell {
         token
     }
 
-    /// Runs `step` on the production cell and carries out the resulting effects.
+    /// Runs `step` on the production `PartitionCell` (the replica and its coordinators), and carries out the
+    /// resulting effects.
     pub(super) fn step(
         &mut self,
         env: &mut SimEnv,
@@ -371,7 +382,9 @@ impl SimPartitionCell {
         self.run(env);
     }
 
-    /// Handles an expired timer of the cell, or the completion of a flush, append, coordinator load or scrub.
+    /// Passes a timer event to the replica or its coordinators, and carries out the resulting effects. The
+    /// event is an expired deadline, a completed flush, append or coordinator load, or a background scan for
+    /// damaged batches.
     pub(crate) fn handle_timer(&mut self, env: &mut SimEnv, due: CellTimer) {
         let (now, ageing_time) = (env.clock(), env.ageing_time());
         let mut disk = PartitionLogIo { storage: &mut self.storage, env };
@@ -395,7 +408,8 @@ impl SimPartitionCell {
         self.run(env);
     }
 
-    /// Completes the coordinators' load by replaying the entire log in a single step.
+    /// Loads the state of the coordinators on this partition by replaying the entire log in a single step, and
+    /// notifies the oracles.
     fn finish_coordinator_load(&mut self, env: &mut SimEnv, load_id: LogLoadId) {
         let (now, records, end) = (env.clock(), self.log().records(), self.log().end());
         self.core.coordinators_mut().load(now, load_id, records);
@@ -404,8 +418,8 @@ impl SimPartitionCell {
         env.hooks.push(OracleHook::CoordinatorLoaded { node: env.current_node.node, partition: self.id() });
     }
 
-    /// Carries out the cell's pending effects on the simulated disk, then delivers the results to the waiters
-    /// and the node.
+    /// Carries out the pending effects of the replica and its coordinators on the simulated disk, then delivers
+    /// the results to the waiting requesters and the node.
     fn run(&mut self, env: &mut SimEnv) {
         let (now, mut deliveries) = (env.clock(), CellDeliveries::default());
         self.core.run(now, &mut PartitionLogIo { storage: &mut self.storage, env }, &mut deliveries);
@@ -511,14 +525,14 @@ impl SimPartitionCell {
     }
 }
 
-/// Whether none of the batches is damaged, so that they may be served. Always `true` if the guard
-/// `RecordsChecked` is switched off.
+/// Whether none of the batches is damaged, so that they may be served. Always `true` if the run disables the
+/// safety check `RecordsChecked` to test the oracles.
 fn are_intact(batches: &[StoredBatch]) -> bool {
     guard!(RecordsChecked, batches.iter().all(|stored| !stored.is_damaged))
 }
 
-/// Submits a request to the coordinator in `cell`, and calls `on_reply` with the reply. Rejects the request
-/// with `NotCoordinator` if `cell` is `None`.
+/// Submits a request to the coordinator of type `C` on the partition replica `cell`, and calls `on_reply` with
+/// the reply. Rejects the request with `NotCoordinator` if `cell` is `None`.
 pub(crate) fn coordinate<C: Coordinator>(
     env: &mut SimEnv,
     cell: Option<&mut SimPartitionCell>,

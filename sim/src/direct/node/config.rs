@@ -80,8 +80,8 @@ pub(crate) struct NodeConfig {
     /// The initial voters of the metadata quorum.
     pub(crate) voters: VoterSet,
     pub(crate) settings: ConfigMap,
-    /// The parsed form of `settings`. It stays valid because the direct driver's operator never changes broker
-    /// settings.
+    /// The parsed form of the nodes' static broker settings. It stays valid for the whole run, because this
+    /// simulator never changes broker settings dynamically.
     pub(crate) broker: BrokerConfig,
     pub(crate) session: ReplicaSessionConfig,
     /// Whether a produce request with acks=all is acknowledged only after its records are flushed to disk.

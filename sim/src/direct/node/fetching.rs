@@ -1,5 +1,5 @@
-//! Serves consumers' fetch requests on a simulated node, with the production fetch cells and the simulated
-//! logs.
+//! Serves consumers' fetch requests on a simulated node, by running the production `FetchCell` (one pending
+//! fetch) and `FetchSessionCell` (one fetch session) on the simulated logs.
 
 use super::cell::{PartitionCells, SimPartitionWaiter};
 use super::config::NodeConfig;
@@ -22,8 +22,8 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Identifies a registered watch: the partition, the instance id of the partition's cell, and the watch's token
-/// in that cell.
+/// Identifies a fetch's registration for new records in a partition, so that it can be cancelled: the
+/// partition, the `instance_id` of the open replica, and the token that the replica issued.
 type FetchWatchHandle = (TopicPartition, u64, Token);
 
 /// A shared handle to a consumer's fetch session. Re-entrant access panics here, where it would deadlock on a
@@ -44,7 +44,7 @@ impl SessionLock for SharedFetchSession {
     }
 }
 
-/// The fetch session or fetch to notify when a partition watch fires.
+/// The fetch session or sessionless fetch to notify when a partition that it waits on has more to read.
 #[derive(Clone, Debug)]
 pub(crate) enum FetchWatcher {
     Session(SharedFetchSession),
@@ -52,7 +52,7 @@ pub(crate) enum FetchWatcher {
     Sessionless(u64),
 }
 
-/// A consumer's fetch request that has not been answered yet.
+/// A consumer's fetch request that still awaits its response.
 #[derive(Debug)]
 struct SimPendingFetch {
     caller: ClientRequestId,
@@ -60,8 +60,8 @@ struct SimPendingFetch {
     cell: FetchCell<SharedFetchSession, Vec<StoredBatch>>,
 }
 
-/// Gives the production fetch code access to the node's partition cells and the simulation environment during
-/// one step.
+/// Gives the production fetch code access to the node's partition replicas and the simulation environment
+/// during one step.
 pub(crate) struct SimFetchHost<'a> {
     pub(crate) env: &'a mut SimEnv,
     pub(crate) cells: &'a mut PartitionCells,
@@ -172,7 +172,9 @@ impl ConsumerFetches {
         }
     }
 
-    /// Advances the pending fetch, if any, that waits for the partition watch that has fired.
+    /// Reads again for the pending fetch, if any, that waits on a partition that now has more to read, and
+    /// responds if the fetch has enough data. `watch_key` identifies the partition's registration within
+    /// `watcher`.
     pub(crate) fn handle_watch_fired(
         &mut self,
         logs: &mut SimFetchHost<'_>,
@@ -190,7 +192,9 @@ impl ConsumerFetches {
         logs.env.totals.fetches.filled += u64::from(matches!(bytes, Some(1..)));
     }
 
-    /// Handles the expiry of a pending fetch's deadline.
+    /// Responds to a pending fetch with the data read so far, because a deadline has passed. Does nothing if
+    /// the fetch has completed, or must still wait for its other deadline (the regular one or the object
+    /// store's).
     pub(crate) fn handle_timeout(&mut self, logs: &mut SimFetchHost<'_>, fetch_id: u64) {
         let bytes = self.step(logs, fetch_id, |fetch, logs| fetch.cell.expire(logs.now()));
         logs.env.totals.fetches.expired += u64::from(bytes.is_some());

@@ -14,8 +14,8 @@ use highwater_core::replica::ReplicaInput;
 use highwater_core::sorted::SortedSet;
 use highwater_core::tier::ManifestPointer;
 
-/// The host through which the production code opens, updates and removes a process's replicas to match a
-/// metadata image.
+/// Gives the production code the operations to open, update and remove a simulated process's replicas, so that
+/// they match a metadata image.
 struct SimReplicaHost<'a> {
     process: &'a mut SimProcess,
     env: &'a mut SimEnv,
@@ -42,16 +42,16 @@ impl SimProcess {
         }
     }
 
-    /// Opens every replica that `image` assigns to this node. Called once, when the metadata first contains
-    /// this incarnation.
+    /// Opens every replica that `image` assigns to this node. Called once per process, when the metadata first
+    /// contains the process's broker registration.
     pub(crate) fn open_all_replicas(&mut self, env: &mut SimEnv, image: &MetadataImage) {
         let me = env.current_node.broker();
         let mut host = SimReplicaHost { process: self, env, image };
         image.topics().for_each(|topic| topic.reconcile_replicas(me, &mut host));
     }
 
-    /// Notifies each local leader of its inactive replicas, because a leader proposes only active replicas for
-    /// the ISR.
+    /// Notifies each local partition leader of the replicas that are inactive in `image`, because a leader
+    /// proposes only active replicas for the ISR.
     fn notify_inactive_replicas(&mut self, env: &mut SimEnv, image: &MetadataImage) {
         for (id, cell) in &mut self.partitions.cells {
             if let Some(state) =
@@ -77,8 +77,9 @@ impl SimProcess {
         }
     }
 
-    /// Recreates each corrupt replica with an empty log once its partition no longer relies on that replica, as
-    /// a real node's replica repair does.
+    /// Recreates each corrupt replica with an empty log, as a real node's replica repair does, once the
+    /// metadata shows that it has failed, that it is in neither the ISR nor the ELR, and that another broker
+    /// leads. Removes corrupt replicas that are no longer assigned to this node.
     pub(crate) fn repair_corrupt_replicas(&mut self, env: &mut SimEnv, image: &MetadataImage) {
         let me = env.current_node.broker();
         for id in self.log_dir.corrupt.clone() {
@@ -105,7 +106,7 @@ impl SimProcess {
     }
 
     /// Closes the partition's replica if it has found damaged records, so that another replica takes over. The
-    /// log stays on disk until the partition no longer relies on it.
+    /// log stays on disk, marked as corrupt, until the replica is repaired or removed.
     pub(crate) fn close_damaged_replica(&mut self, env: &mut SimEnv, id: TopicPartition) {
         if !self.partitions.cells.get(&id).is_some_and(|cell| cell.core().is_damaged()) {
             return;

@@ -24,8 +24,8 @@ use std::sync::Arc;
 pub(crate) struct GroupRequestContext {
     /// The metadata image up to which topic deletions have been reported to the group coordinators.
     image: Arc<MetadataImage>,
-    /// The cached environments of consumer groups and streams groups, in that order. They are built on first
-    /// use, and again after the metadata changes.
+    /// The cached metadata image and default group settings for requests of consumer groups and of streams
+    /// groups, in that order. They are built on first use, and again after the metadata changes.
     environments: Option<[Arc<GroupEnvironment>; 2]>,
 }
 

@@ -1,5 +1,6 @@
-//! A simulated node's replica of the metadata log: the production quorum cell on a simulated log, and the
-//! requesters that wait for commits.
+//! A simulated node's replica of the metadata log. Runs the production `QuorumCell`, which holds the Raft state
+//! machine and the controller, on a simulated log, and queues committed metadata and controller replies for the
+//! process.
 
 use super::administration::voter_change_error_code;
 use super::meta_disk::{MetaDisk, MetadataLogIo, read_snapshot, write_snapshot};
@@ -23,8 +24,8 @@ use std::sync::Arc;
 /// The minimum number of metadata records between two snapshots.
 const SNAPSHOT_INTERVAL: i64 = 60;
 
-/// The requester to reply to once the metadata records of a plan are committed, together with the planned
-/// reply.
+/// The requester to reply to once the metadata records that the controller has planned for its request are
+/// committed, together with the planned reply.
 #[derive(Debug)]
 pub(crate) enum CommitWaiter {
     Client(ClientRequestId, ErrorCode),
@@ -32,8 +33,8 @@ pub(crate) enum CommitWaiter {
     NoReply,
 }
 
-/// A requester that is due a reply from the controller. The result is the end offset of the metadata on which
-/// the reply is based, or `NotController` if the plan may not have been committed.
+/// A requester whose reply from the controller can now be sent. The result is the end offset of the metadata on
+/// which the reply is based, or `NotController` if the request's records may not have been committed.
 pub(crate) type ControllerReply = (CommitWaiter, Result<Offset, NotController>);
 
 /// The replica of the metadata log in one incarnation of a node, with its quorum member and controller.
@@ -44,7 +45,8 @@ pub(crate) struct MetadataReplica {
     observer: QuorumObserver,
     alarm: WakeupTimer,
     is_flushing: bool,
-    /// The time at which the most recently requested write of a vote completes.
+    /// The time at which the most recently requested write of a quorum vote to disk completes. The next write
+    /// is scheduled after it, to keep the writes in order.
     vote_stored_at: SimTime,
     /// Newly committed metadata that the node has yet to apply, each entry with the replies to send after
     /// applying it.
@@ -100,7 +102,8 @@ impl MetadataReplica {
         self.quorum().is_active().then(|| plan(self.cell.controller(), context))
     }
 
-    /// Runs `step` on the quorum cell with the simulated disk, handles the step's output and re-arms the timer.
+    /// Runs `step` on the `QuorumCell` (the Raft state machine and the controller) with the simulated disk,
+    /// carries out the step's output and re-arms the timer.
     fn step(
         &mut self,
         env: &mut SimEnv,
@@ -116,19 +119,21 @@ impl MetadataReplica {
         self.alarm.set(env, self.cell.quorum().next_timeout(), NodeTimer::Quorum);
     }
 
-    /// Passes one input to the quorum cell.
+    /// Passes one input to the metadata quorum's state machine, and carries out the resulting effects.
     pub(crate) fn input(&mut self, env: &mut SimEnv, input: QuorumInput) {
         self.step(env, |cell, now, disk| cell.step(now, disk, input));
     }
 
-    /// Handles the quorum's timer. The deadline may have moved since the timer was set.
+    /// Lets the metadata quorum's state machine act on its expired deadlines, such as the election timeout, and
+    /// re-arms its timer. The timer may fire when nothing is due.
     pub(crate) fn handle_timeout(&mut self, env: &mut SimEnv) {
         self.alarm = WakeupTimer::default();
         self.step(env, |cell, now, disk| cell.handle_timeout(now, disk));
     }
 
-    /// Handles the completion of a flush of the metadata log. Ignores the flush if the log was truncated since
-    /// it started, and flushes again if records remain unflushed.
+    /// Marks the metadata log as flushed before `through`, and notifies the quorum. Ignores the flush if the
+    /// log was truncated since it started, as the count `truncations` shows. Flushes again if records remain
+    /// unflushed. Does nothing if the process has crashed.
     pub(crate) fn handle_flushed(&mut self, env: &mut SimEnv, through: Offset, truncations: u32) {
         self.is_flushing = false;
         if !env.try_disk_operation() {
@@ -143,7 +148,7 @@ impl MetadataReplica {
         }
     }
 
-    /// Completes the write of a vote to disk, and notifies the quorum.
+    /// Completes the write of a vote to disk, and notifies the quorum, unless the process has crashed first.
     pub(crate) fn handle_vote_stored(&mut self, env: &mut SimEnv, vote: VoteRecord) {
         if env.try_disk_operation() {
             self.disk.vote = Some(vote);
@@ -151,14 +156,15 @@ impl MetadataReplica {
         }
     }
 
-    /// Appends the records of a plan to the metadata log. `waiter` gets its reply once they are committed, or
-    /// at once if there are no records.
+    /// Appends the records that the controller has planned to the metadata log. `waiter` gets its reply once
+    /// they and all earlier records are committed, even if `records` is empty, or gets `NotController` if this
+    /// node is not the active controller or ceases to be.
     pub(crate) fn submit(&mut self, env: &mut SimEnv, records: Vec<Record>, waiter: CommitWaiter) {
         self.step(env, |cell, now, disk| cell.submit(now, disk, records, waiter));
     }
 
-    /// Submits an operator's change of voters. The operator gets a response once the change is committed or has
-    /// failed.
+    /// Submits the simulated admin client's request to add or remove a quorum voter; `change` builds the
+    /// quorum's input. `operator` gets a response once the change is committed or has failed.
     pub(crate) fn change_voters(
         &mut self,
         env: &mut SimEnv,

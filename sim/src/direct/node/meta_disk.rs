@@ -1,5 +1,5 @@
-//! The metadata log, its snapshots and the vote on a simulated disk, and the `MetadataLog` implementation
-//! through which the quorum cell accesses them.
+//! The metadata log, its snapshots and the quorum vote on a simulated disk, and the `MetadataLog`
+//! implementation through which the production `QuorumCell` accesses them.
 
 use super::config::NodeConfig;
 use super::store::{LogEntry, SimLog, take_within_limit};
@@ -96,15 +96,16 @@ pub(crate) fn write_snapshot(snapshot: &SnapshotToWrite) -> Bytes {
     postcard::to_allocvec(&content).expect("records and voters always serialize").into()
 }
 
-/// Gives the quorum cell access to the simulated metadata disk during one step.
+/// Gives the production `QuorumCell` (the Raft state machine and the controller) access to the simulated
+/// metadata disk during one step.
 pub(crate) struct MetadataLogIo<'a> {
     pub(crate) disk: &'a mut MetaDisk,
     pub(crate) env: &'a mut SimEnv,
 }
 
 impl MetadataLogIo<'_> {
-    /// Accounts for one disk operation. Returns `false` if the process has crashed before the operation, in
-    /// which case nothing may be stored.
+    /// Counts one disk operation towards an injected crash. Returns `false` if the process has crashed before
+    /// the operation, in which case nothing may be stored.
     fn try_operation(&mut self) -> bool {
         self.env.try_disk_operation()
     }

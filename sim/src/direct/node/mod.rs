@@ -1,8 +1,8 @@
 //! A simulated node of the direct driver: a disk, and the broker process that runs on that disk while the node
 //! is up.
 //!
-//! The event loop starts, steps and terminates each [`Node`]. The submodules are the shell around the
-//! production state machines.
+//! The event loop starts, steps and terminates each [`Node`]. The submodules supply the clock, disk and network
+//! to the production state machines, and carry out their effects.
 
 pub(super) mod administration;
 pub(super) mod broker;
@@ -51,7 +51,8 @@ use store::SimLog;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NodeRunState {
     Up,
-    /// The process is suspended, as by a signal or a long garbage collection. Its events wait until it resumes.
+    /// The node's process is suspended, as by a signal or a long garbage collection. Its events wait until it
+    /// resumes.
     Paused,
     Down,
 }
@@ -103,7 +104,7 @@ impl Node {
         self.config.is_durable
     }
 
-    /// Returns the partition cells of the running process, or no cells if the node is down.
+    /// Returns the partition replicas that the node's process has open, or none if the node is down.
     pub(crate) fn cells(&self) -> impl Iterator<Item = &SimPartitionCell> {
         self.process.iter().flat_map(|process| process.partitions.cells.values())
     }
@@ -141,8 +142,9 @@ impl Node {
         epoch.is_some() && image.broker(broker_of(self.index)).map(|registration| registration.epoch) == epoch
     }
 
-    /// Checks the running broker against the newest metadata: its lease must be valid (O48), and if the broker
-    /// is active, its disk must hold its broker epoch (O44).
+    /// Checks the running broker against the newest committed metadata. The broker must not hold a lease at a
+    /// time when a controller may fence it (O48), and an active broker must have persisted its broker epoch
+    /// (O44). Does nothing if the node is down.
     pub(crate) fn check_registration(&self, env: &mut SimEnv) {
         let Some(process) = self.process.as_deref() else { return };
         let id = broker_of(self.index);
@@ -169,8 +171,9 @@ impl Node {
         self.cells().any(is_damaged) || self.disk().1.has_undetected_damage()
     }
 
-    /// Damages a committed batch of a partition's log while the process is running; `selector` chooses the
-    /// batch. The first read of the batch detects the damage, or else a later background scrub does.
+    /// Damages a committed, flushed batch of a partition's log; `selector` chooses the batch. The first read of
+    /// the batch detects the damage, or else a later background scrub does. Does nothing if the replica is not
+    /// open or has no such batch.
     pub(crate) fn damage_log(&mut self, env: &mut SimEnv, id: TopicPartition, selector: usize) {
         let Some(process) = self.process.as_deref_mut() else { return };
         let Some(cell) = process.partitions.cells.get_mut(&id) else { return };
@@ -195,7 +198,8 @@ impl Node {
         self.process.as_deref()?.shares.start_offset(partition)
     }
 
-    /// Starts a new incarnation of the process, which recovers from the node's disk.
+    /// Starts a new process on the node, which recovers from the node's disk, and clears the disk faults that
+    /// were armed for the previous process. Panics unless the node is down.
     pub(crate) fn start(&mut self, env: &mut SimEnv) {
         assert_eq!(self.run_state, NodeRunState::Down, "only a node that is down can start");
         self.incarnation += 1;
@@ -210,7 +214,8 @@ impl Node {
         self.step(env, |_, _| {});
     }
 
-    /// Runs `step` on the process, then runs all follow-up work of that step. Does nothing if the node is down.
+    /// Runs `step` on the node's process, then runs the work that `step` has queued inside the process until
+    /// none remains. Does nothing if the node is down.
     pub(crate) fn step(&mut self, env: &mut SimEnv, step: impl FnOnce(&mut SimProcess, &mut SimEnv)) {
         let Some(process) = self.process.as_deref_mut() else { return };
         let holds_lease = process.broker.holds_lease(env.clock());

@@ -27,8 +27,8 @@ use highwater_core::registration::{LifecycleEffect, LifecycleInput, Registration
 use highwater_core::replica::FetcherInput;
 use highwater_core::sorted::SortedMap;
 
-/// The maximum number of follow-up actions in one step of a node. A step that needs more is reported as a
-/// livelock (L12).
+/// The maximum number of queued follow-up actions that a node runs for one message or timer. A node that needs
+/// more is reported as a livelock (L12).
 const FOLLOW_UPS_MAX: usize = 20_000;
 
 /// The maximum time that the write of a new broker epoch to disk waits for other background jobs.
@@ -44,8 +44,8 @@ pub(crate) struct SimProcess {
     fetches: ConsumerFetches,
     pub(crate) shares: NodeShareState,
     pub(super) groups: GroupRequestContext,
-    /// Schema registry changes whose tasks are still running in simulated time, keyed by the number in their
-    /// timer event.
+    /// Schema registry requests whose proposed change is delayed to simulate the time that computing it takes,
+    /// keyed by the number in their `NodeTimer::SchemaProposal` event.
     pub(super) schema_proposals: SortedMap<u64, PendingSchemaRequest>,
     pub(crate) log_dir: LogDir,
     /// Whether the metadata contains this incarnation's registration. Replicas take roles only after that,
@@ -222,7 +222,7 @@ impl SimProcess {
         }
     }
 
-    /// Runs `step` on the node's share group state, with access to the partition cells and the metadata.
+    /// Runs `step` on the node's share group state, with access to the partition replicas and the metadata.
     fn step_share_group(
         &mut self,
         env: &mut SimEnv,
@@ -232,7 +232,8 @@ impl SimProcess {
         step(&mut self.shares, &mut ShareStepContext { env, cells, image });
     }
 
-    /// Passes an input to the broker lifecycle, and carries out the resulting effects.
+    /// Passes an input to `BrokerLifecycle`, the state machine for this broker's registration and heartbeats,
+    /// and carries out the resulting effects.
     pub(crate) fn broker_input(&mut self, env: &mut SimEnv, input: LifecycleInput) {
         let effects = self.broker.input(env, input);
         self.handle_lifecycle_effects(env, effects);
@@ -274,8 +275,9 @@ impl SimProcess {
         }
     }
 
-    /// Runs the follow-up work of the current step until none remains. Reports a livelock (L12) after
-    /// `FOLLOW_UPS_MAX` actions.
+    /// Runs the work that the current message or timer has queued inside the process, until none remains: local
+    /// tasks, controller replies, committed metadata, fetcher changes and object store reads. Reports a
+    /// livelock (L12) after `FOLLOW_UPS_MAX` actions.
     pub(crate) fn run_until_idle(&mut self, env: &mut SimEnv) {
         for _ in 0..FOLLOW_UPS_MAX {
             if let Some(local) = env.local_tasks.pop_front() {
@@ -316,7 +318,9 @@ impl SimProcess {
         has_changed
     }
 
-    /// Applies committed metadata to the node's replicas, group coordinators and broker lifecycle.
+    /// Applies committed metadata to the node's replicas, group coordinators and broker registration. Replicas
+    /// open only once the metadata contains this process's registration. Reports a violation (O37) if the
+    /// metadata offset decreases.
     fn apply(&mut self, env: &mut SimEnv, CommittedMetadata { image, records }: &CommittedMetadata) {
         env.ground_truth.record_applied_image(env.current_node.broker(), image);
         let (before, next) = (std::mem::replace(&mut self.applied, image.offset()), image.offset());
@@ -341,8 +345,8 @@ impl SimProcess {
         self.broker_input(env, LifecycleInput::Applied(image.offset()));
     }
 
-    /// Sends the planned reply to a requester that waited for the controller, or `NotController` if the plan
-    /// may not have been committed.
+    /// Sends the planned reply to a requester that waited for the controller, or `NotController` if the
+    /// request's records may not have been committed.
     fn send_controller_reply(&mut self, env: &mut SimEnv, (waiter, result): ControllerReply) {
         if !matches!(waiter, CommitWaiter::NoReply) {
             env.ground_truth.check_controller_reply(env.current_node.broker(), result.unwrap_or_default());
@@ -359,7 +363,8 @@ impl SimProcess {
         }
     }
 
-    /// Carries out one follow-up action that a cell's step has queued for the node.
+    /// Carries out one action that a partition replica or coordinator has queued for the rest of the process,
+    /// such as proposing an ISR change or waking a fetch.
     fn handle_follow_up(&mut self, env: &mut SimEnv, local: LocalTask) {
         match local {
             LocalTask::ProposeIsr { partition, proposal } => {

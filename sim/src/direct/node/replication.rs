@@ -27,8 +27,8 @@ use std::sync::Arc;
 /// The batches of one partition in a leader's reply to a follower's fetch.
 type ReplicatedBatches = Vec<StampedBatch>;
 
-/// The partition cells of one incarnation of a node, with a replica fetcher for each leader and a fetch session
-/// for each follower.
+/// The open partition replicas of a simulated process, with a replica fetcher for each remote leader and a
+/// fetch session for each remote follower.
 #[derive(Debug)]
 pub(crate) struct NodePartitions {
     config: Arc<NodeConfig>,
@@ -37,12 +37,13 @@ pub(crate) struct NodePartitions {
     epoch: Option<BrokerEpoch>,
     fetchers: SortedMap<BrokerId, (cell::FetcherCell<ReplicatedBatches>, WakeupTimer)>,
     sessions: SortedMap<BrokerId, (cell::ReplicaSessionCell<ReplicaWatchHandle>, WakeupTimer)>,
-    /// Partition changes that the fetchers have not received yet, by leader. They are batched so that many
-    /// changes cause only one fetch.
+    /// Changes to the set of followed partitions that the replica fetchers have not received yet, by leader.
+    /// They are batched so that many changes cause only one fetch.
     pending_changes: SortedMap<BrokerId, Vec<FetchPartitionChange>>,
 }
 
-/// Identifies the watch of a follower's session: the partition, and the watch's token in that partition's cell.
+/// Identifies a follower session's registration for updates of a partition, so that it can be cancelled: the
+/// partition, and the token that the leader's replica issued.
 type ReplicaWatchHandle = (TopicPartition, Token);
 
 impl NodePartitions {
@@ -57,8 +58,8 @@ impl NodePartitions {
         }
     }
 
-    /// Handles a registration of this broker. The first registration queues all followers for fetching; a later
-    /// one passes the broker epoch to the existing fetchers.
+    /// Records this broker's epoch after it has registered. The first call queues all local follower replicas
+    /// for fetching; a later call passes the epoch to the existing replica fetchers.
     pub(crate) fn handle_registered(&mut self, env: &mut SimEnv, epoch: BrokerEpoch) {
         if self.epoch.replace(epoch).is_none() {
             let position_of =
@@ -75,7 +76,8 @@ impl NodePartitions {
     }
 
     /// Queues a change of a local follower's fetch position or leader. [`Self::apply_follow_changes`] passes it
-    /// to the fetchers.
+    /// to the fetchers. Does nothing before the broker has registered, because the first registration queues
+    /// all followers.
     pub(crate) fn queue_follow_change(&mut self, partition: TopicPartition, change: FollowChange) {
         let Some(epoch) = self.epoch else { return };
         if let Some(previous_leader) = change.previous_leader {
@@ -106,8 +108,8 @@ impl NodePartitions {
         has_changes
     }
 
-    /// Handles the timer of the replica fetcher for `leader`. The deadline may have moved since the timer was
-    /// set.
+    /// Lets the replica fetcher for `leader` act on its expired deadlines, and sends the resulting fetches. The
+    /// timer may fire when nothing is due.
     pub(crate) fn handle_fetcher_timeout(&mut self, env: &mut SimEnv, leader: BrokerId) {
         if let Some((fetcher, alarm)) = self.fetchers.get_mut(&leader) {
             *alarm = WakeupTimer::default();
@@ -155,7 +157,9 @@ impl NodePartitions {
         alarm.set(env, fetcher.fetcher().next_timeout(), NodeTimer::Fetcher(leader));
     }
 
-    /// Handles a follower's fetch request on the leader.
+    /// Starts a follower's fetch in its session on this leader, and replies once there is enough to send. A
+    /// replaced earlier fetch gets an empty reply. A stale fetch is ignored, and one with an unknown or
+    /// oversized session gets `UnknownSession`.
     pub(crate) fn handle_follower_fetch(
         &mut self,
         env: &mut SimEnv,
@@ -192,7 +196,7 @@ impl NodePartitions {
         env.send_to(follower, SimMessage::ReplicaFetchReply { reply, parts });
     }
 
-    /// Serves a follower's fetch session after one of its partition watches has fired.
+    /// Serves a follower's fetch session again after the partition in `slot` has signalled an update.
     pub(crate) fn handle_watch_fired(
         &mut self,
         env: &mut SimEnv,
@@ -205,7 +209,8 @@ impl NodePartitions {
         }
     }
 
-    /// Handles the timer of a follower's fetch session. The deadline may have moved since the timer was set.
+    /// Serves a follower's fetch session when its timer fires, which sends the reply if the fetch's deadline
+    /// has passed. The timer may fire when nothing is due.
     pub(crate) fn handle_session_timeout(&mut self, env: &mut SimEnv, follower: BrokerId) {
         if let Some((_, alarm)) = self.sessions.get_mut(&follower) {
             *alarm = WakeupTimer::default();
@@ -227,7 +232,7 @@ impl NodePartitions {
     }
 }
 
-/// The host through which a follower's fetch session reads this node's partitions.
+/// Gives the production code of a follower's fetch session access to this node's partition replicas.
 struct SimSessionHost<'a> {
     env: &'a mut SimEnv,
     cells: &'a mut PartitionCells,
@@ -239,8 +244,9 @@ impl ReplicaSessionHost for SimSessionHost<'_> {
     type Batches = ReplicatedBatches;
     type Payload = ReplicatedBatches;
 
-    /// Sometimes simulates a preemption before the session's second scan, so that cells can change between the
-    /// two scans as on a multi-threaded node. Returns `false` if the scan is postponed.
+    /// Called before each scan of a follower session's partitions. Sometimes postpones a repeated scan
+    /// (`is_second`) to simulate a preempted thread, so that partitions can change between the scans as on a
+    /// real node. Returns `false` if the scan is postponed.
     fn start_scan(&mut self, is_second: bool) -> bool {
         let pause = if is_second { self.env.draw_preemption() } else { None };
         if let Some(pause) = pause {

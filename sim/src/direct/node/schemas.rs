@@ -1,8 +1,7 @@
 //! The schema registry on a simulated node. Runs the production registry tasks and schema coordinator, in place
 //! of the broker's request handler.
 //!
-//! Only the leader of the schemas topic serves requests. Forwarding and caching are covered by the full-node
-//! driver.
+//! Only the leader of the schemas topic serves requests. The full-node simulator covers forwarding and caching.
 
 use super::cell::coordinate;
 use super::meta::CommitWaiter;
@@ -29,8 +28,8 @@ use std::sync::Arc;
 pub(crate) const PARTITION: TopicPartition =
     TopicPartition { topic_id: SCHEMAS_TOPIC_ID, partition: PartitionIndex(0) };
 
-/// The maximum simulated duration of a registry task. Other changes can overtake the task's proposal during
-/// that time.
+/// The maximum simulated time that the schema registry takes to compute a proposed change. Other changes can
+/// overtake the proposal during that time.
 const TASK_DURATION_MAX: SimTime = 30 * MILLI;
 
 /// A request to the schema registry's REST API that a node is processing.
@@ -38,8 +37,8 @@ const TASK_DURATION_MAX: SimTime = 30 * MILLI;
 pub(crate) struct PendingSchemaRequest {
     caller: ClientRequestId,
     request: Arc<registry::RegistryRequest>,
-    /// The change that the request proposes. `None` until the request's task has run on the registry's current
-    /// state.
+    /// The change to the schema registry that the request proposes. `None` until the request has been evaluated
+    /// against the registry's current state.
     proposal: Option<ChangeProposal>,
 }
 
@@ -110,8 +109,9 @@ impl SimProcess {
         }
     }
 
-    /// Runs the registry task of a request. If the task has already produced a proposal, delays that proposal
-    /// to simulate the task's duration.
+    /// Evaluates a schema registry request against the coordinator's current state, and either responds or
+    /// queues the request again with its proposed change. If the request already has a proposal, schedules its
+    /// submission after a delay that simulates the evaluation time.
     pub(super) fn advance_schema_request(&mut self, env: &mut SimEnv, pending: PendingSchemaRequest) {
         if pending.proposal.is_some() {
             let (number, at) = (env.next_id(), env.now + env.load_delay().min(TASK_DURATION_MAX));
@@ -142,8 +142,8 @@ impl SimProcess {
         });
     }
 
-    /// Submits a delayed proposal to the schema coordinator. If the proposal is stale, the request's task runs
-    /// again.
+    /// Submits the delayed proposal with this `number` to the schema coordinator, and responds to the client.
+    /// If another change has made the proposal stale, the request is evaluated again instead.
     pub(super) fn propose_schema_change(&mut self, env: &mut SimEnv, number: u64) {
         let mut pending = self.schema_proposals.remove(&number).expect("a proposal's timer fires only once");
         let proposal = pending.proposal.take().expect("only requests with a proposal are delayed");

@@ -1,5 +1,5 @@
-//! Serves the share group on the partitions that a simulated node leads. Runs the production share cells, and
-//! routes their requests to the share coordinator.
+//! Serves the share group on the partitions that a simulated node leads. Runs a production `ShareCell`, the
+//! leader's state of one share partition, for each of them, and routes its requests to the share coordinator.
 //!
 //! The group has no dead-letter topic; the full-node driver covers dead letters.
 
@@ -52,14 +52,15 @@ const LATEST: i64 = -1;
 /// settings of every run.
 pub(crate) const LOCK_DURATION: Duration = Duration::from_secs(1);
 
-/// The maximum number of times that share fetches are advanced in one step. Exceeding it indicates a livelock.
+/// The maximum number of attempts to advance share fetches in one pass over the ready queue. More attempts
+/// indicate a livelock, and cause a panic.
 const ADVANCES_MAX: usize = 1_000;
 
 /// How long a node waits for the share coordinator's reply before the request times out.
 const COORDINATOR_TIMEOUT: SimTime = 2_000 * MILLI;
 
-/// Submits a request to the share coordinator in the local partition `cell`, and calls `on_reply` with the
-/// reply.
+/// Submits a request to the share coordinator on the local partition replica `cell`, and calls `on_reply` with
+/// the reply or rejection.
 pub(crate) fn call_share_coordinator(
     env: &mut SimEnv,
     cell: Option<&mut SimPartitionCell>,
@@ -73,7 +74,7 @@ pub(crate) fn call_share_coordinator(
     }
 }
 
-/// The ground truth about the offset at which the run's share group starts in each partition.
+/// The oracles' record of the offset at which the run's share group starts in each partition.
 #[derive(Debug)]
 pub(crate) struct ShareStartOffsets {
     /// The share group's offset reset policy.
@@ -124,14 +125,15 @@ impl ShareStepContext<'_> {
 /// the partition.
 type AckRequester = (u64, TopicPartition);
 
-/// A partition's share cell, with an id that distinguishes it from earlier share cells of that partition.
+/// The leader's state of one share partition (`ShareCell`), with an id that distinguishes it from earlier
+/// instances, so that coordinator replies to those are ignored.
 #[derive(Debug)]
 struct ShareCellInstance {
     instance_id: u64,
     cell: cell::ShareCell<AckRequester, u64>,
 }
 
-/// A share fetch request that has not been answered yet.
+/// A share fetch request that still awaits its response.
 #[derive(Debug)]
 struct SimPendingShareFetch {
     params: Rc<ShareFetchParams>,
@@ -143,12 +145,12 @@ struct SimPendingShareFetch {
 struct InFlightStateRequest {
     partition: TopicPartition,
     instance_id: u64,
-    /// The revision of the state that the request writes, or `None` if the request claims ownership of the
-    /// share partition.
+    /// The revision of the share partition's state that the request writes, or `None` if the request claims
+    /// ownership of the share partition for this leader.
     revision: Option<StateRevision>,
 }
 
-/// The share sessions, share cells and pending share requests of one incarnation of a node.
+/// The share sessions, share partitions and pending share requests of a simulated process.
 #[derive(Debug, Default)]
 pub(crate) struct NodeShareState {
     sessions: ShareSessions,
@@ -157,7 +159,8 @@ pub(crate) struct NodeShareState {
     in_flight: SortedMap<u64, InFlightStateRequest>,
     /// The ids of the pending share fetches that may be able to make progress.
     ready: VecDeque<u64>,
-    /// The last id that was assigned to a fetch, a share cell or a coordinator request.
+    /// The last id that was assigned to a share fetch, a `ShareCellInstance` or a request to the share
+    /// coordinator.
     last_id: u64,
     /// The share group's settings, derived from the broker's settings.
     config: ShareGroupConfig,
@@ -255,13 +258,16 @@ impl NodeShareState {
         }
     }
 
-    /// Handles the expiry of a share fetch's deadline.
+    /// Advances a share fetch whose deadline has passed, so that it can respond with whatever records are
+    /// available.
     pub(crate) fn handle_fetch_timeout(&mut self, context: &mut ShareStepContext<'_>, fetch: u64) {
         self.ready.push_back(fetch);
         self.advance_ready_fetches(context);
     }
 
-    /// Handles the timer of a partition's share cell. The deadline may have moved since the timer was set.
+    /// Runs the due work of a share partition, such as expiring record locks or retrying the request for
+    /// ownership, then checks its stats (O33) and advances the waiting fetches. The timer may fire when nothing
+    /// is due.
     pub(crate) fn handle_timeout(&mut self, context: &mut ShareStepContext<'_>, partition: TopicPartition) {
         let now = context.env.clock();
         if let Some(ShareCellInstance { cell, .. }) = self.cells.get_mut(&partition)
@@ -276,7 +282,8 @@ impl NodeShareState {
         self.advance_ready_fetches(context);
     }
 
-    /// Advances the share fetches that wait on `partition`, after its watch has fired.
+    /// Advances the share fetches that wait on `partition`, which now has more records to read. `watch`
+    /// identifies the registration that fired.
     pub(crate) fn handle_watch_fired(
         &mut self,
         context: &mut ShareStepContext<'_>,
@@ -323,7 +330,8 @@ impl NodeShareState {
     }
 
     /// Reads the batches that a share fetch could acquire from `partition`. The first read in a leader epoch
-    /// opens a share cell, which requests ownership of the group's state.
+    /// opens the share partition, which requests ownership of its state from the share coordinator; reads are
+    /// empty until that is granted. Fails with `NotLeaderOrFollower` unless this node leads the partition.
     fn read_partition(
         &mut self,
         context: &mut ShareStepContext<'_>,
@@ -452,7 +460,8 @@ impl NodeShareState {
         }
     }
 
-    /// Re-arms the timer of a partition's share cell, and runs the cell's pending tasks.
+    /// Re-arms the timer of a share partition, and runs its pending tasks: completing acknowledgements, writing
+    /// state to the share coordinator and waking fetches.
     fn run_tasks(&mut self, context: &mut ShareStepContext<'_>, partition: TopicPartition) {
         let Some(ShareCellInstance { cell, .. }) = self.cells.get_mut(&partition) else { return };
         if let Some(next) = cell.deadline_to_arm() {
@@ -519,8 +528,9 @@ impl NodeShareState {
         context.env.send_to(leader, message);
     }
 
-    /// Handles the share coordinator's reply to a request. `reply` is an error if the coordinator was
-    /// unavailable or the request timed out.
+    /// Passes the share coordinator's reply to the share partition that sent the request, which starts serving,
+    /// retries or closes. `reply` is an error if the coordinator was unavailable or the request timed out.
+    /// Ignores the reply if the request has already completed or the share partition was replaced.
     pub(crate) fn handle_coordinator_reply(
         &mut self,
         context: &mut ShareStepContext<'_>,
@@ -567,7 +577,8 @@ impl NodeShareState {
     }
 }
 
-/// The host through which one share fetch reads partitions and acquires records.
+/// Gives the production code of one share fetch the operations to read partitions and acquire records on a
+/// simulated node.
 struct SimShareFetchHost<'a, 'b> {
     shares: &'a mut NodeShareState,
     context: &'a mut ShareStepContext<'b>,
@@ -652,8 +663,9 @@ impl ShareFetchHost for SimShareFetchHost<'_, '_> {
     }
 }
 
-/// Checks O33: the stats that operators see cover every record that is acquired or waiting for a retry, with
-/// its delivery count and its time.
+/// Checks that a share partition's stats are consistent (O33): the acquired count is right, the delivery counts
+/// cover every record that is acquired or waiting for a retry, and a lock age or retry time is present exactly
+/// if there are such records.
 fn check_share_stats(machine: &SharePartition, now: Now) -> Result<(), String> {
     let stats = machine.stats(now);
     let delivered: usize = stats.deliveries.values().sum();

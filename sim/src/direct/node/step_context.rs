@@ -1,5 +1,5 @@
 //! The context of a node's step: which node is running, and the methods of `SimEnv` with which that node sets
-//! timers, sends messages, responds to clients and records key events.
+//! timers, sends messages, responds to clients and records events in the trace.
 
 use crate::direct::env::SimEnv;
 use crate::direct::message::{ClientRequestId, NodeTimer, SimEvent, SimMessage, SimResponse};
@@ -13,10 +13,11 @@ use std::fmt::Display;
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct CurrentNode {
     pub(crate) node: usize,
-    /// The node's current incarnation. Timers that the step sets fire only in this incarnation.
+    /// The number of the process that runs on the node, which increases with each restart. Timers that the
+    /// process sets are dropped once it has terminated.
     pub(crate) incarnation: u32,
-    /// Whether the broker's lease is valid, so that no controller can have fenced the broker for missed
-    /// heartbeats and elected other leaders.
+    /// Whether the broker's lease, which successful heartbeats to the controller extend, is still valid. While
+    /// it is, no controller can have fenced the broker for missed heartbeats and elected other leaders.
     pub(crate) holds_lease: bool,
 }
 
@@ -36,14 +37,14 @@ pub(crate) const fn node_of(broker: BrokerId) -> usize {
     (broker.0 - 1) as usize
 }
 
-/// The earliest wake-up that is scheduled for a state machine. It prevents redundant timer events; the owner
-/// resets it when the timer fires.
+/// The earliest wake-up that is scheduled for a state machine, which prevents redundant timer events. The code
+/// that handles the timer must reset this value to its default.
 #[derive(Debug, Default)]
 pub(crate) struct WakeupTimer(Option<Instant>);
 
 impl WakeupTimer {
-    /// Schedules `due` for the state machine's `next` deadline, unless a wake-up is already scheduled at or
-    /// before that time.
+    /// Schedules `timer` for a state machine's `next` deadline, unless `next` is `None` or a wake-up is already
+    /// scheduled at or before that time.
     pub(crate) fn set(&mut self, env: &mut SimEnv, next: Option<Instant>, due: NodeTimer) {
         if let Some(next) = next.filter(|next| self.0.is_none_or(|scheduled| *next < scheduled)) {
             self.0 = Some(next);
@@ -53,15 +54,14 @@ impl WakeupTimer {
 }
 
 impl SimEnv {
-    /// Schedules the event `due` for the current node at time `at`. The event is dropped if the node's
-    /// incarnation ends first.
+    /// Schedules `timer` for the current node at time `at`. The event is dropped if the node's process
+    /// terminates first.
     pub(crate) fn schedule(&mut self, at: SimTime, timer: NodeTimer) {
         let CurrentNode { node, incarnation, .. } = self.current_node;
         self.queue.push(at, SimEvent::Node { node: node as u16, incarnation, timer });
     }
 
-    /// Schedules the event `due` for the current node at `deadline`, or as soon as possible if the deadline has
-    /// passed.
+    /// Schedules `timer` for the current node at `deadline`, or as soon as possible if the deadline has passed.
     pub(crate) fn schedule_wakeup(&mut self, deadline: Instant, due: NodeTimer) {
         self.schedule(deadline.as_nanos().max(self.now + 1), due);
     }
@@ -76,7 +76,7 @@ impl SimEnv {
         self.send(self.current_node.node as EndpointId, client, SimMessage::SimResponse { id, body });
     }
 
-    /// Records a key event of the current node in the run's trace.
+    /// Records a notable event of the current node, such as an election or a truncation, in the run's trace.
     pub(crate) fn record_key_event(&mut self, description: impl Display) {
         self.trace.record_key_event(
             self.now,

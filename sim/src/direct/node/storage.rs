@@ -1,4 +1,5 @@
-//! A partition's log on a simulated disk, and the log interface through which the partition's cell accesses it.
+//! A partition's log on a simulated disk, and the `PartitionLog` implementation through which the production
+//! `PartitionCell` accesses it.
 //!
 //! A crash can happen between any two disk operations. After the crash every operation stays pending forever,
 //! so nothing more is stored and no result leaves the node.
@@ -22,15 +23,16 @@ pub(crate) struct SimPartitionStorage {
     /// The number of truncations and resets of the log. It invalidates a flush that started before a
     /// truncation, whose recorded end offset may be too high.
     truncations: u32,
-    /// The instance id of the cell that owns this log. It prevents a late flush of a discarded log from
-    /// counting for the replacement log.
+    /// The `instance_id` of the open replica that owns this log. It prevents a late flush of a discarded log
+    /// from counting for the replacement log.
     cell_instance_id: u64,
     /// Whether a disk operation on this log has failed. Every later append and flush in this incarnation then
     /// fails too (ST-05, KIP-858).
     has_failed: bool,
 }
 
-/// Gives a partition's cell access to its simulated log and disk during one step.
+/// Gives the production `PartitionCell` (a replica and its coordinators) access to its simulated log and disk
+/// during one step.
 #[derive(Debug)]
 pub(crate) struct PartitionLogIo<'a> {
     pub(crate) storage: &'a mut SimPartitionStorage,
@@ -54,13 +56,15 @@ impl SimPartitionStorage {
 }
 
 impl PartitionLogIo<'_> {
-    /// Completes a slow append by writing its batch. Returns the new log end offset on success.
+    /// Completes a slow append by writing its batch. Returns the new log end offset on success, and `Pending`
+    /// if no append was pending or the process has crashed.
     pub(crate) fn complete_pending_append(&mut self) -> LogResult<Offset> {
         self.storage.pending_append.take().map_or(LogResult::Pending, |batch| self.write_batch(batch))
     }
 
-    /// Completes a flush, and returns the offset up to which the log is durable. The result stays pending if
-    /// the process has crashed, or if the log was truncated or replaced since the flush started.
+    /// Completes a flush, and returns the offset up to which the log is durable. Returns `Failed` if a disk
+    /// fault is injected or the log has failed earlier. Returns `Pending` if the process has crashed, or if the
+    /// log was truncated or replaced since the flush started.
     pub(crate) fn complete_flush(
         &mut self,
         through: Offset,
@@ -122,9 +126,10 @@ impl PartitionLogIo<'_> {
         LogResult::Done(self.storage.log.end())
     }
 
-    /// If all records in the log lie before the true log start offset, replaces the log's prefix hash with that
-    /// of the committed records. A leader keeps no epochs for deleted records, so it cannot tell a follower
-    /// that their logs diverge there.
+    /// If the log contains only records that replicas are allowed to have deleted, replaces the hash of its
+    /// contents with the oracles' hash of the committed records. A leader keeps no epochs for deleted records,
+    /// so it cannot report to a follower that their logs diverge there, and the oracles must not count that as
+    /// a violation.
     fn adopt_committed_hash(&mut self) {
         let end = self.storage.log.end();
         let truth = self.env.ground_truth.partitions.get_mut(&self.storage.id);
@@ -135,8 +140,9 @@ impl PartitionLogIo<'_> {
         }
     }
 
-    /// Accounts for a truncation or reset of the log, and records `description` as a key event. Returns `false`
-    /// if the process has crashed before the operation.
+    /// Counts a truncation or reset of the log, which invalidates flushes in flight, and records `description`
+    /// in the trace. Returns `false` if the process has crashed before the operation, which must then be
+    /// skipped.
     fn try_truncation(&mut self, description: std::fmt::Arguments<'_>) -> bool {
         self.env.record_key_event(description);
         let is_done = self.env.try_disk_operation();

@@ -44,8 +44,8 @@ impl StorableBatch for LogBatch {
     }
 }
 
-/// A batch in a simulated log, with its prefix hash and damage flag. All replicas share the bytes of its
-/// records.
+/// A batch in a simulated log, with the hash of the log up to that batch and a damage flag. All replicas share
+/// the bytes of its records.
 #[derive(Clone, Debug)]
 pub(crate) struct LogEntry<B> {
     pub(crate) batch: B,
@@ -70,7 +70,8 @@ impl<B: StorableBatch> LogEntry<B> {
     }
 }
 
-/// Returns the leading batches of `entries` that fit within `limit`, and their total size in bytes.
+/// Returns the first batches of `entries` that fit within `limit`, and their total size in bytes. With
+/// `limit.at_least_one_batch`, an oversized first batch is included.
 pub(crate) fn take_within_limit<B: StorableBatch>(
     limit: ReadLimit,
     entries: Vec<LogEntry<B>>,
@@ -79,7 +80,8 @@ pub(crate) fn take_within_limit<B: StorableBatch>(
     (entries.into_iter().take(count).map(|stored| stored.batch).collect(), bytes)
 }
 
-/// Returns the number of leading batches of `entries` that fit within `limit`, and their total size in bytes.
+/// Returns how many batches at the front of `entries` fit within `limit`, and their total size in bytes. With
+/// `limit.at_least_one_batch`, an oversized first batch is included.
 pub(crate) fn count_within_limit<B: StorableBatch>(
     limit: ReadLimit,
     entries: &[LogEntry<B>],
@@ -105,7 +107,8 @@ impl SimLog<StampedBatch> {
         producers
     }
 
-    /// Decodes all records in the log, which must be the log of a coordinator.
+    /// Decodes all records in the log, which must be the log of a coordinator. Panics if a batch does not
+    /// decode.
     pub(crate) fn records(&self) -> Vec<CoordinatorLogEntry> {
         let read = |stored: &StoredBatch| {
             decode_log_entries(&batch_bytes(&stored.batch), stored.header().base_offset)
@@ -132,7 +135,7 @@ pub(crate) fn value_of(batch: &StampedBatch) -> u64 {
     bytes.map_or(0, u64::from_be_bytes)
 }
 
-/// The prefix hash of a log to which nothing was ever appended.
+/// The initial value of a log's prefix hash, the running hash over its batches.
 pub(crate) const EMPTY_LOG_HASH: u64 = 0xcbf2_9ce4_8422_2325;
 
 /// Computes the prefix hash of a log up to and including the batch with `header`, given the hash of the log
@@ -152,7 +155,8 @@ pub(crate) fn prefix_hash(before: u64, header: &BatchHeader) -> u64 {
 pub(crate) struct SimLog<B> {
     start: Offset,
     batches: VecDeque<LogEntry<B>>,
-    /// The prefix hash of the log before its first retained batch.
+    /// The running hash of all batches that were deleted from the start of the log, from which the hash of the
+    /// first retained batch continues.
     hash_before_first: u64,
     /// The base offset of the first retained batch, or the end offset if the log is empty.
     base: Offset,
@@ -204,7 +208,8 @@ impl<B: StorableBatch> SimLog<B> {
         self.batches.iter()
     }
 
-    /// Appends a batch at the end of the log, and returns the new prefix hash.
+    /// Appends a batch at the end of the log, and returns the hash of the log up to and including it. Panics if
+    /// the batch does not start at the log end, or if its leader epoch is older than the latest.
     pub(crate) fn append(&mut self, batch: B) -> u64 {
         let header = *batch.header();
         assert_eq!(header.base_offset, self.end(), "appended batches must be contiguous");
@@ -256,8 +261,8 @@ impl<B: StorableBatch> SimLog<B> {
         self.segments.truncate(self.end(), self.batches.iter().map(LogEntry::header));
     }
 
-    /// Empties the log and restarts it at offset `at`. `hash_before_first` is the prefix hash of the committed
-    /// records before `at`, if that is known.
+    /// Empties the log and restarts it at offset `at`. `hash_before_first` is the running hash of the committed
+    /// batches before `at`, or `None` if that is unknown.
     pub(crate) fn reset(&mut self, at: Offset, hash_before_first: Option<u64>) {
         let hash_before_first = hash_before_first.unwrap_or_default();
         let segments = SegmentSummaries::new(at, self.segments.bytes_max);
@@ -273,13 +278,14 @@ impl<B: StorableBatch> SimLog<B> {
         };
     }
 
-    /// Overwrites the prefix hash at the end of the log, from which the hashes of later appends continue.
+    /// Overwrites the running hash at the end of the log, from which the hashes of later appends continue.
     pub(crate) fn set_end_hash(&mut self, prefix_hash: u64) {
         *self.batches.back_mut().map_or(&mut self.hash_before_first, |last| &mut last.prefix_hash) =
             prefix_hash;
     }
 
-    /// Advances the log start offset, and drops the batches that lie entirely before it.
+    /// Advances the log start offset to `to`, if that is higher, and drops the batches that end at or before
+    /// it.
     pub(crate) fn advance_start(&mut self, to: Offset) {
         self.start = self.start.max(to);
         while self.batches.front().is_some_and(|first| first.next_offset() <= self.start) {
@@ -315,8 +321,8 @@ impl<B: StorableBatch> SimLog<B> {
         self.flushed = self.end();
     }
 
-    /// Returns the index of the first batch that contains or follows `offset`. Checks the tail first, because
-    /// most callers ask for an offset near the log end.
+    /// Returns the index of the first batch that contains or follows `offset`, or the number of batches if
+    /// there is none. Checks the tail first, because most lookups are near the log end.
     pub(crate) fn position(&self, offset: Offset) -> usize {
         for back in 0..3 {
             let Some(before) = self.batches.len().checked_sub(back + 1) else { break };

@@ -65,8 +65,9 @@ pub(super) fn serve(
     }
 }
 
-/// Handles a transactional client's request in the cell that is responsible for it. Returns `None`, without
-/// responding, if this node cannot serve the request.
+/// Carries out a transactional client's request on `cell`, the local replica of the partition or coordinator
+/// that is responsible for it. Returns `None`, without responding, if a named topic does not exist, or if the
+/// request fetches offsets and the broker's lease has expired.
 fn serve_in_cell(
     env: &mut SimEnv,
     cell: &mut SimPartitionCell,

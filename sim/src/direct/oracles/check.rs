@@ -1,5 +1,5 @@
 //! Oracles for a single partition replica. They check the replica's state against its log, the metadata and the
-//! ground truth.
+//! oracles' model of the cluster.
 
 use super::ground_truth::GroundTruth;
 use super::promises;
@@ -12,9 +12,9 @@ use highwater_core::ids::{BrokerId, Offset, TopicPartition};
 use highwater_core::metadata::{BrokerState, MetadataImage, PartitionState};
 use highwater_core::replica::{FetchOutcome, LeaderEpochIndex, ReplicaRole};
 
-/// Checks a partition cell after each of its steps. A replica may fail only if its disk has failed or its log
-/// is damaged (O45), and a follower may report only records that its disk holds (O44). Also reports the
-/// progress of a leader's high watermark to the ground truth.
+/// Checks a partition replica after each of its steps. Its coordinators must be consistent (O24), it may fail
+/// only if its disk has failed or its log is damaged (O45), and as a follower it may report only records that
+/// its disk holds (O44). Also records the progress of a leader's high watermark for the oracles.
 pub(crate) fn after_step(env: &mut SimEnv, cell: &mut SimPartitionCell) {
     if !env.ground_truth.is_checking {
         return;
@@ -46,7 +46,8 @@ pub(crate) fn after_step(env: &mut SimEnv, cell: &mut SimPartitionCell) {
     }
 }
 
-/// Returns each partition whose state in `image` is not yet recorded in the ground truth, with that new state.
+/// Returns each tracked partition whose partition epoch in `image` differs from the one that the oracles have
+/// recorded, or that has no recorded state, together with its state in `image`.
 pub(crate) fn changed_states(
     truth: &GroundTruth,
     image: &MetadataImage,
@@ -95,7 +96,7 @@ pub(crate) fn partition_state_is_valid(
     Ok(())
 }
 
-/// Checks O10: a leader in the current epoch includes in its maximal ISR every member of the controller's ISR,
+/// Checks that a leader in the current epoch counts every member of the controller's ISR as in sync (O10),
 /// because the controller may elect any of them.
 pub(crate) fn leader_counts_full_isr(cell: &SimPartitionCell, state: &PartitionState) -> Result<(), String> {
     let ReplicaRole::Leader(leader) = cell.replica().role() else { return Ok(()) };
@@ -127,8 +128,8 @@ pub(crate) fn truncation_is_justified(
     Ok(())
 }
 
-/// Checks O3 when a broker rejects a batch as out of sequence: the broker must not be fenced or shutting down,
-/// because its successor may have the batches that it lacks.
+/// Checks that a broker that rejects a batch as out of sequence is not fenced or shutting down, because the
+/// next leader may have the batches that it lacks. A wrong rejection could lead to duplicate records (O3).
 pub(crate) fn may_reject_sequences(image: &MetadataImage, broker: BrokerId) -> Result<(), String> {
     match image.broker(broker).filter(|registration| !registration.is_active()) {
         Some(registration) => Err(format!(
@@ -156,8 +157,8 @@ pub(crate) fn epochs_match_scan(cell: &SimPartitionCell) -> Result<(), String> {
     Err(format!("the epoch index is {derived:?}, but a scan of the log gives {scanned:?}"))
 }
 
-/// Checks O15: the replica's producer state matches a scan of its log. `image` is the newest committed
-/// metadata.
+/// Checks O15: the replica's producer state matches a scan of its log. Skips the check if the log no longer
+/// starts at offset 0 or an append is in flight. `image` is the newest committed metadata.
 pub(crate) fn producers_match_scan(cell: &SimPartitionCell, image: &MetadataImage) -> Result<(), String> {
     let is_complete = cell.log().start().0 == 0 && cell.replica().log_end() == cell.log().end();
     if !is_complete || cell.replica().producers_snapshot().is_none() {
@@ -171,8 +172,9 @@ pub(crate) fn producers_match_scan(cell: &SimPartitionCell, image: &MetadataImag
         cell.log().batches().for_each(|stored| model.observe(stored.header(), stored.batch.content));
         model.compare(producers, Offset::ZERO, is_promoted)?;
     }
-    // The model does not cover transactions. For those, the state must at least match what a restart would
-    // rebuild. A promoted leader forgets the producers of a mirror's source before its log shows the promotion.
+    // `ProducerModel` does not cover transactions. For those, the state must at least match the state that a
+    // restart would rebuild. When a mirrored topic becomes writable (promotion), its leader drops the source
+    // cluster's producers before its log records the promotion.
     let is_just_promoted =
         is_promoted && producers.is_promoted() && !scanned.is_promoted() && producers.is_empty();
     let may_forget = is_just_promoted || has_old_records(cell);
@@ -187,8 +189,8 @@ pub(crate) fn producers_match_scan(cell: &SimPartitionCell, image: &MetadataImag
     ))
 }
 
-/// Checks O24: the state of the cell's coordinators matches a replay of their log, provided that both are at
-/// the same end offset.
+/// Checks O24: the state of the coordinators on this replica is consistent, and matches a replay of their log
+/// if both are at the same end offset.
 pub(crate) fn coordinators_match_log(cell: &SimPartitionCell) -> Result<(), String> {
     let coordinators = cell.core().coordinators();
     coordinators.audit()?;
@@ -196,7 +198,8 @@ pub(crate) fn coordinators_match_log(cell: &SimPartitionCell) -> Result<(), Stri
 }
 
 /// Checks O24 after a failover: the group coordinator's state matches a replay of all committed records.
-/// Applies only once the coordinator's log ends at the true high watermark.
+/// Applies only if the coordinator is loaded and settled, and its log holds exactly the records that any leader
+/// has committed.
 pub(crate) fn coordinator_matches_committed(
     cell: &SimPartitionCell,
     truth: &GroundTruth,

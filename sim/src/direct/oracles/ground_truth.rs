@@ -1,5 +1,5 @@
-//! The ground truth of a run, recorded outside the nodes: which batches were committed, which broker led in
-//! each epoch, and which responses clients received.
+//! The oracles' model of the cluster, recorded outside the nodes: which batches were committed, which broker
+//! led in each epoch, and which responses clients received.
 //!
 //! A partition's history holds all batches below its true high watermark, which is the highest that any leader
 //! has reached. Each step appends and checks only the newly committed batches, so no check scans a complete
@@ -45,7 +45,8 @@ pub struct Violation {
     pub description: String,
 }
 
-/// The offset range, prefix hash and identifying value of a committed batch.
+/// A committed batch as the oracles record it: its offset range, the hash of the log up to and including it,
+/// and the number that identifies it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CommittedBatchSummary {
     pub(crate) base: Offset,
@@ -56,17 +57,18 @@ pub(crate) struct CommittedBatchSummary {
     pub(crate) value: u64,
 }
 
-/// The ground truth about one partition: its committed batches, its leaders and its log start offset.
+/// The oracles' model of one partition: its committed batches, its leaders and its log start offset.
 #[derive(Debug)]
 pub(crate) struct PartitionGroundTruth {
     pub(crate) name: String,
     summaries: Vec<CommittedBatchSummary>,
-    /// The headers and content types of the committed batches, parallel to `summaries`. Empty for the metadata
-    /// log.
+    /// The headers and content types of the partition's committed batches, in offset order. Empty for the
+    /// metadata log.
     batches: Vec<CommittedBatch>,
     committed_hash: u64,
     high_watermark: Offset,
-    /// The prefix hash of every batch that any replica has appended, by leader epoch and base offset (O6).
+    /// For every batch that any replica has appended, the hash of that replica's log up to and including the
+    /// batch, by leader epoch and base offset. All replicas must have the same hash (O6).
     appended_hashes: SortedMap<(LeaderEpoch, Offset), u64>,
     leaders: SortedMap<LeaderEpoch, BrokerId>,
     sequences: SortedMap<(ProducerId, ProducerEpoch), Sequence>,
@@ -75,17 +77,20 @@ pub(crate) struct PartitionGroundTruth {
     /// The group coordinator state that a replay of the committed batches gives. `None` unless the partition
     /// belongs to `__consumer_offsets`.
     durable: Option<Box<GroupDurable>>,
-    /// The protocol that the group which migrates between protocols had in `durable` at the last check (O56).
+    /// The group protocol that the committed records showed at the last check for the test group that migrates
+    /// between protocols, or `None` if they showed none yet. A change triggers the check that members keep
+    /// their epochs and partitions (O56).
     logged_protocol: Option<PersistedProtocol>,
     /// The offset before which replicas are allowed to have deleted records.
     pub(crate) log_start: Offset,
     /// The offset before which a deletion of records has been acknowledged.
     pub(crate) deleted_before: Offset,
-    /// The prefix hash at the end offset of each chunk in the object store. Empty unless the partition is
-    /// tiered.
+    /// The hash of the log up to the end of each uploaded object (chunk) in the object store, by the chunk's
+    /// end offset. Empty unless the partition is tiered.
     pub(crate) chunk_hashes: SortedMap<Offset, u64>,
-    /// Whether a replica has reset its log to an offset whose prefix hash is unknown, so that hashes can no
-    /// longer be compared. Happens only with `may_lose_records`.
+    /// Whether a replica has reset its log to an offset for which the hash of the earlier batches is unknown,
+    /// so that log hashes can no longer be compared. Happens only in a partition that may lose acknowledged
+    /// records.
     pub(crate) has_unknown_history: bool,
     /// Whether the partition may lose acknowledged records to a power loss or an unclean election, because one
     /// copy suffices for an acknowledgement.
@@ -95,8 +100,8 @@ pub(crate) struct PartitionGroundTruth {
     pub(crate) reported_latest_offsets: SortedMap<LeaderEpoch, Offset>,
 }
 
-/// The simulator's own record of a run, against which the oracles check nodes and clients. Also holds the run's
-/// first violation.
+/// The oracles' model of the cluster: the simulator's own record of a run, against which they check nodes and
+/// clients. Also holds the run's first violation.
 #[derive(Debug, Default)]
 pub(crate) struct GroundTruth {
     /// Whether the oracles are enabled. If not, violations are ignored.
@@ -167,7 +172,7 @@ impl GroundTruth {
             .map_or_else(|| format!("{partition:?}"), |partition_truth| partition_truth.name.clone())
     }
 
-    /// Returns the tracked partitions of the topic with this name, each with its ground truth.
+    /// Returns the tracked partitions of the topic with this name, each with the oracles' model of it.
     pub(crate) fn partitions_of(
         &self,
         topic: &str,
@@ -289,7 +294,7 @@ impl GroundTruth {
     }
 
     /// Records that `broker` has become a partition's leader. Checks that the epoch has only one leader (O8),
-    /// and that the newest leader has all committed records (O7).
+    /// and that the newest leader has all committed records (O7) unless the partition may lose records.
     pub(crate) fn record_leader(
         &mut self,
         partition: TopicPartition,
@@ -343,8 +348,8 @@ impl GroundTruth {
         }
     }
 
-    /// Checks O56 if the committed records of `partition` show that a group has changed its protocol since the
-    /// last call.
+    /// If the committed records of `partition` show that a group has changed its protocol since the last call,
+    /// checks that the coordinator has preserved each member's epoch and partitions (O56).
     pub(crate) fn check_protocol_change(&mut self, partition: TopicPartition, now: Instant) {
         let Some(partition_truth) = self.partitions.get_mut(&partition) else { return };
         let Some(durable) = partition_truth.durable.as_deref() else { return };
@@ -371,7 +376,8 @@ impl GroundTruth {
         }
     }
 
-    /// Returns the true high watermark of the metadata log.
+    /// Returns the highest offset up to which any node has committed the metadata log, or 0 before the first
+    /// commit.
     pub(crate) fn metadata_high_watermark(&self) -> Offset {
         self.partition(METADATA).map_or(Offset::ZERO, PartitionGroundTruth::high_watermark)
     }
@@ -427,7 +433,7 @@ impl PartitionGroundTruth {
         self.high_watermark
     }
 
-    /// Returns the prefix hash of all committed batches.
+    /// Returns the running hash over all committed batches of the partition.
     pub(crate) const fn committed_hash(&self) -> u64 {
         self.committed_hash
     }
@@ -443,13 +449,15 @@ impl PartitionGroundTruth {
         crate::shared::tier::ChunkHistory { batches: &self.batches, is_compacted: false }
     }
 
-    /// Returns the prefix hash after the batch with `header`, or `None` if no replica has appended that batch.
+    /// Returns the hash of the log up to and including the batch with `header`, or `None` if no replica has
+    /// appended that batch.
     pub(crate) fn appended_hash(&self, header: &BatchHeader) -> Option<u64> {
         self.appended_hashes.get(&(header.leader_epoch, header.base_offset)).copied()
     }
 
-    /// Returns the prefix hash for a log that is reset to start at offset `at`. If the partition may lose
-    /// records, the hash comes from the object store's chunks, and a missing hash sets `has_unknown_history`.
+    /// Returns the hash of the batches before `at`, for a log that is reset to start there, or `None` if it is
+    /// unknown. If the partition may lose records and `at` is not 0, the hash comes from the uploaded chunks,
+    /// and a missing hash sets `has_unknown_history`.
     pub(crate) fn prefix_hash_for_reset(&mut self, at: Offset) -> Option<u64> {
         if !self.may_lose_records || at == Offset::ZERO {
             return self.prefix_hash_at(at);
@@ -467,9 +475,10 @@ impl PartitionGroundTruth {
         newest.last().is_some_and(|oldest| oldest.header.base_offset < self.log_start)
     }
 
-    /// Whether all batches of a producer's epoch were deleted. Only then may a replica treat the producer as
-    /// new, and accept any sequence number (KIP-360). While one batch remains, a replica accepts only the
-    /// successor of the newest batch.
+    /// Whether the producer has committed batches in `epoch`, and even the newest starts before the offset up
+    /// to which records may be deleted. Only then may a replica treat the producer as new, and accept any
+    /// sequence number (KIP-360). While one batch remains, a replica accepts only the successor of the newest
+    /// batch.
     fn are_all_batches_deleted(&self, producer: ProducerId, epoch: ProducerEpoch) -> bool {
         let headers = self.batches.iter().rev().map(|batch| &batch.header);
         let mut records = headers.filter(|header| !header.attributes.is_control());
@@ -483,8 +492,8 @@ impl PartitionGroundTruth {
         self.summaries.get(index).filter(|entry| entry.base == base)
     }
 
-    /// Returns the prefix hash of the committed batches before `end`, or `None` if `end` is not a boundary of a
-    /// committed batch.
+    /// Returns the running hash of the committed batches before `end`, or `None` if `end` is not a boundary of
+    /// a committed batch.
     pub(crate) fn prefix_hash_at(&self, end: Offset) -> Option<u64> {
         if end == self.high_watermark {
             return Some(self.committed_hash);
@@ -496,8 +505,8 @@ impl PartitionGroundTruth {
         self.summaries.get(index).filter(|entry| entry.next == end).map(|entry| entry.prefix_hash)
     }
 
-    /// Checks that `log` holds all committed records before `to`, which must be the end offset of a committed
-    /// batch.
+    /// Checks that `log` holds all committed records before `to`. If no committed batch ends at `to`, or the
+    /// log starts after it, checks only that the log reaches `to`.
     pub(crate) fn check_log_prefix<B: StorableBatch>(
         &self,
         log: &SimLog<B>,
@@ -519,7 +528,8 @@ impl PartitionGroundTruth {
     }
 
     /// Extends the committed history with the batches of a leader's log up to `to`. `on_batch` checks each new
-    /// batch first, and returns its identifying value.
+    /// batch first, and returns the number that identifies it. Fails if the log differs from the earlier
+    /// history (O1), or if no batch ends at `to` (O5).
     fn extend<B: StorableBatch>(
         &mut self,
         log: &SimLog<B>,
@@ -546,7 +556,7 @@ impl PartitionGroundTruth {
         if self.high_watermark == to {
             return Ok(());
         }
-        Err(("O5", format!("its high watermark {to} lies beyond its log or inside a batch")))
+        Err(("O5", format!("its high watermark {to} is beyond its log or inside a batch")))
     }
 
     /// Checks and records a newly committed batch of a partition, and replays it if the partition has a group
@@ -559,8 +569,9 @@ impl PartitionGroundTruth {
         Ok(0)
     }
 
-    /// Checks O3 and O4: the sequence numbers of a producer's epoch are committed in order, without gaps or
-    /// duplicates.
+    /// Checks that the sequence numbers of a producer's epoch are committed in order, without gaps or
+    /// duplicates (O3, O4). Any sequence is valid for the epoch's first batch, and after all its batches were
+    /// deleted. Ignores control batches and batches without a sequence.
     fn check_sequence(&mut self, header: &BatchHeader) -> Result<(), String> {
         if header.base_sequence.0 < 0 || header.attributes.is_control() {
             return Ok(());

@@ -1,4 +1,5 @@
-//! Oracles for consumer groups (O20, O22). Clients record their assignments, offset commits and offset fetches
+//! Oracles for consumer groups: a committed offset behaves like a single register (O20), and a partition has
+//! one owner in each generation (O22). Clients record their assignments, offset commits and offset fetches
 //! here, and each record is checked against the earlier ones.
 
 use highwater_core::sorted::{SortedMap, SortedSet};
@@ -18,7 +19,7 @@ pub(crate) struct CommitId {
 /// A model of a group's committed offset for one partition, as a register that all clients share (O20).
 #[derive(Debug, Default)]
 struct OffsetRegister {
-    /// The id and the offset of the latest acknowledged commit.
+    /// The id and the offset of the latest acknowledged offset commit, or `None` if none was acknowledged.
     acked: Option<(CommitId, i64)>,
     /// The offsets of the commits after the acknowledged one whose outcome is unknown. Any of them may have
     /// taken effect.
@@ -42,7 +43,9 @@ struct PendingOffsetFetch {
     allowed: Vec<(i32, Option<i64>, SortedSet<i64>)>,
 }
 
-/// Tracks the assignments and offset commits of all consumer groups in a run, to check O20 and O22.
+/// Tracks the assignments and offset commits of all consumer groups in a run. Checks that fetched offsets agree
+/// with the commits (O20), and that a partition has one owner in each generation and no former owner commits
+/// (O22).
 #[derive(Debug, Default)]
 pub(crate) struct ConsumerGroupOracle {
     groups: SortedMap<String, GroupHistory>,
@@ -58,8 +61,8 @@ impl ConsumerGroupOracle {
         self.groups.get_mut(group).expect("the group exists or was just inserted")
     }
 
-    /// Returns the newest generation in which a member of `group` received an assignment, or -1 if the group is
-    /// unknown.
+    /// Returns the newest generation in which a member of `group` received an assignment. Returns 0 if the
+    /// group is known but has had no assignment, and -1 if it is unknown.
     pub(crate) fn newest_generation(&self, group: &str) -> i32 {
         self.groups.get(group).map_or(-1, |history| history.newest_generation)
     }
@@ -98,7 +101,8 @@ impl ConsumerGroupOracle {
         CommitId { generation, number: self.commits }
     }
 
-    /// Records that an offset commit was sent. From now on an offset fetch may return its offsets.
+    /// Records that an offset commit was sent. From now on an offset fetch may return its offsets, except in
+    /// partitions where a commit of a later generation is already acknowledged.
     pub(crate) fn record_commit_sent(&mut self, group: &str, id: CommitId, offsets: &[(i32, i64)]) {
         for (partition, offset) in offsets {
             let register = self.group(group).registers.entry(*partition).or_default();

@@ -18,7 +18,8 @@ use highwater_core::share::BacklogOffsets;
 /// them, little backlog would remain at the end of a run.
 const EXTRA_RECORDS: i64 = 100;
 
-/// Checks the lag of every consumer group and share group whose coordinator is loaded (O47).
+/// Checks that the reported lag of every consumer group and share group whose coordinator is loaded equals the
+/// number of records that its members would still receive (O47).
 pub(crate) fn check_all_groups(world: &SimWorld) -> Result<(), String> {
     for cell in world.nodes.iter().flat_map(|node| node.cells()) {
         let coordinators = cell.core().coordinators();
@@ -28,7 +29,7 @@ pub(crate) fn check_all_groups(world: &SimWorld) -> Result<(), String> {
                 check_lag(world, group, partition(world, *index), |leader| {
                     let backlog = BacklogOffsets::starting_at(Offset(committed.offset));
                     let (start, end) = readable_range(leader);
-                    // A new leader may start with a high watermark that lies inside a batch.
+                    // A new leader may start with a high watermark inside a batch.
                     leader.log().prefix_hash_at(end)?;
                     Some((
                         backlog.count_within(start, end),
@@ -65,8 +66,9 @@ pub(crate) fn check_all_groups(world: &SimWorld) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks a group's lag in one partition. Given the leader's cell, `lag` returns the reported lag and the
-/// number of records that a reader would receive, or `None` if they cannot be compared yet, as on a new leader.
+/// Checks that a group's reported lag in one partition equals the number of records that a reader would
+/// receive. `lag` computes both from the leader's replica, or returns `None` if they cannot be compared yet, as
+/// on a new leader. Passes if the partition has no leader.
 fn check_lag(
     world: &SimWorld,
     group: &str,

@@ -81,7 +81,8 @@ impl FailureCounts {
     }
 }
 
-/// Checks all liveness properties, and returns the first that does not hold yet.
+/// Checks all liveness properties, and returns the oracle code and description of the first that does not hold
+/// yet.
 fn check_recovered(world: &SimWorld) -> Result<(), OracleFailure> {
     if let Some(node) = world.nodes.iter().find(|node| node.run_state != NodeRunState::Up) {
         return Err(("L1", format!("node {} is not running", node.index + 1)));
@@ -103,7 +104,8 @@ fn check_recovered(world: &SimWorld) -> Result<(), OracleFailure> {
     world.check_store_settled()
 }
 
-/// Checks O31: no transaction remains open, and every payment of the transactional workload has its receipt.
+/// Checks O31: no transaction remains open, and the transactional workload's final audit has found an output
+/// record (receipt) for every input record (payment).
 fn transactions_have_ended(world: &SimWorld) -> Result<(), OracleFailure> {
     let truth = &world.env.ground_truth;
     if world.clients.iter().any(|client| matches!(client, SimClient::Transactional(_)))
@@ -127,7 +129,8 @@ fn transactions_have_ended(world: &SimWorld) -> Result<(), OracleFailure> {
     Ok(())
 }
 
-/// Checks O35: the share group has finished every committed record.
+/// Checks O35: the share group's start offset has reached the end of the committed records in every partition
+/// of the main topic. Passes if the run has no share group.
 fn share_group_has_finished(world: &SimWorld) -> Result<(), OracleFailure> {
     if !world.clients.iter().any(|client| matches!(client, SimClient::ShareMember(_))) {
         return Ok(());
@@ -286,8 +289,8 @@ fn replicas_are_equal(world: &SimWorld, id: TopicPartition) -> Result<(), Oracle
     Ok(())
 }
 
-/// Checks that every client request has been answered (L8), and that the consumers have read all committed
-/// records (L9).
+/// Checks that every record deletion, producer and admin client has received its responses (L8), and that the
+/// consumers have read all committed records (L9).
 fn clients_are_settled(world: &SimWorld) -> Result<(), OracleFailure> {
     let is_deleter = |waiter: &SimPartitionWaiter| matches!(waiter, SimPartitionWaiter::DeleteRecords { .. });
     if let Some(cell) =
@@ -371,8 +374,9 @@ fn groups_are_stable(world: &SimWorld) -> Result<(), OracleFailure> {
     Ok(())
 }
 
-/// Runs the final checks after the cluster has recovered: derived state matches the logs (O11, O15, O24), no
-/// waiters have leaked (O43), and the share group has skipped no record (O35).
+/// Runs the final checks after the cluster has recovered: derived state matches the logs (O11, O15, O24),
+/// leaders and backups agree with the object store, no waiting requests have leaked (O43), and the share group
+/// has skipped no record (O35).
 fn check_quiescent_state(world: &mut SimWorld) {
     world.check_backups();
     let mut verdicts = Vec::new();
@@ -403,7 +407,8 @@ fn check_quiescent_state(world: &mut SimWorld) {
     }
 }
 
-/// Checks O35: a member of the share group has accepted or rejected each committed record.
+/// Checks O35: a member of the share group has accepted or rejected each committed record that was not deleted.
+/// Records before the group's start offset count only if they were delivered.
 fn nothing_was_skipped(world: &SimWorld) -> Result<(), String> {
     let truth = &world.env.ground_truth;
     let rejected = truth.shares.rejected();

@@ -8,8 +8,8 @@ use highwater_core::ids::{Offset, TopicPartition};
 /// A range of consecutive records: the partition, the first offset and the last offset (inclusive).
 pub(crate) type RecordRange = (TopicPartition, Offset, Offset);
 
-/// The record locks on which share group members can rely, each with the leadership that granted it and the
-/// request that obtained it.
+/// The record locks on which share group members can rely, each with the leader and leader epoch that granted
+/// it and the share fetch that obtained it. Used to check that no record is delivered while it is locked (O32).
 #[derive(Debug, Default)]
 pub(crate) struct RecordLockOracle(Vec<(RecordRange, LeaderTerm, ShareExchange)>);
 
@@ -34,8 +34,8 @@ impl RecordLockOracle {
         self.0.retain(|(locked, _, holder)| holder.member != member || !overlap(*locked, range));
     }
 
-    /// Checks that records delivered to a member are not still locked under the same leadership (O32), then
-    /// records the new lock.
+    /// Checks that records delivered to a member are not still under a lock that the same leader granted in the
+    /// same epoch (O32), then records the new lock.
     pub(crate) fn check_delivery(
         &mut self,
         range: RecordRange,

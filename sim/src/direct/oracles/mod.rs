@@ -1,5 +1,5 @@
-//! The direct driver's oracles: the ground truth of a run, and the checks that compare nodes and clients with
-//! it.
+//! The direct driver's oracles: their model of the cluster (`oracle_state`), and the checks that compare nodes
+//! and clients with that model.
 
 pub(super) mod check;
 pub(super) mod ground_truth;

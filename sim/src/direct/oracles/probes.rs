@@ -1,5 +1,6 @@
-//! Oracle O70: on each node, probes read the local leaders at random offsets and search them by random
-//! timestamps. Each result is compared with the history of committed batches.
+//! Oracle O70: consumers receive the same responses with and without an object store. On each node, test
+//! queries (probes) read the local leaders at random offsets and search them by random timestamps. Each result
+//! is compared with the history of committed batches.
 
 use super::tiers;
 use crate::direct::env::SimEnv;
@@ -17,10 +18,10 @@ use highwater_core::sorted::SortedSet;
 use highwater_core::time::Timestamp;
 use highwater_tier::cold::{ColdLog, ColdReadError, TimeSearch};
 
-/// How long a probe waits for the object store before it is dropped.
+/// How long a test query of tiered records (a probe) waits for the object store before it is dropped.
 const PROBE_TIMEOUT: SimTime = 2 * SECOND;
 
-/// The read or timestamp search that a probe runs on a leader.
+/// A read or timestamp search that the oracles run on a leader to test its tiered records.
 #[derive(Clone, Copy, Debug)]
 enum ProbeQuery {
     Read(ConsumerFetchParams, ReadLimit),
@@ -29,7 +30,7 @@ enum ProbeQuery {
     Search(Option<Timestamp>, TimeSearch),
 }
 
-/// A query against one partition, which is retried until it completes or its deadline passes.
+/// A test query of one partition's tiered records, which is retried until it completes or its deadline passes.
 #[derive(Debug)]
 struct ColdReadProbe {
     partition: TopicPartition,
@@ -37,13 +38,13 @@ struct ColdReadProbe {
     deadline: SimTime,
 }
 
-/// The probes of one node that are waiting for the object store.
+/// The test queries of tiered records (probes) that are waiting for the object store on one node.
 #[derive(Debug, Default)]
 pub(crate) struct PendingProbes(Vec<ColdReadProbe>);
 
 impl PendingProbes {
-    /// Drops expired probes, and sometimes starts a new probe on a random local leader that has records only in
-    /// the object store.
+    /// Drops expired test queries (probes), and sometimes starts a new read or timestamp search on a random
+    /// local leader that has records only in the object store.
     pub(crate) fn maybe_start(&mut self, env: &mut SimEnv, cells: &mut PartitionCells) {
         self.0.retain(|probe| env.now < probe.deadline);
         let has_cold_part = |cell: &&mut SimPartitionCell| {
@@ -81,15 +82,17 @@ impl PendingProbes {
         }
     }
 
-    /// Retries the pending probes of a partition after the object store has responded to one of its reads.
+    /// Retries the pending test queries (probes) of a partition after the object store has responded to one of
+    /// its reads.
     pub(crate) fn resume(&mut self, env: &mut SimEnv, cell: &mut SimPartitionCell) {
         self.0.retain_mut(|probe| probe.partition != cell.id() || probe.poll(env, cell));
     }
 }
 
 impl ColdReadProbe {
-    /// Runs the probe's query and checks the result (O70). Returns `true` if the probe must wait for the object
-    /// store.
+    /// Runs the test query on the leader, and checks the result against the committed batches (O70). Returns
+    /// `true` if the query must wait for the object store, and `false` if it is finished or the replica no
+    /// longer leads.
     fn poll(&mut self, env: &mut SimEnv, cell: &mut SimPartitionCell) -> bool {
         if cell.replica().leader_epoch().is_none() {
             return false;
@@ -156,8 +159,8 @@ fn check_read(
     mut aborted: Vec<AbortedTxn>,
 ) -> Result<(), String> {
     let offset = from.offset;
-    // The direct driver's checkpoints lag by any number of offsets, so after a restart the high watermark can
-    // lie inside a batch.
+    // The simulated high watermark checkpoints lag by any number of offsets, so after a restart the high
+    // watermark can be inside a batch.
     let ends_in_batch = history
         .batches_from(offset)
         .first()
@@ -203,7 +206,7 @@ fn check_read(
 }
 
 /// Checks that a timestamp search in the object store finds the first record at or after `time`. The search may
-/// find nothing if that record lies beyond the store's end, in the local log.
+/// find nothing if that record is beyond the store's end, in the local log.
 fn check_search(
     history: ChunkHistory<'_>,
     log: &ColdLog,

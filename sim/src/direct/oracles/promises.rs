@@ -16,8 +16,8 @@ pub(crate) struct PersistedQuorumState<'a> {
     pub(crate) log: &'a SimLog<LogBatch>,
 }
 
-/// Checks O44 for a quorum message from `me` to `to`: a vote must be persisted, and a fetch offset must not
-/// exceed the flushed offset.
+/// Checks that a quorum message from `sender` to `to` claims nothing that is not on the sender's disk (O44): a
+/// vote other than a pre-vote must be persisted, and a fetch offset must not exceed the flushed offset.
 pub(crate) fn check_quorum_message(
     persisted: PersistedQuorumState<'_>,
     me: BrokerId,
@@ -50,8 +50,8 @@ pub(crate) fn check_quorum_message(
     ))
 }
 
-/// Checks O44 for a follower: the offset that it is ready to report to its leader must not exceed its log end,
-/// or its flushed offset if acknowledgements are durable.
+/// Checks that a follower acknowledges only records that it holds (O44): the offset that it is ready to report
+/// to its leader must not exceed its log end, or its flushed offset if acknowledgements are durable.
 pub(crate) fn check_follower(replica: &Replica, log: &SimLog<StampedBatch>) -> Result<(), String> {
     let safe_end = if replica.settings().acks_durable { log.flushed() } else { log.end() };
     match replica.fetch_position() {

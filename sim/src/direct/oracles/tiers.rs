@@ -1,4 +1,9 @@
-//! The oracles for runs with an object store: O13 and O70 to O75. [`super::probes`] checks the reads.
+//! The oracles for runs with an object store (O13 and O70 to O75). They check that records are deleted only
+//! when allowed, that the uploaded objects and backups match the committed log, and that uploads and garbage
+//! collection finish. [`super::probes`] checks the reads.
+//!
+//! A partition's manifest lists its uploaded objects (chunks). Its manifest pointer, in the metadata, names the
+//! current manifest and the range of uploaded offsets.
 
 use super::ground_truth::{GroundTruth, OracleFailure, PartitionGroundTruth};
 use crate::direct::node::cell::SimPartitionCell;
@@ -18,17 +23,18 @@ use highwater_tier::backup::{self, BackupName};
 use highwater_tier::upload::UploaderContext;
 use std::time::Duration;
 
-/// The ground truth about the object store: its audited contents, its backups and the progress of garbage
-/// collection.
+/// The oracles' model of the object store: its verified contents, its metadata backups and the progress of
+/// garbage collection.
 #[derive(Debug, Default)]
 pub(crate) struct TieringOracle {
     audit: BucketAudit,
     /// Every metadata backup that a controller has started to write.
     pub(crate) backups: Vec<BackupName>,
-    /// The latest cutoff time that a garbage collection has used. Backups up to this time may count as older
-    /// than the deletion delay.
+    /// The latest cutoff time that any garbage collection of the object store has used, or `None` before the
+    /// first. Backups up to this time may count as older than the deletion delay.
     collection_cutoff: Option<Timestamp>,
-    /// The true high watermark of each partition at the time when the faults ended.
+    /// The end of each partition's committed records at the time when fault injection ended. The records before
+    /// it must eventually be uploaded.
     ends_after_faults: SortedMap<TopicPartition, Offset>,
 }
 
@@ -53,8 +59,9 @@ impl GroundTruth {
             .map(PartitionGroundTruth::history)
     }
 
-    /// Checks O71 when a leader proposes a manifest pointer: the pointer may drop records only if retention or
-    /// an operator's deletion allows it.
+    /// Checks O71 when a leader proposes `pointer`, a new range of uploaded records for the metadata: the range
+    /// may drop records at its start only if retention or an admin client's deletion allows it. Also records
+    /// that the dropped records may now disappear.
     pub(crate) fn check_pointer_proposal(
         &mut self,
         context: &UploaderContext<'_>,
@@ -108,8 +115,9 @@ impl GroundTruth {
         }
     }
 
-    /// Records that a deletion of the records before `before` was acknowledged, and checks O13: the manifest
-    /// pointer must not start earlier. A recreated replica learns its log start offset only from the pointer.
+    /// Records that a deletion of the records before `before` was acknowledged, and checks O13: the uploaded
+    /// range in the metadata (the manifest pointer) must not start earlier, because a recreated replica learns
+    /// its log start offset only from there. Skips partitions that may lose records.
     pub(crate) fn record_deletion(&mut self, partition: TopicPartition, before: Offset) {
         let Some(partition_truth) =
             self.partitions.get_mut(&partition).filter(|partition_truth| !partition_truth.may_lose_records)
@@ -130,8 +138,8 @@ impl GroundTruth {
         }
     }
 
-    /// Checks all manifest pointers in the newest metadata against the object store (O70, O72). `before` is the
-    /// previous metadata image.
+    /// Checks that the objects to which each partition's manifest pointer in the newest metadata refers exist
+    /// and match the committed log (O70, O72). `before` is the previous metadata image.
     pub(crate) fn check_pointers(&mut self, objects: &BucketObjects, before: &MetadataImage) {
         let image = self.image.clone();
         self.tiering.audit.retain(&image);
@@ -177,8 +185,9 @@ impl GroundTruth {
 }
 
 impl PartitionGroundTruth {
-    /// Checks that each new chunk of the manifest continues the previous chunk within the log of some replica.
-    /// This check also works for partitions without a reliable committed history.
+    /// Checks that each new uploaded object (chunk) in `manifest` continues the previous chunk within the log
+    /// of some replica, and records the log's hash at its end. This check also works for partitions without a
+    /// reliable committed history.
     fn check_chunk_continuity(
         &mut self,
         objects: &BucketObjects,
@@ -207,9 +216,9 @@ impl PartitionGroundTruth {
     }
 }
 
-/// Checks a leader against the object store (O72). For the newest leader, also checks its log start offset
-/// (O13, O70) and its epochs and producer state (O74). Does nothing for a follower, or in a run without a
-/// store.
+/// Checks that a leader's log contains the same records as the object store (O72). For the newest leader of a
+/// partition that cannot lose records, also checks its log start offset (O13, O70) and its epochs and producer
+/// state (O74). Does nothing for a follower, or in a run without a store.
 pub(crate) fn check_leader(truth: &mut GroundTruth, cell: &SimPartitionCell) {
     let Some(partition_truth) =
         truth.partition(cell.id()).filter(|_| truth.is_checking && cell.tier.is_some())
@@ -302,13 +311,13 @@ fn cold_state_matches_history(
     for stored in cell.log().batches().filter(|stored| stored.header().next_offset() > local_start) {
         producers.observe(stored.header(), stored.batch.content);
     }
-    // A mirrored topic has no committed history in the ground truth, so this partition was never promoted.
+    // The oracles track no committed history for a mirrored topic, so this partition is not a promoted mirror.
     producers.compare(replica.producers(), start, false)
 }
 
 impl SimWorld {
-    /// Checks the objects that were deleted from the store since the last call (O72). No manifest pointer may
-    /// refer to them, and none may be a backup that must be retained.
+    /// Checks the objects that were deleted from the store since the last call (O72). None may be one that a
+    /// partition still references through the metadata, or a backup that must be retained.
     pub(crate) fn check_store_deletions(&mut self) {
         let Some(bucket) = &self.env.bucket else { return };
         let mut store = bucket.store.lock();

@@ -1,4 +1,6 @@
-//! Observes each step of a replica of the metadata log, and checks O24, O39 and O44.
+//! Observes each step of a replica of the metadata log. Checks that the controller's image matches a replay of
+//! the log (O24), that the quorum keeps Raft's safety properties (O39), and that votes and acknowledged records
+//! are on disk (O44).
 
 use super::promises::{self, PersistedQuorumState};
 use crate::direct::env::{OracleHook, SimEnv};
@@ -122,8 +124,8 @@ fn check_sent_message<T, V>(
     }
 }
 
-/// Checks O39: a quorum leader has at most one uncommitted change of voters (CQ-05). `committed` should include
-/// the true high watermark, because a restarted leader learns it only later.
+/// Checks O39: a quorum leader has at most one uncommitted change of voters (CQ-05). `committed` should be the
+/// highest offset that any node has committed, because a restarted leader learns that offset only later.
 fn check_single_voter_change(me: ReplicaKey, disk: &MetaDisk, committed: Offset) -> Result<(), String> {
     let has_voters = |stored: &&LogEntry<LogBatch>| {
         let records = control_records(&stored.batch.bytes).expect("a leader's control batch decodes");

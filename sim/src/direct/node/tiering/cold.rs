@@ -16,7 +16,8 @@ use highwater_tier::cold::{ColdLog, ColdReadEffect, ColdReadGoal, ColdReads, Rea
 use std::cell::RefCell;
 use std::rc::Rc;
 
-/// A handle to the cold-read state machine of a process, which all its partition cells share.
+/// A handle to `ColdReads`, the state machine for a process's reads from the object store, which all its
+/// partition replicas share.
 pub(crate) type SharedColdReads = Rc<RefCell<ColdReads>>;
 
 impl SimPartitionCell {
@@ -85,7 +86,9 @@ impl SimPartitionCell {
 }
 
 impl SimProcess {
-    /// Carries out the pending effects of the cold-read state machine. Returns whether there were any.
+    /// Carries out the pending effects of the state machine for reads from the object store: starts downloads,
+    /// and wakes the readers whose data has arrived. Checks the reads' memory limit (O76). Returns whether
+    /// there were any effects.
     pub(crate) fn run_cold_reads(&mut self, env: &mut SimEnv) -> bool {
         let Some(tiering) = &mut self.tiering else { return false };
         let mut cold = tiering.cold.borrow_mut();

@@ -1,4 +1,5 @@
-//! Tiered storage on a simulated node: the host of the production code in `highwater-tier`.
+//! Tiered storage on a simulated node. Runs the production code of `highwater-tier` against the simulated
+//! object store.
 //!
 //! - `uploads` runs each replica's uploader.
 //! - `cold` reads records that are only in the object store.
@@ -30,26 +31,27 @@ use store_maintenance::{MaintenanceOutcome, StoreMaintenance};
 use tasks::StoreTasks;
 use uploads::UploadOutcome;
 
-/// The interval at which a process checks for due store maintenance and may start a probe.
+/// The interval at which a process starts due object store maintenance, and may start a random test read of
+/// tiered records for the oracles.
 const TICK_INTERVAL: SimTime = 100 * MILLI;
 
 /// A timer event of a node's tiered storage.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum TieringTimer {
     Tick,
-    /// The background task with this number is ready to be polled.
+    /// The object store future with this task number is ready to be polled.
     Task(u64),
     /// The uploader of this partition is scheduled to run.
     UploaderRun(TopicPartition),
-    /// A deadline of the node's cold reads has passed.
+    /// A deadline of the node's reads from the object store has passed.
     ColdReadTimeout,
 }
 
 /// The result of a background task of tiered storage.
 #[derive(Debug)]
 enum StoreTaskOutcome {
-    /// A result for an uploader, which is identified by its partition and the instance id of the partition's
-    /// cell.
+    /// A result for a replica's uploader, which is identified by its partition and the `instance_id` of the
+    /// open replica.
     Upload(TopicPartition, u64, UploadOutcome),
     ColdRead(ColdGetResponse),
     Maintenance(MaintenanceOutcome),
@@ -91,7 +93,8 @@ impl SimProcess {
         self.tiering.as_mut().expect("tiering events occur only in a run with an object store")
     }
 
-    /// Handles a timer event of tiered storage.
+    /// Dispatches a timer event of tiered storage: runs the periodic tick or an uploader, times out reads from
+    /// the object store, or polls a background task and delivers its result.
     pub(super) fn handle_tiering_timer(&mut self, env: &mut SimEnv, due: TieringTimer) {
         match due {
             TieringTimer::Tick => self.tick(env),

@@ -1,5 +1,6 @@
-//! Maintenance of the object store on a simulated node. Every node reads the store's ownership marker. The
-//! active controller also creates that marker, writes metadata backups and collects garbage.
+//! Maintenance of the object store on a simulated node. Every node reads the store's ownership marker, the
+//! object that records which cluster may write to the store. The active controller also creates that marker,
+//! writes metadata backups and collects garbage.
 
 use super::StoreTaskOutcome;
 use crate::direct::env::SimEnv;
@@ -24,8 +25,8 @@ pub(super) enum MaintenanceOutcome {
 /// The progress of a node's maintenance tasks on the object store.
 #[derive(Debug, Default)]
 pub(super) struct StoreMaintenance {
-    /// This cluster's ownership marker, or `None` until the node has read it. A run has no other cluster, so
-    /// the node never reads the marker again.
+    /// The object in the store that records this cluster as its owner, or `None` until the node has read it. A
+    /// run has no other cluster, so the node never reads the marker again.
     pub(super) marker: Option<OwnershipMarker>,
     schedule: BackupSchedule,
     is_checking_ownership: bool,
@@ -35,8 +36,9 @@ pub(super) struct StoreMaintenance {
 }
 
 impl SimProcess {
-    /// Starts the maintenance tasks that are due. A started task continues even if its node ceases to be the
-    /// active controller, as the task of a paused node would.
+    /// Starts the object store maintenance that is due: first the check that this cluster owns the store, and
+    /// after that, on the active controller, metadata backups and garbage collection. A started task continues
+    /// even if its node ceases to be the active controller, as the task of a paused node would.
     pub(super) fn start_due_maintenance(&mut self, env: &mut SimEnv) {
         let Some(marker) = self.tiering().maintenance.marker.clone() else {
             return self.check_ownership(env);

@@ -24,17 +24,18 @@ use std::sync::Arc;
 /// The simulated delay between waking an uploader and its run, which on a real node happens on another thread.
 const WAKE_DELAY: SimTime = 100 * MICRO;
 
-/// The maximum number of tasks in one run of an uploader. A run with more tasks, none of which takes time, is
-/// reported as a livelock (L12).
+/// The maximum number of tasks in one run of an uploader. A run that reaches it without waiting or becoming
+/// idle is reported as a livelock (L12).
 const TASKS_MAX: usize = 100;
 
 /// The result of asynchronous work for which an uploader was waiting.
 #[derive(Debug)]
 pub(super) enum UploadOutcome {
     Done(Result<Bytes, UploaderError>),
-    /// The delay of writing this producer snapshot has elapsed; the snapshot is now to be stored on disk.
+    /// The simulated disk delay for writing this producer snapshot has elapsed, so the node must now store the
+    /// snapshot.
     ProducerSnapshot(Arc<ProducerSnapshot>),
-    /// An injected stall has ended, and the delayed task is now to be carried out.
+    /// An injected stall of the uploader has ended, so the node must now carry out this delayed task.
     Stalled(Box<UploaderTask>),
 }
 
@@ -61,7 +62,7 @@ impl UploaderTriggers {
 }
 
 /// The tiered-storage state of one replica: its uploader, the uploader's schedule, and a handle to the node's
-/// cold reads.
+/// reads from the object store.
 #[derive(Debug)]
 pub(crate) struct ReplicaTiering {
     pub(crate) settings: UploaderSettings,
@@ -69,9 +70,11 @@ pub(crate) struct ReplicaTiering {
     uploader: Uploader,
     /// Whether the uploader is waiting for one of its tasks to complete.
     is_busy: bool,
-    /// The replica and log state at the time when the uploader last became idle.
+    /// The replica and log state at the time when the uploader last became idle, or `None` before that. Any
+    /// change of this state wakes the uploader.
     triggers: Option<UploaderTriggers>,
-    /// The log's total of appended bytes at which the uploader must run again.
+    /// The value of the log's `appended_bytes` at which the idle uploader must run again, or `None` if log
+    /// growth does not wake it.
     run_at_bytes: Option<u64>,
     run_at: Option<SimTime>,
 }
@@ -101,8 +104,9 @@ impl ReplicaTiering {
         self.schedule_run(env, partition, env.now + WAKE_DELAY);
     }
 
-    /// Wakes the uploader if the replica's last step has changed the trigger state or has appended enough
-    /// bytes.
+    /// Wakes the uploader if the replica's `UploaderTriggers`, such as its leader epoch or active segment, have
+    /// changed since the uploader became idle, or if the log has grown by the number of bytes that the uploader
+    /// waits for.
     pub(crate) fn after_step(&mut self, env: &mut SimEnv, replica: &Replica, log: &SimLog<StampedBatch>) {
         let has_grown = self.run_at_bytes.is_some_and(|bytes| log.appended_bytes() >= bytes);
         if has_grown || self.triggers != Some(UploaderTriggers::capture(replica, log)) {
@@ -137,8 +141,8 @@ fn is_disk_low(env: &SimEnv) -> bool {
 }
 
 impl SimPartitionCell {
-    /// Returns the uploader's next task, or `None` if the uploader is busy or becomes idle. Records when an
-    /// idle uploader must run again.
+    /// Returns the next task of the replica's uploader, or `None` if the uploader is busy, becomes idle or does
+    /// not exist. Records when an idle uploader must run again.
     fn next_task(
         &mut self,
         env: &mut SimEnv,
@@ -182,8 +186,9 @@ impl SimPartitionCell {
         Some(task)
     }
 
-    /// Reads batches from the local log for a chunk, and fails if one is damaged. The last batch may be cut off
-    /// at `bytes_max`, unless it is also the first.
+    /// Reads the local log's batches from `from` to `until` for an upload to the object store. The last batch
+    /// may be truncated at `bytes_max`, unless it is also the first. If a batch is damaged, reports that to the
+    /// replica and fails.
     fn read_for_upload(
         &mut self,
         env: &mut SimEnv,
