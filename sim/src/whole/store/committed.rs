@@ -1,4 +1,4 @@
-//! The ground truth for tiering: a partition's log as it would be without a store, retention or compaction.
+//! The tiering oracles' model of a partition's log, as it would be without a store, retention or compaction.
 //! Each batch is copied from a replica's disk once it is committed.
 
 use crate::shared::check::dump::DumpedBatch;
@@ -14,8 +14,8 @@ use highwater_core::sorted::SortedMap;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The topics whose producers number their records, so that O3, O4 and O17 apply. The other topics have their
-/// own oracles.
+/// The topics whose producers number their records, so that their logs can be checked for duplicates (O3),
+/// reordering (O4) and records that no producer sent (O17). The other topics have their own oracles.
 const NUMBERED_TOPICS: [&str; 3] = ["orders", "retained", ARCHIVE];
 
 /// All committed batches of one partition, as copied from the replicas' disks.
@@ -25,7 +25,8 @@ const NUMBERED_TOPICS: [&str; 3] = ["orders", "retained", ARCHIVE];
 #[derive(Debug, Default)]
 pub(crate) struct CommittedLog {
     batches: Vec<Arc<DumpedBatch>>,
-    /// The header and content type of each batch in `batches`, in the form that the audit of the bucket needs.
+    /// The header and content type of each batch in `batches`, with which `BucketAudit` compares the uploaded
+    /// chunks.
     headers: Vec<CommittedBatch>,
     /// The offset after the last copied batch.
     pub(crate) end: i64,
@@ -82,8 +83,9 @@ impl CommittedLog {
         self.batches.push(Arc::new(batch));
     }
 
-    /// Checks O3, O4 and O17 for the batches added since the last call. These checks need the complete log: no
-    /// disk reveals a duplicate batch whose first copy is only in the store.
+    /// Checks the batches added since the last call for duplicates (O3), reordering (O4) and records that no
+    /// producer sent (O17), if `topic` is one of `NUMBERED_TOPICS`. These checks need the complete log: no disk
+    /// reveals a duplicate batch whose first copy is only in the object store.
     pub(super) fn check_new_batches(&mut self, topic: &str, key: PartitionKey, history: &mut RunHistory) {
         let new_batches = &self.batches[std::mem::replace(&mut self.checked_count, self.batches.len())..];
         if new_batches.is_empty() || !NUMBERED_TOPICS.contains(&topic) {
@@ -129,10 +131,11 @@ impl CommittedLog {
         self.outcomes.get(&batch.header.base_offset.0).map(|marker| *marker == TransactionMarker::Commit)
     }
 
-    /// Checks that a copy of this compacted log that ends at `end` has the value that each key had at that
-    /// offset (O75).
+    /// Checks that a backup of this compacted log that ends at offset `end` has, for each key, the newest
+    /// record committed before `end` or a later one (O75). A key may be missing if that record is a tombstone,
+    /// or precedes a gap in this log.
     ///
-    /// `copy` maps each key to the offset of its newest committed record in the copy, including tombstones.
+    /// `copy` maps each key to the offset of its newest committed record in the backup, including tombstones.
     pub(crate) fn check_values_at(
         &self,
         end: i64,

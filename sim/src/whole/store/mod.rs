@@ -1,7 +1,7 @@
-//! The object store of a full-node cluster, and the ground truth that the tiering oracles use.
+//! The object store of a full-node cluster, and the model of its logs that the tiering oracles use.
 //!
-//! [`crate::shared::tier`] models the store. This module runs that model on madsim's clock, and maintains two
-//! views of each partition:
+//! [`crate::shared::tier`] simulates the store. This module runs that store on madsim's clock, and maintains
+//! two views of each partition:
 //!
 //! - [`committed`] has all committed batches, which is the log as it would be without a store.
 //! - [`stored`] has the batches that the newest manifest pointer references.
@@ -46,8 +46,8 @@ const INITIALLY_TIERED_TOPICS: [&str; 10] = [
 /// Topic settings as the name and value pairs that a client sends.
 pub(crate) type TopicSettings = Vec<(&'static str, &'static str)>;
 
-/// The simulated object store of one run, with the run's tiering settings and the ground truth for the tiering
-/// oracles.
+/// The simulated object store of one run, with the run's tiering settings and the oracles' model of each
+/// partition's committed and uploaded batches.
 #[derive(Debug)]
 pub(crate) struct RunStore {
     /// The simulated bucket, which also injects the store's faults.
@@ -100,21 +100,23 @@ impl RunStore {
         self.committed.lock()
     }
 
-    /// Locks and returns the batches that the newest manifest pointers reference.
+    /// Locks and returns the uploaded batches of all partitions: those that each partition's current manifest
+    /// lists.
     pub(crate) fn stored(&self) -> MutexGuard<'_, StoredLogs> {
         self.stored.lock()
     }
 
-    /// Resets the ground truth because the cluster is lost and will be restored from the store. Returns the
-    /// logs that the lost cluster had committed.
+    /// Clears the oracles' record of committed and uploaded batches, because the cluster is lost and will be
+    /// restored from the object store. Returns the logs that the lost cluster had committed.
     pub(crate) fn reset_for_restore(&self) -> SortedMap<PartitionKey, CommittedLog> {
         *self.stored() = StoredLogs::for_restored_cluster();
         let mut logs = self.committed();
         std::mem::take(&mut *logs)
     }
 
-    /// Copies a replica's newly committed batches into the ground truth, and checks them. The node's disk must
-    /// not be frozen.
+    /// Copies a replica's newly committed batches into the oracles' model of the log, and checks them. Ignores
+    /// damaged replicas, and forgets partitions that may lose committed records. The node's disk must not be
+    /// frozen by a simulated power loss.
     pub(crate) fn record_committed(&self, world: &SimWorld, node: i32, partition: &Partition) {
         let key = partition_key(partition.id());
         let mut history = world.history();
@@ -127,7 +129,7 @@ impl RunStore {
         }
         let mut logs = self.committed();
         let log = logs.entry(key).or_default();
-        // Another oracle reports a broken cell.
+        // `inspect` fails if the partition is broken, which another oracle reports.
         let _ = partition.inspect(|replica, on_disk| log.copy_new_batches(replica, on_disk));
         log.check_new_batches(partition.topic(), key, &mut history);
     }

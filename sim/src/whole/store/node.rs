@@ -50,8 +50,8 @@ pub(crate) fn open_store(world: &Arc<SimWorld>, node: i32, disk: &SimDisk) -> Op
     Some(Arc::new(move |_| Ok(Arc::new(store.clone()))))
 }
 
-/// A node's handle to the simulated store. It traces each request, and updates the ground truth before each
-/// upload.
+/// A node's handle to the simulated object store. It traces each request. Before each upload, it copies the
+/// partition's committed batches into the oracles' model of the log.
 #[derive(Clone)]
 struct NodeStore {
     client: StoreClient,
@@ -67,8 +67,8 @@ impl fmt::Debug for NodeStore {
 }
 
 impl NodeStore {
-    /// Runs a store request and traces its outcome. If the disk is frozen, the machine has lost power, so the
-    /// request is never sent and never completes.
+    /// Runs a store request and traces its outcome. If the node's simulated disk is frozen, the node has lost
+    /// power, so the request is never sent and never completes.
     fn send<T: Send + 'static>(
         &self,
         verb: &'static str,
@@ -92,8 +92,9 @@ impl NodeStore {
         })
     }
 
-    /// Copies the committed batches of the partition that the object `name` belongs to into the ground truth.
-    /// Uploaded records may be deleted from the disk before the next regular poll of the nodes.
+    /// Copies the committed batches of the partition that the object `name` belongs to into the oracles' model
+    /// of the log, because uploaded records may be deleted from the disk before the next regular poll of the
+    /// nodes. Returns `None` if the object belongs to no partition of this node, or the node has stopped.
     fn record_committed_for(&self, name: &str) -> Option<()> {
         let (world, object) = (self.world.upgrade()?, ObjectName::parse(name)?);
         let node = world.history().nodes.get(&self.node)?.upgrade()?;

@@ -14,17 +14,20 @@ use highwater_core::tier::{ManifestPointer, ObjectId};
 use highwater_tier::manifest::ManifestEntry;
 use std::sync::Arc;
 
-/// The batches of a chunk, each with a flag that is `true` if the chunk marks the batch as aborted.
+/// The batches of a chunk (one uploaded object), each with a flag that is `true` if the chunk marks the batch
+/// as part of an aborted transaction.
 type ChunkBatches = Vec<(Arc<DumpedBatch>, bool)>;
 
-/// The decoded contents of the object store for all partitions, according to their newest manifest pointers.
+/// The decoded batches that the object store holds for each partition, according to the partition's current
+/// manifest.
 #[derive(Debug, Default)]
 pub(crate) struct StoredLogs {
     audit: BucketAudit,
-    /// Whether the cluster was restored from the store, so that the first manifest pointer of each partition
-    /// references chunks that the lost cluster wrote.
+    /// Whether the cluster was restored from the object store. If so, the first manifest of each partition
+    /// lists objects that the lost cluster wrote.
     is_restored: bool,
-    /// The chunks that each partition's newest manifest pointer references, by start offset and object id.
+    /// The decoded chunks (uploaded objects of record batches) that each partition's current manifest lists, by
+    /// start offset and object id.
     chunks: SortedMap<TopicPartition, SortedMap<(Offset, ObjectId), ChunkBatches>>,
 }
 
@@ -34,12 +37,13 @@ impl StoredLogs {
         Self { is_restored: true, ..Self::default() }
     }
 
-    /// Returns the partition's newest manifest pointer seen on any node, or `ManifestPointer::NONE` if none was seen.
+    /// Returns the newest manifest pointer (the metadata entry that names the partition's current manifest)
+    /// seen on any node, or `ManifestPointer::NONE` if none was seen.
     pub(crate) fn pointer(&self, id: TopicPartition) -> ManifestPointer {
         self.audit.last_checked_pointer(id).copied().unwrap_or(ManifestPointer::NONE)
     }
 
-    /// Returns the batches that the partition's newest manifest pointer references, each with whether its chunk
+    /// Returns the uploaded batches that the partition's current manifest lists, each with whether the store
     /// marks it as aborted.
     pub(crate) fn batches(&self, id: TopicPartition) -> impl Iterator<Item = &(Arc<DumpedBatch>, bool)> {
         self.chunks.get(&id).into_iter().flat_map(SortedMap::values).flatten()
@@ -80,8 +84,9 @@ fn decode(chunk: &StoredChunk) -> Result<ChunkBatches, String> {
 }
 
 impl RunStore {
-    /// Audits the new manifest pointers in `image` (O70, O72, O75), and forgets the partitions that no longer
-    /// have a pointer.
+    /// Audits each new manifest pointer in `image`, the metadata entry that names a partition's current
+    /// manifest: the listed objects must exist and match the committed log (O70, O72, O75). Forgets the
+    /// partitions that no longer have a pointer.
     pub(crate) fn follow_image(&self, world: &SimWorld, image: &MetadataImage) {
         for (id, pointer) in image.pointers() {
             let topic = image.topic_by_id(id.topic_id).expect("a pointer belongs to a topic");
@@ -92,8 +97,8 @@ impl RunStore {
         stored.chunks.retain(|id, _| image.pointer(*id).is_some());
     }
 
-    /// Checks that no manifest pointer references an object that was deleted from the store since the last call
-    /// (O72).
+    /// Checks that no partition's current manifest references an object that was deleted from the store since
+    /// the last call (O72).
     pub(crate) fn check_deletions(&self, world: &SimWorld) {
         let deleted = self.model.lock().take_deleted();
         let verdict = deleted.iter().try_for_each(|name| self.stored().audit.check_deletion(name));

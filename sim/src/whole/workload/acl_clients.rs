@@ -25,7 +25,7 @@ use std::sync::Arc;
 
 /// The name and port of the SASL listener to which the clients that are subject to ACLs connect.
 pub const LISTENER: (&str, u16) = ("SASL_PLAINTEXT", 9094);
-/// The node settings that enable SASL authentication and ACLs.
+/// The node settings that enable SASL authentication and ACLs, and make unauthenticated clients super users.
 pub const CONFIG: [(&str, &str); 5] = [
     ("authorizer.class.name", "StandardAuthorizer"),
     ("super.users", "User:ANONYMOUS"),
@@ -306,8 +306,9 @@ impl RestrictedClient {
         }
     }
 
-    /// Fetches repeatedly in one fetch session. Only the first request lists the partition, but the later ones
-    /// must also require the `Read` permission.
+    /// Fetches repeatedly in one fetch session, and checks each response against the ACLs. Only the first
+    /// request lists the partition, but the broker must also require the `Read` permission for the later ones.
+    /// Returns `None` if the session ends early.
     async fn run_fetch_session(&mut self) -> Option<()> {
         let TopicInfo { name, id: topic_id, .. } = self.topic.clone();
         let fetch_offset = list_offset(&mut self.client, &self.topic, 0, EARLIEST).await?.offset;
@@ -342,8 +343,9 @@ impl RestrictedClient {
         Some(())
     }
 
-    /// Reports an O51 violation unless `code` is the resource's authorization error exactly when `acls` forbid
-    /// the operation.
+    /// Checks that `code` is the resource's authorization error exactly when `acls` forbid the operation, and
+    /// reports a violation of O51 otherwise. Ignores a timeout and an unknown topic id, which do not reveal the
+    /// node's decision.
     fn check_authorization(
         &self,
         acls: &Acls,

@@ -145,7 +145,8 @@ pub struct AdminOperator {
     client: SimClient,
     topic: TopicInfo,
     round: u64,
-    /// The probability, in permille, that the operator acts in a round.
+    /// The probability, in permille, that the operator performs an admin operation in one iteration of its
+    /// loop.
     action_permille: u32,
 }
 
@@ -155,7 +156,8 @@ impl AdminOperator {
         Self { client, topic, round: 0, action_permille: 1000 }
     }
 
-    /// Makes the operator act in only `action_permille` of a thousand rounds, and skip the others.
+    /// Makes the operator perform an admin operation in each iteration of its loop only with a probability of
+    /// `action_permille` in a thousand. By default, it performs one in every iteration.
     #[must_use]
     pub fn with_action_permille(self, action_permille: u32) -> Self {
         Self { action_permille, ..self }
@@ -219,8 +221,9 @@ impl AdminOperator {
         }
     }
 
-    /// Queries the log start offset after a DeleteRecords request, and records the leader epoch in which the
-    /// deletion is visible. DeleteRecords itself carries no leader epoch.
+    /// Queries the log start offset after a successful DeleteRecords request, and records in the history the
+    /// leader epoch in which the deletion is visible, because DeleteRecords itself carries no leader epoch.
+    /// Records nothing if a crash may have lost data since `losses` was read from `RunHistory::losses`.
     async fn record_log_start(&mut self, partition: i32, removed_before: i64, losses: u64) {
         let Some(start) = list_offset(&mut self.client, &self.topic, partition, EARLIEST).await else {
             return;
@@ -266,8 +269,8 @@ impl AdminOperator {
         }
     }
 
-    /// Creates, writes to, reads and deletes the operator's own topic. Every round reuses the same topic name
-    /// (O12).
+    /// Creates, writes to, reads and deletes the operator's own topic. Every call reuses the same topic name,
+    /// to check that a new topic inherits nothing from a deleted one (O12). Returns `None` if a step fails.
     async fn cycle_topic(&mut self) -> Option<()> {
         let topic = create(&mut self.client, "comes-and-goes", 1, &[]).await?;
         let value = format!("round {}", self.round);
@@ -351,8 +354,8 @@ impl AdminOperator {
         Some(())
     }
 
-    /// Checks that a topic no longer exists once its deletion was acknowledged (O12). Applies only to a single
-    /// node, because other brokers learn of the deletion slightly later.
+    /// Checks that a topic no longer exists once its deletion was acknowledged (O12). Applies only to a
+    /// single-node cluster, because other brokers learn of the deletion slightly later.
     async fn check_deleted(&mut self, id: Uuid) -> Option<()> {
         if self.client.world.hosts.len() > 1 {
             return Some(());

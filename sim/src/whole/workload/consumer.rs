@@ -12,7 +12,7 @@ use highwater_protocol::messages::{
 use highwater_protocol::{ApiKey, ErrorCode};
 
 /// A simulated consumer that reads all partitions of one topic without a group, and checks every response
-/// against the history.
+/// against the run's history of what clients have sent and received.
 #[derive(Debug)]
 pub struct Consumer {
     client: SimClient,
@@ -38,13 +38,13 @@ struct ConsumerFetchSession {
 #[derive(Clone, Copy, Debug)]
 struct ConsumerPosition {
     offset: i64,
-    /// The value of `RunHistory::losses`, the number of power losses that destroyed data, when the consumer
-    /// obtained this position.
+    /// The value of `RunHistory::losses`, the number of crashes that may have destroyed data, when the consumer
+    /// obtained this fetch position. If that counter has changed since, the position may be invalid.
     losses: u64,
 }
 
-/// A snapshot of the history from just before a request was sent. The oracles check the response against this
-/// snapshot.
+/// A snapshot of the run's history (the offsets that clients have seen, and the crash counters) from just
+/// before a request was sent. The oracles check the response against this snapshot.
 struct HistorySnapshot {
     losses: u64,
     crashes: u64,
@@ -120,8 +120,10 @@ impl Consumer {
         list_offset(&mut self.client, &self.topic, partition, timestamp).await
     }
 
-    /// Checks that a leader's latest offset is not below any that was reported in its own or an earlier epoch
-    /// (O5). A deposed leader may lag its successors while neither it nor the client knows of the election.
+    /// Checks that a leader's latest offset is not below any that was reported in its own or an earlier leader
+    /// epoch (O5), and records it in the history. Later epochs are excluded, because a deposed leader may lag
+    /// its successors while neither it nor the client knows of the election. Does nothing if a crash may have
+    /// lost data since `snapshot`.
     fn check_latest_offset(&self, partition: i32, reported: ListedOffset, snapshot: &HistorySnapshot) {
         let mut history = self.client.world.history();
         if history.losses != snapshot.losses {
@@ -142,7 +144,7 @@ impl Consumer {
     }
 
     /// Checks that a reported high watermark has not decreased within the request's leader epoch (O5), and
-    /// records it in the history.
+    /// records it in the history. Does nothing if a crash may have lost data since `snapshot`.
     fn check_high_watermark(&self, partition: i32, reported: i64, snapshot: &HistorySnapshot) {
         let mut history = self.client.world.history();
         let Some(before) = snapshot.partitions.get(&partition).filter(|_| history.losses == snapshot.losses)
@@ -163,7 +165,8 @@ impl Consumer {
     }
 
     /// Checks that records whose deletion was acknowledged do not reappear on the leader that deleted them or
-    /// on a later leader (O13). A deposed leader that does not know of the election may still have them.
+    /// on a later leader (O13). A deposed leader that does not know of the election may still have them. Does
+    /// nothing if a crash may have lost data since `snapshot`.
     fn check_log_start(&self, partition: i32, reported: ListedOffset, snapshot: &HistorySnapshot) {
         let mut history = self.client.world.history();
         if history.losses == snapshot.losses {
@@ -285,7 +288,7 @@ impl Consumer {
     }
 
     /// Drops the partition's position after `OffsetOutOfRange`, and checks that the position really is outside
-    /// the log (O19).
+    /// the log (O19). Skips that check if a crash may have changed the log's range in between.
     async fn handle_out_of_range(
         &mut self,
         partition: i32,
@@ -364,8 +367,9 @@ impl Consumer {
     }
 }
 
-/// Decodes the complete batches in `bytes` into `records`, and advances `next`. Ignores a truncated last batch,
-/// as Kafka clients do (KIP-74).
+/// Decodes the complete batches in `bytes`, appends the offset and value of each record from offset `next` on
+/// to `records`, and advances `next` past them. Ignores a truncated last batch, as Kafka clients do (KIP-74).
+/// Returns an error for a corrupt batch.
 fn decode_batches(bytes: &mut Bytes, next: &mut i64, records: &mut Vec<(i64, Bytes)>) -> Result<(), String> {
     while let Ok(header) = BatchHeader::parse(bytes) {
         if header.size_bytes() > bytes.len() {

@@ -8,7 +8,8 @@ use crate::whole::client::{SimClient, TopicInfo};
 use highwater_core::share::parse_origin;
 use highwater_core::sorted::{SortedMap, SortedSet};
 
-/// An incremental reader of a dead-letter topic, which collects the origins of the dead letters.
+/// An incremental reader of a share group's dead-letter topic. It collects the partition and offset of the
+/// original record of each dead letter.
 #[derive(Debug)]
 pub(super) struct DeadLetterReader {
     topic: &'static str,
@@ -22,8 +23,9 @@ impl DeadLetterReader {
         Self { topic, positions: SortedMap::new(), origins: SortedSet::new() }
     }
 
-    /// Reads the new dead letters and adds their origins to `origins`. All dead letters must originate from the
-    /// topic `source`.
+    /// Reads the dead letters written since the last call, and adds the partition and offset of each original
+    /// record to `origins`. All original records must belong to the topic `source`. Returns `None` if the
+    /// dead-letter topic does not exist or a request receives no response.
     pub(super) async fn read(&mut self, client: &mut SimClient, source: &TopicInfo) -> Option<()> {
         let topic = admin::find_topic(client, self.topic).await?;
         for partition in 0..topic.partitions {

@@ -20,7 +20,8 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The node settings that the deadline checks rely on.
+/// The node settings for the deadline checks: an idle timeout short enough for a silent connection to be closed
+/// within a run.
 pub const CONFIG: [(&str, &str); 1] = [("connections.max.idle.ms", "4000")];
 const IDLE_MS_MAX: u128 = 4000;
 
@@ -72,8 +73,8 @@ fn check_duration(
     }
 }
 
-/// Opens a connection, sends nothing, and checks that the broker closes it (O64). Faults may close it earlier,
-/// and a paused node may close it later.
+/// Opens a connection, sends nothing, and checks that the broker closes it within twice
+/// `connections.max.idle.ms` (O64). Faults may close it earlier. The wait restarts while any node is paused.
 async fn stay_silent(mut client: SimClient) {
     let Some(connection) = client.connection(RequestTarget::Any).await else { return };
     let mut undisturbed_since = client.world.now();

@@ -9,14 +9,15 @@ use highwater_core::sorted::SortedMap;
 use highwater_protocol::{ErrorCode, messages as wire};
 use std::ops::Range;
 
-/// The name of the single-partition topic that the disasters affect.
+/// The name of the single-partition topic that is affected by the simulated disasters, in which replicas lose
+/// data.
 const TOPIC: &str = "last-resort";
 
 /// The number of attempts, up to 100 ms apart, within which a cluster that is able to serve a request must do
 /// so.
 const TRIES_MAX: usize = 400;
 
-/// The result of reading a complete partition after a disaster.
+/// The result of reading a complete partition after a simulated disaster has destroyed some of its data.
 #[derive(Debug, Default)]
 pub struct SurvivingRecords {
     /// The values of the readable records, by offset.
@@ -25,8 +26,9 @@ pub struct SurvivingRecords {
     pub lost: Vec<Range<i64>>,
 }
 
-/// The client that writes to and reads from the disaster topic. Each step reports an O62 violation if it does
-/// not succeed within `TRIES_MAX` attempts.
+/// The client that writes to a topic before a simulated disaster destroys data, and reads the surviving records
+/// afterwards. A step that does not succeed within `TRIES_MAX` attempts violates O62 (after a disaster, a
+/// cluster serves the remaining records and accepts new ones).
 #[derive(Debug)]
 pub struct DisasterClient {
     client: SimClient,
@@ -37,8 +39,8 @@ pub struct DisasterClient {
 }
 
 impl DisasterClient {
-    /// Creates the disaster topic with replicas on `broker_ids` and with `min.insync.replicas=1`, and returns
-    /// its client.
+    /// Creates the single-partition topic that the disasters affect, with replicas on `broker_ids` and with
+    /// `min.insync.replicas=1`, and returns its client. Returns `None` if the run stops first.
     pub async fn create(
         mut client: SimClient,
         broker_ids: Vec<i32>,
@@ -62,8 +64,9 @@ impl DisasterClient {
         Some(Self { client, topic, acked: SortedMap::new(), written_count: 0 })
     }
 
-    /// Sleeps before the next attempt. After `TRIES_MAX` attempts, reports an O62 violation that names
-    /// `action`. Returns `None` if the run is stopping.
+    /// Counts a failed attempt in `tries`, and sleeps before the next one. After `TRIES_MAX` attempts, reports
+    /// that the cluster does not perform `action`, which violates O62 (a cluster keeps serving after a
+    /// disaster). Returns `None` if the run is stopping.
     async fn back_off(&mut self, tries: &mut usize, action: &str) -> Option<()> {
         *tries += 1;
         if *tries == TRIES_MAX {
@@ -210,7 +213,8 @@ impl DisasterClient {
         Some(self)
     }
 
-    /// Commits offset 1 in the disaster topic for each of `groups`.
+    /// Commits offset 1 in partition 0 of this client's topic for each of `groups`, and retries until each
+    /// commit is acknowledged.
     pub async fn commit(mut self, groups: Vec<String>) -> Option<Self> {
         let mut tries = 0;
         for group in &groups {
@@ -226,7 +230,8 @@ impl DisasterClient {
         Some(self)
     }
 
-    /// Returns the subset of `groups` whose committed offset is not 1, that is, whose commit was lost.
+    /// Returns the subset of `groups` that have lost the commit that `Self::commit` made, so that their
+    /// committed offset is not 1.
     pub async fn groups_without_offset(mut self, groups: Vec<String>) -> Option<(Self, Vec<String>)> {
         let (mut missing, mut tries) = (Vec::new(), 0);
         for group in groups {

@@ -34,8 +34,8 @@ pub async fn run_until_death(world: Arc<SimWorld>, mut rng: Rng, work: impl Futu
     }
 }
 
-/// Runs the client future `work` to completion, but pauses it for seconds at random moments, as a long garbage
-/// collection would.
+/// Runs the client future `work` to completion. Until the faults end, pauses it for up to 5 seconds at random
+/// moments, as a long garbage collection would.
 pub async fn run_with_stalls(world: Arc<SimWorld>, mut rng: Rng, work: impl Future<Output = ()>) {
     let mut work = Box::pin(work);
     while tokio::time::timeout(Duration::from_millis(rng.within(1, 300)), &mut work).await.is_err() {
@@ -45,7 +45,8 @@ pub async fn run_with_stalls(world: Arc<SimWorld>, mut rng: Rng, work: impl Futu
     }
 }
 
-/// Waits until `group` has no member with `DYING_CLIENT_ID`, and reports an O23 violation after a timeout.
+/// Waits until `group` has removed its dead member, whose client id is `DYING_CLIENT_ID`. After a timeout,
+/// reports a violation of O23 (a live member owns every partition).
 pub async fn await_removal(mut client: SimClient, group: &str) {
     for _ in 0..POLLS_MAX {
         let members = member_client_ids(&mut client, group).await;
@@ -62,7 +63,8 @@ pub async fn await_removal(mut client: SimClient, group: &str) {
     );
 }
 
-/// Returns the client ids of a group's members, or `None` if the request fails.
+/// Returns the client ids of a group's members, or `None` if the request fails. A group that does not exist has
+/// no members.
 async fn member_client_ids(client: &mut SimClient, group: &str) -> Option<Vec<String>> {
     let (to, groups) = (RequestTarget::Coordinator(group), vec![group.to_owned()]);
     let (code, members) = if group == SHARE_GROUP {

@@ -100,8 +100,9 @@ impl ClassicGroupMember {
         }
     }
 
-    /// Sends SyncGroup and returns the partitions assigned to this member. The group leader assigns them
-    /// round-robin, in a byte format that only the simulator reads.
+    /// Sends SyncGroup and returns the partitions assigned to this member, or `None` after an error. If this
+    /// member is the group leader, it assigns the partitions round-robin, in a byte format that only the
+    /// simulator reads.
     pub(super) async fn sync(&mut self, joined: &JoinGroupResponse) -> Option<Vec<i32>> {
         let members = &joined.members;
         let assignment_for = |member_index: usize| {
@@ -132,7 +133,8 @@ impl ClassicGroupMember {
     }
 
     /// Records this member's assignment, and checks that no other member owns the same partitions in this
-    /// generation (O22).
+    /// generation (O22). Skips the check if a crash may have lost data since the join, when `losses` was read
+    /// from `RunHistory::losses`.
     pub(super) fn record_assignment(&self, losses: u64, generation: i32, assigned: &[i32]) {
         self.client.record(format_args!("{} generation {generation}: {assigned:?}", self.group));
         let mut history = self.client.world.history();
@@ -273,8 +275,9 @@ pub(crate) async fn fetch_committed_offsets(
     codes.iter().all(|code| !code.is_error()).then_some(offsets)
 }
 
-/// A client that commits increasing offsets for a group without members, one at a time, and checks that
-/// fetching them behaves like reading a register (O20).
+/// A client that commits increasing offsets for a group without members, one at a time. It checks that the
+/// committed offset behaves like a register (O20): OffsetFetch returns the last acknowledged commit, or one
+/// whose outcome is unknown.
 #[derive(Debug)]
 pub struct RegisterClient {
     client: SimClient,

@@ -1,5 +1,5 @@
-//! Connects the simulated members of all group types, which both drivers share, to full nodes by sending their
-//! requests over the Kafka protocol.
+//! Connects the simulated members of all group types to full nodes, by sending their requests over the Kafka
+//! protocol. The direct driver, which has no network protocol, uses the same members.
 
 use super::Workload;
 use crate::shared::group_members::{GroupActor, MemberContext, MemberRequest, WorkloadTopics};
@@ -113,7 +113,8 @@ impl GroupActorClient {
         }
     }
 
-    /// Returns the topic metadata, after refreshing it if it is older than `METADATA_AGE_MAX`.
+    /// Returns the topic metadata, after refreshing it if none is cached or it is older than
+    /// `METADATA_AGE_MAX`. Returns `None` if the refresh fails.
     async fn topics(&mut self) -> Option<WorkloadTopics> {
         if self.cached_metadata.as_ref().is_none_or(|(_, fetched_at)| fetched_at.elapsed() > METADATA_AGE_MAX)
         {

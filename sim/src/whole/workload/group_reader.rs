@@ -94,8 +94,9 @@ impl GroupReader {
         Some(())
     }
 
-    /// Sets the positions of the `assigned` partitions to the group's committed offsets, and checks those
-    /// (O21). A partition without a committed offset starts at its earliest offset.
+    /// Sets the positions of the `assigned` partitions to the group's committed offsets, and checks that those
+    /// do not exceed the records that members have received (O21). A partition without a committed offset
+    /// starts at its earliest offset. Returns `None` if a request fails.
     async fn init_positions(&mut self, assigned: &[i32]) -> Option<()> {
         self.positions.clear();
         let ClassicGroupMember { client, group, topic, .. } = &mut self.member;
@@ -165,8 +166,9 @@ impl GroupReader {
         Some(())
     }
 
-    /// Sends a commit. If it is acknowledged, checks it against the newest generation and the coordinator that
-    /// were known when the request was sent (O22, O25).
+    /// Sends the OffsetCommit request `sent`. If it is acknowledged, checks that no newer generation existed
+    /// when it was sent (O22), and records it for the later check that only the current coordinator
+    /// acknowledges commits (O25).
     async fn commit(&mut self, sent: &SentCommit) {
         let ClassicGroupMember { client, group, topic, .. } = &mut self.member;
         let (losses, newest_generation_at_send, coordinator_at_send) = {

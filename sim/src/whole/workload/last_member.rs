@@ -23,8 +23,8 @@ const DEAD_LETTER_TOPIC: &str = "dlq.leavers";
 /// The maximum number of polls, 100 ms apart, for the group's dead letters and state to be written.
 const POLLS_MAX: usize = 200;
 
-/// The only member of a share group. It acquires records from partition 0, gives them up and leaves, to check
-/// O49.
+/// The only member of a share group. It acquires records from partition 0, rejects or releases them, and
+/// leaves. It then checks that the broker still writes the dead letters and the group's state (O49).
 #[derive(Debug)]
 pub struct LeavingMember {
     client: SimClient,
@@ -38,8 +38,10 @@ impl LeavingMember {
         Self { client, topic, dead_letters: DeadLetterReader::new(DEAD_LETTER_TOPIC) }
     }
 
-    /// Configures the group, then joins and leaves it three times. The dead-letter topic does not exist at
-    /// first, so the first write of a dead letter fails.
+    /// Configures the share group, then joins and leaves it up to three times, and checks after each leave that
+    /// the broker writes the dead letters and the group's state (O49). The dead-letter topic does not exist at
+    /// first, so the first write of a dead letter fails. Stops when a request fails or the partition's leader
+    /// changes.
     pub async fn run(mut self) {
         let settings = [
             ("share.auto.offset.reset", "earliest"),
@@ -130,7 +132,7 @@ impl LeavingMember {
     }
 
     /// Sends a ShareFetch that carries `acknowledgements`, and returns the newly acquired records, each to be
-    /// acknowledged as `kind`. Returns `None` if none were acquired.
+    /// acknowledged as `kind`. Returns `None` if the request fails or no record was acquired.
     async fn acquire(
         &mut self,
         epoch: i32,
@@ -143,8 +145,8 @@ impl LeavingMember {
         (!ranges.is_empty()).then(|| offsets.map(|offset| ((0, offset), record)).collect())
     }
 
-    /// Sends the final acknowledgements, either in a ShareFetch that closes the session, or in a
-    /// ShareAcknowledge followed by a disconnect.
+    /// Sends the member's final acknowledgements, either in a ShareFetch that closes the share session, or in a
+    /// ShareAcknowledge followed by a disconnect. Returns `None` if they fail.
     async fn leave(&mut self, epoch: i32, acquired: &AcquiredRecords) -> Option<()> {
         if self.client.rng.happens(330) {
             return self.fetch(LAST_EPOCH, acquired).await.map(drop);

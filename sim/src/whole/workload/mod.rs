@@ -112,9 +112,13 @@ fn register_topics(world: &SimWorld, topics: &[(&TopicInfo, bool)]) {
     }
 }
 
-/// Starts the clients that only cluster runs have: a consumer group and the request variant clients, unless the
-/// scenario scripts its own groups, and an operator that applies `reshape`. All random choices come from `rng`,
-/// which no other part of the run uses.
+/// Starts the clients that only multi-node runs have:
+///
+/// - Unless `has_scripted_groups`, a consumer group, and the clients that send uncommon variants of requests.
+/// - If `reshape` is not empty, an operator that applies those reconfigurations to the cluster.
+///
+/// All random choices come from `rng`, which no other part of the run uses. Does nothing if the workload has no
+/// topic.
 pub fn start_cluster_clients(
     world: &Arc<SimWorld>,
     clients: &NodeHandle,
@@ -182,7 +186,8 @@ pub async fn start_compaction_clients(
     workload.topics.push(compacted_topic);
 }
 
-/// Starts a share group that consumes the workload's first topic.
+/// Starts a share group that consumes the workload's first topic, and a client that sends uncommon variants of
+/// share requests. Some runs also add partitions to the topic.
 pub async fn start_share_group(
     world: &Arc<SimWorld>,
     clients: &NodeHandle,

@@ -1,4 +1,5 @@
-//! The clients for the offset retention check (O50): a group that commits once and then stays idle.
+//! The clients for the check that a coordinator retains an empty group's offsets for the retention period and
+//! then deletes them (O50). One group commits once and then stays idle, and another stays in a rebalance.
 //! `cluster::days` advances the time.
 
 use super::failing_clients::DYING_CLIENT_ID;
@@ -10,7 +11,7 @@ use std::sync::Arc;
 
 pub const GROUP: &str = "group-ageing";
 
-/// The offset that the groups of this module commit.
+/// The offset that the groups of the offset retention check commit for partition 0.
 pub const OFFSET: i64 = 7;
 
 const TRIES_MAX: usize = 300;
@@ -34,8 +35,9 @@ pub async fn commit(world: Arc<SimWorld>, rng: Rng, topic: TopicInfo) -> Option<
 /// The id of the group that stays in a rebalance while its offset's retention time passes.
 pub const REBALANCING_GROUP: &str = "group-restless";
 
-/// Commits an offset with a retention time of one minute, for a topic that the member does not subscribe to.
-/// Then starts a rebalance that lasts half an hour.
+/// Joins `REBALANCING_GROUP` and commits an offset with a retention time of one minute, for a topic that the
+/// member does not subscribe to. Then starts a rebalance that lasts half an hour, during which the offset must
+/// not expire. Returns `None` if a step fails.
 pub async fn commit_and_rebalance(client: SimClient, topic: TopicInfo) -> Option<()> {
     let other = TopicInfo { name: "other".into(), ..topic.clone() };
     let mut member = ClassicGroupMember::new(client, REBALANCING_GROUP.to_owned(), other);

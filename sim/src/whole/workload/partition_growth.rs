@@ -10,8 +10,9 @@ use crate::whole::client::{RequestTarget, SimClient, TopicInfo};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{CreatePartitionsRequest, CreatePartitionsTopic};
 
-/// Waits until the share group has start offsets, adds a partition to `topic`, and produces to the enlarged
-/// topic until the run stops.
+/// Waits until the share group has start offsets, sets its `share.auto.offset.reset` to `latest`, adds a
+/// partition to `topic`, and produces to the enlarged topic until the run stops. The group must still consume
+/// the new partition from its first record (SH-06).
 pub async fn grow(mut client: SimClient, producer: SimClient, topic: TopicInfo) {
     while !has_start_offsets(&mut client, &topic).await {
         if client.world.is_stopping() {

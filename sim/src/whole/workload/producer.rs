@@ -20,11 +20,12 @@ use std::time::Duration;
 /// idempotent producer.
 const IN_FLIGHT_MAX: u64 = 5;
 
-/// With reused keys, a record is a tombstone if its number is a multiple of this interval.
+/// For a producer that cycles through a fixed set of keys, a record is a tombstone if its serial number is a
+/// multiple of this interval.
 const TOMBSTONE_INTERVAL: u64 = 7;
 
-/// The number of records between the only write of a key and its tombstone. Must be odd, because tombstones
-/// have even record numbers.
+/// For a producer that writes each key once and then deletes it, the number of records between the write and
+/// the tombstone. Must be odd, because writes have odd serial numbers and tombstones even ones.
 const KEY_LIFETIME_RECORDS: u64 = 21;
 
 /// How a producer to a compacted topic chooses its record keys.
@@ -32,12 +33,13 @@ const KEY_LIFETIME_RECORDS: u64 = 21;
 enum KeyPattern {
     /// A key pattern in which the producer cycles through the given number of keys.
     Reused(u64),
-    /// Each odd-numbered record has a new key, and each even-numbered record deletes a key. No later write can
-    /// hide a lost tombstone.
+    /// A key pattern in which each odd-numbered record has a new key, and each even-numbered record deletes a
+    /// key. No key is written again, so no later write can hide a lost tombstone.
     Retired,
 }
 
-/// The mean pause between two windows of pipelined batches, for a producer without its own pace.
+/// The mean pause after each window of pipelined batches, for a producer that has no configured interval
+/// between batches.
 const DEFAULT_PAUSE: Duration = Duration::from_millis(10);
 
 /// A batch that the producer has not sent yet, or has sent without receiving an acknowledgement.
@@ -67,7 +69,8 @@ pub struct Producer {
     client: SimClient,
     topic: TopicInfo,
     is_idempotent: bool,
-    /// The mean interval between batches. With `None`, the mean pause between windows is `DEFAULT_PAUSE`.
+    /// The mean interval between batches. With `None`, the producer pauses for `DEFAULT_PAUSE` on average after
+    /// each window of pipelined batches.
     pace: Option<Duration>,
     /// The pattern of the record keys, which also makes some records tombstones. With `None`, all records have
     /// the same key and none is a tombstone.
@@ -83,8 +86,9 @@ struct ProducerSession {
     id: ProducerId,
     epoch: ProducerEpoch,
     sequences: SortedMap<i32, i32>,
-    /// The value of `RunHistory::losses`, the number of power losses that destroyed data, when the session
-    /// started.
+    /// The value of `RunHistory::losses`, the number of crashes that may have destroyed data, when the producer
+    /// obtained its producer id. If that counter has changed since, a broker may legitimately have lost the
+    /// producer's state.
     losses: u64,
 }
 
@@ -353,9 +357,9 @@ impl Producer {
         }
     }
 
-    /// Ends the producer session after the broker rejected the first unacknowledged batch, which means that the
-    /// broker lost producer state. That violates O15, unless a power loss destroyed data that the durability
-    /// policy does not protect.
+    /// Discards the producer id after the broker rejected the first unacknowledged batch, which means that the
+    /// broker lost producer state. Reports a violation of O15 (producer state matches the log), unless a crash
+    /// may have destroyed data since the producer obtained the id.
     fn end_session(&mut self, partition: i32, batch: &PendingBatch, code: ErrorCode) {
         let Some(session) = self.session.take() else { return };
         let mut history = self.client.world.history();

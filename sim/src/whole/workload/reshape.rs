@@ -42,14 +42,15 @@ pub struct ReshapeOperator {
 }
 
 impl ReshapeOperator {
-    /// Creates an operator that makes the changes listed in `kinds`. It reassigns partitions of `topics` and of
-    /// the internal topics.
+    /// Creates an operator that makes the cluster changes listed in `kinds`. It reassigns partitions of
+    /// `topics`, of the offsets topic and of the schemas topic.
     pub fn new(client: SimClient, kinds: &[ReconfigurationKind], topics: Vec<TopicInfo>) -> Self {
         let node_count = client.world.hosts.len() as i32;
         Self { client, kinds: kinds.to_vec(), topics, node_count, expendable: None, written_count: 0 }
     }
 
-    /// Makes random changes during the faults, and then completes the unfinished ones until the run stops.
+    /// Makes random reassignments, elections and voter changes while faults are injected. Afterwards, until the
+    /// run stops, only restores missing voters and requests unclean elections.
     pub async fn run(mut self) {
         while !self.client.world.is_stopping() {
             // A failure needs no handling: the next round sees whether an unanswered request took effect.
@@ -111,7 +112,8 @@ impl ReshapeOperator {
         Some(())
     }
 
-    /// Picks random nodes for a replica set: as many as `min.insync.replicas` (two), and usually one more.
+    /// Picks the ids of random nodes for a replica set: usually three, otherwise two, which is
+    /// `min.insync.replicas`. Picks all nodes if the cluster has fewer.
     fn random_replicas(&mut self) -> Vec<i32> {
         let mut nodes: Vec<i32> = (1..=self.node_count).collect();
         let count = if self.client.rng.happens(700) { 3 } else { 2 };
@@ -191,8 +193,9 @@ impl ReshapeOperator {
         Some(())
     }
 
-    /// Makes one change to the quorum's voters (KIP-853). Adds an observer as a voter, or first removes the
-    /// voter entry of that node's lost disk. If there is no observer and `may_remove` is set, removes a voter.
+    /// Makes at most one change to the metadata quorum's voters (KIP-853). If there is an observer, adds it as
+    /// a voter, or first removes the stale voter entry of that node's lost disk. Otherwise removes a random
+    /// voter, provided that `may_remove` is set, all nodes are voters, and there are at least three.
     async fn change_voters(&mut self, may_remove: bool) -> Option<()> {
         let quorum = self.describe_quorum().await?;
         let voters = &quorum.current_voters;

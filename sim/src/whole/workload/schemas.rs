@@ -18,7 +18,8 @@ pub(crate) const CONFIG: [(&str, &str); 2] =
 /// The longest that the schema registry clients may take to finish in a healthy cluster.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(40);
 
-/// Starts a client task for each of the schema registry `actors`.
+/// Starts a task for each simulated schema registry client in `actors`, which sends that client's requests to
+/// the cluster and checks the responses.
 pub(crate) fn start(
     world: &Arc<SimWorld>,
     clients: &NodeHandle,

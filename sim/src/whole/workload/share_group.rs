@@ -34,8 +34,9 @@ const DEAD_LETTER_TOPIC: &str = "dlq.sharers";
 /// The resource type of groups in configuration requests.
 pub(super) const GROUP_RESOURCE: i8 = 32;
 
-/// The maximum number of rounds for draining the share group. It allows time for the broker to write the last
-/// dead letters, and for the locks of abandoned records to expire.
+/// The maximum number of fetch rounds in which the last member must finish all remaining records of the share
+/// group. It allows time for the broker to write the last dead letters, and for the locks of abandoned records
+/// to expire.
 const DRAIN_STEPS_MAX: u32 = 600;
 
 /// A member's state of its share session with one broker.
@@ -56,8 +57,8 @@ pub struct ShareGroupMember {
     member_id: String,
     /// Whether the member uses API versions that support lock renewal (KIP-1222).
     may_renew: bool,
-    /// Whether this is the final member that drains the group. A draining member never stalls, and accepts
-    /// nearly every record.
+    /// Whether this member consumes the share group's remaining records after the faults have ended. Such a
+    /// member never stalls or abandons a record, and accepts most records.
     is_draining: bool,
     epoch: i32,
     assigned: Vec<i32>,
@@ -70,7 +71,8 @@ pub async fn configure_group(client: &mut SimClient) {
 }
 
 /// Sets the share group's `share.auto.offset.reset` to `strategy`, which applies to partitions without a start
-/// offset, and sets its dead-letter topic. Retries until it succeeds.
+/// offset, and sets its dead-letter topic. Retries until it succeeds or the run stops, and then waits for the
+/// brokers to apply the settings.
 pub async fn set_auto_offset_reset(client: &mut SimClient, strategy: &str) {
     let settings =
         [("share.auto.offset.reset", strategy), ("errors.deadletterqueue.topic.name", DEAD_LETTER_TOPIC)];
@@ -195,8 +197,9 @@ impl ShareGroupMember {
         by_leader
     }
 
-    /// Captures the state just before a request is sent: the time, the leadership of each partition, and the
-    /// history's loss counter.
+    /// Captures three values just before a request is sent, against which the oracles check its response: the
+    /// time, the leadership of each partition, and `RunHistory::losses`, the number of crashes that may have
+    /// destroyed data.
     fn snapshot_before_send(&self) -> (Instant, SortedMap<PartitionKey, LeaderTerm>, u64) {
         let history = self.client.world.history();
         (self.client.world.now(), history.reigns.clone(), history.losses)
@@ -374,8 +377,8 @@ impl ShareGroupMember {
         response.map(drop)
     }
 
-    /// Records in the history that these acknowledgements are about to be sent. From then on they may take
-    /// effect, even if no response arrives.
+    /// Records in the history which of the `acquired` records are about to be accepted, rejected or returned
+    /// unprocessed. From then on these acknowledgements may take effect, even if no response arrives.
     fn record_acks_sent(&self, broker: i32, acquired: &AcquiredRecords, sent_at: Instant) {
         let mut history = self.client.world.history();
         for ((partition, offset), acquired) in acquired {
@@ -388,8 +391,10 @@ impl ShareGroupMember {
         }
     }
 
-    /// Handles the broker's response to the acknowledgements of `acquired`. `codes` has the error code of each
-    /// partition.
+    /// Records the result of each acknowledgement of `acquired` in the history, checks that the member held the
+    /// lock of each confirmed record (O32), and chooses the next acknowledgement for each renewed record.
+    /// `codes` has the error code of each partition. Records nothing if a crash may have lost data since the
+    /// request was sent.
     fn handle_ack_results(
         &mut self,
         broker: i32,
@@ -494,8 +499,8 @@ impl ShareGroupMember {
         }
     }
 
-    /// Whether the coordinator reports a lag of 0 for every partition, as O47 requires once all records are
-    /// finished.
+    /// Whether the coordinator reports a lag of 0 for every partition, as it must once all records are finished
+    /// (O47). `false` if the request fails.
     async fn has_no_lag(&mut self) -> bool {
         let offsets = describe_share_offsets(&mut self.client, SHARE_GROUP, &self.topic.name).await;
         offsets.is_some_and(|partitions| partitions.iter().all(|partition| partition.lag == 0))

@@ -51,7 +51,8 @@ impl StepwiseShareMember {
         self.client.check_success(response.error_code)
     }
 
-    /// Waits up to `max_wait_ms` for records, and returns the values of the acquired records by offset.
+    /// Waits up to `max_wait_ms` for records, and returns the values of the acquired records by offset. Returns
+    /// `None` if the ShareFetch request fails.
     pub(super) async fn fetch(&mut self, max_wait_ms: i32) -> Option<SortedMap<i64, Bytes>> {
         let partitions = fetch_partitions(&AcquiredRecords::new(), &[0], &mut self.client.rng);
         let request = wire::ShareFetchRequest {

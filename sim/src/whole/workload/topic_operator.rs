@@ -73,8 +73,9 @@ async fn act(client: &mut SimClient) -> Option<()> {
     Some(())
 }
 
-/// Deletes the mixed topic's records up to a recent offset, which often falls inside a transaction, and checks
-/// the new log start (O13).
+/// Deletes records of `partition` of `MIXED_TOPIC`, which transactional and other producers share, up to a
+/// recent offset that often falls inside a transaction. Checks that the returned log start offset is not below
+/// that offset (O13).
 async fn delete_records(client: &mut SimClient, partition: &wire::MetadataResponsePartition) -> Option<()> {
     let partition_index = partition.partition_index;
     let offset = {

@@ -18,8 +18,8 @@ use madsim::runtime::NodeHandle;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The longest that the auditing client may take to finish after the faults have ended. Exceeding it violates
-/// O31.
+/// The longest that the transactional clients, including the one that audits the results, may take to finish
+/// after the faults have ended. Exceeding it violates O31 (no transaction stays open).
 const FINAL_AUDIT_TIMEOUT: Duration = Duration::from_secs(50);
 
 type TransactionResult = Result<TransactionResponse, ErrorCode>;
@@ -235,8 +235,9 @@ impl TransactionActorClient {
         TransactionResponse::Offset(Offset(response.base_offset)).unless_error(response.error_code)
     }
 
-    /// Sends TxnOffsetCommit for `partition` of the payments topic. The request also commits offsets of the
-    /// receipts topic, which no client reads.
+    /// Sends TxnOffsetCommit for `partition` of the `PAYMENTS` topic. The request also commits offsets of the
+    /// `RECEIPTS` topic, which no client fetches. With `is_unknown_member`, it names a member that is not in
+    /// the group.
     async fn commit_offsets(
         &mut self,
         actor_request: &TransactionRequest,

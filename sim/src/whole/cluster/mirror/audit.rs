@@ -1,5 +1,6 @@
-//! The last phase of a mirror run: all target nodes restart, and each replica must contain every acknowledged
-//! record (O79, O80, O81).
+//! The last phase of a mirror run: all target nodes restart, and every replica is checked. Each replica must
+//! contain the records that the target acknowledged (O80) and, after `promote`, those that the source
+//! acknowledged (O79). No copied transaction may stay open (O81).
 
 use super::history::{ClusterSide, MigrationStage, MirrorPartition};
 use super::operator::MIRROR;
@@ -34,8 +35,9 @@ impl ClusterPair {
         self.check_no_violation()
     }
 
-    /// Checks that each target partition has acknowledged a new record, and that the `LATE` group has committed
-    /// an offset at the target.
+    /// Checks that each target partition has acknowledged a record that a producer wrote to it directly, and
+    /// that `LATE`, the consumer group that moves at the cutover, has committed an offset for partition 0 at
+    /// the target.
     fn check_clients_progress(&self) -> Result<(), String> {
         let history = self.migration.history();
         if let Some(partition) = self
@@ -98,8 +100,8 @@ impl ClusterPair {
         self.count_edge_cases(&replicas[0].log);
     }
 
-    /// Checks that `log` contains every record that the cluster `side` acknowledged, except for those that
-    /// retention or DeleteRecords removed.
+    /// Checks that `log`, a target replica's log, contains every record that the cluster `side` acknowledged,
+    /// except for those that retention or DeleteRecords removed.
     fn check_acked(
         &self,
         side: ClusterSide,
@@ -127,8 +129,9 @@ impl ClusterPair {
         }
     }
 
-    /// Counts producer id collisions and the abort markers of a failover in `log`, so that a seed sweep shows
-    /// whether its runs cover these cases.
+    /// Counts two edge cases in the target replica's `log`, so that a seed sweep shows whether its runs cover
+    /// them: a producer id that appears both in copied batches and after the promotion, and the abort markers
+    /// that `failover` wrote.
     fn count_edge_cases(&self, log: &LogDump) {
         let producers = |is_after_promotion: bool| {
             let headers =

@@ -17,8 +17,8 @@ use highwater_core::sorted::SortedMap;
 use highwater_protocol::Uuid;
 use std::sync::Arc;
 
-/// The oracle for O77. It polls the logs of both clusters, and compares the target's committed batches with
-/// those seen at the source.
+/// Checks that a mirror copies the source's batches exactly, without gaps or unrequested truncations (O77). It
+/// polls the logs of both clusters, and compares the target's committed batches with those seen at the source.
 #[derive(Debug, Default)]
 pub(super) struct CopyOracle {
     running_nodes: SortedMap<ClusterSide, Vec<(Arc<Node>, SimDisk)>>,
@@ -39,12 +39,13 @@ pub(super) struct CopyOracle {
 struct ReplicatedPrefix {
     /// The latest leader epoch in which a leader of the target partition was observed.
     epoch: LeaderEpoch,
-    /// The offset up to which all in-sync replicas had the copy.
+    /// The offset up to which all in-sync replicas of the target partition had the copied records.
     end: Offset,
-    /// The latest leader epoch of a batch that all in-sync replicas had. Truncations requested up to that epoch
-    /// are complete.
+    /// The latest target leader epoch of any batch that all in-sync replicas had. Truncations that were
+    /// requested up to that epoch are complete, because copying has resumed since.
     batch_epoch: LeaderEpoch,
-    /// The offsets of the requested truncations, by the leader epoch that each request started.
+    /// The offsets to which `resume --truncate` commands truncate the partition, by the target leader epoch
+    /// that each command started.
     truncations: SortedMap<LeaderEpoch, Offset>,
 }
 
@@ -58,8 +59,11 @@ impl ReplicatedPrefix {
         }
     }
 
-    /// Checks that a leader's copy position has not fallen below the replicated prefix, and advances the
-    /// prefix. A truncation request allows one truncation: to its offset, from its epoch on, and only until
+    /// Checks that the log end of a target partition's leader, `position.end`, has not fallen below the prefix
+    /// that all in-sync replicas had, and advances that prefix. `batch_epoch` is the leader epoch of the last
+    /// fully replicated batch, if known.
+    ///
+    /// A truncation request allows one truncation: to its offset, from its leader epoch on, and only until
     /// copying has resumed.
     fn check_and_advance(
         &mut self,
@@ -97,8 +101,8 @@ struct ReplicaUpdate {
 }
 
 impl CopyOracle {
-    /// Returns the largest log start offset seen at the source. The source may have deleted the records before
-    /// that offset.
+    /// Returns the largest log start offset seen on any source replica of the partition, or 0 if none was seen.
+    /// The source may have deleted the records before that offset.
     pub(super) fn source_start(&self, topic_partition: MirrorPartition) -> i64 {
         self.source_starts.get(&topic_partition).map_or(0, |start| start.0)
     }
@@ -134,7 +138,7 @@ impl CopyOracle {
         }
         let cursor =
             self.cursors.entry((side, node.id().0, key)).or_insert((LeaderEpoch::NONE, Offset::ZERO));
-        // Another oracle reports a broken cell.
+        // `inspect` fails if the partition is broken, which another oracle reports.
         let Ok(update) = partition.inspect(|replica, log| read_new_batches(replica, log, cursor)) else {
             return;
         };
@@ -264,15 +268,15 @@ fn is_compacted_from(cleaned: &BatchHeader, original: &BatchHeader) -> bool {
     identity(cleaned) == identity(original) && cleaned.record_count <= original.record_count
 }
 
-/// The complete log of one replica, with the id of its node.
+/// The local log of one replica, with the id of its node.
 pub(super) struct ReplicaLog {
     pub(super) node: i32,
     pub(super) log: LogDump,
 }
 
 impl SimCluster {
-    /// Passes this cluster's running nodes to the mirror's copy oracle, and polls the oracle. Does nothing in a
-    /// run without a mirror.
+    /// Passes this cluster's running nodes to the oracle that compares the mirror's target with its source, and
+    /// makes that oracle check the newly committed batches. Does nothing in a run without a mirror.
     pub(in crate::whole::cluster) fn poll_mirror_oracle(&self) {
         let Some((side, migration)) = &self.migration else { return };
         let running = self.machines.iter().filter_map(|it| Some((it.node()?.clone(), it.disk().clone())));
@@ -289,8 +293,8 @@ impl SimCluster {
         TOPICS.into_iter().flat_map(|name| (0..count(name)).map(move |index| (name, index))).collect()
     }
 
-    /// Returns the machine index and the replica of the partition's leader according to the newest metadata.
-    /// `None` if there is no running leader.
+    /// Returns the index into `machines` and the replica of the partition's leader, according to the newest
+    /// metadata. Returns `None` if there is no running leader.
     pub(super) fn leader_of(&self, (topic, index): MirrorPartition) -> Option<(usize, Arc<Partition>)> {
         let image = self.newest_image()?;
         let id = TopicPartition { topic_id: image.topic(topic)?.id, partition: PartitionIndex(index) };
@@ -305,7 +309,8 @@ impl SimCluster {
         LogReader::default().dump(&partition, self.machines[machine_index].disk())
     }
 
-    /// Dumps the logs of all replicas of a partition. Returns an error unless every node hosts a replica.
+    /// Dumps the logs of all replicas of a partition. Returns an error unless the partition has a leader, and
+    /// every node is running and hosts a readable replica.
     pub(super) fn replicas_of(&self, topic_partition: MirrorPartition) -> Result<Vec<ReplicaLog>, String> {
         let (_, leader_partition) =
             self.leader_of(topic_partition).ok_or_else(|| format!("{topic_partition:?} has no leader"))?;

@@ -11,25 +11,29 @@ use highwater_mirror::message::MirrorControlRequest;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
-/// How long to wait for the command to reach a step. After this timeout, no crash is injected at that step.
+/// How long to wait for `promote` or `failover` to reach its next observable step (`CutoverStep`). After this
+/// timeout, no crash is injected at that step.
 const STEP_TIMEOUT_MS: u64 = 8000;
 
 /// The progress of a `promote` or `failover` command as the simulator observes it. A command passes through the
 /// steps in declaration order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum CutoverStep {
-    /// The command has been sent, and has had no visible effect yet.
+    /// The `promote` or `failover` command has been sent, and has had no visible effect yet.
     Sent,
-    /// The controller has appended, but not yet committed, the metadata batch that starts the promotion or
-    /// failover of the topics.
+    /// The target's controller has appended a metadata batch that it has not applied yet, usually the one that
+    /// starts the promotion or failover of the topics.
     Closing,
-    /// A node has applied the metadata batch that starts the promotion or failover.
+    /// A target node has applied the metadata batch that starts the promotion or failover.
     Closed,
-    /// The controller has appended a further metadata batch, usually the one that makes the topics writable.
+    /// The promotion or failover has started, and the target's controller has appended a further metadata
+    /// batch, usually the one that makes the topics writable.
     Opening,
-    /// A node has applied the metadata batch that makes the topics writable.
+    /// A target node has applied the metadata batch that completes the promotion or failover and makes the
+    /// topics writable.
     Opened,
-    /// A promoted leader has appended its first batch: an abort marker, or records.
+    /// The leader of a target partition has appended its first batch after the promotion or failover: an abort
+    /// marker, or records.
     Written,
 }
 
@@ -72,8 +76,9 @@ impl ClusterPair {
         self.heal_target().await
     }
 
-    /// Prepares a failover: usually kills or disconnects the source while its clients are active. A source that
-    /// is only disconnected becomes reachable again later. Returns the `failover` command.
+    /// Prepares a failover: usually kills the source cluster or disconnects it from the target, while its
+    /// clients are active. A source that is only disconnected becomes reachable again later. Returns the
+    /// `failover` command, or `None` after a violation.
     async fn lose_source(&mut self) -> Option<MirrorControlRequest> {
         self.migration.history().is_failover = true;
         if self.rng.happens(600) {
@@ -86,8 +91,9 @@ impl ClusterPair {
         Some(MirrorControlRequest::Failover(operator::scope(&[])))
     }
 
-    /// Prepares a promotion: stops the source's clients, often while the link is disconnected. Returns the
-    /// `promote` command.
+    /// Prepares a promotion: stops the source's clients, often while the link between the clusters is
+    /// disconnected, so that the copy lags. Adds the reconnection to `recoveries`. Returns the `promote`
+    /// command, or `None` after a violation.
     async fn stop_source_clients(
         &mut self,
         recoveries: &mut Vec<(Instant, FaultRecovery)>,
@@ -109,8 +115,8 @@ impl ClusterPair {
         Some(command)
     }
 
-    /// Sends `promote` once without retrying, and checks that the interrupted promotion lapses (L13). The
-    /// promotion cannot succeed, because the source's producers are still writing.
+    /// Sends `promote` once without retrying, and checks that the interrupted promotion expires and copying
+    /// resumes (L13). The promotion cannot succeed, because the source's producers are still writing.
     async fn abandon_promotion(&mut self, command: MirrorControlRequest) -> Option<()> {
         let mut client = self.client(ClusterSide::Target, "operator");
         let attempt = self.clients.spawn(async move { operator::send_once(&mut client, &command).await });
@@ -155,8 +161,9 @@ impl ClusterPair {
         }
     }
 
-    /// Waits for each step of the command, and may crash nodes at that step. Polls every millisecond, because
-    /// some steps last only as long as one message is in transit.
+    /// Waits for each observable step of the running `promote` or `failover` command, and may crash nodes at
+    /// that step. Applies the `recoveries` (node restarts and reconnections) that become due during these
+    /// waits. Polls every millisecond, because some steps last only as long as one message is in transit.
     async fn crash_at_steps(&mut self, mut recoveries: Vec<(Instant, FaultRecovery)>) -> Option<()> {
         for step in [
             CutoverStep::Closing,

@@ -12,8 +12,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
-/// The fault profiles from which each cluster draws. Some cause few elections, so that one cluster's leader
-/// epochs stay below the other's.
+/// The fault profiles from which each cluster draws one at random. Some cause few elections, so that one
+/// cluster's leader epochs stay below the other's.
 const PROFILES: [FaultProfile; 6] = [
     FaultProfile::Mixed,
     FaultProfile::Mixed,
@@ -110,7 +110,8 @@ async fn raise_epochs(cluster: &mut SimCluster) {
 }
 
 /// Makes the source lose committed records of the `LOSSY` topic: the leader commits records while its follower
-/// is down, and is then killed. The source's operator then elects the follower in an unclean election.
+/// is down, and is then killed. The source's operator then elects the follower in an unclean election. Returns
+/// `None`, without injecting a fault, if the partition has no leader or no follower.
 async fn lose_records(source: &mut SimCluster, rng: &mut Rng) -> Option<()> {
     source.run_for(rng.within(300, 1500)).await;
     let (leader, partition) = source.leader_of((LOSSY, 0))?;

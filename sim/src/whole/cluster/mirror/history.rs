@@ -53,14 +53,17 @@ pub(super) struct MirrorHistory {
     /// consumer may receive these.
     pub(super) uncommitted: SortedSet<Bytes>,
     /// The record values that consumers must receive, by cluster, partition and offset. Each was acknowledged
-    /// and, if transactional, committed.
+    /// and, if transactional, committed. Records that compaction, an unclean election or the recreation of a
+    /// topic may remove are omitted.
     pub(super) acked: SortedMap<(ClusterSide, MirrorPartition), SortedMap<i64, Bytes>>,
-    /// The offset commits for the `ORDERS` topic, by cluster, group and partition.
+    /// The acknowledged and the uncertain offset commits for the `ORDERS` topic, by cluster, group and
+    /// partition.
     pub(super) commits: SortedMap<(ClusterSide, &'static str, i32), OffsetRegister>,
 }
 
-/// The state of a mirror run that clients and oracles share: the world of each cluster, the random settings,
-/// the history and the copy oracle.
+/// The state of a mirror run that clients and oracles share: each cluster's simulated environment (`SimWorld`),
+/// the mirror's random settings, the history of the clients' requests, and the oracle that compares the copy
+/// with its source.
 #[derive(Debug)]
 pub(crate) struct MigrationContext {
     target: Arc<SimWorld>,

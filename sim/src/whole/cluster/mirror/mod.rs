@@ -48,7 +48,7 @@ const NODES: usize = 3;
 /// A topic that transactional producers and consumer groups use. The source's operator sends DeleteRecords for
 /// it, and may add a partition.
 const ORDERS: &str = "orders";
-/// A compacted topic that transactional producers write to.
+/// A compacted topic that idempotent and transactional producers write to.
 const PLACES: &str = crate::whole::workload::PLACES;
 /// A topic that transactional producers write to, and whose size limit retains only about a second of records.
 const RETAINED: &str = "retained";
@@ -62,7 +62,8 @@ const TOPICS: [&str; 5] = [ORDERS, PLACES, RETAINED, LOSSY, RECREATED];
 /// The longest that a run waits for a condition or a client before it reports a liveness violation.
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The parameters of a mirror simulation. Together with the build, they determine the run completely.
+/// The parameters of a simulation in which one cluster mirrors another. The same parameters and the same build
+/// always produce the same run.
 #[derive(Clone, Debug, Default)]
 pub struct MirrorPlan {
     /// The seed from which all random choices of the run derive.
@@ -116,7 +117,7 @@ struct ClusterPair {
     clients: NodeHandle,
     migration: Arc<MigrationContext>,
     rng: Rng,
-    /// The client tasks that have not been awaited yet, each with the stage at which it exits.
+    /// The client tasks that have not been awaited yet, each with the stage of the migration at which it exits.
     tasks: Vec<(MigrationStage, JoinHandle<()>)>,
 }
 
@@ -148,7 +149,8 @@ impl ClusterPair {
         SimClient::new(self.migration.world(side), self.rng.fork(), name)
     }
 
-    /// Spawns a client task. The client must exit on its own once the run reaches the stage `until`.
+    /// Spawns a client task on the clients' simulated machine. The client must exit on its own once the
+    /// migration reaches the stage `until`.
     fn spawn(&mut self, until: MigrationStage, client: impl Future<Output = ()> + Send + 'static) {
         self.tasks.push((until, self.clients.spawn(client)));
     }
@@ -159,8 +161,8 @@ impl ClusterPair {
         (!self.target.world.is_stopping()).then_some(())
     }
 
-    /// Advances simulated time by `ms` milliseconds, and runs the oracles of both clusters every 25 ms. Returns
-    /// `None` after a violation.
+    /// Advances simulated time by `ms` milliseconds, rounded up to a multiple of 25, and runs the oracles of
+    /// both clusters every 25 ms. Returns `None` after a violation.
     async fn advance(&mut self, ms: u64) -> Option<()> {
         for _ in 0..ms.div_ceil(25) {
             sleep(Duration::from_millis(25)).await;
@@ -176,8 +178,8 @@ impl ClusterPair {
         self.advance(ms).await
     }
 
-    /// Waits until `check` passes. After `LIVENESS_TIMEOUT`, reports the last error of `check` as a violation
-    /// of `oracle` and returns `None`.
+    /// Advances simulated time until `check` passes. After `LIVENESS_TIMEOUT`, reports the last error of
+    /// `check` as a violation of `oracle`. Returns `None` after any violation.
     async fn await_condition(
         &mut self,
         oracle: &'static str,
@@ -193,8 +195,9 @@ impl ClusterPair {
         Some(())
     }
 
-    /// Waits for a client task and returns its result. Reports an L13 violation that names `description` if the
-    /// task does not finish in time.
+    /// Waits for a client task and returns its result. If the task does not finish within `LIVENESS_TIMEOUT`,
+    /// reports a violation of L13 (mirror operations terminate) that names `description`. Returns `None` after
+    /// any violation.
     async fn await_task<T>(&mut self, description: &str, task: JoinHandle<T>) -> Option<T> {
         let has_ended = |_: &Self| {
             if task.is_finished() { Ok(()) } else { Err(format!("{description} does not finish")) }
@@ -203,7 +206,8 @@ impl ClusterPair {
         Some(task.await.expect("client tasks are never cancelled, and a panic in one ends the run"))
     }
 
-    /// Advances the run to `stage`, and waits for the clients that exit at that stage.
+    /// Advances the migration to `stage`, and waits for the clients that exit at or before that stage. Returns
+    /// `None` after a violation.
     async fn enter_stage(&mut self, stage: MigrationStage) -> Option<()> {
         self.migration.enter_stage(stage);
         let ending = Vec::from_iter(self.tasks.extract_if(.., |(until, _)| *until <= stage));
@@ -213,7 +217,8 @@ impl ClusterPair {
         Some(())
     }
 
-    /// Sends a mirror command to the target cluster, retries until it succeeds, and returns the reply.
+    /// Sends a mirror command to the target cluster, retries until it succeeds, and returns the reply. Returns
+    /// `None` after a violation, which includes a command that does not succeed in time.
     async fn run_command(&mut self, run_command: MirrorControlRequest) -> Option<MirrorControlReply> {
         let (description, client) =
             (format!("{run_command:?}"), self.client(ClusterSide::Target, "operator"));
@@ -221,7 +226,8 @@ impl ClusterPair {
             .await
     }
 
-    /// Ends all faults in the target cluster, and waits until that cluster is healthy.
+    /// Ends all faults in the target cluster, and waits until that cluster is healthy. Returns `None` if an
+    /// oracle has reported a violation.
     async fn heal_target(&mut self) -> Option<()> {
         self.target.heal().await;
         self.target.await_health().await;

@@ -44,7 +44,8 @@ pub(super) fn truncate_command() -> MirrorControlRequest {
     MirrorControlRequest::Resume { scope: scope(&[]), truncate: true }
 }
 
-/// Sends a mirror command to any node without retrying. Returns `None` if the command fails.
+/// Sends a mirror command to any node without retrying. Returns `None` if the command fails or no node is
+/// reachable.
 pub(super) async fn send_once(
     client: &mut SimClient,
     command: &MirrorControlRequest,
@@ -72,8 +73,9 @@ async fn send(
     Some(reply)
 }
 
-/// Retries a mirror command until it succeeds. If a stopped partition or an offset conflict blocks a promotion,
-/// applies the remedy first.
+/// Retries a mirror command until it succeeds, and returns the reply. Between attempts, it acts on the error
+/// text like an operator: it sends `resume --truncate` if a stopped partition blocks a promotion, and excludes
+/// the group that moved early from the mirror if that group's offsets conflict.
 pub(super) async fn send_until_done(
     mut client: SimClient,
     command: MirrorControlRequest,
@@ -95,8 +97,9 @@ pub(super) async fn send_until_done(
     }
 }
 
-/// Reconfigures the mirror to copy only the offsets of the `LATE` group. The early group has moved to the
-/// target permanently, which the mirror cannot always distinguish from a trial run.
+/// Reconfigures the mirror to copy only the offsets of `LATE`, the group that moves at the cutover, so that the
+/// other group keeps the offsets that it has committed at the target. That group moved early and permanently,
+/// which the mirror cannot always distinguish from a trial run.
 async fn keep_offsets_of_early_group(client: &mut SimClient) {
     let Some(MirrorControlReply::Status(mut statuses)) =
         send_once(client, &MirrorControlRequest::Status { name: None }).await

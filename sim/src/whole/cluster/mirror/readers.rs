@@ -13,10 +13,11 @@ use highwater_core::sorted::SortedMap;
 use highwater_protocol::{ErrorCode, messages as wire};
 use std::sync::Arc;
 
-/// The group that moves to the target during the fault stage, long before the producers do.
+/// The id of the consumer group that moves from the source to the target during the fault stage, long before
+/// the producers do.
 const EARLY: &str = "early";
-/// The group that stops at the source together with the producers, and resumes at the target after the
-/// promotion.
+/// The id of the consumer group that stops at the source together with the producers, and resumes at the target
+/// after the promotion or failover.
 pub(super) const LATE: &str = "late";
 
 /// The offset that OffsetFetch returns for a partition in which the group has no committed offset.
@@ -78,8 +79,9 @@ impl MirrorReader {
         }
     }
 
-    /// Fetches once from `position`, or from the log start if that is `None`, and checks the records if they
-    /// come from the target (O78). Returns the next position.
+    /// Fetches once from `position`, or from the log start if that is `None`. At the target, checks that a
+    /// `read_committed` consumer receives the same records as at the source (O78). Returns the next position,
+    /// which is the log start if `position` was out of range, or `None` after an error.
     async fn read(
         &mut self,
         topic: &TopicInfo,
@@ -157,8 +159,8 @@ impl MirrorReader {
         Ok(())
     }
 
-    /// Reads and commits for `group` from the stage `from` until the stage `until`. Before `from`, only fetches
-    /// and checks the group's offsets.
+    /// Reads records and commits offsets for `group` from the migration stage `from` until the stage `until`.
+    /// Before `from`, only fetches the group's offsets and, at the target, checks them.
     async fn run_group(mut self, group: &'static str, from: MigrationStage, until: MigrationStage) {
         while self.migration.is_before(until) {
             let is_active = !self.migration.is_before(from);
@@ -219,8 +221,12 @@ impl MirrorReader {
         Some(())
     }
 
-    /// Checks a committed offset that the target's coordinator returned against the group's commits in both
-    /// clusters and the end of the copy (O79, O82).
+    /// Checks a committed offset that the target's coordinator returned. Once the group has committed at the
+    /// target, the offset must be one of those commits. A copied offset must not exceed the end of the copy
+    /// (O82). The group that resumes after `promote` must find the offset at which it stopped at the source
+    /// (O79).
+    ///
+    /// `is_active` is whether the group already consumes at the target.
     fn check_fetched_offset(&self, group: &'static str, partition: i32, offset: i64, is_active: bool) {
         let end = {
             let mut copy_oracle = self.migration.copy_oracle();

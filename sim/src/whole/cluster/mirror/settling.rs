@@ -50,8 +50,9 @@ impl ClusterPair {
         self.check_no_violation()
     }
 
-    /// Waits until the target has copied everything from the source (L13). Sends `resume --truncate` for
-    /// stopped partitions once all other partitions have caught up.
+    /// Waits until the target has copied everything from the source, and reports a violation of L13 (a mirror
+    /// catches up) after `LIVENESS_TIMEOUT`. Sends `resume --truncate` if a topic is paused, or if partitions
+    /// have stopped and all others have caught up.
     async fn await_catch_up(&mut self) -> Option<()> {
         let deadline = Instant::now() + LIVENESS_TIMEOUT;
         loop {
@@ -88,7 +89,8 @@ impl ClusterPair {
     }
 
     /// Returns the partitions whose copying has stopped for a valid reason. Returns an error if any other
-    /// partition has not caught up.
+    /// partition has not caught up, or if none has stopped but the target's topic metadata does not match the
+    /// source's yet.
     fn stopped_partitions(&self, status: &MirrorStatus) -> Result<Vec<(MirrorPartition, Stop)>, String> {
         let mut stops = Vec::new();
         for topic_partition in self.source.mirror_partitions() {

@@ -17,13 +17,15 @@ use std::sync::Arc;
 /// compaction removes none of these records.
 pub(super) const TARGET_KEY_PREFIX: &str = "own-";
 
-/// The number of failed attempts to send one batch after which a producer starts a new session.
+/// The number of failed attempts to send one batch after which a producer gives up and reinitialises itself
+/// with InitProducerId.
 const FAILURES_MAX: u32 = 8;
 
 /// The partition, offset and value of a record that a broker has acknowledged.
 type AckedRecord = (MirrorPartition, i64, Bytes);
 
-/// An idempotent or transactional producer that writes to one cluster until the run reaches the stage `until`.
+/// An idempotent or transactional producer that writes to the source or the target cluster until the migration
+/// reaches the stage in its field `until`.
 struct MirrorWriter {
     client: SimClient,
     migration: Arc<MigrationContext>,
@@ -105,7 +107,7 @@ impl MirrorWriter {
     }
 
     /// Writes one transaction and commits or aborts it. Returns the producer id and epoch for the next
-    /// transaction.
+    /// transaction, or `None` after an error.
     async fn run_transaction(&mut self, producer: ProducerIdAndEpoch) -> Option<ProducerIdAndEpoch> {
         self.sequences.clear();
         let mut written = Vec::new();
@@ -165,8 +167,8 @@ impl MirrorWriter {
         }
     }
 
-    /// Writes one batch to a random partition of one of the topics in `names`, and returns the acknowledged
-    /// records.
+    /// Writes one batch to a random partition of one of the topics in `names`. Returns the acknowledged
+    /// records, or `None` if the batch was not acknowledged.
     async fn write(
         &mut self,
         producer: ProducerIdAndEpoch,
@@ -218,8 +220,11 @@ impl MirrorWriter {
         value
     }
 
-    /// Retries a batch until it is acknowledged, and returns its base offset. Returns `None` after a fatal
-    /// error, too many failures, or the producer's last stage.
+    /// Sends a batch, retries until it is acknowledged, and returns its base offset. Returns `None` after a
+    /// sequence or epoch error, after `FAILURES_MAX` failures, or when the producer must exit.
+    ///
+    /// `is_first` is whether the batch has sequence 0. A sequence or epoch error for such a batch of a
+    /// non-transactional producer violates O80 (a promoted topic accepts new producers).
     async fn send(
         &mut self,
         topic: &TopicInfo,
