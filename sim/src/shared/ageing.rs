@@ -20,7 +20,8 @@ const CLOCK_SKEWS_MS: [i64; 4] = [25 * HOUR_MS, 8 * 24 * HOUR_MS, 4000 * 24 * HO
 /// while a clock is skewed.
 pub(crate) const PRODUCER_CHECK_MS: u64 = 700;
 
-/// One ageing fault on one node, with its start and end in milliseconds of the run.
+/// A period during which one node has a skewed wall clock or is offline, so that data appear to expire. The
+/// start and end are in milliseconds of the run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct AgeingEpisode {
     /// The id of the affected node.
@@ -39,7 +40,8 @@ pub(crate) enum AgeingFault {
     LongOutage,
 }
 
-/// Generates the seed's ageing episodes. All of them start in `first_ms..end_ms`, in milliseconds of the run.
+/// Generates the periods of clock skew and long outage for `seed`. All of them start in `first_ms..end_ms`, in
+/// milliseconds of the run. At most one is an outage, and only if there are at least three `nodes`.
 pub(crate) fn generate_episodes(
     seed: u64,
     nodes: usize,

@@ -26,7 +26,7 @@ impl SimMetaStore {
         state.current = state.flushed.clone();
     }
 
-    /// Discards the entire contents, as happens when the real sled database fails to open.
+    /// Discards all keys and values, flushed or not, as happens when a real node's sled database fails to open.
     pub fn wipe(&self) {
         *self.state() = MetaStoreContents::default();
     }

@@ -1,5 +1,6 @@
 //! Code that both simulation drivers share: scenario files, the simulated disk and object store, workload
-//! clients, and the oracles in `check`.
+//! clients, and the oracles (invariant checks) in `check`. The direct driver runs only the core state machines;
+//! the full-node driver runs the production broker on madsim.
 
 pub(crate) mod ageing;
 pub mod check;

@@ -78,7 +78,8 @@ impl RequestCoverage {
         }
     }
 
-    /// Lists, by API, the request variants that the broker supports but no client sent:
+    /// Lists, by API, the request variants that the broker supports but no client sent. APIs without such gaps
+    /// are left out. Each gap has one of these forms:
     ///
     /// - `all`: the API was never used.
     /// - `v3`: this version was never used.

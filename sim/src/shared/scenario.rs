@@ -41,6 +41,9 @@ pub enum ReconfigurationKind {
 }
 
 /// The configuration of a simulation run, as read from a scenario file.
+///
+/// Some fields apply to only some simulators. "Full nodes" are production brokers that run on madsim. The
+/// "direct driver" runs only the core state machines.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Scenario {
@@ -51,11 +54,13 @@ pub struct Scenario {
     pub simulators: Vec<Simulator>,
     /// The seed for all random choices of the run.
     pub seed: u64,
-    /// Whether the cluster of full nodes is generated from the seed, as in a seed sweep. The run then ignores
-    /// the scenario's cluster size, duration, workload and faults.
+    /// Whether a cluster of full nodes (production brokers on madsim) is generated from the seed, as in a seed
+    /// sweep. The run then ignores the scenario's cluster size, duration, workload and faults. Only valid with
+    /// `Simulator::Cluster`.
     #[serde(rename = "drawn")]
     pub is_generated: bool,
-    /// Whether nodes sometimes restart at new addresses, and idle topics are created. Full nodes only.
+    /// Whether nodes sometimes restart at new addresses, and idle topics are created. Only valid with
+    /// `Simulator::Cluster`, which runs production brokers on madsim.
     #[serde(rename = "roams")]
     pub has_address_changes: bool,
     /// Whether a share group consumes the first topic. Only valid together with `is_generated`.
@@ -67,76 +72,85 @@ pub struct Scenario {
     /// Whether logs are occasionally corrupted on disk. Only valid together with `is_generated`.
     #[serde(rename = "damages")]
     pub has_log_damage: bool,
-    /// Whether clients use transactions. Clusters only.
+    /// Whether clients use transactions. Does not apply to the single-node simulator.
     #[serde(rename = "transacts")]
     pub has_transactions: bool,
-    /// Whether full nodes authenticate users and enforce ACLs.
+    /// Whether the simulated brokers authenticate users and enforce ACLs. Applies only to full nodes
+    /// (production brokers on madsim).
     pub has_acls: bool,
     /// Whether members join and leave consumer, streams and share groups, and groups change their type.
     #[serde(rename = "migrates")]
     pub has_group_members: bool,
-    /// Whether most seeds include schema registry clients. Clusters only.
+    /// Whether most seeds include schema registry clients. Does not apply to the single-node simulator.
     pub has_schemas: bool,
     /// Whether node settings are randomised, some transactions are slow, and producers and consumers may die
-    /// permanently. Direct driver only.
+    /// permanently. Only valid with `Simulator::Direct`, which runs only the core state machines.
     #[serde(rename = "varies")]
     pub has_random_settings: bool,
-    /// Whether wall clocks jump and nodes stay offline for long periods, in addition to the profile's faults.
-    /// Clusters only.
+    /// Whether wall clocks jump and nodes stay offline for long periods, in addition to the faults that the
+    /// scenario's `profile` selects. Does not apply to the single-node simulator.
     #[serde(rename = "ages")]
     pub has_ageing_faults: bool,
-    /// Whether a client sends the requests that admin tools send. Full nodes only.
+    /// Whether a client sends the requests that admin tools send. Applies only to full nodes (production
+    /// brokers on madsim).
     pub has_tools: bool,
-    /// Whether several features use one topic together, while an operator alters all topics and restarts their
-    /// leaders. Full nodes only.
+    /// Whether several broker features use one topic together, while a simulated operator alters all topics and
+    /// restarts their leaders. Applies only to full nodes (production brokers on madsim).
     #[serde(rename = "mixes")]
     pub has_mixed_topic: bool,
-    /// Whether producers and consumers die or stall, and the run audits the brokers' deadlines at its end. Full
-    /// nodes only.
+    /// Whether producers and consumers die or stall, and the run finally checks that the brokers' timeouts
+    /// expired on time. Applies only to full nodes (production brokers on madsim).
     pub has_stragglers: bool,
-    /// Whether the run may end with a disaster: a fault that exceeds what the cluster is designed to tolerate.
-    /// Full nodes only.
+    /// Whether the run may end with a disaster: a fault that exceeds the cluster's designed fault tolerance.
+    /// Applies only to full nodes (production brokers on madsim).
     pub has_disasters: bool,
-    /// Whether about half of the seeds use an object store and inject faults into it. Clusters only.
+    /// Whether about half of the seeds use an object store and inject faults into it. Does not apply to the
+    /// single-node simulator.
     pub has_store: bool,
-    /// Whether disks sometimes run low on free space, in runs with an object store. Clusters only.
+    /// Whether disks sometimes run low on free space, in runs with an object store. Does not apply to the
+    /// single-node simulator.
     pub has_low_disks: bool,
-    /// Whether the size limits of work steps and responses are randomised (`SMALL_STEPS`), with values small
-    /// enough for a run to reach. Full nodes only.
+    /// Whether the size limits at which brokers split work and responses into parts (`SMALL_STEPS`) are
+    /// randomised, with values small enough for a run to reach. Applies only to full nodes (production brokers
+    /// on madsim).
     pub has_small_steps: bool,
-    /// Whether clients repeat changes, reuse one name for many resources, and lose permissions while they use
-    /// them. Full nodes only.
+    /// Whether clients repeat changes, reuse one name for many resources, and lose permissions that they are
+    /// using. Applies only to full nodes (production brokers on madsim).
     pub has_edge_cases: bool,
-    /// Whether the cluster mirrors a topic from a modelled source cluster and then promotes the topic. Direct
-    /// driver only.
+    /// Whether the cluster copies a topic from a modelled source cluster and then promotes the topic, which
+    /// makes it writable. Only valid with `Simulator::Direct`, which runs only the core state machines.
     pub has_mirror: bool,
-    /// The name of the guard to disable, if any. One of the oracles in `expect` must then report a violation.
+    /// The name of the `Guard` (a safety check in the broker) to disable, if any. One of the oracles (invariant
+    /// checks) listed in `expect` must then report a violation.
     #[serde(rename = "removed")]
     pub disabled_guard: Option<String>,
-    /// The codes of the oracles, one of which must report a violation when the scenario's guard is disabled.
+    /// The codes of oracles (invariant checks), such as `O1`. One of them must report a violation when the
+    /// safety check named by `disabled_guard` is disabled.
     pub expect: Vec<String>,
     /// Whether acks=all waits for a sync to disk. If `None`, the seed decides.
     pub durable: Option<bool>,
     /// The number of nodes in the cluster.
     pub nodes: usize,
-    /// The partition count of the topic that producers write to. Full nodes use this value only if `workload`
-    /// is set.
+    /// The partition count of the topic that producers write to. Simulators that run production brokers use
+    /// this value only if the scenario's `workload` is set.
     pub partitions: i32,
     /// The number of replicas of each partition.
     pub replication_factor: i16,
-    /// `min.insync.replicas`
+    /// The `min.insync.replicas` setting of the simulated cluster.
     pub min_isr: usize,
     /// The duration of the phase in which faults are injected, in simulated seconds.
     pub seconds: u64,
-    /// The clients of the run. `None` selects the driver's default workload, which differs between the two
-    /// drivers.
+    /// The simulated clients of the run. If `None`, the simulator that runs the scenario uses its own default
+    /// workload.
     pub workload: Option<Workload>,
-    /// The kinds of reconfiguration that the simulated operator performs during the run. Clusters only.
+    /// The kinds of reconfiguration that the simulated operator performs during the run. Requires at least
+    /// three nodes.
     #[serde(rename = "reshape")]
     pub reconfigurations: Vec<ReconfigurationKind>,
     /// The network's fault rates, which apply throughout the run. If `None`, the seed decides.
     pub network: Option<NetworkFaults>,
-    /// The fault rates of requests to the object store. If set, every seed uses a store. Direct driver only.
+    /// The fault rates of requests to the object store. If set, every seed uses a store. Only valid with
+    /// `Simulator::Direct`, which runs only the core state machines.
     pub store: Option<StoreFaults>,
     /// Selects the kinds of faults that the run generates.
     pub profile: FaultProfile,
@@ -161,17 +175,17 @@ pub struct Workload {
     pub groups: usize,
     /// The number of members in each consumer group.
     pub members: usize,
-    /// The number of share group members. Direct driver only: full nodes have a share group unless the scenario
-    /// specifies a workload.
+    /// The number of share group members. Must be 0 unless the simulator is `Simulator::Direct`. Runs of
+    /// production brokers have a share group only if the scenario specifies no workload.
     #[serde(rename = "sharers")]
     pub share_members: usize,
     /// The probability, in permille, that the simulated operator sends an admin request on each timer tick.
     pub churn_permille: u32,
-    /// The probability, in permille per timer tick, that the operator moves a partition's leadership away and
-    /// immediately back. Direct driver only.
+    /// The probability, in permille per timer tick, that the simulated operator moves a partition's leadership
+    /// to another replica and immediately back. Must be 0 unless the simulator is `Simulator::Direct`.
     pub leader_moves_permille: u32,
-    /// The probability, in permille per timer tick, that the operator adds a partition to the producers' topic.
-    /// Direct driver only.
+    /// The probability, in permille per timer tick, that the simulated operator adds a partition to the
+    /// producers' topic. Must be 0 unless the simulator is `Simulator::Direct`.
     pub partitions_permille: u32,
 }
 
@@ -243,7 +257,8 @@ impl Default for Scenario {
 pub struct ScenarioError(String);
 
 impl ScenarioError {
-    /// Creates the error for a scenario that disables `guard` in a build in which guards cannot be disabled.
+    /// Creates the error for a scenario that disables the safety check `guard`, in a build without `cfg(sim)`,
+    /// which cannot disable safety checks.
     #[cfg(not(sim))]
     pub(crate) fn guards_not_switchable(guard: &str) -> Self {
         Self(format!(
@@ -254,8 +269,8 @@ impl ScenarioError {
 }
 
 impl Scenario {
-    /// Returns the direct driver's mixed scenario, which adds transactions, a share group, group membership
-    /// changes, leader moves and new partitions to the default.
+    /// Returns the mixed scenario for `Simulator::Direct`: the default scenario plus transactions, a share
+    /// group, group membership changes, leader moves and new partitions.
     pub fn mixed() -> Self {
         let workload = Workload {
             share_members: 2,
@@ -272,8 +287,8 @@ impl Scenario {
         }
     }
 
-    /// Returns the scenario for a seed sweep of the direct driver: the mixed scenario plus schemas, an object
-    /// store, low disks, random settings, clock jumps and long node outages.
+    /// Returns the scenario that `Simulator::Direct` runs over a range of seeds: `Scenario::mixed` plus
+    /// schemas, an object store, low disk space, random settings, clock jumps and long node outages.
     pub fn for_seed_sweep() -> Self {
         Self {
             has_ageing_faults: true,
@@ -305,12 +320,13 @@ impl Scenario {
         toml::to_string(self).expect("every scenario serialises to TOML")
     }
 
-    /// Returns the workload for the direct driver: the scenario's own, or else the default.
+    /// Returns the scenario's workload, or `Workload::default()` if the scenario specifies none.
     pub fn clients(&self) -> Workload {
         self.workload.clone().unwrap_or_default()
     }
 
-    /// Returns the guard that the scenario disables, if any. Fails if no guard has the configured name.
+    /// Returns the `Guard` (a safety check in the broker) that the scenario disables, if any. Fails if no guard
+    /// has the configured name.
     pub fn guard_to_disable(&self) -> Result<Option<Guard>, ScenarioError> {
         let Some(name) = &self.disabled_guard else { return Ok(None) };
         let found = Guard::ALL.iter().find(|guard| guard.name() == name);

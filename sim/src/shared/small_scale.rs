@@ -5,7 +5,8 @@
 /// of 32,767.
 pub(crate) const TRANSACTION_EPOCH_MAX: i16 = 12;
 
-/// The scaled-down settings of every full node, unless the run chooses other values.
+/// Scaled-down settings with which a short run reaches the broker's size and time limits. Every production
+/// broker in a simulation uses them, unless the run chooses other values.
 #[cfg(madsim)]
 pub(crate) const SMALL_SCALE: [(&str, i64); 13] = [
     ("highwater.checkpoint.grown.bytes", 8 << 10),
@@ -23,8 +24,8 @@ pub(crate) const SMALL_SCALE: [(&str, i64); 13] = [
     ("log.flush.offset.checkpoint.interval.ms", 150),
 ];
 
-/// Candidate values for the size limits at which full nodes split their work into steps. A run picks one value
-/// for each setting; the last value is the default.
+/// Candidate values for the size limits at which simulated brokers split their work into steps. A run picks one
+/// value for each setting; the last value is the broker's default.
 #[cfg(madsim)]
 pub(crate) const SMALL_STEPS: [(&str, &[&str]); 5] = [
     ("controller.quorum.fetch.max.bytes", &["500", "4000", "1048576"]),
@@ -34,8 +35,8 @@ pub(crate) const SMALL_STEPS: [(&str, &[&str]); 5] = [
     ("highwater.transaction.large.partitions.min", &["2", "2", "16"]),
 ];
 
-/// Candidate values for the settings of full nodes that use an object store. A run picks one value for each
-/// setting.
+/// Candidate values for the settings of simulated brokers that use an object store. A run picks one value for
+/// each setting.
 #[cfg(madsim)]
 pub(crate) const SMALL_STORE: [(&str, &[&str]); 20] = [
     ("highwater.tiering.url", &["sim://bucket"]),

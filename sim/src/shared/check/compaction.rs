@@ -17,9 +17,10 @@ pub struct CompactionHistory {
 /// The history of writes to one key. A write is identified by the number that its writer gave it.
 #[derive(Debug, Default)]
 struct KeyWrites {
-    /// The numbers of the writes that delete the key, whether acknowledged or not.
+    /// The sequence numbers, assigned by the writing client, of the writes that delete the key, whether
+    /// acknowledged or not.
     tombstones: SortedSet<u64>,
-    /// The numbers of the key's acknowledged writes, by offset.
+    /// The sequence numbers, assigned by the writing client, of the key's acknowledged writes, by offset.
     acked: SortedMap<i64, u64>,
 }
 
@@ -34,14 +35,15 @@ impl CompactionHistory {
         self.keys.entry(key.clone()).or_default().acked.insert(offset, number);
     }
 
-    /// Discards the acknowledgements at offsets from `end` on, after a power loss that the durability policy
-    /// allows to lose those records.
+    /// Forgets the acknowledged writes at offsets from `end` on. Called after a power loss in which the
+    /// durability settings allow those records to be lost.
     pub fn discard_acks_from(&mut self, end: i64) {
         self.keys.values_mut().for_each(|writes| drop(writes.acked.split_off(&end)));
     }
 
-    /// Checks the partition's complete contents, `records` by offset, against the history of writes. `number`
-    /// extracts the write's number from a record value.
+    /// Checks a compacted partition's complete contents, `records` by offset: each key's values must be in the
+    /// order written, and each key's last acknowledged write must be retained, overwritten or deleted. `number`
+    /// extracts the write's sequence number from a record value.
     pub fn check(
         &self,
         records: &SortedMap<i64, KeyValue>,

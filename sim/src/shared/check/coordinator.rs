@@ -8,14 +8,14 @@ use highwater_core::coordinator::hosted::decode_log_entries;
 use highwater_core::sorted::SortedMap;
 use highwater_protocol::messages::DescribedGroup;
 
-/// O24: checks that the durable state of the partition's coordinators equals a replay of their log. Passes
-/// while a coordinator is still loading.
+/// O24: checks that the durable state of the coordinators that `partition` hosts equals a replay of their log,
+/// and that their internal invariants hold. Passes while a coordinator is still loading.
 pub fn check_state_matches_replay(partition: &Partition) -> Result<(), String> {
     let compared = partition.inspect_coordinators(|coordinators, log| {
         coordinators.audit()?;
         if coordinators.is_empty() { Ok(()) } else { coordinators.compare_with_log(&read_records(log)?) }
     });
-    // Another check reports a broken cell.
+    // Another check reports a partition whose lock is poisoned.
     compared.unwrap_or(Ok(()))
 }
 
@@ -30,9 +30,10 @@ fn read_records(log: &Log) -> Result<Vec<CoordinatorLogEntry>, String> {
     Ok(entries)
 }
 
-/// O20: checks that the fetched committed offset `read` is the last acknowledged commit, or a commit with an
-/// unknown outcome. After an acknowledged commit, the fetch must return an offset. `at_request` and `now` are
-/// the commit history when the fetch was sent and when it completed.
+/// O20: checks that the fetched committed offset `read` is valid. It must be the last commit acknowledged
+/// before the fetch, a higher offset up to the last commit acknowledged during the fetch, or a commit with an
+/// unknown outcome. A negative `read` means no offset, which is valid only before the first acknowledged
+/// commit. `at_request` and `now` are the commit history when the fetch was sent and when it completed.
 pub fn check_committed_offset(
     name: &str,
     at_request: &OffsetRegister,

@@ -69,8 +69,8 @@ pub struct LogDump {
     pub end: i64,
     /// The offset up to which the log reports that it is flushed.
     pub flushed: i64,
-    /// Whether the disk's contents after `end` are unknown, because a write or sync failed or an append is
-    /// still pending.
+    /// Whether the disk's contents after the log end offset are unknown, because a write or sync failed or an
+    /// append is still pending.
     pub is_tail_unknown: bool,
     /// The batches that contain offsets in `start..end`, in offset order.
     pub batches: Vec<Arc<DumpedBatch>>,
@@ -94,10 +94,12 @@ impl LogDump {
 /// A batch's byte position in its segment file, and the batch.
 type PositionedBatch = (u64, Arc<DumpedBatch>);
 
-/// Dumps one log of one process repeatedly, and caches the decoded batches between dumps.
+/// Takes repeated snapshots (`LogDump`) of one log of one process, and caches the decoded batches between
+/// snapshots.
 #[derive(Debug, Default)]
 pub struct LogReader {
-    /// The batches of the last dump.
+    /// The batches of the most recent log snapshot, with their file positions. The next snapshot reuses those
+    /// whose bytes are unchanged.
     cached: Vec<PositionedBatch>,
     /// The number of cached batches that [`LogReader::take_unchecked`] has already returned.
     checked_count: usize,
@@ -106,19 +108,23 @@ pub struct LogReader {
 }
 
 impl LogReader {
-    /// Dumps a partition's log.
+    /// Reads a partition's log into a decoded snapshot.
     pub fn dump(&mut self, partition: &Partition, disk: &SimDisk) -> Result<LogDump, String> {
         let dump = partition.inspect(|_, log| self.read(log, disk)).map_err(|broken| broken.to_string())?;
         dump.map_err(|error| format!("{}: cannot read the log: {error}", partition.topic()))
     }
 
-    /// Dumps the metadata log.
+    /// Reads the metadata log into a decoded snapshot.
     pub fn dump_metadata(&mut self, log: &Log, disk: &SimDisk) -> Result<LogDump, String> {
         self.read(log, disk).map_err(|error| format!("cannot read the metadata log: {error}"))
     }
 
-    /// Returns the batches appended since the previous call, and the `ProducerOrder` of the earlier batches. If
-    /// the log changed in any other way, returns all batches. `dump` must be this reader's latest dump.
+    /// Returns the batches appended since the previous call, so that the caller checks each batch only once.
+    /// Also returns the `ProducerOrder`, which holds the producer sequences of the earlier batches. If an
+    /// earlier batch has changed or was removed, returns all batches and an empty `ProducerOrder`.
+    ///
+    /// # Panics
+    /// Panics if `dump` has a different batch count than this reader's latest snapshot.
     pub fn take_unchecked<'a>(&mut self, dump: &'a LogDump) -> (&'a [Arc<DumpedBatch>], &mut ProducerOrder) {
         assert_eq!(dump.batches.len(), self.cached.len(), "the dump must be this reader's latest");
         let checked_count = std::mem::replace(&mut self.checked_count, dump.batches.len());

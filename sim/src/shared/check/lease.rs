@@ -53,8 +53,9 @@ impl HeartbeatHistory {
         }
     }
 
-    /// Checks that the broker's lease expires before a controller may consider the broker dead. `is_valid_at`
-    /// returns whether the lease is valid at an instant.
+    /// O48: checks that the broker's lease expires before a controller may consider the broker dead. The lease
+    /// must be invalid once the shortest session timeout has passed since the broker sent its last successful
+    /// heartbeat. `is_valid_at` returns whether the lease is valid at an instant.
     pub fn check_lease_bound(
         &self,
         id: BrokerId,
@@ -63,7 +64,7 @@ impl HeartbeatHistory {
         let timeout = SessionLimits::default().refused_session_timeout;
         if is_valid_at(self.last_granted_sent_at.map_or(Instant::ZERO, |sent| sent + timeout)) {
             return Err(format!(
-                "the lease of broker {id} outlasts its last answered heartbeat by more than {timeout:?}"
+                "the lease of broker {id} outlasts its last acknowledged heartbeat by more than {timeout:?}"
             ));
         }
         Ok(())

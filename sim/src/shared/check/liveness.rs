@@ -8,7 +8,7 @@ use highwater_core::replica::{Replica, ReplicaRole};
 const ELECTIONS_MAX: i32 = 3;
 
 /// L1: checks that exactly one node is the active controller and that all nodes agree on its id. `active`
-/// counts the active controllers; `known_controllers` has each node's view.
+/// counts the active controllers; `known_controllers` holds the controller id that each node knows, if any.
 pub fn check_one_active_controller(
     active: usize,
     known_controllers: &[Option<BrokerId>],
@@ -29,9 +29,9 @@ pub fn check_election_count(epoch_before: i32, epoch: i32) -> Result<(), String>
     Ok(())
 }
 
-/// L2: checks that every follower has contacted the leader in the current leader epoch. A silent follower still
-/// counts as in sync for a while. It then leaves the ISR, and never rejoins if the partition receives no
-/// writes.
+/// L2: checks that every follower has fetched from the leader `replica` in the current leader epoch. Passes if
+/// `replica` is not the leader. The ISR alone would not reveal the problem: a silent follower still counts as
+/// in sync for a while. It then leaves the ISR, and never rejoins if the partition receives no writes.
 pub fn check_all_followers_fetched(name: &str, replica: &Replica) -> Result<(), String> {
     let ReplicaRole::Leader(leader) = replica.role() else { return Ok(()) };
     match leader.followers_without_fetch().next() {
@@ -55,8 +55,9 @@ pub fn check_no_reassignments(image: &MetadataImage) -> Result<(), String> {
     Ok(())
 }
 
-/// O43: checks that, after all clients have disconnected, no request is still waiting and at most
-/// `watching_max` watches remain (those of followers and cached fetch sessions).
+/// O43: checks that no request leaked after all clients have disconnected. `waiting`, the number of pending
+/// requests, must be 0. `watching`, the number of registrations for new records, must not exceed
+/// `watching_max`, which allows for followers and cached fetch sessions.
 pub fn check_no_waiters(
     subject: &str,
     waiting: usize,

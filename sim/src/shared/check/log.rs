@@ -21,7 +21,8 @@ pub enum CrashLoss {
 }
 
 /// O40: checks that the log after a crash is a prefix of the log before the crash, and has lost no more than
-/// `loss` allows. `flushed` is the offset up to which the log was durable at the crash.
+/// `loss` allows. The log may have grown only if an append was pending or had failed at the crash. `flushed` is
+/// the offset up to which the log was durable at the crash.
 pub fn check_log_is_prefix(
     topic: &str,
     before: &LogDump,
@@ -57,9 +58,10 @@ pub fn check_log_is_prefix(
 /// The maximum number of offsets per log that `check_reads_match_scan` fetches as a client would.
 const PROBES: usize = 12;
 
-/// O16: checks that a fetch from any offset returns the batch that a log scan finds at that offset, regardless
-/// of what the log caches from earlier reads. Runs on a leader that has committed all offsets below
-/// `committed`. `read` returns the base offset of the first fetched batch, or `None` if the fetch is rejected.
+/// O16: checks, for a sample of offsets, that a fetch returns the batch that a log scan finds at that offset,
+/// regardless of the log's cached state from earlier reads. Runs on a leader that has committed all offsets
+/// below `committed`. `read` returns the base offset of the first fetched batch, or `None` if the fetch is
+/// rejected.
 pub fn check_reads_match_scan(
     topic: &str,
     dump: &LogDump,
@@ -86,7 +88,8 @@ pub fn check_reads_match_scan(
 }
 
 /// Fetches from `offset` as a consumer would, and returns the base offset of the first batch. Returns `None` if
-/// the local log cannot serve the fetch, for example because another node leads the partition.
+/// the local log cannot serve the fetch, for example because another node leads the partition. Fails if the
+/// fetch returns no batch, or wrongly reports `offset` as out of range.
 pub fn read_as_client(partition: &Partition, offset: Offset) -> Result<Option<Offset>, String> {
     let from = ConsumerFetchParams {
         offset,
@@ -120,8 +123,8 @@ fn first_base_offset(plan: &ReadPlan) -> Result<Option<Offset>, String> {
 }
 
 /// O15: checks that the replica's producer state equals the result of a full log scan. The state may
-/// additionally contain batches below the log start offset, but nothing else. `image` is the node's metadata
-/// image.
+/// additionally contain batches below the log start offset, but nothing else. Passes while an append is pending
+/// or after the log has failed. `image` is the node's metadata image.
 pub fn check_producers_match_scan(
     topic: &str,
     replica: &Replica,
@@ -144,7 +147,8 @@ pub fn check_producers_match_scan(
 }
 
 /// O74: checks that a replica with tiered records has the producer state that a scan of the full log, local and
-/// remote, yields. `image` is the node's metadata image.
+/// remote, yields. Passes while an append is pending or after the log has failed. `image` is the node's
+/// metadata image.
 pub fn check_producers_match_full_log(
     topic: &str,
     replica: &Replica,

@@ -101,11 +101,11 @@ struct KnownTopic {
 #[derive(Debug, Default)]
 pub struct KnownTopics {
     by_id: SortedMap<TopicId, KnownTopic>,
-    /// The offsets of the images already checked. One check per offset suffices, because images at the same
-    /// offset are equal (O37).
+    /// The metadata offsets of the images that were already checked for reused topic ids. One check per offset
+    /// suffices, because images at the same offset are equal (O37).
     checked_offsets: SortedSet<Offset>,
-    /// The topics that an operator restores. They are exempt from the check, because they reappear with their
-    /// old id.
+    /// The topics that a simulated operator restores. They are exempt from the check for reused topic ids,
+    /// because they reappear with their old id.
     pub restored: SortedSet<TopicId>,
 }
 

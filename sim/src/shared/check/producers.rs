@@ -32,17 +32,21 @@ struct ProducerEpochState {
 #[derive(Debug, Default)]
 pub(crate) struct ProducerModel {
     producers: SortedMap<ProducerId, ProducerEpochState>,
-    /// Whether the model has observed a batch written after a mirror's promotion, other than a failover marker.
+    /// Whether the log so far contains a batch that was written after the partition, a copy of another
+    /// cluster's partition, was promoted to be writable. Markers that only end the source cluster's
+    /// transactions do not count.
     has_seen_promotion: bool,
 }
 
-/// Whether `image` shows that the partition was a mirror's target and has been promoted.
+/// Whether `image` shows that the partition was a mirror (a copy of another cluster's partition) and has been
+/// promoted to be writable.
 pub(crate) fn is_promoted_in(image: &MetadataImage, partition: TopicPartition) -> bool {
     image.partition(partition).is_some_and(|state| is_promoted(state.leader_epoch))
 }
 
 impl ProducerModel {
-    /// Applies the log's next batch to the model.
+    /// Updates the expected producer state with the log's next batch. The first batch written after a mirrored
+    /// partition became writable discards the source cluster's producers.
     pub(crate) fn observe(&mut self, header: &BatchHeader, content: BatchContent) {
         // Failover markers end the source cluster's transactions. Compaction may have emptied such a marker.
         let is_failover_marker =
@@ -68,11 +72,12 @@ impl ProducerModel {
         }
     }
 
-    /// Compares a replica's producer state, `live`, with the model. The replica may also track batches with a
-    /// base offset below `start`.
+    /// Checks that a replica's producer state, `live`, has the expected epoch and most recent batches of each
+    /// producer. Batches with a base offset below `start` are ignored.
     ///
-    /// `is_promoted` comes from the metadata: a promoted leader discards the source's producers before its log
-    /// shows the promotion.
+    /// `is_promoted` is whether the metadata show that the partition was a copy of another cluster's partition
+    /// and has become writable. Its leader then discards the source cluster's producers before its log shows
+    /// the promotion.
     pub(crate) fn compare(&self, live: &Producers, start: Offset, is_promoted: bool) -> Result<(), String> {
         if live.is_promoted() && !is_promoted {
             return Err("the replica discarded the mirror source's producers without a promotion".to_owned());

@@ -31,7 +31,8 @@ pub struct QuorumReplicaSnapshot {
 }
 
 impl QuorumReplicaSnapshot {
-    /// Captures the state of a node's metadata replica. Returns `None` if the replica's cell is broken.
+    /// Captures the state of a node's replica of the metadata log. Returns `None` if a panic has left the
+    /// node's quorum state unusable.
     pub fn capture(node: &Node) -> Option<Self> {
         node.controller().inspect(Self::from_quorum)
     }

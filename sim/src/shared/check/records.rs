@@ -12,8 +12,8 @@ fn value_label(value: &Bytes) -> String {
     String::from_utf8_lossy(value.split(|b| *b == b'.').next().unwrap_or_default()).into_owned()
 }
 
-/// O1: checks that each record acknowledged with acks=all stays at its offset with the same bytes, until
-/// retention or a request may delete it.
+/// O1: checks that each record acknowledged with acks=all stays at its offset with the same bytes, and that the
+/// log start offset advances only as far as retention or a client's deletion request allows.
 pub fn check_acked_records_retained(history: &PartitionHistory, log: &LogDump) -> Result<(), String> {
     let log_start = log.start;
     if log_start > history.removable_before && !history.has_retention && log_start > 0 {
@@ -98,7 +98,8 @@ pub fn check_seen_records_retained(history: &PartitionHistory, log: &LogDump) ->
 pub struct ProducerOrder {
     sequences: SortedSet<(ProducerId, ProducerEpoch, i32)>,
     values: SortedSet<Bytes>,
-    /// The number of each producer's last record, by the producer's name.
+    /// The sequential number in the value of each producer's last record, by the producer's name. Values have
+    /// the form `producer-number.padding`.
     last_numbers: SortedMap<String, u64>,
 }
 

@@ -28,7 +28,7 @@ pub struct ReplicaSnapshot {
     /// The replicas whose log end offsets bound the leader's high watermark. Empty unless the replica is the
     /// leader.
     pub maximal_isr: Vec<BrokerId>,
-    /// The partition epoch on which the leader's `maximal_isr` is based, or -1 if the replica is not the
+    /// The partition epoch of the ISR that this replica uses as the leader, or -1 if the replica is not the
     /// leader.
     pub partition_epoch: PartitionEpoch,
     /// The offset up to which a follower reports to its leader that it has the records. `None` if the replica
@@ -37,7 +37,8 @@ pub struct ReplicaSnapshot {
 }
 
 impl ReplicaSnapshot {
-    /// Captures the state of a node's replica. Returns `None` if the replica's cell is broken.
+    /// Captures the offsets and role of the replica of `partition` on `node`. Returns `None` if a panic has
+    /// left the partition's state unusable.
     pub fn capture(node: i32, partition: &Partition) -> Option<Self> {
         let snapshot = partition.inspect(|replica, log| Self {
             node,
@@ -130,7 +131,7 @@ pub fn check_isr_invariants(topic: &str, state: &PartitionState, min_isr: usize)
     }
 }
 
-/// O9: checks that no ISR member has a failed log or is fenced.
+/// O9: checks that no ISR member has a failed log or is fenced. The sole member of an ISR may be fenced.
 pub fn check_isr_can_serve(
     topic: &str,
     image: &MetadataImage,
@@ -310,7 +311,7 @@ mod tests {
         assert!(check_leader_waits_for_isr_and_elr("t", &leader(&[1, 2]), &state(&[1, 2, 3]), 2).is_err());
         assert!(
             check_leader_waits_for_isr_and_elr("t", &leader(&[1]), &state(&[1, 2]), 3).is_ok(),
-            "it commits nothing"
+            "the leader commits nothing"
         );
         let deposed = ReplicaSnapshot { leader_epoch: Some(2), ..leader(&[1]) };
         assert!(check_leader_waits_for_isr_and_elr("t", &deposed, &state(&[1, 2]), 2).is_ok());

@@ -33,8 +33,8 @@ pub struct LeaderTerm {
 }
 
 impl LeaderTerm {
-    /// Returns this term with `number` as its incarnation. The number identifies the responding process, or one
-    /// cell of that process.
+    /// Returns a copy of this leadership term with `number` as its incarnation. The number identifies the
+    /// responding broker process, or one in-memory instance of the partition within that process.
     #[must_use]
     pub const fn with_incarnation(self, number: u64) -> Self {
         Self { incarnation: number.to_be_bytes(), ..self }
@@ -52,13 +52,13 @@ pub struct ShareExchange {
     pub sent: Instant,
     /// The time at which the member received the response.
     pub received: Instant,
-    /// The partition's latest observed leader term when the request was sent, if any.
+    /// The partition's most recently observed leader and leader epoch when the request was sent, if any.
     pub leader_term: Option<LeaderTerm>,
 }
 
 impl ShareExchange {
-    /// Returns the partition's leader term at the time of the request, if the responding broker was that
-    /// leader.
+    /// Returns the partition's leader and leader epoch at the time of the request, or `None` unless the
+    /// responding broker was that leader.
     pub(crate) fn responder_term(&self) -> Option<LeaderTerm> {
         self.leader_term.filter(|leader_term| leader_term.leader == self.broker)
     }
@@ -123,7 +123,8 @@ impl ShareHistory {
         self.records.iter().filter(|(_, record)| is_rejected(record)).map(|(position, _)| *position).collect()
     }
 
-    /// Clears the history, after a power loss that the durability policy allows to lose acknowledged state.
+    /// Forgets all deliveries and acknowledgements. Called after a power loss in which the durability settings
+    /// allow acknowledged share group state to be lost.
     pub fn clear(&mut self) {
         self.records.clear();
     }
@@ -138,8 +139,9 @@ impl ShareHistory {
         self.records.values().filter(|record| record.finished.is_some()).count()
     }
 
-    /// Records that a member received a record with the delivery count `count`, and checks O33 and O34. An
-    /// error contains the oracle's code and a description.
+    /// Records that a member received a record with the delivery count `count`. Checks that the count increases
+    /// and stays within the limit (O33), and that the record was not already accepted or rejected (O34). An
+    /// error contains the code of the violated invariant and a description.
     pub fn record_delivery(
         &mut self,
         (partition, offset): RecordPosition,
@@ -182,8 +184,9 @@ impl ShareHistory {
     /// Records that a broker confirmed a member's acknowledgement of a record. `outcome` is `None` if the
     /// acknowledgement neither accepts nor rejects the record.
     ///
-    /// O32: checks that the same broker did not deliver the record to another member since `acquired_at`. As in
-    /// Apache Kafka, any acknowledgement of an already finished record is allowed.
+    /// O32: checks that the same broker did not deliver the record to another member between `acquired_at` and
+    /// the acknowledgement. As in Apache Kafka, any acknowledgement of a finished record is allowed, so the
+    /// check passes if the record may already be accepted or rejected, or has reached the delivery limit.
     pub fn record_ack_confirmed(
         &mut self,
         (partition, offset): RecordPosition,
@@ -233,7 +236,8 @@ impl ShareHistory {
     }
 }
 
-/// O34: checks that the current leader does not redeliver a record that a member has accepted or rejected.
+/// O34: checks that the current leader does not redeliver a record that a member accepted or rejected at least
+/// `DEPOSED_GRACE` before the fetch was sent.
 fn check_not_redelivered(
     offset: Offset,
     record: &RecordHistory,
@@ -254,8 +258,9 @@ fn check_not_redelivered(
     }
 }
 
-/// O33: checks that a record's delivery count is within the limit, and increases with each delivery within one
-/// leader term.
+/// O33: checks that a record's delivery count is within the limit, and increases with each delivery by the same
+/// leader process in the same leader epoch. `earlier` holds the previous deliveries and their counts;
+/// `return_count` of them were returned unprocessed and need not raise the count.
 fn check_delivery_count(
     offset: Offset,
     (earlier, return_count): (&[(ShareExchange, i16)], i16),
@@ -281,8 +286,9 @@ fn check_delivery_count(
     }
 }
 
-/// For O47: returns how many records members could acquire, without any limits, from a new leader that loads
-/// `state`. `batches` lists the first and last offset of each batch in the log.
+/// Returns how many records share group members could acquire, without any limits, from a new leader that loads
+/// `state`. The reported lag must equal this number (O47). `batches` lists the first and last offset of each
+/// batch in the log.
 pub fn count_acquirable_records(
     state: &StoredSharePartition,
     log_start: Offset,
@@ -319,8 +325,8 @@ mod tests {
         Some(LeaderTerm { leader: 1, epoch, incarnation: [0; 8] })
     }
 
-    /// Builds an exchange between `member` and broker 1 that starts `second` seconds after `start` and lasts 5
-    /// ms.
+    /// Builds a request and response between `member` and broker 1, the leader in `epoch`. The request is sent
+    /// `second` seconds after `start`, and the response arrives 5 ms later.
     fn exchange(member: usize, start: Instant, second: u64, epoch: i32) -> ShareExchange {
         let sent = start + Duration::from_secs(second);
         ShareExchange {

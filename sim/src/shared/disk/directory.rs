@@ -19,6 +19,8 @@ pub(super) enum DirChange {
     Exchange((String, DirTarget), (String, DirTarget)),
 }
 
+/// A simulated directory: the entries that processes see, the entries that survive a power loss, and the
+/// unsynced changes between the two.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SimDir {
     pub(super) visible: SortedMap<String, DirTarget>,

@@ -11,7 +11,7 @@ pub struct DiskFaults {
     pub read_flip_permille: u32,
     /// The probability, in permille, that an append or sync completes asynchronously.
     pub slow_permille: u32,
-    /// While `true`, asynchronous operations do not complete.
+    /// Whether the disk is stalled: while `true`, its asynchronous operations do not complete.
     pub is_stalled: bool,
     /// The disk's capacity for file contents, or `None` for unlimited.
     pub capacity_bytes: Option<u64>,

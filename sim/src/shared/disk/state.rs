@@ -62,24 +62,25 @@ const ROOT: u64 = 0;
 /// The directory of the metadata log. Appends to its files always complete synchronously.
 const METADATA_LOG_DIR: &str = "__cluster_metadata-0";
 
-/// The state of a simulated disk, which the `SimDisk` handles of all incarnations share.
+/// The state of a simulated disk. It outlives restarts of the node: the `SimDisk` handles of all the node's
+/// processes share it.
 #[derive(Debug)]
 struct SimDiskState {
     rng: DiskRng,
     faults: DiskFaults,
     /// Whether the disk reports little free space. Writes still succeed.
     is_low: bool,
-    /// Whether faults that can make a log fail were active at any time in this incarnation.
+    /// Whether faults that can make a log fail were active at any time since the node's last restart.
     may_have_failed_logs: bool,
-    /// Directories with an inode number up to this one cannot be renamed.
+    /// Directories with an inode number up to this one cannot be renamed, which simulates overlayfs.
     last_unrenamable_dir: u64,
     contents: DiskContents,
-    /// The disk's contents at the freeze point, which the next incarnation starts from. `None` until the disk
-    /// freezes.
+    /// A copy of the disk's contents at a scheduled crash point (the freeze). The node restarts from this copy,
+    /// so later changes are lost. `None` until that point is reached.
     frozen: Option<Box<DiskContents>>,
     freeze_at: Option<u64>,
-    /// A scheduled freeze: the kind of operation that triggers it, and how many operations of that kind to skip
-    /// first.
+    /// A scheduled crash point, at which the disk's contents are frozen for the next restart: the kind of
+    /// operation that triggers it, and how many operations of that kind to skip first.
     freeze_after_kind: Option<(DiskOperation, u64)>,
     op_count: u64,
     incarnation: u64,
@@ -99,7 +100,8 @@ pub struct BitCorruption {
     byte: u8,
 }
 
-/// A handle to the disk of one simulated machine, valid for one incarnation of its node.
+/// A handle to a simulated node's disk, valid for one incarnation (one run of the node's process, from start to
+/// crash).
 #[derive(Clone, Debug)]
 pub struct SimDisk {
     state: Arc<Mutex<SimDiskState>>,
@@ -160,28 +162,30 @@ impl SimDisk {
         self.state().contents.used_bytes() as u64
     }
 
-    /// Freezes the disk after `op_count` more operations. This incarnation still sees the effects of later
-    /// operations, but the next incarnation starts from the contents at the freeze. Tests use this to place a
-    /// crash between any two operations.
+    /// Freezes the disk after `op_count` more operations. The running process still sees the effects of later
+    /// operations, but the node restarts from the contents at the freeze. Tests use this to place a crash
+    /// between any two operations.
     pub fn freeze_after(&self, op_count: u64) {
         let mut state = self.state();
         state.freeze_at = Some(state.op_count + op_count);
         state.freeze_if_due();
     }
 
-    /// Like [`SimDisk::freeze_after`], but freezes right after an operation of the given kind, once
-    /// `skip_count` operations of that kind have passed.
+    /// Freezes the contents from which the node will restart, right after an operation of the given kind, once
+    /// `skip_count` operations of that kind have passed. See [`SimDisk::freeze_after`].
     pub fn freeze_after_kind(&self, operation: DiskOperation, skip_count: u64) {
         self.state().freeze_after_kind = Some((operation, skip_count));
     }
 
-    /// Cancels any freeze that is scheduled but has not happened yet.
+    /// Cancels a crash point that `freeze_after` or `freeze_after_kind` scheduled and that the disk has not
+    /// reached yet.
     pub fn cancel_freeze(&self) {
         let mut state = self.state();
         (state.freeze_at, state.freeze_after_kind) = (None, None);
     }
 
-    /// Whether the disk has reached the freeze point, after which changes no longer reach the next incarnation.
+    /// Whether the disk has reached a scheduled crash point (see `freeze_after`), so that the node's next
+    /// restart discards all further changes.
     pub fn is_frozen(&self) -> bool {
         self.state().frozen.is_some()
     }
@@ -192,8 +196,8 @@ impl SimDisk {
         state.faults.append_error_permille > 0 || state.faults.sync_error_permille > 0
     }
 
-    /// Whether faults that can make a log fail were active at any time in this incarnation. If so, the oracles
-    /// tolerate failed logs.
+    /// Whether faults that can make a log fail were active at any time since the node's last restart. If so,
+    /// the simulator's invariant checks tolerate failed logs.
     pub fn may_have_failed_logs(&self) -> bool {
         self.state().may_have_failed_logs
     }
@@ -269,8 +273,8 @@ impl SimDisk {
         Ok(())
     }
 
-    /// Calls `work` with the contents of the volatile file at `path`. A handle of an ended incarnation gets an
-    /// empty scratch buffer instead.
+    /// Calls `work` with the contents of the volatile file at `path`, a file that is never synced and bypasses
+    /// fault injection. The handle of a crashed process gets an empty scratch buffer instead.
     pub(super) fn with_volatile<T>(&self, path: &Path, work: impl FnOnce(&mut Vec<u8>) -> T) -> T {
         let mut state = self.state();
         if state.incarnation != self.incarnation {
@@ -283,8 +287,9 @@ impl SimDisk {
         self.state.lock()
     }
 
-    /// Runs a closure that modifies the disk's state, counts the operation, and freezes the disk if a freeze is
-    /// due. For a handle of an ended incarnation, does nothing and returns `T::default()`.
+    /// Runs `change` on the disk's state, counts the operation, and saves the contents for the next restart if
+    /// a scheduled crash point is reached. For the handle of a crashed process, does nothing and returns
+    /// `T::default()`.
     fn mutate<T: Default>(
         &self,
         operation: DiskOperation,

@@ -8,6 +8,7 @@ use highwater_broker::storage::disk::{DiskFile, Submitted};
 use std::io::{self, IoSlice};
 use std::path::PathBuf;
 
+/// A handle to a simulated file that is never synced. Its operations bypass fault injection.
 #[derive(Debug)]
 pub(super) struct VolatileFile {
     pub(super) disk: SimDisk,

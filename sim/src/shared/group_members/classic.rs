@@ -37,16 +37,16 @@ pub(super) struct ClassicClient {
     /// The SyncGroup request to send after a successful join.
     pending_sync: Option<wire::SyncGroupRequest>,
     /// The time until which the member delays its SyncGroup request, to simulate a slow assignor or a pause.
-    /// Heartbeats continue meanwhile.
+    /// The member keeps sending heartbeats during the delay.
     stalled_until: Option<Instant>,
     /// The topics that the member subscribed to in its last JoinGroup request.
     joined_subscription: Option<TopicSelection>,
     /// The topic metadata from which the member computed the assignment. `None` unless the member is the group
     /// leader.
     assigned_for: Option<WorkloadTopics>,
-    /// Whether the application must still enforce a rebalance after the faults end. Static members need this: a
-    /// static member replaces its predecessor without a rebalance, even if the subscription differs or a
-    /// revocation was pending.
+    /// Whether the member must still force a rebalance once fault injection has ended, so that the group
+    /// converges. Static members need this: a static member replaces its predecessor without a rebalance, even
+    /// if the subscription differs or a revocation was pending.
     must_enforce_rebalance: bool,
 }
 
@@ -288,7 +288,11 @@ fn assign(
     per_member.collect()
 }
 
-/// Decodes a version-prefixed consumer protocol subscription or assignment. Returns `None` if `bytes` is empty.
+/// Decodes a version-prefixed consumer protocol subscription or assignment. Returns `None` if `bytes` is too
+/// short to hold a version.
+///
+/// # Panics
+/// Panics if the bytes after the version do not decode.
 pub(super) fn decode_embedded<M: Message>(bytes: &Bytes) -> Option<M> {
     let version = i16::from_be_bytes(*bytes.first_chunk()?).min(VERSION_MAX);
     Some(

@@ -9,8 +9,9 @@ use super::tasks::{MemberTask, TRANSIENT_TOPIC, TaskRole, TaskSource, WorkloadTo
 use super::{MembershipHistory, STANDBY_REPLICAS, WorkloadGroup};
 
 impl MembershipHistory {
-    /// L4: checks that every group has converged. An error contains the oracle's code and describes what has
-    /// not happened yet.
+    /// Checks the liveness property L4 after fault injection has ended: every group is stable, has no dead
+    /// member, and has assigned all its partitions or tasks. An error contains the code `L4` and describes the
+    /// unmet condition.
     pub(crate) fn check_converged(&self, topics: &WorkloadTopics) -> Result<(), (&'static str, String)> {
         for &group in &self.groups {
             let group_members = self.members.iter().filter(|((member_group, _), _)| *member_group == group);
@@ -32,8 +33,9 @@ impl MembershipHistory {
         Ok(())
     }
 
-    /// Checks that each Streams task is active on exactly one member, that each stateful task has as many
-    /// standbys as the other processes allow, and that the active tasks are balanced.
+    /// Checks that each Streams task is active on exactly one member, that each stateful task has
+    /// `STANDBY_REPLICAS` standbys if there are enough other processes, that members run no other tasks, and
+    /// that the active tasks are balanced.
     fn check_streams_tasks(&self, members: &[&MemberState], topics: &WorkloadTopics) -> Result<(), String> {
         let tasks = self.topology.tasks(topics);
         let processes: SortedSet<_> = members.iter().map(|member| &member.process).collect();

@@ -12,7 +12,8 @@ use super::tasks::{MemberTask, MemberTasks, TaskRole, TopicSelection};
 /// restarts.
 pub(super) type MemberKey = (WorkloadGroup, usize);
 
-/// The current state of a live member, as published for the oracles.
+/// The current state of a live simulated group member, which the member publishes so that the simulator can
+/// check it against the other members.
 #[derive(Clone, Debug, Default)]
 pub(super) struct MemberState {
     /// The member id. Empty until the coordinator has assigned an id to a classic member.
@@ -30,20 +31,22 @@ pub(super) struct MemberState {
     pub(super) safe_until: Instant,
 }
 
-/// The members' states and assignments in one run, shared by all clients of the workload and checked by its
-/// oracles.
+/// The states and assignments of the simulated group members in one run. All clients of the workload share it,
+/// and use it to check invariants such as single ownership of a task.
 #[derive(Debug, Default)]
 pub(crate) struct MembershipHistory {
-    /// The first violation that the driver has not collected yet, as the oracle's code and a description.
+    /// The first invariant violation that the simulator has not collected yet, as the invariant's code (such as
+    /// `O22`) and a description.
     pub(crate) violation: Option<(&'static str, String)>,
     /// Whether fault injection has ended. Members then stop restarting and resubscribing.
     pub(crate) have_faults_ended: bool,
     /// Whether `group.consumer.migration.policy` may reject a member because of its protocol.
     pub(crate) is_migration_restricted: bool,
-    /// The topology that the members of [`WorkloadGroup::Streams`] run.
+    /// The Kafka Streams topology that the members of the streams group ([`WorkloadGroup::Streams`]) run.
     pub(super) topology: AppTopology,
     pub(super) members: SortedMap<MemberKey, MemberState>,
-    /// The groups that the operator, after the faults, found to contain only live members or to be deleted.
+    /// The groups that the simulated admin client, after fault injection ended, found to be stable with only
+    /// live members, or to be deleted.
     pub(super) clean_groups: SortedSet<WorkloadGroup>,
     /// The groups that have members in this run.
     pub(super) groups: SortedSet<WorkloadGroup>,
@@ -56,7 +59,9 @@ impl MembershipHistory {
         self.violation.get_or_insert((oracle, message));
     }
 
-    /// Records a member's assignment, and checks that no active task has two owners in one epoch (O22).
+    /// Records a member's assignment, and checks that no active task has two owners in one epoch (O22). Ignores
+    /// the group that is repeatedly deleted, and tasks whose identity is not stable (see
+    /// `MemberTask::has_stable_identity`).
     pub(super) fn record_assignment(&mut self, (group, number): MemberKey, epoch: i32, tasks: &MemberTasks) {
         // The contested group is deleted repeatedly, which restarts its epochs.
         if group == WorkloadGroup::Contested {
@@ -79,9 +84,9 @@ impl MembershipHistory {
         later.any(|(_, owner)| *owner != number)
     }
 
-    /// O52: checks that a member does not start a task that another member is still running, unless one of them
-    /// has missed a deadline. Threads of one Streams process share state files, so they may not even hold
-    /// standby copies of each other's tasks.
+    /// O52: checks that a member does not start an active task that another member is still running, unless the
+    /// other member may have missed a deadline. Threads of one Streams process share state files, so they may
+    /// not even hold standby copies of each other's tasks. A violation is recorded in `violation`.
     pub(super) fn check_task_start(
         &mut self,
         (group, number): MemberKey,

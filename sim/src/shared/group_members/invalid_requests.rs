@@ -140,7 +140,8 @@ fn invalid_streams_heartbeat(rng: &mut Rng, topics: &WorkloadTopics) -> (GroupRe
     (GroupRequest::StreamsHeartbeat(HeartbeatContext::default(), Box::new(request)), code)
 }
 
-/// Returns the first subtopology in the request, which has the id 1.
+/// Returns the first subtopology of a streams heartbeat, so that the caller can make it invalid. In the valid
+/// request, its id is 1.
 fn first_subtopology(request: &mut wire::StreamsGroupHeartbeatRequest) -> &mut wire::StreamsSubtopology {
     &mut request.topology.as_mut().expect("the valid request has a topology").subtopologies[0]
 }

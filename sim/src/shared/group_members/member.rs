@@ -1,7 +1,7 @@
 //! A simulated group member without I/O: it returns its next request, and handles the reply if one arrives.
 //!
 //! A member tracks the time until which no coordinator may remove it: its session and rebalance timeouts start
-//! no earlier than a heartbeat that it sent. A deposed coordinator still answers heartbeats, however, so a
+//! no earlier than a heartbeat that it sent. A deposed coordinator still responds to heartbeats, however, so a
 //! heartbeat extends that time only after the same node has accepted an offset commit.
 
 use std::time::Duration;
@@ -91,27 +91,30 @@ enum InFlightMemberRequest {
 struct MemberIncarnation {
     membership: Membership,
     revoke_at: Option<Instant>,
-    /// Each committable task that this incarnation was assigned, with the epoch of the assignment. Stale
-    /// commits are picked from this list.
+    /// Each task that the member's current process was assigned and can commit offsets for, with the epoch of
+    /// the assignment. The member picks deliberately stale commits from this list.
     past_assignments: Vec<(MemberTask, i32)>,
-    /// The send time of the last heartbeat after which the member owed the coordinator no revocation. The
-    /// rebalance timeout cannot have started earlier.
+    /// The send time of the last heartbeat after which the member had no tasks to revoke and no SyncGroup to
+    /// send. The coordinator's rebalance timeout cannot have started earlier.
     reconciled_at: Instant,
-    /// The earliest session or rebalance deadline according to the last heartbeat. It becomes `safe_until` once
-    /// a commit confirms that the coordinator is current.
+    /// The earliest time at which the member's session or rebalance timeout can expire, according to the last
+    /// heartbeat. A deposed coordinator also accepts heartbeats, so the member relies on this time (as
+    /// `safe_until`) only after an offset commit succeeds.
     unconfirmed_until: Option<Instant>,
     safe_until: Instant,
     /// Whether no request has failed since the last commit, which means that requests still go to the node that
     /// accepted the commit.
     is_same_node: bool,
-    /// The last epoch in which the coordinator may still have had an older subscription for this member.
+    /// The member epoch in which the coordinator accepted the member's latest subscription. Descriptions of the
+    /// group in this epoch or earlier may still show an older subscription.
     subscription_epoch: i32,
     has_new_subscription: bool,
     /// The task and offset of a commit that just succeeded, and that the next request reads back.
     committed: Option<(MemberTask, i64)>,
 }
 
-/// A simulated group member. It survives restarts, each of which starts a new `MemberIncarnation`.
+/// A simulated group member. It survives simulated process restarts, each of which replaces its
+/// `MemberIncarnation`, the state of one process.
 #[derive(Debug)]
 pub(crate) struct SimMember {
     key: MemberKey,
@@ -123,8 +126,8 @@ pub(crate) struct SimMember {
     commit_count: i64,
     incarnation: MemberIncarnation,
     protocol: MemberProtocol,
-    /// The member's previous incarnation. For a static member, that process may only have been paused and can
-    /// still commit (GC-01).
+    /// The state of the member's process before its last restart. For a static member, that process may only
+    /// have been paused and can still send commits, which the coordinator must reject (GC-01).
     previous: MemberIncarnation,
     in_flight: InFlightMemberRequest,
 }
@@ -206,7 +209,8 @@ impl SimMember {
         self.incarnation.has_new_subscription = true;
     }
 
-    /// Publishes the member's current state to `history` for the oracles.
+    /// Copies the member's current state into `history`, where the invariant checks compare it with the other
+    /// members' states.
     pub(super) fn publish(&self, history: &mut MembershipHistory) {
         let Membership { member_id, epoch, owned, assigned, names, pattern, .. } =
             &self.incarnation.membership;
@@ -290,8 +294,9 @@ impl SimMember {
         Some(commit_request(&self.incarnation.membership, context.topics, task, epoch, 0))
     }
 
-    /// Returns the request that follows a heartbeat, if any: an offset commit, a fetch of the offset just
-    /// committed, or a describe request for the member's group.
+    /// Returns the request that follows a heartbeat, if any: an offset commit, which confirms that the
+    /// coordinator is current; a fetch that verifies the offset just committed; or a describe request that
+    /// verifies the member's attributes.
     fn follow_up_request(&mut self, context: &MemberContext<'_>) -> Option<GroupRequest> {
         let membership = &self.incarnation.membership;
         if let Some((task, offset)) = self.incarnation.committed.take() {
@@ -426,8 +431,8 @@ impl SimMember {
         }
     }
 
-    /// O20: checks that the owner of a partition fetches the offset that it has just committed. Returns the
-    /// response's error code.
+    /// O20: checks that the owner of a partition fetches the offset that it has just committed, unless the
+    /// member may have missed a deadline since. Returns the response's error code.
     fn check_fetched_offset(
         &self,
         context: &mut MemberContext<'_>,

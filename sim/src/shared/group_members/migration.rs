@@ -15,7 +15,8 @@ use super::{MembershipHistory, WorkloadGroup};
 
 const GROUP: WorkloadGroup = WorkloadGroup::Consumers;
 
-/// The protocol of the migrating consumer group, according to a coordinator's log.
+/// The protocol that the simulated consumer group, which alternates between the classic and KIP-848 protocols,
+/// has in a coordinator's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum PersistedProtocol {
     Classic,
@@ -23,7 +24,8 @@ pub(crate) enum PersistedProtocol {
 }
 
 impl PersistedProtocol {
-    /// Returns the group's protocol in `durable`, or `None` if `durable` does not contain the group.
+    /// Returns the protocol of the simulated consumer group in `durable`, a coordinator's persisted state, or
+    /// `None` if `durable` does not contain the group.
     pub(crate) fn from_durable(durable: &GroupDurable) -> Option<Self> {
         if durable.assigned.get(GROUP.id()).is_some_and(|group| group.exists()) {
             return Some(Self::Consumer);
@@ -33,8 +35,9 @@ impl PersistedProtocol {
 }
 
 impl MembershipHistory {
-    /// O56: checks the committed state of a group that has just changed its protocol against the members' own
-    /// epochs and partitions.
+    /// O56: checks that a group that has just changed its protocol preserved each member's epoch and the
+    /// partitions that the member is processing. `durable` is the coordinator's committed state. Skips members
+    /// that may have missed a deadline.
     pub(crate) fn check_migration(
         &self,
         durable: &GroupDurable,
@@ -67,8 +70,9 @@ impl MembershipHistory {
     }
 }
 
-/// Returns a member's epoch and its partitions of the main topic according to `durable`. Returns `None` for a
-/// missing member, which O53 checks instead.
+/// Returns a member's epoch and its partitions of the workload's main topic according to `durable`, the
+/// coordinator's persisted state. Returns `None` if the group or member is missing; the check for wrongly
+/// removed members (O53) covers that case.
 fn persisted_assignment(
     durable: &GroupDurable,
     member: &MemberState,

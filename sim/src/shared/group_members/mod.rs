@@ -37,17 +37,18 @@ use operator::GroupOperator;
 use streams::AppTopology;
 pub(crate) use tasks::WorkloadTopics;
 
-/// XORed into the run's seed to give the group members their own random stream.
+/// XORed into the run's seed to give the simulated group members their own random stream.
 pub(crate) const RNG_SALT: u64 = 0x4d49_4752_0000_0000;
 
 /// The session timeout of all simulated members, except those of share groups.
 const SESSION_TIMEOUT_MS: i32 = 1500;
 /// The rebalance timeout: how long a member may take to revoke its tasks.
 const REBALANCE_TIMEOUT_MS: i32 = 2000;
-/// The value of `group.streams.num.standby.replicas` in `CONFIG`.
+/// The number of standby copies of each stateful Streams task. Must equal `group.streams.num.standby.replicas`
+/// in `CONFIG`.
 const STANDBY_REPLICAS: usize = 1;
 
-/// Broker settings for this workload. The short timeouts remove dead members quickly.
+/// Broker settings for runs with simulated group members. The short timeouts remove dead members quickly.
 pub(crate) const CONFIG: [(&str, &str); 21] = [
     ("group.consumer.min.heartbeat.interval.ms", "100"),
     ("group.consumer.heartbeat.interval.ms", "300"),
@@ -72,8 +73,8 @@ pub(crate) const CONFIG: [(&str, &str); 21] = [
     ("share.coordinator.state.topic.num.partitions", "2"),
 ];
 
-/// The groups of this workload. To expose name collisions, each group id is also a topic name or a
-/// transactional id.
+/// The groups that simulated members join and leave. To expose name collisions, each group id is also a topic
+/// name or a transactional id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum WorkloadGroup {
     /// A consumer group whose members restart with either the classic or the KIP-848 protocol, so the group
@@ -83,8 +84,8 @@ enum WorkloadGroup {
     Streams,
     /// A share group whose members only heartbeat (KIP-932). Other workloads cover share fetches.
     Share,
-    /// A group id that members of all types compete for, and that the operator keeps deleting. All its members
-    /// die when the faults end.
+    /// A group id that members of all group types compete for, and that the simulated admin client keeps
+    /// deleting. All its members die when fault injection ends.
     Contested,
 }
 
@@ -110,26 +111,28 @@ impl WorkloadGroup {
     }
 }
 
-/// A request that a simulated member or the operator hands to the driver to send.
+/// A request that a simulated group member or admin client returns for the simulator to send.
 #[derive(Debug)]
 pub(crate) enum MemberRequest {
     /// A request for the coordinator of the given group id. The receiving node fills in the request's context.
     Group(&'static str, Box<GroupRequest>),
-    /// A CreateTopics request for the controller. As with the other topic requests, the client ignores the
-    /// response.
+    /// A CreateTopics request for the controller. The simulated client ignores the response, as it does for
+    /// CreatePartitions and DeleteTopics.
     CreateTopics(wire::CreateTopicsRequest),
     CreatePartitions(wire::CreatePartitionsRequest),
     DeleteTopics(wire::DeleteTopicsRequest),
 }
 
-/// The shared history, topic metadata and current time that a client can access during one step.
+/// The shared history, topic metadata and current time that a simulated client can access while it builds a
+/// request or handles a reply.
 pub(crate) struct MemberContext<'a> {
     pub(crate) history: &'a mut MembershipHistory,
     pub(crate) topics: &'a WorkloadTopics,
     pub(crate) now: Instant,
 }
 
-/// A client of the group membership workload: a group member or the operator.
+/// A client of the group membership workload: a group member, or the admin client that describes groups and
+/// alters topics.
 #[derive(Debug)]
 pub(crate) enum GroupActor {
     Member(Box<SimMember>),
@@ -137,7 +140,8 @@ pub(crate) enum GroupActor {
 }
 
 impl GroupActor {
-    /// Creates the members of two randomly chosen groups, and the operator.
+    /// Creates the members of two randomly chosen groups, and the admin client. Registers the members in
+    /// `history`.
     pub(crate) fn create_all(rng: &mut Rng, history: &mut MembershipHistory) -> Vec<Self> {
         let mut groups = Vec::from(WorkloadGroup::ALL);
         groups.remove(rng.within(1, 3) as usize);
@@ -156,7 +160,7 @@ impl GroupActor {
         actors
     }
 
-    /// Returns the client's next request, or `None` once the client has died. The driver must call
+    /// Returns the client's next request, or `None` once the client has died. The caller must call
     /// [`GroupActor::handle_reply`] before calling this again.
     pub(crate) fn next_request(&mut self, context: &mut MemberContext<'_>) -> Option<MemberRequest> {
         match self {
@@ -165,8 +169,9 @@ impl GroupActor {
         }
     }
 
-    /// Handles the reply to the client's last request (`None` if no reply arrived), and returns its error code.
-    /// After an error, the driver looks up the coordinator again.
+    /// Updates the client's state from the reply to its last request (`None` if no reply arrived), and records
+    /// any invariant violation in the history. If the returned code is an error, the simulator looks up the
+    /// coordinator again before the next request.
     pub(crate) fn handle_reply(
         &mut self,
         context: &mut MemberContext<'_>,
@@ -188,5 +193,6 @@ impl GroupActor {
     }
 }
 
-/// The error code used when a request receives no reply, or to make the driver look up the coordinator again.
+/// The error code that a simulated client reports when a request receives no reply, or to make the simulator
+/// look up the coordinator again.
 const NO_REPLY: ErrorCode = ErrorCode::RequestTimedOut;

@@ -6,7 +6,8 @@ use highwater_protocol::messages as wire;
 use super::member::{MemberProtocol, Membership};
 use super::tasks::{MemberTask, TaskRole, TaskSource, WorkloadTopics};
 
-/// Whether members commit offsets for `task`, which is the case for active tasks that read the main topic.
+/// Whether simulated members commit offsets for `task`. They do so only for active tasks that read the
+/// workload's main topic, which is never deleted.
 pub(super) const fn may_commit(task: MemberTask) -> bool {
     matches!((task.source, task.role), (TaskSource::Main | TaskSource::Subtopology(0), TaskRole::Active))
 }

@@ -17,7 +17,8 @@ use crate::shared::rng::Rng;
 pub(crate) struct GroupOperator {
     groups: Vec<WorkloadGroup>,
     rng: Rng,
-    /// The group targeted by the last request, if that request was sent after the faults ended.
+    /// The group that the last request targeted, if that request was sent after fault injection ended. The
+    /// reply shows whether the group still has dead members.
     polled_group: Option<WorkloadGroup>,
     /// The error code that the last request must receive, if that request was deliberately invalid.
     expected_error: Option<ErrorCode>,

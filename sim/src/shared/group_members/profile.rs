@@ -14,7 +14,8 @@ use super::member::{MemberProtocol, Membership};
 struct MemberProfile {
     instance_id: Option<String>,
     rack: Option<String>,
-    /// Whether the description includes a client host, which the node derives from the connection.
+    /// Whether the coordinator's description of the member includes a client host, which the node derives from
+    /// the connection.
     has_host: bool,
     names: Vec<String>,
     pattern: String,
@@ -23,8 +24,8 @@ struct MemberProfile {
     tags: Vec<wire::StreamsKeyValue>,
 }
 
-/// Builds a request that describes the member's group. Returns `None` for a classic member, which resends all
-/// fields with each join.
+/// Builds a request that describes the member's group, to check that the coordinator retains fields that later
+/// heartbeats omit. Returns `None` for a classic member, which resends all fields with each join.
 pub(super) fn describe_request(membership: &Membership, protocol: &MemberProtocol) -> Option<GroupRequest> {
     let group_ids = vec![membership.group_id.clone()];
     match protocol {
@@ -67,8 +68,9 @@ pub(super) fn check_description(
     }
 }
 
-/// Extracts the member's profile from a describe reply. Returns `None` unless the reply lists the member with
-/// its current epoch, since a deposed coordinator may have an older epoch.
+/// Extracts the member's attributes, such as its rack and subscription, from a describe reply. Returns `None`
+/// unless the reply lists the member with its current epoch, since a deposed coordinator may have an older
+/// epoch.
 fn described_profile(membership: &Membership, reply: GroupReply) -> Option<MemberProfile> {
     let is_own_entry =
         |member_id: &str, epoch: i32| member_id == membership.member_id && epoch == membership.epoch;

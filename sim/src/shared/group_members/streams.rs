@@ -22,26 +22,28 @@ const CHANGELOG: &str = "copier-changelog";
 /// The internal topics that the broker creates for a topology.
 pub(super) const INTERNAL_TOPICS: [&str; 2] = [REPARTITION, CHANGELOG];
 
-/// The partition count of both internal topics of [`AppTopology::Counting`].
+/// The partition count of the repartition and changelog topics of the Streams topology
+/// [`AppTopology::Counting`].
 const COUNTING_PARTITIONS: i32 = 3;
 /// The simulated end offset of every changelog partition. It far exceeds `acceptable.recovery.lag`.
 const CHANGELOG_END: i64 = 1000;
 const ROLES: [TaskRole; 3] = [TaskRole::Active, TaskRole::Standby, TaskRole::Warmup];
 
-/// The topology of a simulated Streams application. Subtopology 0 reads the main topic and is stateless.
-/// Subtopology 1, if present, is stateful.
+/// The topology of a simulated Kafka Streams application. Subtopology 0 reads the topic that producers write to
+/// (the main topic) and is stateless. Subtopology 1, if present, is stateful.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum AppTopology {
-    /// A topology whose subtopology 1 reads a repartition topic with a fixed partition count.
+    /// A Streams topology with a stateless subtopology, and a stateful one that reads a repartition topic with
+    /// a fixed partition count.
     #[default]
     Counting,
-    /// A topology whose internal topics get the main topic's partition count. No task can run once the main
-    /// topic has gained partitions.
+    /// A Streams topology whose internal topics get the partition count of its input topic. No task can run
+    /// once the input topic has gained partitions.
     Joining,
-    /// A topology with only the stateless subtopology 0.
+    /// A Streams topology with a single, stateless subtopology.
     Filtering,
-    /// A topology with only subtopology 0, which joins the main topic with a topic that may be missing or have
-    /// a different partition count.
+    /// A Streams topology with a single subtopology, which joins the producers' topic with a topic that may be
+    /// missing or have a different partition count.
     Merging,
 }
 
@@ -80,8 +82,9 @@ impl AppTopology {
         wire::StreamsTopology { epoch: 1, subtopologies: vec![second, first] }
     }
 
-    /// Returns the tasks that must be running at the end of the run, and whether each is stateful. Valid only
-    /// for topologies with two subtopologies.
+    /// Returns the tasks that must be running at the end of the run, and whether each is stateful. Returns no
+    /// tasks if an internal topic has the wrong partition count. Valid only for topologies with two
+    /// subtopologies.
     pub(super) fn tasks(self, topics: &WorkloadTopics) -> Vec<(MemberTask, bool)> {
         let main = topics.partitions(&topics.main);
         let stateful = if self == Self::Counting { COUNTING_PARTITIONS } else { main };
@@ -248,7 +251,7 @@ fn tasks_of(lists: [Vec<wire::StreamsTaskIds>; 3]) -> MemberTasks {
     for (role, list) in ROLES.into_iter().zip(lists) {
         for ids in list {
             let source =
-                TaskSource::Subtopology(ids.subtopology_id.parse().expect("our subtopologies have numbers"));
+                TaskSource::Subtopology(ids.subtopology_id.parse().expect("subtopology ids are numeric"));
             tasks.extend(ids.partitions.into_iter().map(|partition| MemberTask { source, partition, role }));
         }
     }

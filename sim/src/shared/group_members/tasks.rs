@@ -7,7 +7,7 @@ use highwater_protocol::Uuid;
 use super::streams::INTERNAL_TOPICS;
 use crate::shared::rng::Rng;
 
-/// The name of a topic that the operator repeatedly creates, expands and deletes.
+/// The name of a topic that the simulated admin client repeatedly creates, expands and deletes.
 pub(super) const TRANSIENT_TOPIC: &str = "migrants";
 
 /// The topic or Streams subtopology that a task belongs to.
@@ -48,7 +48,7 @@ impl MemberTask {
     }
 
     /// Whether the task denotes the same partition for all members. This is false for [`TRANSIENT_TOPIC`],
-    /// because members may know different incarnations of that topic.
+    /// which is repeatedly deleted and recreated, so members may know different topics of that name.
     pub(super) const fn has_stable_identity(self) -> bool {
         !matches!(self.source, TaskSource::Transient(_))
     }
@@ -72,8 +72,8 @@ pub(crate) struct WorkloadTopics {
 }
 
 impl WorkloadTopics {
-    /// Selects the workload's topics from `all`, the name, id and partition count of every topic. Returns
-    /// `None` if the main topic does not exist yet.
+    /// Selects the topics that the simulated group members use from `all`, the name, id and partition count of
+    /// every topic. Returns `None` if `main`, the topic that producers write to, does not exist yet.
     pub(crate) fn new<'a>(main: &str, all: impl Iterator<Item = (&'a str, Uuid, i32)>) -> Option<Self> {
         let relevant =
             all.filter(|(name, ..)| [main, TRANSIENT_TOPIC].contains(name) || INTERNAL_TOPICS.contains(name));
@@ -110,7 +110,8 @@ impl WorkloadTopics {
     }
 }
 
-/// Specifies whether a subscription, by names or by pattern, includes the main topic and the transient topic.
+/// The topics that a subscription, by names or by pattern, includes: the main topic, which producers write to,
+/// and the transient topic, which is repeatedly deleted and recreated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct TopicSelection {
     pub(super) has_main: bool,
@@ -129,7 +130,7 @@ impl TopicSelection {
         }
     }
 
-    /// Returns the selected topic names in sorted order, including the name of a topic that never exists.
+    /// Returns the names of the subscribed topics in sorted order, plus the name of a topic that never exists.
     pub(super) fn names(self, topics: &WorkloadTopics) -> Vec<String> {
         let mut names = vec!["absent".to_owned()];
         names.extend(self.has_main.then(|| topics.main.clone()));
@@ -138,8 +139,8 @@ impl TopicSelection {
         names
     }
 
-    /// Returns the selected topic names as an application might pass them: in reverse order, and with one
-    /// duplicate.
+    /// Returns the names of the subscribed topics as an application might pass them: in reverse order, and with
+    /// one duplicate.
     pub(super) fn unnormalised_names(self, topics: &WorkloadTopics) -> Vec<String> {
         let mut names = self.names(topics);
         names.reverse();
@@ -147,9 +148,9 @@ impl TopicSelection {
         names
     }
 
-    /// Returns a regular expression for the selected topics, or an empty string if none is selected. Each
-    /// alternative also matches a prefix of other topics' names, which the coordinator must not treat as a
-    /// match.
+    /// Returns a regular expression for the subscribed topics, or an empty string if there are none. The
+    /// expression also matches prefixes of other topics' names, which the coordinator must not treat as
+    /// matches.
     pub(super) fn pattern(self, topics: &WorkloadTopics) -> String {
         let mut alternatives = Vec::new();
         alternatives.extend(self.has_main.then(|| format!("({})+", topics.main)));

@@ -17,7 +17,8 @@ const READERS: usize = 2;
 /// All writers send their requests at multiples of this interval, so that the requests overlap.
 const WRITE_INTERVAL_MS: u64 = 200;
 
-/// The generation of the subject in which each writer registers a final version after the faults end.
+/// The number in the name of the subject in which each writing client registers a final version after fault
+/// injection ends. No earlier subject has this number.
 const LAST_GENERATION: u64 = u64::MAX;
 
 /// A simulated schema registry client: a writer or a reader. It has at most one request in flight.
@@ -27,8 +28,8 @@ pub(crate) struct RegistryActor {
     is_writer: bool,
     /// The operation to send next instead of a random one: a follow-up to the last operation, or a retry.
     follow_up: Option<RegistryOperation>,
-    /// Whether the client is in the run's final phase, in which it retries each request until the registry
-    /// answers it.
+    /// Whether the client is in the run's final phase, after fault injection, in which it retries each request
+    /// until the registry accepts or rejects it.
     is_finishing: bool,
 }
 
@@ -69,8 +70,9 @@ impl RegistryActor {
         Some(history.record_request(operation?))
     }
 
-    /// Checks the response to `call` (`None` if no response will arrive) and plans a follow-up. Returns whether
-    /// the registry's leader answered the call.
+    /// Checks the response to `call` (`None` if no response will arrive) against `history`, and chooses a
+    /// follow-up or retry. Returns whether the registry's leader accepted or rejected the call; `false` means
+    /// that no leader attempted the call or that its outcome is unknown.
     pub(crate) fn handle_response(
         &mut self,
         history: &mut SchemaHistory,
@@ -150,8 +152,9 @@ impl RegistryActor {
         RegistryOperation::Delete { subject, version: Some(version), is_permanent: self.rng.happens(200) }
     }
 
-    /// Returns an import request with an id that is already in use or that other writers are about to receive.
-    /// If `subject` is not in import mode yet, returns the request that enables the mode.
+    /// Returns a request to import a schema under an id that is already in use or that other clients are about
+    /// to receive, to provoke id collisions. If `subject` is not in import mode yet, returns the request that
+    /// enables the mode.
     fn random_import(&mut self, history: &SchemaHistory, subject: WorkloadSubject) -> RegistryOperation {
         if !history.subjects.get(&subject).is_some_and(|subject_history| subject_history.is_importing) {
             return RegistryOperation::EnableImport(subject);

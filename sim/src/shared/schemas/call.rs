@@ -20,10 +20,10 @@ pub(super) enum SubjectPurpose {
     Imported,
 }
 
-/// Identifies a subject of the workload by generation and purpose.
+/// Identifies a schema registry subject that simulated clients use, by generation number and purpose.
 ///
-/// An unanswered write may take effect at any later time, which weakens the oracles for that subject. Clients
-/// therefore move to a new generation of subjects periodically.
+/// A write without a response may take effect at any later time, which weakens the invariant checks for that
+/// subject. Clients therefore periodically move to fresh subjects with the next generation number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct WorkloadSubject {
     pub(super) generation: u64,
@@ -68,7 +68,8 @@ pub(super) enum RegistryOperation {
 #[derive(Clone, Debug)]
 pub(crate) struct RegistryCall {
     pub(super) operation: RegistryOperation,
-    /// The send time, on the logical clock of `SchemaHistory`.
+    /// The time at which the client sent the operation, on a logical clock that counts the starts and ends of
+    /// registry requests.
     pub(super) started_at: u64,
 }
 

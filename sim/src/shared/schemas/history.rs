@@ -8,13 +8,15 @@ use super::subject::{DeletionAttempt, RequestSpan, SubjectHistory, VersionObserv
 use highwater_core::sorted::SortedMap;
 use serde_json::Value;
 
-/// The number of writes after which clients move to a new generation of subjects.
+/// The number of writes after which the registry clients move to fresh subjects, so that writes with unknown
+/// outcomes do not accumulate in one subject.
 const CHANGES_PER_GENERATION: u64 = 60;
 
 /// The minimum number of acknowledged registrations before a run may end.
 const REGISTRATIONS_MIN: u64 = 3;
 
-/// The history of all schema registry calls in a run, against which the oracles O66 to O69 check each response.
+/// The history of all schema registry calls in a run. Each response is checked against it for stable schema ids
+/// (O66), unique version numbers (O67), visibility of acknowledged changes (O68) and compatibility (O69).
 #[derive(Debug, Default)]
 pub(crate) struct SchemaHistory {
     /// Whether fault injection has ended.
@@ -40,7 +42,8 @@ fn parse_number(value: &Value) -> Result<i32, OracleFailure> {
     number.ok_or_else(|| ("O68", format!("the response has {value} instead of a number")))
 }
 
-/// Parses a JSON array of numbers, or a single number. Any other value violates O68.
+/// Parses a JSON array of numbers, or a single number, from a registry response. Reports any other value as a
+/// violation with the code O68.
 fn parse_numbers(value: &Value) -> Result<Vec<i32>, OracleFailure> {
     value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice).iter().map(parse_number).collect()
 }
@@ -128,7 +131,8 @@ impl SchemaHistory {
         RegistryCall { operation, started_at }
     }
 
-    /// Records and checks the response to `call`. `response` is `None` if the client gave up waiting.
+    /// Records the response to `call`, checks it against all earlier responses, and returns the call's outcome.
+    /// `response` is `None` if the client gave up waiting.
     pub(super) fn record_response(
         &mut self,
         call: &RegistryCall,
@@ -154,7 +158,8 @@ impl SchemaHistory {
         Ok(outcome)
     }
 
-    /// Removes a level change or deletion from the history, because it is known to have had no effect.
+    /// Removes a compatibility level change or a deletion from the history, because it is known to have had no
+    /// effect. Ignores other operations.
     fn discard_write(&mut self, &RegistryCall { ref operation, started_at }: &RegistryCall) {
         match *operation {
             RegistryOperation::SetLevel(subject, _) => {
@@ -308,7 +313,8 @@ impl SchemaHistory {
         ensure("O68", !is_referenced, "a referenced version was deleted")
     }
 
-    /// Checks and records the subject version that a response body contains.
+    /// Parses the subject version in a response body, checks its id, version number and compatibility against
+    /// earlier responses, and records it.
     fn observe_version(
         &mut self,
         subject: WorkloadSubject,

@@ -17,5 +17,5 @@ pub(crate) use history::SchemaHistory;
 /// XORed into the run's seed to give the registry clients their own random stream.
 pub(crate) const RNG_SALT: u64 = 0x5343_4845_4d41_5300;
 
-/// A violation: the oracle's code, and a description of what the oracle observed.
+/// An invariant violation: the invariant's code, such as `O66`, and a description of the observed behaviour.
 pub(crate) type OracleFailure = (&'static str, String);

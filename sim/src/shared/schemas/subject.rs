@@ -72,13 +72,15 @@ impl SubjectHistory {
         self.deletions_since(time).any(|deletion| deletion.is_permanent)
     }
 
-    /// Whether the subject's last version may have been permanently deleted since `time`, which resets its
-    /// version numbers and compatibility level.
+    /// Whether all versions of the subject may have been permanently deleted since `time`, which resets its
+    /// version numbers and compatibility level. This requires a permanent deletion since `time`, and a
+    /// deletion, at any time, that covers version 1.
     fn may_have_reset_since(&self, time: u64) -> bool {
         self.may_be_purged_since(time) && self.deletions.iter().any(|deletion| deletion.covers(1))
     }
 
-    /// Returns the versions that a request must find if it started at `started_at` and ends now.
+    /// Returns the subject versions that a request must find if it started at `started_at` and ends now: those
+    /// observed before that time that no deletion may have removed since.
     pub(super) fn certainly_present(&self, started_at: u64) -> impl Iterator<Item = &VersionObservation> {
         self.observations.iter().filter(move |observed| {
             observed.ended_at < started_at
@@ -111,8 +113,9 @@ impl SubjectHistory {
         levels
     }
 
-    /// Checks a new observation against the subject's history (O66 to O69), and records it unless it is
-    /// redundant.
+    /// Checks a newly observed subject version against the subject's history: its number keeps its schema id
+    /// (O67), it was not deleted (O68), its schema is compatible (O69), and a client sent that schema (O66).
+    /// Records the observation unless the version is already known to exist.
     pub(super) fn observe(&mut self, new: VersionObservation) -> Result<(), OracleFailure> {
         let same_version = || self.observations.iter().filter(|observed| observed.version == new.version);
         let is_conflicting = |observed: &&VersionObservation| {
@@ -144,8 +147,9 @@ impl SubjectHistory {
         Ok(())
     }
 
-    /// O69: checks that some level that may have been in effect when `later` was registered either allows it
-    /// after `earlier`, or does not check against `earlier`.
+    /// O69: checks that at least one compatibility level that may have been in effect when version `later` was
+    /// registered allows its schema after version `earlier`, or does not compare the two. Passes if `earlier`
+    /// may have been deleted by then.
     fn check_compatibility(
         &self,
         later: &VersionObservation,

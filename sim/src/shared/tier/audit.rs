@@ -9,27 +9,31 @@ use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::tier::ManifestPointer;
 use highwater_tier::names::{ObjectName, TOPICS_PREFIX};
 
-/// A failed check: the oracle's code, such as `O72`, and a description of the violation.
+/// A failed check: the code of the violated invariant, such as `O72`, and a description of the violation.
 pub type OracleFailure = (&'static str, String);
 
-/// The oracle that verifies the objects referenced by committed manifest pointers (O70, O72). It remembers each
-/// partition's last checked pointer and objects, so it reads each chunk only once.
+/// Checks that the objects that the committed metadata reference exist in the bucket and match the committed
+/// log (O70, O72). It remembers each partition's last checked manifest pointer (the metadata entry that names
+/// the partition's list of objects) and those objects, so it reads each data object only once.
 #[derive(Debug, Default)]
 pub struct BucketAudit {
     partitions: SortedMap<TopicPartition, (ManifestPointer, SortedSet<ObjectName>)>,
 }
 
 impl BucketAudit {
-    /// Returns the partition's most recently checked manifest pointer.
+    /// Returns the partition's most recently checked manifest pointer (the metadata entry that names the
+    /// partition's list of stored objects), or `None` if none was checked.
     pub fn last_checked_pointer(&self, partition: TopicPartition) -> Option<&ManifestPointer> {
         self.partitions.get(&partition).map(|(pointer, _)| pointer)
     }
 
-    /// Checks a committed manifest pointer and returns its manifest, or `None` if the pointer is unchanged.
-    /// Without `history`, checks only that the objects exist and are intact.
+    /// Checks the objects that a partition's committed metadata entry, `pointer`, references: its manifest and
+    /// the chunks (objects of record batches) that the manifest lists. Returns the manifest, or `None` if
+    /// `pointer` is unchanged since the last check. Without `history`, the chunks are not compared with the
+    /// committed log.
     ///
-    /// O72: every referenced object exists and matches the committed log. O70: each chunk records the outcomes
-    /// of its transactions.
+    /// O72: the pointer does not move backwards, and every referenced object exists, is intact and matches the
+    /// committed log. O70: each chunk records the outcomes of its transactions.
     pub fn check_pointer(
         &mut self,
         objects: &BucketObjects,
@@ -58,13 +62,14 @@ impl BucketAudit {
         Ok(Some(manifest))
     }
 
-    /// Forgets the partitions of deleted topics.
+    /// Forgets the partitions that no longer have a tiered storage entry in `image`, such as those of deleted
+    /// topics.
     pub fn retain(&mut self, image: &MetadataImage) {
         self.partitions.retain(|partition, _| image.pointer(*partition).is_some());
     }
 
-    /// O72: checks that no manifest pointer references the deleted object `name`. The caller must check the
-    /// newest committed pointers first.
+    /// O72: checks that the committed metadata do not reference the deleted object `name`. The caller must
+    /// first pass the newest metadata entries to `check_pointer`.
     pub fn check_deletion(&self, name: &str) -> Result<(), OracleFailure> {
         let Some(object) = ObjectName::parse(name) else { return Ok(()) };
         match self.partitions.get(&object.partition).filter(|(_, referenced)| referenced.contains(&object)) {
@@ -77,8 +82,8 @@ impl BucketAudit {
     }
 }
 
-/// Checks that the pointer's version increases, and that the start and end offsets of a tiered log do not
-/// decrease from one version to the next.
+/// Checks two successive metadata entries of a partition's tiered log. The version must increase. If the
+/// versions are consecutive and the log is tiered in both, its start and end offsets must not decrease.
 fn check_pointer_order(previous: &ManifestPointer, pointer: &ManifestPointer) -> Result<(), String> {
     let stays_tiered = previous.is_tiered() && pointer.is_tiered() && pointer.version == previous.version + 1;
     let moves_backward = pointer.start < previous.start || pointer.end < previous.end;
@@ -90,8 +95,8 @@ fn check_pointer_order(previous: &ManifestPointer, pointer: &ManifestPointer) ->
 
 /// O73: checks that garbage collection has deleted every unneeded object among `old_names`.
 ///
-/// An object may remain if a current pointer references it or the current leader can still propose it. One
-/// metadata backup may also remain.
+/// An object may remain if the metadata in `image` reference it, or if the partition's current leader uploaded
+/// it and can still add it to the metadata. One metadata backup may also remain.
 pub fn check_no_garbage<'a>(
     objects: &BucketObjects,
     image: &MetadataImage,

@@ -10,7 +10,8 @@ use highwater_tier::manifest::{Manifest, ManifestEntry, ManifestPage};
 use highwater_tier::memory::slice_range;
 use highwater_tier::names::ObjectName;
 
-/// A committed batch, as the oracles record it. It omits the records, which the header's checksum identifies.
+/// A committed batch, as the simulator records it for its invariant checks. It omits the records, which the
+/// header's checksum identifies.
 #[derive(Clone, Copy, Debug)]
 pub struct CommittedBatch {
     /// The batch header, with the offset and leader epoch that the log assigned.
@@ -20,7 +21,7 @@ pub struct CommittedBatch {
 }
 
 /// The committed batches of one partition, recorded by the simulator independently of the object store. The
-/// oracles compare chunks against it.
+/// uploaded chunks (objects of record batches) are compared with them.
 #[derive(Clone, Copy, Debug)]
 pub struct ChunkHistory<'a> {
     /// All committed batches from offset 0 on, in order.
@@ -55,22 +56,24 @@ fn object_body(objects: &BucketObjects, name: ObjectName) -> Result<&Bytes, Stri
     objects.get(&name.to_string()).ok_or_else(|| format!("the store lacks {name}"))
 }
 
-/// A manifest read from the bucket with all its pages expanded: everything that one manifest pointer
-/// references.
+/// A partition's manifest (the list of its uploaded objects), read from the bucket together with all its pages,
+/// the objects that hold its older entries.
 #[derive(Debug)]
 pub struct StoredManifest {
-    /// The object names of the manifest, its pages and its chunks.
+    /// The names of all objects that make up the partition's tiered log: the manifest, its pages of older
+    /// entries, and the chunks that hold the record batches.
     pub names: Vec<ObjectName>,
-    /// The chunk entries, in offset order and without gaps. Reading the manifest does not check that the chunk
-    /// objects exist.
+    /// The manifest's entries for chunks (objects of record batches), in offset order and without gaps. Reading
+    /// the manifest does not check that the chunk objects exist.
     pub chunks: Vec<ManifestEntry>,
     /// The leader epochs and producer state at the manifest's end offset.
     pub producer_snapshot: ProducerSnapshot,
 }
 
 impl StoredManifest {
-    /// Reads the manifest that `pointer` references, with all its pages. Checks that the chunks are contiguous
-    /// and match the pointer's chunk count and byte total.
+    /// Reads the manifest (the list of a partition's uploaded objects) that the metadata entry `pointer` names,
+    /// with all its pages. Checks that the listed chunks of batches are contiguous and match the chunk count
+    /// and byte total in `pointer`. The result is empty if `pointer` names no manifest.
     pub fn read(
         objects: &BucketObjects,
         partition: TopicPartition,
@@ -131,7 +134,8 @@ impl StoredManifest {
     }
 }
 
-/// A chunk that was read from the bucket and whose checksums are valid.
+/// A chunk (an object of consecutive record batches) that was read from the bucket and whose checksums are
+/// valid.
 #[derive(Debug)]
 pub struct StoredChunk {
     /// The name of the chunk's object.
@@ -166,8 +170,9 @@ impl StoredChunk {
         Ok(Self { name, footer, batches })
     }
 
-    /// Checks that the chunk contains exactly the committed batches of its offset range. A placeholder chunk
-    /// for lost records contains no batches.
+    /// Checks that the uploaded object contains exactly the committed batches of its offset range. In a
+    /// compacted topic, batches may be missing or have fewer records. A placeholder object for lost records
+    /// contains no batches.
     pub fn check_matches_committed(&self, history: ChunkHistory<'_>) -> Result<(), String> {
         let Self { name, footer: ChunkFooter { start, end, .. }, .. } = self;
         let committed = history.batches_in_range(*start, *end);

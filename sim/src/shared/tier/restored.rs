@@ -20,10 +20,11 @@ use highwater_tier::restore::{
     self, PartitionEnd, RestoreOptions, RestorePlan, RestoreProgress, RestoreScope,
 };
 
-/// Checks a restore from the newest backup, and returns `false` if no backup exists. Writes the restore's
-/// repairs into `copy`.
+/// O75: checks that a restore from the newest backup in `copy`, a copy of the bucket, yields a prefix of each
+/// committed log, no open transaction, and no group offset beyond a log end. Returns `false` if no backup
+/// exists. Writes the objects that the restore adds, such as markers for open transactions, into `copy`.
 ///
-/// `history_of` returns `None` for a partition that may have lost records.
+/// `history_of` returns a partition's committed batches, or `None` for a partition that may have lost records.
 pub fn check_restore<'a>(
     copy: &MemoryStore,
     now: Timestamp,
@@ -74,8 +75,8 @@ async fn plan_restore(
     Ok(Some((chosen.backup.image, plan)))
 }
 
-/// Checks and returns the batches of a restored partition: the committed batches up to the backup's end offset,
-/// followed by repairs that end every open transaction.
+/// Returns the batches of a restored partition, after checking that they are the committed batches up to the
+/// backup's end offset, and that every transaction ends with its original outcome.
 fn restored_log(
     objects: &BucketObjects,
     end: &PartitionEnd,
@@ -135,8 +136,8 @@ fn saved_end(image: &MetadataImage, partition: TopicPartition) -> Offset {
     image.pointer(partition).map_or(Offset::ZERO, |pointer| pointer.end)
 }
 
-/// Checks that no committed group offset lies past the end of its restored partition. Such a group would skip
-/// the first records written to the new cluster.
+/// Checks that no committed group offset exceeds the end of its restored partition. Such a group would skip the
+/// first records written to the new cluster.
 fn check_group_offsets(image: &MetadataImage, batches: &[Bytes]) -> Result<(), String> {
     for (group, topics) in &replay::<GroupCoordinator>(batches)?.offsets {
         for (name, offsets) in topics {
@@ -156,7 +157,7 @@ fn check_group_offsets(image: &MetadataImage, batches: &[Bytes]) -> Result<(), S
     Ok(())
 }
 
-/// Checks that no share partition's start offset lies past the end of its restored partition.
+/// Checks that no share partition's start offset exceeds the end of its restored partition.
 fn check_share_group_offsets(image: &MetadataImage, batches: &[Bytes]) -> Result<(), String> {
     for (key, persisted) in &replay::<ShareStateCoordinator>(batches)? {
         let is_restored = image.topic_by_id(key.partition.topic_id).is_some();

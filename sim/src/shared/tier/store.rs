@@ -140,7 +140,8 @@ impl SimStore {
     }
 
     /// Simulates the accidental deletion of one object under `prefix`, selected by `pick`, and returns its
-    /// name. Nodes cannot see the object until [`SimStore::restore_hidden_objects`], but oracles can.
+    /// name, or `None` if there is no such object. Nodes cannot see the object until
+    /// [`SimStore::restore_hidden_objects`], but the simulator's invariant checks can.
     pub fn hide_object(&mut self, prefix: &str, pick: usize) -> Option<String> {
         let names: Vec<_> = self.objects.keys().filter(|name| name.starts_with(prefix)).collect();
         let name = names[pick.checked_rem(names.len())?].clone();
@@ -148,8 +149,8 @@ impl SimStore {
         Some(name)
     }
 
-    /// Makes all hidden objects visible again, as an operator would by recovering them from the bucket's
-    /// version history.
+    /// Makes the objects whose deletion `hide_object` simulated visible again, as an operator would by
+    /// recovering them from the bucket's version history.
     pub fn restore_hidden_objects(&mut self) {
         self.hidden.clear();
     }
@@ -159,7 +160,8 @@ impl SimStore {
         self.objects.remove(name);
     }
 
-    /// Ends all faults and outages. Requests that are already delayed still take effect.
+    /// Ends all faults and outages, and makes hidden objects visible again. Requests that are already delayed
+    /// still take effect.
     pub fn end_faults(&mut self) {
         self.have_faults_ended = true;
         self.faults = StoreFaults::default();
@@ -177,8 +179,9 @@ impl SimStore {
         MemoryStore::with_objects(self.objects.iter().map(|(name, body)| (name.clone(), body.clone())))
     }
 
-    /// Returns the names of the objects whose PUT was sent before fault injection ended. Returns `None` until
-    /// it has ended and all requests sent before then have taken effect.
+    /// Returns the names of the remaining objects whose PUT was sent before fault injection ended, to check
+    /// that garbage collection deletes the unneeded ones. Returns `None` until fault injection has ended and
+    /// all requests sent before then have taken effect.
     pub fn fault_phase_objects(&self) -> Option<impl Iterator<Item = &str>> {
         let is_complete =
             self.have_faults_ended && !self.scheduled.values().any(|scheduled| scheduled.is_from_fault_phase);
