@@ -45,7 +45,7 @@ pub struct SimWorld {
     pub net: Arc<NetFaults>,
     /// Whether records acknowledged with acks=all survive a power loss.
     pub is_durable: bool,
-    /// The handle that advances the clocks of all nodes at once.
+    /// The handle that advances the clocks of all nodes at once, so that a run can skip hours or days.
     pub fast_forward: FastForward,
     store: OnceLock<RunStore>,
     have_faults_ended: AtomicBool,
@@ -59,7 +59,8 @@ impl SimWorld {
         Arc::new(Self::with_hosts((1..).take(nodes).map(node_host).collect(), net, is_durable, trace))
     }
 
-    /// Creates the shared state of a mirror's source cluster. It uses the same network and trace as `self`.
+    /// Creates the shared state for a second cluster of `nodes` nodes, from which a mirror copies. It has its
+    /// own history, but the same network and trace as `self`.
     pub(crate) fn for_source_cluster(&self, nodes: usize) -> Arc<Self> {
         let hosts = (1..=nodes).map(|id| format!("10.0.2.{id}")).collect();
         let world = Self::with_hosts(hosts, self.net.clone(), self.is_durable, self.trace.clone());
@@ -91,7 +92,8 @@ impl SimWorld {
         &self.hosts[id as usize - 1]
     }
 
-    /// Adds an object store to the run. Must be called before any node starts.
+    /// Adds a simulated object store to the run. Must be called before any node starts. Panics if the run
+    /// already has one.
     pub(crate) fn add_store(&self, store: RunStore) {
         self.store.set(store).expect("a run has one store");
     }
@@ -106,7 +108,8 @@ impl SimWorld {
         self.history.lock()
     }
 
-    /// Records a key event, such as a node fault, in the trace.
+    /// Records an event that may explain a later violation, such as a node fault, in the trace. Failure reports
+    /// list these events separately.
     pub fn record_key_event(&self, event: impl Display) {
         self.trace().record_key_event(format_args!("{}{event}", self.label));
     }
@@ -156,7 +159,7 @@ pub struct TopicInfo {
 }
 
 impl TopicInfo {
-    /// Returns the key under which the history stores the given partition of this topic.
+    /// Returns the topic id and partition index that identify `partition` of this topic in the run's history.
     pub const fn key(&self, partition: i32) -> PartitionKey {
         (self.id, partition)
     }
@@ -172,8 +175,8 @@ pub enum RequestTarget<'a> {
     Leader(PartitionKey),
     /// The coordinator of a group.
     Coordinator(&'a str),
-    /// The coordinator of a transactional id. The id must differ from all group names, because they share one
-    /// cache.
+    /// The coordinator of a transactional id. The id must differ from all group names, because the client
+    /// caches both kinds of coordinator in one map.
     Transaction(&'a str),
     /// Either the active controller or, at random, any broker, which forwards the request.
     Controller,
@@ -209,7 +212,8 @@ struct ClientRoutes {
 /// A simulated Kafka client with its own connections, metadata cache and random generator.
 #[derive(Debug)]
 pub struct SimClient {
-    /// The state shared with the run's other clients and oracles.
+    /// The state that this client shares with the run's other clients and oracles: the history, the trace and
+    /// the network.
     pub world: Arc<SimWorld>,
     /// The client's own random generator.
     pub rng: Rng,
@@ -218,8 +222,9 @@ pub struct SimClient {
     /// The open connections, keyed by host.
     connections: SortedMap<String, Connection>,
     routes: Option<ClientRoutes>,
-    /// The leader and epoch of each partition, from the newest leader epoch that any broker has reported. A
-    /// partitioned broker still responds, but with stale metadata (KIP-320).
+    /// The leader id and leader epoch of each partition, from the newest leader epoch that any broker has
+    /// reported. The client ignores older epochs, because a broker that is cut off from the cluster still
+    /// responds with stale metadata (KIP-320).
     newest_leaders: SortedMap<PartitionKey, (i32, i32)>,
     coordinators: SortedMap<String, i32>,
     /// The version ranges that override the client's defaults, keyed by API key.
@@ -259,7 +264,8 @@ impl SimClient {
         self.versions.insert(key.code(), VersionRange::new(min, max));
     }
 
-    /// Picks a random API version for the next request of type `R`.
+    /// Picks a random API version for the next request of type `R`: from the range set with
+    /// `set_version_range`, or else from the versions that have the features on which the workloads rely.
     pub fn pick_version<R: Request>(&mut self) -> i16 {
         let default_range = VersionRange::new(oldest_version(R::KEY), i16::MAX);
         let VersionRange { min, max } = self.versions.get(&R::KEY.code()).copied().unwrap_or(default_range);
@@ -401,7 +407,8 @@ impl SimClient {
         }
     }
 
-    /// Returns `Some(())` if `code` is a success. Otherwise discards the cached routes and returns `None`.
+    /// Returns `Some(())` if `code` is not an error. Otherwise discards the cached metadata and coordinators,
+    /// and returns `None`.
     pub fn check_success(&mut self, code: ErrorCode) -> Option<()> {
         self.invalidate_routes_on_error(code);
         (!code.is_error()).then_some(())
@@ -412,7 +419,8 @@ impl SimClient {
         self.connections.clear();
     }
 
-    /// Sends a request once, in a randomly picked version. Returns `None` if no response arrives.
+    /// Sends a request once, in a randomly picked version. Backs off and returns `None` if the target cannot be
+    /// found or reached, or no response arrives.
     pub async fn send<R: Request<Response: Send> + Sync>(
         &mut self,
         target: RequestTarget<'_>,
@@ -473,8 +481,9 @@ fn boxed<'a, T>(future: impl Future<Output = T> + Send + 'a) -> Pin<Box<dyn Futu
 }
 
 impl ClientRoutes {
-    /// Builds the routes from a Metadata response and updates `newest_leaders`. A partition retains its
-    /// previously reported leader if that leader has a newer epoch.
+    /// Builds a client's routing table (brokers, leaders and controller) from a Metadata response, and updates
+    /// `newest_leaders`. A partition retains its leader from `newest_leaders` if that leader has a newer epoch
+    /// than the response.
     fn from_metadata(
         response: &MetadataResponse,
         newest_leaders: &mut SortedMap<PartitionKey, (i32, i32)>,

@@ -12,16 +12,17 @@ use highwater_protocol::Uuid;
 use std::fmt::Display;
 use std::sync::Weak;
 
-/// The capacity of `RunHistory::fresh_acks`. It exceeds the number of acknowledgements that arrive between two
-/// oracle polls.
+/// The maximum number of acknowledged batches that wait in `RunHistory::unchecked_acks` for the replication
+/// check. Further ones are not checked, but fewer than this arrive between two polls of the oracles.
 const FRESH_ACKS_MAX: usize = 10_000;
 
 /// A violated invariant, as reported by an oracle.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// The oracle's code, such as `O1`.
+    /// The code of the violated invariant, such as `O1` (see `docs/internals/codes.md`), or `panic` or `start`
+    /// if the run panicked or a node failed to start.
     pub oracle: &'static str,
-    /// A description of what the oracle observed.
+    /// A description of how the invariant was violated, for the failure report.
     pub description: String,
 }
 
@@ -37,17 +38,20 @@ pub struct RunTotals {
     pub seen: u64,
     /// The number of retried produce requests.
     pub retries: u64,
-    /// The number of process kills and power losses.
+    /// The number of times that the simulator killed a node's process or cut its power, including the kill that
+    /// follows each clean shutdown.
     pub crashes: u64,
-    /// The number of crashes simulated between two disk operations by freezing the disk.
+    /// The number of crashes of nodes whose disk was frozen. A frozen disk persists no further writes, which
+    /// simulates a crash between two disk operations.
     pub frozen_disk_crashes: u64,
     /// The number of acknowledged offset commits.
     pub commits: u64,
-    /// The number of group generations that members synced.
+    /// The number of times that a consumer group member completed SyncGroup for a generation.
     pub generations: u64,
     /// The number of successful administrative requests.
     pub admin_requests: u64,
-    /// The number of producer sessions that ended with an error.
+    /// The number of times that an idempotent producer ended its session because the broker had lost its
+    /// producer state.
     pub sessions_lost: u64,
     /// The number of partition reassignments that the controller accepted.
     pub reassignments: u64,
@@ -62,7 +66,8 @@ pub struct RunTotals {
     /// The number of acknowledged records that compaction removed in favour of a newer record with the same
     /// key.
     pub compacted: u64,
-    /// The number of disasters (faults beyond the fault budget) that a cluster recovered from.
+    /// The number of completed disaster scenarios, in which the simulator deliberately injects more faults than
+    /// the cluster can survive without data loss.
     pub disasters: u64,
     /// The number of acknowledged schema registrations.
     pub schemas: u64,
@@ -77,28 +82,32 @@ pub struct RunTotals {
 /// Counters of the mirror events in a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MirrorTotals {
-    /// The number of partitions that had stopped copying after the faults because the source had lost records.
+    /// The number of mirrored partitions that, when the faults ended, had stopped copying because the source
+    /// cluster had lost records.
     pub diverged: u64,
-    /// The number of partitions that had stopped copying because the source topic was recreated under the same
-    /// name.
+    /// The number of mirrored partitions that had stopped copying because the source topic was recreated under
+    /// the same name.
     pub recreated: u64,
-    /// The number of partitions that had stopped copying because the source may have removed tombstones before
-    /// they were copied.
+    /// The number of mirrored partitions that had stopped copying because the source cluster may have removed
+    /// tombstones before they were copied.
     pub outdated: u64,
-    /// The number of partitions that had stopped copying because the source had deleted the end of an open
-    /// transaction.
+    /// The number of mirrored partitions that had stopped copying because the source cluster had deleted the
+    /// end of an open transaction.
     pub overtaken: u64,
-    /// The number of partitions whose leader missed records because the source deleted them first.
+    /// The number of mirrored partitions that lack records because the source cluster deleted them before they
+    /// were copied.
     pub missed: u64,
-    /// The number of crashes injected at a step of `promote` or `failover`.
+    /// The number of node crashes injected at a step of a mirror's `promote` or `failover` command.
     pub crashes_at_steps: u64,
-    /// The number of promotions that were abandoned because their `promote` command was interrupted.
+    /// The number of promotions of a mirror that were abandoned because their `promote` command was
+    /// interrupted.
     pub abandoned_promotions: u64,
     pub promotions: u64,
     pub failovers: u64,
-    /// The number of copied transactions that a failover aborted.
+    /// The number of transactions that were open in a mirror's copy, and that its `failover` command aborted.
     pub aborted: u64,
-    /// The number of partitions in which a new producer had the same id as a copied producer.
+    /// The number of mirrored partitions in which a producer of the target cluster had the same producer id as
+    /// one whose batches were copied from the source cluster.
     pub collisions: u64,
 }
 
@@ -121,7 +130,8 @@ impl MirrorTotals {
 /// Counters of the tiered storage events in a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TierTotals {
-    /// The number of new manifest pointers.
+    /// The number of times that the metadata received a new manifest pointer, which names a partition's current
+    /// list of uploaded objects.
     pub pointers: u64,
     /// The number of times that a replica deleted local segments after their upload.
     pub deleted_locally: u64,
@@ -129,7 +139,8 @@ pub struct TierTotals {
     pub cold_reads: u64,
     /// The number of timestamp lookups that found a record in the object store.
     pub cold_searches: u64,
-    /// The number of times that a replica restarted its log at the end offset of the tiered data.
+    /// The number of times that a replica restarted its local log at the end offset of the records in the
+    /// object store, instead of fetching those records.
     pub restarts_at_tier_end: u64,
     /// The number of objects that garbage collection deleted.
     pub garbage_collected: u64,
@@ -206,26 +217,27 @@ pub struct PartitionHistory {
     /// The largest high watermark or latest offset that a client received in each leader epoch.
     pub latest_offset_by_epoch: SortedMap<i32, i64>,
     /// The newest leader epoch in which a client received a high watermark, and the largest value received in
-    /// that epoch. As in Kafka, a new leader's high watermark may lag; only the latest offset is withheld until
-    /// it is exact (KIP-207).
+    /// that epoch. Values from different epochs are not compared: as in Kafka, a new leader's high watermark
+    /// may lag, and only ListOffsets withholds the latest offset until it is exact (KIP-207).
     pub high_watermark: (i32, i64),
-    /// The offset below which a DeleteRecords request may have deleted records.
+    /// The largest offset that any DeleteRecords request has named, acknowledged or not. Records below it may
+    /// have been deleted.
     pub removable_before: i64,
     /// The offset below which an acknowledged DeleteRecords request deleted records.
     pub removed_before: i64,
-    /// The offset of an acknowledged DeleteRecords request, keyed by a leader epoch in which the log was then
-    /// observed to start there.
+    /// For each leader epoch, the largest offset of an acknowledged DeleteRecords request that this epoch's
+    /// leader was observed to have applied.
     pub removed_before_by_epoch: SortedMap<i32, i64>,
     /// Whether retention may delete records from this partition.
     pub has_retention: bool,
-    /// Whether an operator triggers unclean elections in this partition, so that none of its records are
-    /// guaranteed to survive.
+    /// Whether the run deliberately risks this partition's records, through unclean elections or a disaster, so
+    /// that committed records may be lost.
     pub is_expendable: bool,
 }
 
 impl PartitionHistory {
-    /// Records that, after an acknowledged DeleteRecords request, the leader of `leader_epoch` reported
-    /// `before` as the log start offset.
+    /// Records that the leader of `leader_epoch` has applied an acknowledged DeleteRecords request for offset
+    /// `before`: it reported a log start offset of at least `before`.
     pub fn record_log_start(&mut self, leader_epoch: i32, before: i64) {
         let for_epoch = self.removed_before_by_epoch.entry(leader_epoch).or_default();
         *for_epoch = before.max(*for_epoch);
@@ -242,7 +254,8 @@ impl PartitionHistory {
 /// The committed offset of one group and partition, modelled as a register whose reads the oracles check.
 #[derive(Debug, Default)]
 pub struct OffsetRegister {
-    /// The offset of the last acknowledged commit.
+    /// The offset of the last acknowledged offset commit, or `None` if there is none or a power loss may have
+    /// discarded it.
     pub acked: Option<i64>,
     /// The offsets of commits that received no response. Each may take effect at any time, or never.
     pub unknown: SortedSet<i64>,
@@ -253,7 +266,7 @@ pub struct OffsetRegister {
 /// The possible values of a topic setting that a single simulated operator changes.
 #[derive(Clone, Debug, Default)]
 pub struct SettingRegister {
-    /// The last acknowledged value.
+    /// The value of the topic setting after the last acknowledged change.
     pub acked: Option<String>,
     /// The values of changes that received no response. Each may take effect at any time, or never.
     pub unknown: SortedSet<String>,
@@ -262,13 +275,16 @@ pub struct SettingRegister {
 /// The progress of a consumer group in one partition: how far its members have read and committed.
 #[derive(Clone, Debug, Default)]
 pub struct GroupPosition {
-    /// The offset of the last acknowledged commit.
+    /// The offset of the group's last acknowledged commit, or `None` if there is none or a power loss may have
+    /// discarded it.
     pub acked: Option<i64>,
-    /// The highest position that any member had consumed up to before it committed.
+    /// The highest offset up to which any member of the group had consumed when it sent a commit. The committed
+    /// offset must never exceed it (O21).
     pub delivered: i64,
 }
 
-/// An offset commit that a group coordinator has acknowledged and that oracle O25 has not checked yet.
+/// An acknowledged offset commit that still awaits the check that it was the group's current coordinator that
+/// acknowledged it (O25).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FreshCommit {
     /// The partition of `__consumer_offsets` that coordinates the group.
@@ -293,7 +309,8 @@ impl ClockFaults {
         self.changes += u64::from(has_changed);
     }
 
-    /// Returns how often any clock has become skewed or been corrected, or `None` while a clock is skewed.
+    /// Returns how often any node's wall clock has become skewed or been corrected, or `None` while a clock is
+    /// skewed. Two equal `Some` results prove that all clocks were correct in between.
     pub fn changes_if_all_correct(&self) -> Option<u64> {
         self.skewed.is_empty().then_some(self.changes)
     }
@@ -303,8 +320,9 @@ impl ClockFaults {
 /// counters.
 #[derive(Debug, Default)]
 pub struct RunHistory {
-    /// A counter that increases whenever a power loss may have discarded data, as the durability policy allows.
-    /// Observations made before an increase are no longer guaranteed after it.
+    /// A counter that increases whenever a power loss of a single-node cluster without durable acks may have
+    /// discarded acknowledged data. Clients read it before and after a request, and skip their checks if it has
+    /// changed.
     pub losses: u64,
     /// The history of the transactional clients.
     pub(crate) transactions: crate::shared::transactions::TransactionHistory,
@@ -318,7 +336,7 @@ pub struct RunHistory {
     pub compacted: SortedMap<PartitionKey, CompactionHistory>,
     /// The last sequence number that each producer has used in each partition of a compacted topic.
     pub(crate) sequences: SortedMap<(PartitionKey, ProducerId), Sequence>,
-    /// The possible committed offsets, keyed by group and partition.
+    /// The values that each committed offset may currently have, keyed by group and partition index.
     pub offset_registers: SortedMap<(String, i32), OffsetRegister>,
     /// The progress of the consumer groups that read records, keyed by group and partition.
     pub group_positions: SortedMap<(String, i32), GroupPosition>,
@@ -327,43 +345,50 @@ pub struct RunHistory {
     /// The newest epoch in which a leader was observed, for each partition of `__consumer_offsets`. Empty until
     /// a leader has been observed.
     pub coordinator_epochs: SortedMap<i32, i32>,
-    /// The offset commits acknowledged since the oracles last polled (O25).
+    /// The offset commits acknowledged since the oracles last polled. The next poll checks that each came from
+    /// the current coordinator (O25).
     pub fresh_commits: Vec<FreshCommit>,
-    /// The member to which each partition was assigned, keyed by group and generation.
+    /// The member to which each partition index was assigned, keyed by consumer group and generation.
     pub owners: SortedMap<(String, i32), SortedMap<i32, String>>,
     /// The topic settings that an operator has changed, keyed by topic id and setting name.
     pub settings: SortedMap<(Uuid, String), SettingRegister>,
     /// The ids of the topics whose deletion was acknowledged.
     pub deleted_topics: SortedSet<Uuid>,
-    /// The partitions that are deleted and then restored under the same id from the object store.
+    /// The partitions that the run deletes and then restores under the same topic id from the object store.
+    /// They may lose committed records.
     pub restored: SortedSet<PartitionKey>,
-    /// The partitions whose committed end offset the mirror's oracles check instead. It can decrease after a
-    /// truncation, and jump where a copy restarts.
+    /// The partitions that take part in mirroring between two clusters. The mirror's own oracles check their
+    /// committed end offset instead of the replication oracles, because it can decrease after a truncation, and
+    /// jump where a copy restarts.
     pub mirrored: SortedSet<PartitionKey>,
-    /// The leadership of each partition that clients write to, as of the oracles' last poll.
+    /// The leader, its leader epoch and its process incarnation for each partition that clients write to, as of
+    /// the oracles' last poll. Clients compare two readings to detect a leader change.
     pub reigns: SortedMap<PartitionKey, LeaderTerm>,
     /// The nodes that have started, keyed by node id.
     pub nodes: SortedMap<i32, Weak<Node>>,
-    /// The logs that are corrupted on disk, as pairs of node id and partition. The oracles do not treat their
-    /// contents as the replica's state.
+    /// The logs that the simulator has corrupted on disk and that are not yet repaired, as pairs of node id and
+    /// partition. The oracles do not check their contents.
     pub damaged_logs: SortedSet<(i32, PartitionKey)>,
     /// The history of the share group: which records its members acquired, and with what outcome.
     pub shares: ShareHistory,
-    /// The partition and last offset of each batch acknowledged with acks=all since the oracles last polled
-    /// (O14).
+    /// The partition and last offset of each batch acknowledged with acks=all since the oracles last polled.
+    /// The next poll checks that enough replicas have the batch (O14).
     pub fresh_acks: Vec<(PartitionKey, i64)>,
-    /// The history of the mixed topic, which several features use at once.
+    /// The history of the one topic that the clients of several features use at once, to test how the features
+    /// interact.
     pub mixed_topic: crate::whole::workload::mixed_topic::MixedTopicHistory,
-    /// The id of a node that the simulated topic operator wants restarted.
+    /// The id of a node whose restart a workload client has requested. The fault injector clears it when it
+    /// takes the request.
     pub requested_restart: Option<i32>,
     /// The nodes whose wall clocks are skewed.
     pub clocks: ClockFaults,
     /// The number of nodes whose process is currently suspended.
     pub suspended_nodes: usize,
-    /// Whether a disaster exceeded the fault budget, so that any partition may have lost acknowledged records.
+    /// Whether the run has cut the power of all nodes regardless of the usual limits on faults, so that any
+    /// partition may have lost acknowledged records.
     pub is_over_budget: bool,
-    /// Whether the oracles that inspect nodes are disabled and their verdicts ignored, so that their cost can
-    /// be measured.
+    /// Whether the oracles that inspect nodes are disabled, and `record_verdict` ignores all failures. This
+    /// serves to measure the oracles' cost.
     pub are_oracles_disabled: bool,
     /// The first violation that an oracle reported.
     pub violation: Option<Violation>,
@@ -386,7 +411,8 @@ impl RunHistory {
         }
     }
 
-    /// Records the partition and last offset of a batch that was just acknowledged with acks=all.
+    /// Queues a batch that was just acknowledged with acks=all, given as its partition and last offset, for the
+    /// check that enough replicas have it. Drops it if `UNCHECKED_ACKS_MAX` batches are already queued.
     pub fn record_ack(&mut self, batch_end: (PartitionKey, i64)) {
         if self.fresh_acks.len() < FRESH_ACKS_MAX {
             self.fresh_acks.push(batch_end);
@@ -416,7 +442,8 @@ impl RunHistory {
         partition_history.sent.insert(value.to_owned().into());
     }
 
-    /// Whether a partition is allowed to lose committed records.
+    /// Whether a partition is allowed to lose committed records, because the run subjects it to unclean
+    /// elections, a disaster, a restore or mirroring.
     pub fn may_lose_records(&self, key: PartitionKey) -> bool {
         let is_expendable =
             self.partitions.get(&key).is_some_and(|partition_history| partition_history.is_expendable);
@@ -428,8 +455,8 @@ impl RunHistory {
         self.partitions.entry(key).or_default()
     }
 
-    /// Forgets a partition's records from offset `end` onwards, after a power loss discarded them as the
-    /// durability policy allows.
+    /// Removes the oracles' expectations about a partition's records from offset `end` onwards, after a power
+    /// loss without durable acks has legitimately discarded them.
     pub fn lose_from(&mut self, key: PartitionKey, end: i64) {
         if let Some(compacted) = self.compacted.get_mut(&key) {
             compacted.discard_acks_from(end);
@@ -443,8 +470,8 @@ impl RunHistory {
         partition.removed_before_by_epoch.values_mut().for_each(|removed| *removed = (*removed).min(end));
     }
 
-    /// Forgets the acknowledged offset commits, generations and share group state, after a power loss that the
-    /// durability policy allows to discard them.
+    /// Removes the oracles' expectations about acknowledged offset commits, partition assignments and share
+    /// group state, after a power loss without durable acks may legitimately have discarded them.
     pub fn lose_groups(&mut self) {
         for register in self.offset_registers.values_mut() {
             register.acked = None;

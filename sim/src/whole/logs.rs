@@ -6,8 +6,8 @@ use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Level, Metadata, Subscriber, subscriber};
 
-/// Copies the nodes' log messages into the trace of the run in `world_slot` until the returned guard is
-/// dropped. Captures only messages logged on the current thread.
+/// Copies the nodes' log messages of level INFO and above into the trace of the run in `world_slot`, until the
+/// returned value is dropped. Captures only messages logged on the current thread.
 pub(crate) fn capture_node_logs(world_slot: &WorldSlot) -> subscriber::DefaultGuard {
     subscriber::set_default(NodeLogSubscriber { world_slot: world_slot.clone() })
 }

@@ -75,7 +75,8 @@ enum StartOutcome {
     Failed(String),
 }
 
-/// A simulated machine with its disk, clock and configuration, which runs one node across crashes and restarts.
+/// A simulated host with its disk, clock and configuration, which runs one real node across crashes and
+/// restarts.
 pub struct SimMachine {
     id: i32,
     ip: IpAddr,
@@ -92,14 +93,15 @@ pub struct SimMachine {
     incarnation: [u8; 8],
     /// The node ids of the cluster's initial controllers. Empty for a standalone node.
     controllers: Vec<i32>,
-    /// The port on which the node listens for peers. The peers' configurations always name the original port,
-    /// `PEER_PORT`.
+    /// The port on which the node listens for its peers. A run may change it between restarts, whereas the
+    /// peers' configurations always name the original port, `PEER_PORT`.
     peer_port: u16,
     wall_error: WallError,
     logs: Arc<NodeLogReaders>,
 }
 
-/// The readers through which the oracles dump the logs of one incarnation of a node.
+/// The readers through which the oracles read the partition logs and the metadata log of one node process. Each
+/// restart creates new readers.
 #[derive(Debug)]
 pub struct NodeLogReaders {
     disk: SimDisk,
@@ -128,7 +130,8 @@ struct PreviousIncarnation {
     logs: SortedMap<PartitionKey, (String, LogDump)>,
     flushed: SortedMap<PartitionKey, i64>,
     allowed_loss: Option<CrashLoss>,
-    /// Whether a power loss may have discarded acknowledged data, as the durability policy allows.
+    /// Whether a power loss may legitimately have discarded acknowledged data, which applies only to a single
+    /// node without durable acks.
     may_have_lost_data: bool,
 }
 
@@ -225,12 +228,13 @@ impl SimMachine {
         self.node.as_ref()
     }
 
-    /// Records a key event in the trace, prefixed with this node's id.
+    /// Records an event that may explain a later violation in the trace, prefixed with this node's id.
     fn record_key_event(&self, event: impl std::fmt::Display) {
         self.world.record_key_event(format_args!("node {}: {event}", self.id));
     }
 
-    /// Whether the node is running and a storage error has taken one of its partitions offline.
+    /// Whether the node is running, and one of its partitions is offline after a storage error or cannot be
+    /// inspected after a panic.
     pub fn has_failed_log(&self) -> bool {
         let has_failed = |partition: &Arc<Partition>| {
             partition
@@ -240,12 +244,12 @@ impl SimMachine {
         self.node.as_ref().is_some_and(|node| node.partition_table().all().iter().any(has_failed))
     }
 
-    /// Returns the disk of the current incarnation.
+    /// Returns the simulated disk that the node's current process uses. Each crash replaces this handle.
     pub const fn disk(&self) -> &SimDisk {
         &self.disk
     }
 
-    /// Returns the log readers of the current incarnation.
+    /// Returns the readers through which the oracles read the logs of the node's current process.
     pub fn logs(&self) -> &NodeLogReaders {
         &self.logs
     }
@@ -266,7 +270,8 @@ impl SimMachine {
         self.world.history().clocks.set(self.id, ahead_ms != 0);
     }
 
-    /// Starts the node and checks the logs that it recovers. Returns whether the start succeeded.
+    /// Starts the node, and checks the logs that it recovers against those from before its last crash. Returns
+    /// `false` if the start fails or exceeds `START_TIME_MAX`.
     pub async fn start(&mut self) -> bool {
         self.record_key_event("start");
         let disk = self.disk.clone();
@@ -379,8 +384,8 @@ impl SimMachine {
         }
     }
 
-    /// Records each log's flushed offset, which must survive a crash. Does nothing once the disk is frozen,
-    /// because later flushes are not persisted.
+    /// Records each log's flushed offset, up to which the log must survive a crash. Does nothing if the node is
+    /// not running, or if its disk is frozen (persists no further writes), because later flushes are then lost.
     pub fn record_flushed_offsets(&mut self) {
         let Some(node) = &self.node else { return };
         if self.disk.is_frozen() {
@@ -427,7 +432,8 @@ impl SimMachine {
         }
     }
 
-    /// Crashes the current incarnation of the node, after recording its logs for the checks at the next start.
+    /// Kills the node's process or cuts its power, as `kind` specifies. First records its logs, so that the
+    /// next start can check what they have retained.
     pub fn crash(&mut self, kind: CrashKind) {
         let is_frozen = self.disk.is_frozen();
         self.resume();
@@ -481,8 +487,9 @@ impl SimMachine {
             Handle::current().get_node(self.madsim_node.id()).expect("the machine still exists");
     }
 
-    /// Discards the observations of earlier incarnations, so that the next incarnation is compared only with
-    /// the current one.
+    /// Discards the log contents and allowed losses recorded at earlier crashes, and records the current
+    /// flushed offsets. Called after a successful start, so that the next recovery is compared only with this
+    /// process's logs.
     pub fn reset_baseline(&mut self) {
         self.previous = PreviousIncarnation::default();
         self.record_flushed_offsets();
@@ -512,7 +519,8 @@ impl SimMachine {
         Handle::current().resume(self.madsim_node.id());
     }
 
-    /// Checks the running node against the run's history (O1, O2, O3, O4, O13, O15, O17, O24).
+    /// Checks the logs, producer state and coordinators of the node against the run's history, using
+    /// `check_node` (O1, O2, O3, O4, O13, O15, O17, O24). Does nothing if the node is not running.
     pub fn check(&self) {
         if let Some(node) = &self.node {
             check_node(&self.world, node, &self.logs);
@@ -542,7 +550,8 @@ impl SimMachine {
         self.is_suspended
     }
 
-    /// Returns the random last eight bytes of the incarnation id of the current or most recent incarnation.
+    /// Returns the last eight bytes of the incarnation id with which the node's current or most recent process
+    /// registers. They are random, and so distinguish the node's restarts.
     pub const fn incarnation(&self) -> [u8; 8] {
         self.incarnation
     }
@@ -578,8 +587,9 @@ async fn listen(ip: IpAddr, port: u16, world: &SimWorld, disk: &SimDisk) -> SimL
     listener.expect("the port is free: the last incarnation was killed")
 }
 
-/// Compares the recovered logs with those from before the crash (O40). Runs in the node's first task, before
-/// any client is served.
+/// Checks that each recovered log contains everything that was flushed before the crash, and nothing that was
+/// never written (O40). Removes legitimately lost data from the history, and then runs `check_node`. Runs in
+/// the node's first task, before any client is served.
 fn check_after_start(world: &SimWorld, node: &Node, logs: &NodeLogReaders, previous: &PreviousIncarnation) {
     for (key, (topic, before)) in &previous.logs {
         let id = highwater_core::ids::TopicPartition {
@@ -637,8 +647,9 @@ fn check_after_start(world: &SimWorld, node: &Node, logs: &NodeLogReaders, previ
     check_node(world, node, logs);
 }
 
-/// Runs the oracles that need only one node, and returns the log dumps that they read. Skips deliberately
-/// corrupted logs.
+/// Runs the checks that need only one node: each partition's producer state and coordinators must match its
+/// log, and its records must match the clients' history. Skips deliberately corrupted logs. Returns each
+/// checked partition with its log contents.
 pub fn check_node(
     world: &SimWorld,
     node: &Node,
@@ -677,8 +688,9 @@ pub fn check_node(
     dumps
 }
 
-/// Compares a log with the records that clients wrote. Only a standalone node must contain every acknowledged
-/// record.
+/// Checks that a log contains only records that were sent (O17), each once (O3) and in send order (O4). In a
+/// single-node cluster, also checks that it has all acknowledged and consumed records (O1, O2) and no deleted
+/// ones (O13).
 fn check_records(world: &SimWorld, partition: &Partition, logs: &NodeLogReaders, dump: &LogDump) {
     let full_log = world.store().map(|store| store.complete_log(world, partition, dump));
     let mut history = world.history();

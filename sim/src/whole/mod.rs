@@ -1,7 +1,8 @@
 //! The full-node driver: runs the production broker on madsim, with a simulated network, disk and clock.
 //!
-//! `run` simulates a single node, and `cluster` simulates several. `machine` starts and crashes a node,
-//! `workload` contains the clients, `history` records what they observed, and `sweep` runs many seeds.
+//! `run` simulates a single node, and `cluster` simulates several. `machine` starts and crashes a node on a
+//! simulated host, `workload` contains the clients, `history` records what they observed, and `sweep` runs many
+//! seeds.
 
 pub mod client;
 pub mod cluster;

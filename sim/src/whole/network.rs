@@ -1,5 +1,5 @@
 //! Simulated connections: madsim's TCP with added connection resets and network partitions. A node whose disk
-//! is frozen sends nothing.
+//! is frozen (persists no further writes) counts as already crashed, and sends nothing.
 //!
 //! A reset happens at a flush: the written bytes are lost and both sides see an error. Either a request is lost
 //! before it arrives, or its response is lost after the request took effect.
@@ -84,8 +84,8 @@ impl NetFaults {
         self.unblock_all();
     }
 
-    /// Returns the number of reads that returned data, which approximates the number of messages. The bytes of
-    /// one flush arrive together.
+    /// Returns the number of reads, on all simulated connections, that returned data. It approximates the
+    /// number of messages, because the bytes of one flush arrive together.
     pub fn delivered(&self) -> u64 {
         self.delivered.load(Ordering::Relaxed)
     }
@@ -142,8 +142,9 @@ pub struct SimStream {
     /// The IP address of this end of the connection.
     local_ip: IpAddr,
     remote_ip: IpAddr,
-    /// The node's disk, if a node owns this end. Once the disk is frozen, the stream discards everything
-    /// written to it.
+    /// The node's disk, or `None` if a client owns this end. A frozen disk (one that persists no further
+    /// writes) simulates a crash that has already happened, so the stream then discards everything written to
+    /// it.
     disk: Option<SimDisk>,
     unsent: Vec<u8>,
     is_reset: bool,
@@ -243,7 +244,8 @@ pub struct SimListen {
 }
 
 impl SimListen {
-    /// Binds a listener for one incarnation of a node. Accepted streams stop sending once `disk` is frozen.
+    /// Binds a listener for one process of a node. Accepted streams stop sending once `disk` is frozen
+    /// (persists no further writes), because the node then counts as crashed.
     pub async fn bind(addr: SocketAddr, faults: Arc<NetFaults>, disk: SimDisk) -> io::Result<Self> {
         let inner = TcpListen::bind(addr, SocketOptions::default()).await?;
         Ok(Self { inner, faults, local_ip: addr.ip(), disk })
@@ -281,7 +283,7 @@ pub struct SimDial {
     /// The IP address of the connecting machine.
     pub local_ip: IpAddr,
     /// The disk of the connecting node, or `None` for a client. Connections stop sending once the disk is
-    /// frozen.
+    /// frozen (persists no further writes), because the node then counts as crashed.
     pub disk: Option<SimDisk>,
 }
 

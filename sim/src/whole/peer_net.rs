@@ -23,7 +23,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
-/// The maximum number of deliveries queued for one node. Further frames are dropped.
+/// The maximum number of frames and link events queued for one node. Further ones are dropped.
 const INBOX_FRAMES_MAX: usize = 20_000;
 
 /// The delay and faults that one direction of a link applies to frames.
@@ -150,8 +150,8 @@ impl PeerNet {
         self.state.lock().link_faults.clear();
     }
 
-    /// Removes a crashed node and drops the frames in flight to it. Its peers see their connections reset and
-    /// refused, unless the link to them is blocked.
+    /// Removes a crashed node from the network and drops the frames in flight to it. Connected peers receive a
+    /// reset event, and peers that have its address also a refusal, unless the link to them is blocked.
     pub fn crash(&self, id: BrokerId) {
         let mut state = self.state.lock();
         let Some(dead) = state.nodes.remove(&id) else { return };

@@ -37,7 +37,7 @@ pub struct SingleNodePlan {
 }
 
 impl SingleNodePlan {
-    /// Returns the default plan for `seed`, with all guards enabled.
+    /// Returns the default plan for `seed`, in which none of the broker's safety checks is disabled.
     pub fn for_seed(seed: u64) -> Self {
         Self { seed, ..Self::default() }
     }
@@ -56,7 +56,7 @@ pub struct RunResult {
     pub violation: Option<Violation>,
     /// The run's event counters.
     pub totals: RunTotals,
-    /// How often each guard accepted and rejected.
+    /// How often each guard (a named safety check in the broker) accepted and rejected an operation.
     pub guards: SortedMap<Guard, guards::GuardCounts>,
     /// The simulated duration of the run.
     pub simulated: Duration,
@@ -64,7 +64,8 @@ pub struct RunResult {
     pub delivered: u64,
     /// The request variants that the clients sent.
     pub request_coverage: RequestCoverage,
-    /// The most recent key events of the trace: node faults and the nodes' important log messages.
+    /// The most recent trace events that may explain a violation: node faults and the nodes' important log
+    /// messages.
     pub key_events: Vec<String>,
     /// The last lines of the run's trace.
     pub tail: Vec<String>,
@@ -90,8 +91,8 @@ impl RunResult {
     }
 }
 
-/// The slot in which a run stores its `SimWorld`, so that the harness can report the trace and history even
-/// after a panic.
+/// The place where a run stores its `SimWorld`, the state shared by its clients and oracles. It outlives the
+/// run, so that the trace and history can be reported even after a panic.
 pub(crate) type WorldSlot = Arc<Mutex<Option<Arc<SimWorld>>>>;
 
 /// Runs a single-node simulation on a dedicated thread.
@@ -109,8 +110,8 @@ pub fn run(plan: &SingleNodePlan) -> RunResult {
     }
 }
 
-/// Returns the environment variable assignments that make a seed sweep run only `seed`, with the given guards
-/// disabled.
+/// Returns the environment variable assignments that make a test run only `seed`, with the given guards (safety
+/// checks in the broker) disabled.
 pub(crate) fn repro_env_vars(seed_variable: &str, seed: u64, disabled_guards: &[Guard]) -> String {
     if disabled_guards.is_empty() {
         return format!("{seed_variable}={seed}");
@@ -119,8 +120,8 @@ pub(crate) fn repro_env_vars(seed_variable: &str, seed: u64, disabled_guards: &[
     format!("{seed_variable}={seed} HIGHWATER_OFF={}", names.join(","))
 }
 
-/// Runs a simulation on a new thread with the given guards disabled. The new thread prevents the standard
-/// library's thread-local state from leaking between runs.
+/// Runs a simulation on a new thread with the given guards (safety checks in the broker) disabled, and waits
+/// for its result. The new thread prevents the standard library's thread-local state from leaking between runs.
 pub(crate) fn run_on_new_thread<F: Future<Output = ()> + 'static>(
     seed: u64,
     disabled_guards: &[Guard],
@@ -326,8 +327,8 @@ async fn slow_disk(world: &Arc<SimWorld>, machine: &mut SimMachine, rng: &mut Rn
     machine.inject_disk_faults(DiskFaults::default());
 }
 
-/// Freezes the disk after a random number of operations, so that it persists no later writes. Waits briefly for
-/// the freeze to happen.
+/// Makes the disk stop persisting writes after a random number of operations, so that the caller's crash takes
+/// effect between two disk operations. Waits up to 200 ms for that point, and then up to 20 ms longer.
 async fn freeze_disk(machine: &mut SimMachine, rng: &mut Rng) {
     let range = *rng.pick(&[3, 30, 200]);
     machine.disk().freeze_after(rng.below(range));

@@ -34,7 +34,8 @@ pub struct SeedSweepSummary {
     pub runs: u64,
     /// The event counters, summed over all runs.
     pub totals: RunTotals,
-    /// How often each guard accepted and rejected, summed over all runs.
+    /// How often each guard (a named safety check in the broker) accepted and rejected an operation, summed
+    /// over all runs.
     pub guards: SortedMap<Guard, GuardCounts>,
     /// The failure reports of the runs in which an oracle found a violation.
     pub failures: Vec<String>,
@@ -70,8 +71,9 @@ impl SeedSweep {
         Self { seeds, disabled_guards: disabled_guards_from_env(), is_printing, should_keep_going }
     }
 
-    /// Runs the seeds in order and prints each run's hash and counters. A seed must produce the same hash in
-    /// every process (O42).
+    /// Calls `run` for each seed in order, prints each run's hash and counters, and returns the summary. Stops
+    /// at the first failure unless `should_keep_going` is set. The printed hashes serve to check that a seed
+    /// produces the same run in every process (O42).
     pub fn run(&self, run: impl Fn(u64) -> RunResult) -> SeedSweepSummary {
         let cpu_time = || highwater_broker::runtime::os::cpu_time().unwrap_or_default();
         let cpu_at_start = cpu_time();
@@ -115,8 +117,8 @@ impl SeedSweepSummary {
         println!("seed {}: hash {:016x}, {:?}", outcome.seed, outcome.hash, outcome.totals);
     }
 
-    /// Prints the request variants that were never sent, the guard counts, the event counters and the sweep's
-    /// speed.
+    /// Prints the request variants that were never sent, how often each of the broker's safety checks accepted
+    /// and rejected, the event counters, and the simulation speed.
     pub fn print(&self) {
         for (key, forms) in self.request_coverage.uncovered() {
             println!("request {key}: NEVER sent: {}", forms.join(", "));

@@ -9,12 +9,14 @@ use tokio::time::Instant;
 /// The number of most recent trace lines retained for the failure report.
 const TAIL_LINES_MAX: usize = 20;
 
-/// The number of most recent key events retained for the failure report.
+/// The number of most recent key events (node faults and important log messages) retained for the failure
+/// report.
 const KEY_EVENTS_MAX: usize = 40;
 
 const FNV_OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
 
-/// The event trace of a run: hashes of all events, plus the most recent lines and key events.
+/// The event trace of a run: hashes of its events, by which two runs are compared, and the most recent lines
+/// for the failure report.
 #[derive(Debug)]
 pub struct RunTrace {
     started_at: Instant,
@@ -51,14 +53,16 @@ impl RunTrace {
         self.push_line(line);
     }
 
-    /// Records a key event, which may explain a later violation.
+    /// Records an event, and also retains it among the key events, which a failure report lists because they
+    /// may explain the violation.
     pub fn record_key_event(&mut self, event: impl Display) {
         self.record(event);
         self.mark_last_as_key_event();
     }
 
-    /// Records a node's log message, as a key event if `is_key_event` is set. Log messages are not hashed, so
-    /// capturing them does not change the run's hash.
+    /// Records a node's log message. With `is_key_event`, also retains it among the events that a failure
+    /// report lists as possible causes. Log messages are not hashed, so capturing them does not change the
+    /// run's hash.
     pub fn record_node_log(&mut self, message: impl Display, is_key_event: bool) {
         let line = timestamped_line(self.elapsed(), message);
         self.push_line(line);
@@ -67,7 +71,8 @@ impl RunTrace {
         }
     }
 
-    /// Adds the most recent trace line to the key events.
+    /// Copies the most recent trace line to the key events, which a failure report lists as possible causes.
+    /// Drops the oldest if there are already `KEY_EVENTS_MAX`.
     fn mark_last_as_key_event(&mut self) {
         if self.key_events.len() == KEY_EVENTS_MAX {
             self.key_events.pop_front();

@@ -1,5 +1,6 @@
-//! The auditor client. It reads the payments and receipts topics continuously, and once more from the start
-//! after the payers have finished (O30, O31).
+//! The auditor, a `read_committed` consumer. It reads the payments and receipts topics continuously, and once
+//! more from the start after all producers of payments have finished. It finishes when no transaction is open
+//! (O31) and each payment has its receipt (O30).
 
 use super::writer::NO_PRODUCER;
 use super::{
@@ -15,7 +16,8 @@ const PAYER_COUNT: usize = 2;
 #[derive(Debug, Default)]
 pub(crate) struct TransactionAuditor {
     positions: [Offset; 4],
-    /// For each audited partition, whether the last fetch reached the end and found no open transaction.
+    /// For each audited partition, whether the last successful fetch reached the high watermark, so that no
+    /// transaction was open, and also passed every acknowledged record.
     is_caught_up: [bool; 4],
     current_index: usize,
     is_final_pass: bool,
@@ -51,8 +53,8 @@ impl TransactionAuditor {
         }))
     }
 
-    /// Describes the condition that the auditor is still waiting for, or returns `None` if the audit is
-    /// complete.
+    /// Describes what still prevents the audit from completing: an unfinished producer, a partition that is not
+    /// read to its end, or a payment without a receipt. Returns `None` if the audit is complete.
     fn pending_condition(&self, history: &TransactionHistory) -> Option<String> {
         if !self.is_final_pass {
             return Some("a payer's transaction does not end".to_owned());

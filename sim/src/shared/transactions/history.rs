@@ -1,4 +1,6 @@
-//! The history of the transactional workload, and the oracles O26 to O30 that check it.
+//! The history of the transactional workload, and the oracles that check it: transactions are atomic (O26),
+//! invisible before their commit (O27) and separated by markers (O28), fenced producers write nothing (O29),
+//! and each payment has one receipt (O30).
 //!
 //! As in Jepsen's checker, values are unique, offsets may have gaps, and a transaction whose commit received no
 //! response counts as committed once one of its records is read. No record may be read before its commit was
@@ -22,24 +24,28 @@ struct ObservedTransaction {
     is_committed: bool,
     /// A partition in which an abort marker follows the transaction's records.
     aborted_in: Option<NamedPartition>,
-    /// The position of an acknowledged record of this transaction that a reader passed without receiving it.
+    /// The partition and offset of an acknowledged record of this transaction that a consumer read past without
+    /// receiving it. That is a violation if the transaction is committed.
     skipped: Option<(NamedPartition, Offset)>,
 }
 
-/// The record of what the transactional clients sent and received. It checks the oracles as events are
-/// recorded.
+/// The record of what the transactional clients sent and received. Each new event is checked at once against
+/// the transaction invariants, and the first violation is retained.
 #[derive(Debug, Default)]
 pub(crate) struct TransactionHistory {
     /// The first violation found: the oracle's code and a description.
     pub(crate) violation: Option<(&'static str, String)>,
-    /// Whether fault injection has ended, which tells the payers to finish.
+    /// Whether fault injection has ended. The producers of payments then finish, and the final audit can
+    /// complete.
     pub(crate) have_faults_ended: bool,
-    /// A description of the condition that the auditor is waiting for. Empty until fault injection has ended.
+    /// A description of what the final audit of the topics is still waiting for. Empty until fault injection
+    /// has ended.
     pub(crate) pending_condition: String,
-    /// Whether the auditor has read all records and found a receipt for every payment.
+    /// Whether the final audit has read both topics to their ends and found a receipt for every payment.
     pub(crate) is_audit_complete: bool,
     pub(super) finished_payers: usize,
-    /// The number of slow payers that run in addition to the usual two payers.
+    /// The number of extra producers of payments with long transactions, which run in addition to the usual
+    /// two.
     pub(super) slow_payers: usize,
     transactions: Vec<ObservedTransaction>,
     last_payment: u32,
@@ -73,7 +79,8 @@ impl TransactionHistory {
         self.last_payment
     }
 
-    /// Records an InitProducerId result. O22: no two producers may receive the same id and epoch.
+    /// Records the producer id and epoch from an InitProducerId response. Reports O22 if an earlier response
+    /// returned the same pair.
     pub(super) fn record_producer_init(&mut self, producer: ProducerIdAndEpoch) {
         if !self.epochs.insert(producer) {
             self.report_violation("O22", format!("two producers were given {producer:?}"));
@@ -103,8 +110,9 @@ impl TransactionHistory {
         self.update_transaction(transaction, |observed| observed.is_committed = true);
     }
 
-    /// Applies new evidence to a transaction and checks it. O26: a transaction is atomic. O27: none of it is
-    /// visible before its commit is sent.
+    /// Updates the evidence about a transaction with `apply_evidence`. If the transaction then counts as
+    /// committed, reports O27 if no commit was sent, and O26 (atomicity) if it has an abort marker or a
+    /// consumer skipped one of its records.
     fn update_transaction(&mut self, transaction: u32, learn: impl FnOnce(&mut ObservedTransaction)) {
         let observed = &mut self.transactions[transaction as usize];
         learn(observed);
@@ -149,8 +157,9 @@ impl TransactionHistory {
         }
     }
 
-    /// Records and checks a fetch response. Returns the visible payment numbers with their offsets, and the
-    /// next offset to fetch.
+    /// Records the response to a `read_committed` fetch from offset `from`, and reports any violation of
+    /// atomicity, isolation or exactly-once processing. Returns the payment numbers and offsets of the records
+    /// that a consumer receives, and the next offset to fetch.
     pub(super) fn record_fetch(
         &mut self,
         partition: NamedPartition,

@@ -1,5 +1,9 @@
-//! The transactional workload and its oracles, shared by both drivers. Each client returns its next action, and
-//! the driver performs it.
+//! The transactional workload and its oracles, shared by the direct and the full-node simulator drivers. Each
+//! client returns its next action, and the driver performs it.
+//!
+//! *Payers* are transactional producers that write payment records. *Copiers* consume the payments, and write
+//! one receipt for each in a transaction that also commits their offset. The *auditor* is a `read_committed`
+//! consumer of both topics.
 //!
 //! ```text
 //!  two payers ──▶ payments ──▶ two copiers with one transactional id ──▶ receipts        an auditor reads both
@@ -25,21 +29,25 @@ use std::fmt;
 use writer::{TransactionalWriter, WriterRole};
 
 pub(crate) const PAYMENTS: &str = "payments";
-/// The topic to which the copiers write one receipt per payment. The full-node driver configures it as
-/// compacted.
+/// The topic to which the workload's consume-transform-produce clients write one receipt for each payment that
+/// they read. The full-node driver configures it as compacted.
 pub(crate) const RECEIPTS: &str = "receipts";
 /// The number of partitions in each of the payments and receipts topics.
 pub(crate) const PARTITIONS: i32 = 2;
-/// The consumer group in which the copiers commit their offsets.
+/// The consumer group in which the consume-transform-produce clients commit their offsets in the payments
+/// topic.
 pub(crate) const COPIER_GROUP: &str = "group-copiers";
+/// The transaction timeout of the workload's producers, in milliseconds.
 pub(crate) const TIMEOUT_MS: i32 = 2500;
-/// The number of clients in the basic workload: two payers, two copiers and the auditor.
+/// The number of clients in the basic workload: two producers of payments, two consume-transform-produce
+/// clients that copy payments to receipts, and one consumer that audits both topics.
 pub(crate) const ACTOR_COUNT: usize = 5;
 
 /// A topic name and a partition index.
 pub(crate) type NamedPartition = (&'static str, i32);
 
-/// A request from a client of the transactional workload, which the driver sends to the cluster.
+/// A request from a client of the transactional workload, which the simulator sends to the cluster on the
+/// client's behalf.
 #[derive(Clone, Debug)]
 pub(crate) struct TransactionRequest {
     /// The transactional id.
@@ -66,7 +74,8 @@ pub(crate) enum TransactionOperation {
         is_unknown_member: bool,
     },
     EndTransaction(TransactionMarker),
-    /// Fetches the copier group's stable committed offset for the given partition of the payments topic.
+    /// Fetches the stable committed offset of the consumer group `COPIER_GROUP` for the given partition of the
+    /// payments topic.
     FetchOffset(i32),
     /// Fetches records from the given offset with `read_committed` isolation.
     Fetch(NamedPartition, Offset),
@@ -88,7 +97,8 @@ impl fmt::Display for TransactionRequest {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PaymentRecord {
     transaction: u32,
-    /// The payment's number. A receipt carries the number of the payment that it copies.
+    /// The number that uniquely identifies a payment in a run. A receipt carries the number of the payment from
+    /// which it was copied.
     payment: u32,
 }
 
@@ -127,10 +137,10 @@ pub(crate) struct CommittedFetch {
     pub(crate) high_watermark: Offset,
 }
 
-/// The error code that drivers report for a request that received no response.
+/// The error code that the simulator passes to a transactional client if its request received no response.
 pub(crate) const NO_RESPONSE: ErrorCode = ErrorCode::RequestTimedOut;
 
-/// The next action of a transactional workload client, which the driver performs.
+/// The next action of a transactional workload client, which the simulator performs on the client's behalf.
 #[derive(Clone, Debug)]
 pub(crate) enum TransactionAction {
     Send(TransactionRequest),
@@ -140,7 +150,8 @@ pub(crate) enum TransactionAction {
     Sleep(u64),
 }
 
-/// A client of the transactional workload: a transactional producer or the auditor.
+/// A client of the transactional workload: a transactional producer, or the `read_committed` consumer that
+/// audits the results.
 #[derive(Debug)]
 pub(crate) enum TransactionActor {
     Writer(Box<TransactionalWriter>),
@@ -162,8 +173,9 @@ impl TransactionActor {
         ]
     }
 
-    /// Creates three extra payers whose transactions stay open for a while and often abort. Three transactions
-    /// then overlap in one partition, and the last stable offset falls inside aborted transactions.
+    /// Creates three extra producers of payments whose transactions stay open for a while and often abort, and
+    /// counts them in `history`. Three transactions can then overlap in one partition, and the last stable
+    /// offset can fall inside aborted transactions.
     pub(crate) fn slow_payers(rng: &mut Rng, history: &mut TransactionHistory) -> Vec<Self> {
         let ids = ["dawdler-1", "dawdler-2", "dawdler-3"];
         history.slow_payers = ids.len();
@@ -172,7 +184,7 @@ impl TransactionActor {
         ids.into_iter().map(slow_payer).map(|writer| Self::Writer(Box::new(writer))).collect()
     }
 
-    /// Returns the client's next action, or `None` once the client has finished. After a request, the driver
+    /// Returns the client's next action, or `None` once the client has finished. After a request, the caller
     /// must call [`TransactionActor::handle_response`] before it calls this again.
     pub(crate) fn next_action(
         &mut self,

@@ -100,11 +100,11 @@ pub(super) struct PartitionTransactions {
 }
 
 impl PartitionTransactions {
-    /// Applies the batches after the current end offset, and returns the transactions that they end, with their
-    /// markers.
+    /// Applies the fetched batches that have not been applied yet, and returns the transactions that they end,
+    /// each with its marker.
     ///
-    /// O28: a marker separates any two transactions of a producer, and no marker is duplicated. O29: a
-    /// producer's epoch never decreases.
+    /// Fails with O28 if no marker separates two transactions of a producer, or if a marker is duplicated or
+    /// out of order. Fails with O29 if a producer's epoch decreases.
     pub(super) fn extend(
         &mut self,
         batches: &[FetchedBatch],

@@ -1,5 +1,9 @@
 //! A transactional producer that commits, aborts, stalls and restarts, and whose requests are sometimes
 //! delayed.
+//!
+//! It plans one transaction at a time as a queue of `WriterStep`s, and `next_action` takes the next step. A
+//! retriable error repeats the step. Other errors abandon the transaction, by an abort or by requesting a new
+//! epoch.
 
 use super::{
     NO_RESPONSE, NamedPartition, PARTITIONS, PAYMENTS, PaymentRecord, RECEIPTS, TIMEOUT_MS,
@@ -16,17 +20,19 @@ use std::collections::VecDeque;
 
 pub(super) const NO_PRODUCER: ProducerIdAndEpoch =
     ProducerIdAndEpoch { id: ProducerId::NONE, epoch: ProducerEpoch(-1) };
-/// The maximum number of payments that a copier copies in one transaction.
+/// The maximum number of payments that a consume-transform-produce client copies to receipts in one
+/// transaction.
 const COPIED_PAYMENTS_MAX: usize = 8;
-/// The probability, in thousandths, that a payer crashes permanently in its last transaction.
+/// The probability, in thousandths, that a producer of payments crashes in its last transaction and never
+/// restarts.
 const PERMANENT_CRASH_PERMILLE: u32 = 200;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum WriterRole {
     Payer,
     Copier,
-    /// A second copier that occasionally takes over the transactional id while the first copier is still
-    /// running.
+    /// A second consume-transform-produce client with the same transactional id as the first. It occasionally
+    /// takes that id over, which fences the first client while it is still running.
     RivalCopier,
 }
 
@@ -34,10 +40,11 @@ pub(super) enum WriterRole {
 enum WriterStep {
     /// Sends the operation, and retries it until a success or a non-retriable error.
     Send(TransactionOperation),
-    /// Sends an earlier request as if the network had delayed it. The writer has moved on and does not act on
-    /// the response.
+    /// Sends a request of an earlier transaction or epoch, as if the network had delayed it. The producer does
+    /// not act on the response.
     SendDelayed(TransactionRequest),
-    /// Sends a write without waiting for the response. The abort of its transaction follows immediately.
+    /// Sends a produce request without waiting for the response. The abort of its transaction follows
+    /// immediately.
     SendWithoutWaiting(TransactionOperation),
     Sleep(u64),
     /// Restarts the writer, which loses all state except its transactional id.
@@ -55,17 +62,20 @@ pub(crate) struct TransactionalWriter {
     sequences: SortedMap<NamedPartition, i32>,
     plan: VecDeque<WriterStep>,
     transaction: u32,
-    /// Whether the request in flight is delayed or abandoned. `is_fenced` says whether its epoch was already
-    /// fenced when it was sent.
+    /// Whether the request in flight is an artificially delayed one, or one that the producer does not wait
+    /// for. The producer does not act on the response to such a request.
     is_delayed: bool,
+    /// Whether a newer producer epoch had already been granted when the request in flight was sent. Always
+    /// `false` for a request that the producer does not wait for.
     is_fenced: bool,
-    /// Whether the writer must call InitProducerId before its next transaction. A legacy client needs a new
-    /// epoch after a request without a response, because that request could still arrive during its next
-    /// transaction.
+    /// Whether the producer must send InitProducerId before its next transaction. A client from before KIP-890
+    /// needs a new epoch after a request without a response, because that request could still arrive during its
+    /// next transaction.
     needs_new_epoch: bool,
     /// A request from an earlier producer epoch, saved to be sent later as a delayed request.
     stale_request: Option<TransactionRequest>,
-    /// For each partition, the last record written in a transaction that was planned to commit.
+    /// For each partition, the last record written in a transaction that was planned to commit. Later aborted
+    /// records reuse its key, to test that compaction does not remove it in their favour.
     last_committed_records: SortedMap<NamedPartition, PaymentRecord>,
     /// Whether the writer crashes permanently in its last transaction, which only the transaction timeout can
     /// then end.

@@ -38,7 +38,8 @@ pub(super) struct FaultBudget {
 }
 
 impl FaultBudget {
-    /// Creates an unused budget. `is_durable` says whether acks wait for a disk sync.
+    /// Creates the fault limits for a cluster of `nodes` nodes that has had no faults yet. `is_durable` is
+    /// whether acks=all waits for a disk sync.
     pub(super) const fn new(nodes: usize, is_durable: bool) -> Self {
         Self {
             nodes,
@@ -50,24 +51,28 @@ impl FaultBudget {
         }
     }
 
-    /// Returns `kind`, or a plain kill if a power loss of `node` would exceed the budget.
+    /// Returns `kind`, or a plain kill if a power loss of `node` could lose acknowledged records: another node
+    /// may already have lost data, or the cluster has neither durable acks nor at least three nodes.
     pub(super) fn limit_crash_kind(&self, node: i32, kind: CrashKind) -> CrashKind {
         let is_only_loss = self.lossy_node.is_none_or(|lossy_node| lossy_node == node);
         let may_lose_power = is_only_loss && (self.is_durable || self.nodes >= 3);
         if may_lose_power { kind } else { CrashKind::Kill }
     }
 
-    /// Returns the most severe kind of crash that all nodes can suffer simultaneously within the budget.
+    /// Returns the most severe kind of crash that all nodes can suffer at once without losing acknowledged
+    /// records: a power loss if acks are durable and no node may have lost data, and otherwise a kill.
     pub(super) fn crash_kind_for_all(&self) -> CrashKind {
         if self.is_durable && self.lossy_node.is_none() { CrashKind::PowerLoss } else { CrashKind::Kill }
     }
 
-    /// Whether `node` can crash. While a replacement disk is unregistered, only its own node can.
+    /// Whether `node` can crash without risking acknowledged records. While a replacement disk is not yet
+    /// registered in the metadata, only the node with that disk can.
     pub(super) fn can_crash(&self, node: i32) -> bool {
         self.unregistered_disk.is_none_or(|unregistered| unregistered == node)
     }
 
-    /// Whether the disk of `node` can fail temporarily, which takes its logs offline.
+    /// Whether the disk of `node` can fail temporarily, which takes its logs offline. That is allowed unless
+    /// another node may have lost data and has not caught up yet.
     pub(super) fn can_fail_disk(&self, node: i32) -> bool {
         self.lossy_node.is_none_or(|lossy_node| lossy_node == node)
     }
@@ -77,12 +82,15 @@ impl FaultBudget {
         self.lossy_node = Some(node);
     }
 
-    /// Whether the budget allows any node to lose its disk.
+    /// Whether a node can lose its disk without risking acknowledged records: the cluster has at least three
+    /// nodes, no disk was replaced in this run, and all nodes have caught up after their power losses and disk
+    /// failures.
     pub(super) fn can_lose_disk(&self) -> bool {
         self.nodes >= 3 && !self.was_disk_wiped && self.lossy_node.is_none() && self.unclean_nodes.is_empty()
     }
 
-    /// Records a crash of `node`. Only a power loss uses the budget.
+    /// Records a crash of `node`. A power loss restricts further faults until the node has caught up, whereas a
+    /// kill has no effect.
     pub(super) fn record_crash(&mut self, node: i32, kind: CrashKind) {
         match kind {
             CrashKind::PowerLoss if self.is_durable => {
@@ -115,12 +123,13 @@ impl FaultBudget {
         self.unregistered_disk = None;
     }
 
-    /// Whether any node has suffered a loss from which it has not yet recovered.
+    /// Whether any node has not yet caught up after a power loss, a disk failure or a disk replacement.
     pub(super) fn is_used(&self) -> bool {
         self.lossy_node.is_some() || !self.unclean_nodes.is_empty()
     }
 
-    /// Records that `node` is in sync in all its partitions. Returns whether that releases part of the budget.
+    /// Records that `node` is in sync in all its partitions. Returns whether it was still recovering from a
+    /// power loss or disk fault, and so restricted further faults until now.
     pub(super) fn record_caught_up(&mut self, node: i32) -> bool {
         let was_lossy = self.lossy_node == Some(node);
         if was_lossy {

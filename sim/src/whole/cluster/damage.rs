@@ -35,8 +35,8 @@ struct SealedSegment {
 }
 
 impl SimCluster {
-    /// Corrupts a sealed segment of a running node, provided that an intact copy of all records remains.
-    /// Returns whether it did.
+    /// Flips a random bit in a sealed segment of the node at `index`, provided that other nodes have an intact
+    /// copy of all its records and the limits on fault injection allow it. Returns whether it did.
     pub(super) fn damage_log(&mut self, index: usize, rng: &mut Rng) -> bool {
         let machine = &self.machines[index];
         let id = machine.id();
@@ -59,7 +59,8 @@ impl SimCluster {
         self.flip_bit(index, *key, path, (byte, bit)).is_some()
     }
 
-    /// Flips one bit of a segment file on a machine's disk, and charges the damage to the fault budget.
+    /// Flips one bit of a segment file on the disk of the node at `index`, and records that as a disk failure,
+    /// which restricts further faults. Returns `None` if the disk cannot corrupt that byte.
     pub(super) fn flip_bit(
         &mut self,
         index: usize,
@@ -75,8 +76,9 @@ impl SimCluster {
         Some(())
     }
 
-    /// Returns a node's segments that can be corrupted. Skips logs that were corrupted before, because a node
-    /// retains the first damaged log for the operator and does not set a second one aside.
+    /// Returns the sealed segments of the node at `index` whose records are all committed and flushed, as
+    /// candidates for corruption. Skips compacted topics. Also skips logs that were corrupted before, because a
+    /// node retains the first damaged log for the operator and does not set a second one aside.
     fn sealed_segments(&self, index: usize) -> Vec<SealedSegment> {
         let machine = &self.machines[index];
         let Some(node) = machine.node() else { return Vec::new() };
@@ -116,15 +118,16 @@ impl SimCluster {
         }
     }
 
-    /// Describes a corruption that its node has not yet detected or repaired, or returns `None` if there is
-    /// none.
+    /// Describes an injected corruption whose file is still in use, or returns `None` if there is none. Ignores
+    /// corruption of records before the log start offset, which needs no repair.
     pub(super) fn unrepaired_damage(&self) -> Option<String> {
         let unrepaired = self.damaged_logs().find(|log| self.is_before_log_start(log) != Some(true))?;
         Some(format!("a damaged log is still in use: {unrepaired:?}"))
     }
 
-    /// Whether the corruption lies before the log start offset, in deleted records. The segment then remains
-    /// for its later records and needs no repair.
+    /// Whether the corrupted byte is in the log's first segment, before the first batch that has not been
+    /// deleted. The segment then remains for its later records and needs no repair. Returns `None` if the log
+    /// or its first batch cannot be read.
     fn is_before_log_start(&self, damaged: &DamagedLog) -> Option<bool> {
         let node = self.machines.iter().find(|machine| machine.id() == damaged.node)?.node()?;
         let is_before = |_: &Replica, log: &Log| {

@@ -12,8 +12,10 @@ use madsim::runtime::NodeHandle;
 use std::time::Duration;
 
 impl SimCluster {
-    /// Checks offset expiry (O50) with a retention of one week. A group commits on day 0 and is empty from day
-    /// 5 on. All nodes restart on day 8.
+    /// Advances the clocks by days to check that committed offsets are retained for one week after their group
+    /// becomes empty, and are then deleted (O50). A group commits on day 0 and is empty from day 5 on, and all
+    /// nodes restart on day 8. Also checks that an offset survives a long rebalance, and that idle producers
+    /// expire. Returns `None` if the check ends early.
     pub(super) async fn check_expiry_over_days(
         &mut self,
         clients: &NodeHandle,

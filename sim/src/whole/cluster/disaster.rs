@@ -27,11 +27,12 @@ use std::sync::atomic::Ordering::Relaxed;
 
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
-/// A wait long enough for a flush and a checkpoint. Corruption after the recovery point would look like a torn
-/// write.
+/// The wait, in milliseconds, before a log is corrupted. It is long enough for a flush and a checkpoint,
+/// because corruption after the recovery point would look like a torn write.
 const CHECKPOINT_MS: u64 = 500;
 
-/// A fault beyond the fault budget, with which a cluster run can end.
+/// A fault that may lose acknowledged data or otherwise exceeds the usual limits on fault injection. A cluster
+/// run can end with one, to exercise last-resort recovery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DisasterKind {
     /// A batch is corrupted on the only in-sync replica.
@@ -57,7 +58,8 @@ impl DisasterKind {
     ];
 }
 
-/// The context of one disaster scenario in progress. Its methods identify nodes by machine index.
+/// The cluster, the clients' host and the random generator for one disaster scenario, a test of recovery from
+/// data loss. Its methods identify nodes by their index in the cluster.
 struct DisasterRun<'a> {
     cluster: &'a mut SimCluster,
     clients: &'a NodeHandle,
@@ -65,8 +67,9 @@ struct DisasterRun<'a> {
 }
 
 impl SimCluster {
-    /// Runs a disaster on a healthy cluster whose clients have finished. If the cluster cannot spare a node,
-    /// corrupts records instead of removing a leader.
+    /// Injects `disaster` into a healthy cluster whose clients have finished, and checks the recovery. If the
+    /// quorum cannot spare a node, corrupts records instead of removing a leader. Returns `None` if the
+    /// scenario ends early, after a violation or because a precondition does not hold.
     pub(super) async fn run_disaster(
         &mut self,
         disaster: DisasterKind,
@@ -92,8 +95,9 @@ impl SimCluster {
         Some(())
     }
 
-    /// Runs the disaster in which a chunk is deleted from the object store after its records have left all
-    /// disks.
+    /// Deletes one uploaded object of records (a chunk) from the object store after its records have left all
+    /// disks, and checks that the cluster reports the loss and continues. Returns `None` if the scenario ends
+    /// early.
     pub(super) async fn lose_chunk(&mut self, clients: &NodeHandle, rng: Rng) -> Option<()> {
         self.world.record_key_event("a disaster: a chunk is lost");
         DisasterRun { cluster: self, clients, rng }.lose_chunk().await?;
@@ -149,8 +153,8 @@ impl DisasterRun<'_> {
         ground_truth::partition_state(&*self.cluster.newest_image()?, key).cloned()
     }
 
-    /// Returns the partition's manifest pointer if the partition is tiered, which means that its replicas rely
-    /// on the object store.
+    /// Returns the partition's manifest pointer, the metadata entry that describes its uploaded records.
+    /// Returns `None` unless the partition is tiered, which means that its replicas rely on the object store.
     fn tiered_pointer(&self, key: PartitionKey) -> Option<ManifestPointer> {
         self.cluster
             .newest_image()?
@@ -199,8 +203,8 @@ impl DisasterRun<'_> {
         Some(offsets)
     }
 
-    /// Checks that every acknowledged record was read back unchanged, except for missing records within
-    /// `may_be_lost`.
+    /// Checks that `surviving` contains every record that was acknowledged to `disaster_client`, unchanged.
+    /// Only records with offsets in `may_be_lost` may be missing. Otherwise reports O62 and returns `None`.
     fn expect_other_records_intact(
         &self,
         salvager: &DisasterClient,
@@ -227,8 +231,9 @@ impl DisasterRun<'_> {
         self.check(lost.iter().any(|(id, _)| *id == partition.id()), description)
     }
 
-    /// Reads the topic and checks it like [`DisasterRun::expect_other_records_intact`]. Also checks that the
-    /// reader is notified of every record that it does not receive.
+    /// Reads the topic, and checks that all acknowledged records outside `may_be_lost` are intact, and that the
+    /// reader is notified of every acknowledged record that it does not receive. Returns the client, or `None`
+    /// after a violation.
     async fn expect_loss_reported(
         &mut self,
         salvager: DisasterClient,
@@ -246,8 +251,8 @@ impl DisasterRun<'_> {
         Some(salvager)
     }
 
-    /// Deletes a chunk from the store. Checks that readers are notified of the lost offsets and receive all
-    /// other records, and that uploads continue.
+    /// Deletes one uploaded object of records (a chunk) from the object store. Checks that readers are notified
+    /// of the lost offsets and receive all other records, and that uploads continue.
     async fn lose_chunk(&mut self) -> Option<()> {
         let (salvager, _) = self.create_topic(self.cluster.len().min(3), false).await?;
         let salvager = self.run_client(salvager.write(30)).await?;
@@ -268,8 +273,9 @@ impl DisasterRun<'_> {
         self.check(is_uploaded, format_args!("offsets {lost:?} are lost, and the upload stops at {end}"))
     }
 
-    /// Corrupts a batch on the leader. If the cluster can spare a node, a second replica may be offline
-    /// meanwhile; its intact copy of the batch must repair the leader's log.
+    /// Corrupts a batch on a partition's leader, and checks that the loss is reported and that all other
+    /// records survive. Some runs have a second replica, which is offline during the corruption. Unless the
+    /// batch's header was hit, that replica's intact copy must then repair the leader's log.
     async fn damage_records(&mut self) -> Option<()> {
         let replicas = if self.cluster.can_lose_a_node() && self.rng.happens(500) { 2 } else { 1 };
         // The upload must encounter the corruption, so keep the records on disk until then.
@@ -402,8 +408,9 @@ impl DisasterRun<'_> {
         self.expect_recovery(salvager).await
     }
 
-    /// Cuts the power of all machines. Checks that the remaining log is a prefix of what was written, and that
-    /// a consumer that had read further can detect the truncation.
+    /// Injects a power loss on all nodes at once. Checks that the remaining log is a prefix of what was
+    /// written, includes all uploaded and durably acknowledged records, and that a consumer that had read
+    /// further can detect the truncation.
     async fn blackout(&mut self) -> Option<()> {
         let (mut salvager, _) = self.create_topic(self.cluster.len().min(3), false).await?;
         let key = salvager.topic.key(0);

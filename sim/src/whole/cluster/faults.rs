@@ -18,7 +18,8 @@ pub enum ClusterFaultKind {
     Kill,
     /// A node's machine loses power, which may discard unsynced data.
     PowerCut,
-    /// A disk stops persisting writes, and its machine then loses power.
+    /// A disk stops persisting writes after a random operation, and its node then loses power. This simulates a
+    /// crash between two disk operations.
     Freeze,
     /// A node's process is suspended for a while.
     StandStill,
@@ -88,14 +89,16 @@ fn kinds_for_profile(profile: FaultProfile, rng: &mut Rng) -> Vec<ClusterFaultKi
     }
 }
 
-/// A scheduled action that ends an injected fault. Each `usize` is a machine index.
+/// A scheduled action that ends an injected fault. Each `usize` is the index of a node in the cluster, which is
+/// its id minus one.
 #[derive(Clone, Debug)]
 enum FaultRecovery {
     Start(usize),
     Resume(usize),
     UnblockLinks(Vec<(IpAddr, IpAddr)>),
     ClearDiskFaults(usize),
-    /// Crashes a machine whose disk is frozen, failed or corrupted, so that it can restart.
+    /// Crashes a node whose disk has stopped persisting writes, has failed or was corrupted, so that the node
+    /// recovers from that disk at its next start.
     Crash(usize, CrashKind),
 }
 
@@ -106,7 +109,8 @@ pub(crate) struct FaultInjector {
     kinds: Vec<ClusterFaultKind>,
     /// A scenario's scripted faults, in time order. A run with scripted faults picks no random fault kinds.
     planned: VecDeque<PlannedFault>,
-    /// Whether a scripted power loss first waits briefly until the node has committed but unflushed metadata.
+    /// Whether a scripted power loss first waits up to 300 ms until some committed metadata is not yet flushed
+    /// on the node, so that the node loses it.
     should_time_power_loss: bool,
     now_ms: u64,
     /// The recovery actions of the ongoing faults, each with its due time in milliseconds.
@@ -118,7 +122,8 @@ pub(crate) struct FaultInjector {
     ageing: Vec<AgeingEpisode>,
     /// The clock skew episodes that are currently active.
     skewed_clocks: Vec<AgeingEpisode>,
-    /// The earliest time at which the next operator-requested restart may happen, in milliseconds.
+    /// The earliest time, in milliseconds since fault injection began, at which a workload client's request to
+    /// restart a node is granted.
     next_restart_ms: u64,
     store: Option<StoreFaultInjector>,
 }
@@ -204,9 +209,9 @@ impl FaultInjector {
         self.crash_pending_nodes(cluster);
     }
 
-    /// Performs the scheduled crashes of nodes with a frozen or failed disk, although fault injection has
-    /// ended. A disk error can surface after the disk has recovered, and leaves its log offline until the next
-    /// start.
+    /// Performs the scheduled crashes of nodes with a faulty disk that are still pending when fault injection
+    /// ends. They are necessary because a disk error can surface after the disk has recovered, and leaves its
+    /// log offline until the next start.
     fn crash_pending_nodes(&mut self, cluster: &mut SimCluster) {
         for (_, recovery) in std::mem::take(&mut self.ongoing) {
             if let FaultRecovery::Crash(index, crash_kind) = recovery {
@@ -215,15 +220,17 @@ impl FaultInjector {
         }
     }
 
-    /// Crashes a machine whose disk is frozen or has failed. A scripted crash happens as specified. A random
-    /// crash is limited by the fault budget, which other faults may have used meanwhile.
+    /// Crashes the node at `index` after a disk fault, if it is running. A scripted crash happens as specified.
+    /// With random faults, a power loss becomes a kill if other faults have since made it a risk to
+    /// acknowledged records.
     fn crash_node_with_failed_disk(&self, cluster: &mut SimCluster, index: usize, crash_kind: CrashKind) {
         let crash_kind =
             if self.is_random() { cluster.limit_crash_kind(index, crash_kind) } else { crash_kind };
         cluster.crash_if_running(index, crash_kind);
     }
 
-    /// Whether the faults are random. Otherwise a scenario specifies when each node starts.
+    /// Whether any random fault kinds or log corruption are enabled. The injector then restarts crashed nodes
+    /// itself; otherwise a scenario specifies when each node starts.
     const fn is_random(&self) -> bool {
         !self.kinds.is_empty() || self.log_corruption.is_some()
     }
@@ -245,8 +252,9 @@ impl FaultInjector {
         }
     }
 
-    /// Restarts the node that the simulated topic operator requested, if all nodes are running. Pauses between
-    /// restarts leave time for the other faults.
+    /// Stops or kills the node whose restart a workload client has requested, and schedules its start. Drops
+    /// the request if any node is down or suspended, this node has a frozen disk or cannot safely crash, or the
+    /// last such restart was less than 2.5 s ago, which leaves time for the other faults.
     async fn restart_if_requested(&mut self, cluster: &mut SimCluster) {
         let Some(node) = cluster.world.history().requested_restart.take() else { return };
         let index = node as usize - 1;
@@ -409,8 +417,8 @@ impl FaultInjector {
         self.ongoing.push((due_ms, recovery));
     }
 
-    /// Starts a node and returns `true`, unless its disk is failing. A real broker does not start with an
-    /// unwritable log directory either, so the start is then retried shortly afterwards.
+    /// Starts the node at `index` and returns `true`. If its disk is failing, schedules another attempt and
+    /// returns `false` instead, because a real broker does not start with an unwritable log directory either.
     async fn try_start(&mut self, cluster: &mut SimCluster, index: usize) -> bool {
         let is_disk_healthy = !cluster.machines[index].disk().is_failing();
         if is_disk_healthy {

@@ -1,5 +1,6 @@
-//! The ground truth of a cluster, as the harness observes it from outside the nodes: what was committed, and
-//! which node led in each epoch. The cluster-wide oracles check the nodes against it.
+//! The oracles' model of a cluster, built by observing the nodes from outside: what was committed, and which
+//! node led in each epoch. The cluster-wide oracles check the nodes against it. `OracleState::poll` updates the
+//! model and runs the cheap checks; `OracleState::compare_logs` reads and compares the records.
 
 use crate::shared::check::dump::LogDump;
 use crate::shared::check::log;
@@ -30,11 +31,12 @@ const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// A placeholder node id for an epoch in which no node may lead.
 const NO_LEADER: i32 = -1;
 
-/// The number of metadata records between two checks that the metadata image equals its snapshot.
+/// The number of metadata records between two checks that the metadata image survives a round trip through a
+/// snapshot.
 const RECORDS_BETWEEN_SNAPSHOTS: i64 = 25;
 
-/// The harness's own record of a cluster's committed offsets, leaders and metadata, against which the oracles
-/// check the nodes.
+/// The oracles' model of a cluster: its committed offsets, leaders and metadata, as the simulator has observed
+/// them. The oracles check the nodes against it.
 #[derive(Debug, Default)]
 pub(crate) struct GroundTruth {
     /// For each partition, the largest high watermark that any leader has had.
@@ -50,26 +52,29 @@ pub(crate) struct GroundTruth {
     /// The newest leader epoch persisted for each share partition, keyed by the share partition and its
     /// coordinator's epoch.
     share_leader_epochs: SortedMap<(ShareKey, Option<LeaderEpoch>), LeaderEpoch>,
-    /// The end offset of the metadata log when each incarnation started, keyed by incarnation id. A new process
-    /// does not know how much of that log is flushed.
+    /// The end offset of a node's metadata log when each of its processes was first polled, keyed by
+    /// incarnation id. The quorum check counts that much as durable, because a new process does not know how
+    /// much of the log is flushed.
     metadata_end_at_start: SortedMap<[u8; 8], i64>,
-    /// The end offset of each coordinator's log when its state was last compared with a reload, keyed by
-    /// partition and leader epoch.
+    /// The end offset of each coordinator's log when the coordinator's state was last audited, keyed by
+    /// partition and leader epoch. The audit is repeated only after that offset has changed.
     audited_log_ends: SortedMap<(PartitionKey, i32), i64>,
     /// The newest metadata image that any node has applied so far. The nodes that applied it may be down, and
     /// the running nodes may lag.
     newest_image: Option<Arc<MetadataImage>>,
-    /// The metadata image that was last compared with its snapshot.
+    /// The metadata image at the last check of snapshots and deltas. The next check starts its delta from this
+    /// image.
     snapshotted: Arc<MetadataImage>,
     /// The incarnation id of each node at the previous poll.
     incarnations: SortedMap<i32, [u8; 8]>,
-    /// The logs that were corrupted at the previous poll, and those that have not rejoined the ISR since their
-    /// corruption.
+    /// The logs, as node id and partition, that were corrupted at the previous poll, or whose replica has not
+    /// rejoined the ISR since a corruption. The replication check assumes that they have every acknowledged
+    /// record.
     damaged: SortedSet<(i32, PartitionKey)>,
 }
 
-/// One poll's observation of a partition: its topic name, and its replicas on running nodes whose disk is not
-/// frozen.
+/// One poll's observation of a partition: its topic name, and snapshots of its replicas on the running nodes
+/// whose disk still persists writes.
 struct ObservedPartition {
     topic: Arc<str>,
     views: Vec<ReplicaSnapshot>,
@@ -81,19 +86,22 @@ fn partition_key(partition: &Partition) -> PartitionKey {
     (Uuid(partition.id().topic_id.0), partition.id().partition.0)
 }
 
-/// Returns the machines whose node is running and whose disk is not frozen, each with its node.
+/// Returns the simulated hosts whose node is running, each with its node. Omits those with a frozen disk (one
+/// that persists no further writes), because they count as already crashed.
 fn live_nodes(machines: &[SimMachine]) -> impl Iterator<Item = (&SimMachine, &Arc<Node>)> {
     let running = machines.iter().filter(|machine| !machine.disk().is_frozen());
     running.filter_map(|machine| Some((machine, machine.node()?)))
 }
 
-/// Returns the newest metadata image among the running nodes.
+/// Returns the newest metadata image among the running nodes whose disk still persists writes, or `None` if
+/// there is no such node.
 pub(crate) fn newest_image(machines: &[SimMachine]) -> Option<Arc<MetadataImage>> {
     live_nodes(machines).map(|(_, node)| node.image()).max_by_key(|image| image.offset())
 }
 
-/// Whether the machine's current incarnation is registered and active, so that it may lead. A crashed broker
-/// stays active in the metadata until its session expires, but does not count as active here.
+/// Whether the host's node is running, and `image` has this very process registered as an active broker, so
+/// that it may lead. A crashed broker stays active in the metadata until its session expires, but does not
+/// count as active here.
 pub(crate) fn is_active(machine: &SimMachine, image: &MetadataImage) -> bool {
     machine.node().is_some()
         && image.broker(BrokerId(machine.id())).is_some_and(|registration| {
@@ -115,8 +123,9 @@ pub(crate) fn has_other_in_sync_replicas(machines: &[SimMachine], image: &Metada
 }
 
 impl GroundTruth {
-    /// Checks the state of all replicas against each other, without reading their records (O5, O7 to O10, O12
-    /// to O14, O25, O37 to O39). Cheap enough to run every few simulated milliseconds.
+    /// Updates the model from the running nodes, and checks the invariants of replication, metadata, the
+    /// quorum, coordinators and leases (O5, O7 to O10, O12 to O14, O24, O25, O37 to O39, O44, O48). Does not
+    /// read the partitions' records, and so is cheap enough to run every few simulated milliseconds.
     pub(crate) fn poll(&mut self, world: &SimWorld, machines: &[SimMachine], min_isr: usize) {
         let observed = observe_partitions(world, machines);
         // Forget the committed offsets of partitions that are allowed to lose records.
@@ -213,7 +222,8 @@ impl GroundTruth {
         }
     }
 
-    /// O39: checks the metadata quorum's state, without reading the contents of its logs.
+    /// Checks that the metadata quorum satisfies Raft's safety properties (O39), including that a majority has
+    /// every committed offset. Does not read the contents of the logs.
     fn check_quorum(&mut self, world: &SimWorld, machines: &[SimMachine]) {
         let view = |(machine, node): (&SimMachine, &Arc<Node>)| {
             let view = QuorumReplicaSnapshot::capture(node)?;
@@ -236,8 +246,9 @@ impl GroundTruth {
         current_epochs.map(|epoch| epoch.0).fold(self.quorum.newest_epoch(), i32::max)
     }
 
-    /// Records the leaders of the group coordinators' partitions (O8) and audits their state (O24). Checks that
-    /// each acknowledged commit came from the current coordinator (O25).
+    /// Checks that each partition of `__consumer_offsets` has one leader per epoch (O8), that its coordinator's
+    /// state is consistent (O24), and that each newly acknowledged offset commit came from the current
+    /// coordinator (O25).
     fn check_group_coordinators(&mut self, world: &SimWorld, machines: &[SimMachine]) {
         let mut history = world.history();
         let mut keys = SortedMap::new();
@@ -279,7 +290,9 @@ impl GroundTruth {
         }
     }
 
-    /// O24: audits the state of the transaction and share coordinators whenever their logs have changed.
+    /// Runs the consistency audit (O24) of each coordinator on an internal topic other than
+    /// `__consumer_offsets`, such as the transaction and share coordinators, if its log has changed since its
+    /// last audit.
     fn audit_other_coordinators(
         &mut self,
         world: &SimWorld,
@@ -318,7 +331,7 @@ impl GroundTruth {
         for partition in
             live_nodes(machines).flat_map(|(_, node)| ids().filter_map(|id| node.partition_table().get(id)))
         {
-            // Another check reports a broken cell.
+            // Ignore the error of a partition that has panicked, because `check_node` reports it.
             let _ = partition.inspect_coordinators(|coordinators, _| {
                 let Some(shard) =
                     coordinators.get::<ShareStateCoordinator>().filter(|shard| shard.is_settled())
@@ -380,8 +393,9 @@ impl GroundTruth {
         }
     }
 
-    /// Compares the records of all replicas, and checks the leaders' logs against the responses that clients
-    /// received (O1, O2, O3, O4, O6, O11, O13, O15, O16, O17, O24, O39, O45, O46).
+    /// Reads the logs of all running nodes. Checks that replicas match each other and their own indexes, and
+    /// that the leaders' logs match the responses that clients received (O1, O2, O3, O4, O6, O11, O13, O15,
+    /// O16, O17, O24, O39, O41, O45, O46, O74).
     pub(crate) fn compare_logs(&self, world: &SimWorld, machines: &[SimMachine]) {
         let mut dumps: SortedMap<PartitionKey, Vec<(ReplicaSnapshot, LogDump)>> = SortedMap::new();
         let mut metadata_logs: Vec<(ReplicaSnapshot, LogDump)> = Vec::new();
@@ -490,8 +504,9 @@ impl GroundTruth {
     }
 }
 
-/// Returns a replica's complete log, including its cold records. O74: once the replica has loaded its producer
-/// snapshot, its leader epochs and producer state must match the complete log.
+/// Returns a replica's complete log: `local`, preceded by the records that are only in the object store. If the
+/// replica has such records and has loaded their producer snapshot, also checks that its leader epochs and
+/// producer state match the complete log (O74).
 fn with_cold_records(world: &SimWorld, node: &Node, partition: &Partition, local: LogDump) -> LogDump {
     let Some(store) = world.store() else { return local };
     let image = node.image();
@@ -576,16 +591,16 @@ pub(crate) const fn topic_partition_of(key: PartitionKey) -> TopicPartition {
     TopicPartition { topic_id: TopicId(key.0.0), partition: PartitionIndex(key.1) }
 }
 
-/// O14: checks that enough replicas have each newly acknowledged record, and have flushed it if acks are
-/// durable.
+/// Checks that at least `min_isr` replicas have each batch acknowledged since the last poll, and have flushed
+/// it if acks are durable (O14).
 ///
-/// A replica is assumed to have the record whenever the harness cannot tell:
-/// - Its machine is down or its disk is frozen.
+/// A replica is assumed to have the batch whenever the simulator cannot verify that:
+/// - Its node is down, has not opened the partition yet, or has a disk that persists no further writes.
 /// - Its current incarnation is not active in the metadata. The leader still counts what the previous
 ///   incarnation had, although a power loss may have discarded it.
 /// - Its incarnation differs from that in `previous_incarnations`. The new process has yet to sync again what
 ///   the old one synced and acknowledged.
-/// - Its log is in `damaged`. The log may have been set aside with the record, while a paused leader still
+/// - Its log is in `damaged`. The log may have been set aside with the batch, while a paused leader still
 ///   counts it.
 fn check_acks(
     world: &SimWorld,
@@ -627,7 +642,8 @@ fn check_acks(
     }
 }
 
-/// Whether a node is in sync in every partition of which it holds a replica.
+/// Whether a node's current process is an active broker, and is in the ISR of every partition of which it holds
+/// a replica.
 pub(crate) fn is_in_sync_everywhere(machine: &SimMachine, image: &MetadataImage) -> bool {
     let id = BrokerId(machine.id());
     let mut states = image.topics().flat_map(|topic| topic.partitions.iter().map(|(_, state)| state));

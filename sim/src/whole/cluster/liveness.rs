@@ -16,8 +16,8 @@ use highwater_core::sorted::SortedMap;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::DescribeGroupsRequest;
 
-/// The number of polls, `STEP_MS` apart, before a liveness check fails. Together they last ten times the
-/// longest timeout of a run.
+/// The number of polls, `POLL_INTERVAL_MS` apart, before a liveness check fails. Together they last ten times
+/// the longest timeout of a run.
 const STEPS_MAX: u64 = 600;
 const STEP_MS: u64 = 100;
 
@@ -25,8 +25,9 @@ const STEP_MS: u64 = 100;
 const STABLE_GROUP_STATE: &str = "Stable";
 
 impl SimCluster {
-    /// L1, L2: waits until exactly one controller is active, elected within a few elections, and every
-    /// partition has a leader and all its replicas in sync.
+    /// Waits until exactly one controller is active, all nodes are registered, every partition has a leader and
+    /// all its replicas in sync, and all injected corruption is repaired. Reports L2 if that takes more than a
+    /// minute, and L1 if it takes too many controller elections.
     pub(crate) async fn await_health(&mut self) {
         let epoch_before = self.ground_truth.quorum_epoch(&self.machines);
         let mut problem = String::new();
@@ -57,7 +58,8 @@ impl SimCluster {
             .report_violation("L2", format_args!("{elapsed_seconds} s after the faults ended: {problem}"));
     }
 
-    /// Describes the problem unless there is exactly one active controller and every node knows it.
+    /// Returns `None` if there is exactly one active controller and every running node knows it. Otherwise
+    /// describes the problem.
     fn controller_problem(&self) -> Option<String> {
         let nodes: Vec<_> = self.machines.iter().filter_map(SimMachine::node).collect();
         let active = nodes.iter().filter(|node| node.controller().is_active()).count();
@@ -73,7 +75,8 @@ impl SimCluster {
         Some(format!("node {} has not registered", node.id()))
     }
 
-    /// Describes a partition that is unhealthy now, or will be once its leader next checks its ISR.
+    /// Describes a partition that has no leader, is under-replicated, or has a follower that has not fetched in
+    /// the current leader epoch and so may be about to leave the ISR. Returns `None` if there is none.
     fn partition_problem(&self, image: &MetadataImage) -> Option<String> {
         let nodes = self.machines.iter().filter_map(SimMachine::node);
         let led = nodes.flat_map(|node| node.partition_table().all());
@@ -84,8 +87,9 @@ impl SimCluster {
         unhealthy_partition(image).or_else(|| lagging.next())
     }
 
-    /// L2, L5, L6, L7: after all writes have stopped, waits until replicas and metadata have converged, all
-    /// replicas are in sync, and no reassignment is in progress.
+    /// After all writes have stopped, waits until replicas and metadata have converged, all replicas are in
+    /// sync, and no reassignment is in progress (L2, L5, L6, L7). Then checks that the metadata contain every
+    /// acknowledged administrative change (O46). Reports a violation if the wait exceeds a minute.
     pub(crate) async fn await_convergence(&mut self) {
         let mut failure = ("L6", String::new());
         for _ in 0..STEPS_MAX {
@@ -107,7 +111,8 @@ impl SimCluster {
         self.world.history().report_violation(failure.0, failure.1);
     }
 
-    /// O43: waits until no waiters or excess timers remain, after all clients have disconnected.
+    /// After all clients have disconnected, waits until no node has pending requests, share sessions or excess
+    /// timers. Reports O43 if any remain after a minute.
     pub(crate) async fn await_idle(&self) {
         let mut waiting = String::new();
         for _ in 0..STEPS_MAX {
@@ -159,8 +164,8 @@ fn armed_timers_max(node: &Node) -> usize {
     50 + 10 * node.partition_table().all().len()
 }
 
-/// O43: describes any waiters, watches, share sessions or excess timers that remain on a node after all clients
-/// have disconnected.
+/// Describes any pending requests, partition watches, share sessions or excess timers that remain on a node
+/// after all clients have disconnected, which are leaks (O43). Returns `None` if there are none.
 fn leftover_waiters(node: &Node) -> Option<String> {
     let id = node.id();
     let (sessions, cells) = node.shares().counts();
@@ -203,8 +208,8 @@ fn unhealthy_partition(image: &MetadataImage) -> Option<String> {
     None
 }
 
-/// L4, O23: waits until a group whose members join and leave is stable, and checks that every partition is
-/// assigned exactly once.
+/// Waits until a consumer group is stable (L4), and then checks that each of its `partitions` partitions is
+/// assigned to exactly one member (O23).
 pub(crate) async fn await_stable_group(mut client: SimClient, group: &str, partitions: i32) {
     let request = DescribeGroupsRequest { groups: vec![group.to_owned()], ..Default::default() };
     let mut last = "no response".to_owned();
@@ -227,7 +232,9 @@ pub(crate) async fn await_stable_group(mut client: SimClient, group: &str, parti
     client.world.history().report_violation("L4", format_args!("{group} does not become stable: {last}"));
 }
 
-/// O18, L9: checks that a new consumer reads every acknowledged record, and no record that was never sent.
+/// Reads `topics` from the start as a new consumer. Checks that it receives every acknowledged record at or
+/// after the log start offset (O18, L9), and no record that was never sent. For a compacted topic, checks the
+/// newest value of each key instead.
 pub(crate) async fn read_everything(mut client: SimClient, topics: Vec<TopicInfo>) {
     for topic in topics {
         for partition in 0..topic.partitions {

@@ -2,8 +2,8 @@
 //! hold across them.
 //!
 //! `run` is the entry point. `faults` injects the faults, and `budget` keeps them within what the durability
-//! guarantee tolerates. `ground_truth` records the facts against which the oracles compare, and `liveness`
-//! checks what must work again after the faults end.
+//! guarantee tolerates. `oracle_state` holds the oracles' model of the cluster, against which they check the
+//! nodes, and `liveness` checks what must work again after the faults end.
 
 mod budget;
 mod damage;
@@ -50,8 +50,8 @@ const MIN_ISR: usize = 2;
 /// The probability, in thousandths, that a restarting node changes its peer port when it safely can.
 const ADDRESS_CHANGE_PERMILLE: u32 = 400;
 
-/// The machines of a simulated cluster, together with its fault budget and the state of the cluster-wide
-/// oracles.
+/// The simulated hosts of a cluster's nodes, together with the limits on fault injection and the state of the
+/// cluster-wide oracles.
 #[derive(Debug)]
 pub struct SimCluster {
     world: Arc<SimWorld>,
@@ -62,13 +62,14 @@ pub struct SimCluster {
     damaged: Vec<DamagedLog>,
     follower_log_starts: replicas::FollowerLogStarts,
     local_logs: tiers::LocalLogRanges,
-    /// A copy of the bucket taken at a random time during fault injection, for the restore at the end of the
-    /// run.
+    /// A copy of the object store's contents, taken at a random time during fault injection. The run may end by
+    /// restoring the cluster from it.
     bucket_copy: Option<crate::shared::tier::BucketObjects>,
     /// The generator that decides whether a restarting node changes its peer port. `None` disables such
     /// changes.
     address_change_rng: Option<Rng>,
-    /// In a run with a mirror, whether this cluster is the source or the target, and the state that both share.
+    /// In a run that mirrors one cluster to another, whether this cluster is the source or the target, and the
+    /// state that both share. `None` in other runs.
     migration: Option<(mirror::ClusterSide, Arc<mirror::MigrationContext>)>,
 }
 
@@ -156,8 +157,9 @@ impl SimCluster {
         }
     }
 
-    /// Whether the node at `index` can restart on a new port and still rejoin. All other nodes must be running
-    /// and know each other's addresses, and one of them must be at its configured port.
+    /// Whether the node at `index` can restart on a new peer port and still rejoin. All other nodes must be
+    /// running, not suspended, and know each other's current ports, and one of them must be at its configured
+    /// port.
     fn can_change_address(&self, index: usize) -> bool {
         let others = || self.machines.iter().enumerate().filter(|(other, _)| *other != index).map(|(_, m)| m);
         let knows_all = |machine: &SimMachine| {
@@ -172,7 +174,8 @@ impl SimCluster {
         others().all(knows_all) && others().any(SimMachine::is_at_configured_port)
     }
 
-    /// Crashes the node at `index` and charges the crash to the fault budget.
+    /// Crashes the node at `index`, and records the crash in the fault budget, which limits further faults so
+    /// that no acknowledged record is lost.
     pub fn crash(&mut self, index: usize, kind: CrashKind) {
         // A mirror may have fetched records that only this node knows to be committed.
         self.poll_mirror_oracle();
@@ -182,18 +185,21 @@ impl SimCluster {
         self.poll_mirror_oracle();
     }
 
-    /// Returns `kind`, or a plain kill if a power loss of this node would exceed the fault budget.
+    /// Returns `kind`, or a plain kill if a power loss of the node at `index`, together with earlier faults,
+    /// could lose acknowledged records.
     fn limit_crash_kind(&self, index: usize, kind: CrashKind) -> CrashKind {
         self.budget.limit_crash_kind(self.machines[index].id(), kind)
     }
 
-    /// Charges the loss of a machine's disk to the fault budget.
+    /// Records that the node at `index` has lost its disk, so that later faults are limited to those that lose
+    /// no acknowledged records.
     fn record_disk_loss(&mut self, index: usize) {
         self.budget.record_disk_loss(self.machines[index].id());
     }
 
-    /// Whether a machine can lose its disk: the fault budget allows it, and every partition that relies on the
-    /// node has another running in-sync replica.
+    /// Whether the node at `index` can lose its disk without losing acknowledged records: the limits on fault
+    /// injection allow it, and every partition with the node in its ISR or ELR has another active in-sync
+    /// replica.
     fn can_lose_disk(&self, index: usize) -> bool {
         let node = self.machines[index].id();
         let has_other_replicas = |image: Arc<MetadataImage>| {
@@ -214,7 +220,8 @@ impl SimCluster {
             && views.iter().all(|view| view.voters.iter().all(|voters| voters.contains(view.key)))
     }
 
-    /// Whether the fault budget allows the node at `index` to crash.
+    /// Whether the node at `index` can crash without risking acknowledged records. It cannot while another
+    /// node's replacement disk is not yet registered in the metadata.
     fn can_crash(&self, index: usize) -> bool {
         self.budget.can_crash(self.machines[index].id())
     }
@@ -226,8 +233,8 @@ impl SimCluster {
         }
     }
 
-    /// Shuts a node down cleanly. Polls the oracles meanwhile, because a shutdown takes seconds if no
-    /// controller responds.
+    /// Shuts the node at `index` down cleanly, if it is running, and then ends its process. Polls the oracles
+    /// during the shutdown, which takes seconds if no controller responds.
     pub async fn stop(&mut self, index: usize) {
         if self.machines[index].node().is_none() {
             return;
@@ -252,8 +259,9 @@ impl SimCluster {
         if is_blocked { self.world.net.block_link(from, to) } else { self.world.net.unblock_link(from, to) }
     }
 
-    /// Runs the continuous oracles on all running nodes. Kills any node that has decided to halt, as its real
-    /// process would exit.
+    /// Runs the cheap oracles, which are polled throughout a run, on all running nodes. Also kills any node
+    /// that has decided to halt, as its real process would exit, and allows new faults once nodes have
+    /// recovered from earlier ones.
     pub fn poll_nodes(&mut self) {
         self.update_damaged_logs();
         for index in 0..self.machines.len() {
@@ -273,7 +281,8 @@ impl SimCluster {
         self.release_fault_budget();
     }
 
-    /// Releases the fault budget held by each node that has recovered and is in sync in all its partitions
+    /// Updates the fault budget, which limits faults so that no acknowledged record is lost. Records which
+    /// nodes have registered a replacement disk, and which are healthy and in sync in all their partitions
     /// again.
     fn release_fault_budget(&mut self) {
         if !self.budget.is_used() {

@@ -11,8 +11,8 @@ use highwater_core::metadata::MetadataImage;
 use highwater_protocol::Uuid;
 
 impl SimCluster {
-    /// Looks a workload topic up in the newest metadata. Reports O46 if it is missing, because no client
-    /// deletes these topics.
+    /// Looks a workload topic up in the newest metadata of any running node. If the topic is missing, reports a
+    /// violation (O46) and returns `None`, because no client deletes these topics.
     pub(super) fn current_topic(&self, name: &str) -> Option<TopicInfo> {
         let image = self.newest_image()?;
         let Some(topic) = image.topic(name) else {

@@ -26,7 +26,8 @@ fn partition_key(partition: &Partition) -> PartitionKey {
 #[derive(Debug, Default)]
 pub(super) struct FollowerLogStarts(SortedMap<(PartitionKey, LeaderEpoch, i32), ReplicaStartOffsets>);
 
-/// A follower's log start offset, local start offset and manifest pointer at one moment.
+/// A follower's log start offset, the start offset of its log on disk, and its manifest pointer (the metadata
+/// entry that describes the uploaded records) at one moment.
 #[derive(Clone, Copy, Debug)]
 struct ReplicaStartOffsets {
     log_start: Offset,
@@ -44,8 +45,9 @@ impl ReplicaStartOffsets {
     }
 
     /// Whether the follower has deleted records on its own initiative since `before`. Deletions caused by a new
-    /// manifest pointer do not count, because a follower may receive the pointer before its leader does. Such a
-    /// pointer starts later, or ends tiering and so drops the cold records.
+    /// manifest pointer, the metadata entry that describes the uploaded records, do not count, because a
+    /// follower may receive the pointer before its leader does. Such a pointer starts later, or ends tiering
+    /// and so drops the records that were only in the object store.
     fn has_deleted_since(&self, before: &Self) -> bool {
         // Between two polls, a follower can both restart its log at the end of the tiered data and learn that
         // tiering has ended.
@@ -62,7 +64,7 @@ impl FollowerLogStarts {
         let (mut leaders, mut followers) = (SortedMap::new(), SortedMap::new());
         for machine in machines {
             for partition in machine.node().into_iter().flat_map(|node| node.partition_table().all()) {
-                // Another check reports a broken cell.
+                // Ignore the error of a partition that has panicked, because `check_node` reports it.
                 let _ = partition.inspect(|replica, _| match replica.role() {
                     ReplicaRole::Leader(it) => {
                         leaders.insert((partition_key(&partition), it.leader_epoch), replica.log_start())
@@ -93,8 +95,8 @@ impl FollowerLogStarts {
 }
 
 impl SimCluster {
-    /// O36: checks every replica of a compacted topic, after all have caught up. No deleted key may have
-    /// reappeared.
+    /// Checks that every replica of each compacted workload topic has the newest value of each key, and that no
+    /// deleted key has reappeared (O36). Must be called after all replicas have caught up.
     pub(super) fn check_compacted_replicas(&self) {
         for machine in &self.machines {
             for partition in machine.node().into_iter().flat_map(|node| node.partition_table().all()) {
@@ -115,8 +117,8 @@ impl SimCluster {
         }
     }
 
-    /// O24 for the schema registry: checks that its state equals the state that a successor would load from the
-    /// compacted log.
+    /// Checks that the schema registry's state equals the state that a new leader would load from the compacted
+    /// log (O24). Also counts the records that compaction has removed.
     pub(super) fn check_compacted_schemas(&self) {
         let partitions =
             self.machines.iter().filter_map(SimMachine::node).flat_map(|node| node.partition_table().all());

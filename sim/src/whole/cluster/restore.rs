@@ -1,4 +1,5 @@
-//! O75: at the end of a run, destroys all disks or deletes a topic, and checks a restore from the bucket.
+//! Tests restoring from the object store at the end of a run: destroys all disks or deletes a topic, restores
+//! it, and checks that each restored log is a prefix of the committed log (O75).
 
 use super::budget::FaultBudget;
 use super::{SimCluster, ground_truth};
@@ -29,8 +30,9 @@ const GARBAGE_COLLECTION_WAIT_MS: u64 = 6000;
 type LostLogs = SortedMap<PartitionKey, CommittedLog>;
 
 impl SimCluster {
-    /// Wipes all disks and replaces the bucket with the copy taken during fault injection. Then restores the
-    /// cluster and checks its contents.
+    /// Wipes all disks and resets the object store to the copy taken during fault injection. Then restores the
+    /// cluster and checks its contents. Does nothing if the copy contains no metadata backup. Returns `None` if
+    /// the check ends early.
     pub(super) async fn restore_from_copy(&mut self, clients: &NodeHandle, mut rng: Rng) -> Option<()> {
         let world = self.world.clone();
         let (store, copy) = (world.store()?, self.bucket_copy.take()?);
@@ -60,7 +62,9 @@ impl SimCluster {
         Some(())
     }
 
-    /// Deletes a topic and restores it. One node may be offline during both steps, and return with its old log.
+    /// Deletes a random workload topic, restores it from the object store under its old or a new name, and
+    /// checks its contents. One node may be offline during the deletion and the restore, and return with its
+    /// old log. Returns `None` if the check ends early.
     pub(super) async fn restore_deleted_topic(&mut self, clients: &NodeHandle, mut rng: Rng) -> Option<()> {
         // The metadata backup must include all changes and uploads so far.
         self.await_store_settled().await?;
@@ -162,7 +166,9 @@ impl SimCluster {
         Some(())
     }
 
-    /// Checks that a restored topic accepts new records, and that its replicas converge on them.
+    /// Checks that a restored topic accepts new records, and that its replicas converge on them. Skips a
+    /// missing topic, and all but the orders and archive topics, because the others cannot take records without
+    /// a key.
     async fn check_accepts_writes(&mut self, clients: &NodeHandle, rng: &mut Rng, name: &str) -> Option<()> {
         // The other topics cannot take these records, which have no key.
         if !name.starts_with("orders") && !name.starts_with(ARCHIVE)
@@ -207,8 +213,8 @@ fn retain_sent_values(before: PartitionHistory) -> PartitionHistory {
     }
 }
 
-/// Runs a restore on the clients' machine. Its future is not `Send`, because the restore code is written for a
-/// single-threaded command.
+/// Runs the restore that `make_future` creates as a local task on the clients' host. The future is not `Send`,
+/// because the restore code is written for a single-threaded command.
 fn spawn_non_send<F: Future<Output = Option<RestorePlan>> + 'static>(
     clients: &NodeHandle,
     make_future: impl FnOnce() -> F + Send + 'static,

@@ -30,21 +30,23 @@ use std::time::Duration;
 /// How long a client may take to finish after the stop signal.
 const CLIENT_STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The probability, in thousandths, that a run ends by skipping several days to check expiry.
+/// The probability, in thousandths, that a run ends by skipping several days to check expiry, unless it ends
+/// with a test of the object store instead.
 const EXPIRY_CHECK_PERMILLE: u32 = 200;
 
-/// The probability, in thousandths, that a run ends with a disaster if its plan allows one and it does not
-/// check expiry.
+/// The probability, in thousandths, that a run ends with a disaster, a fault that may lose acknowledged data.
+/// Applies if its plan allows one, and it ends with neither an expiry check nor a test of the object store.
 const DISASTER_PERMILLE: u32 = 400;
 
-/// The probability, in thousandths, that a run that audits deadlines also kills a leader to time the takeover.
+/// The probability, in thousandths, that a run whose plan has `has_stragglers` also kills a partition leader
+/// after the faults, to measure how soon a new leader accepts writes.
 const TAKEOVER_PERMILLE: u32 = 300;
 
 /// The probability, in thousandths, that a run has an object store if its plan allows one.
 const STORE_PERMILLE: u32 = 500;
 
-/// `RESHAPE_SALT` and the following salts are XORed into the seed to give each optional feature its own
-/// generator. Adding a feature therefore does not change the other random choices of existing seeds.
+/// `RECONFIGURATION_SALT` and the following salts are XORed into the seed to give each optional feature its own
+/// random generator. Adding a feature therefore does not change the other random choices of existing seeds.
 const RESHAPE_SALT: u64 = 0x5348_4150_4500_0000;
 const ADDRESS_CHANGE_SALT: u64 = 0x524f_414d_0000_0000;
 const SHARE_GROUP_SALT: u64 = 0x5348_4152_4500_0000;
@@ -94,7 +96,8 @@ pub struct ClusterPlan {
     pub profile: FaultProfile,
     /// The scripted faults. With `None`, faults are picked at random according to `profile`.
     pub faults: Option<Vec<PlannedFault>>,
-    /// Whether a scripted power loss first waits briefly until the node has committed but unflushed metadata.
+    /// Whether a scripted power loss first waits briefly until some committed metadata is not yet flushed on
+    /// the node, so that the node loses it.
     pub should_time_power_loss: bool,
     /// The changes that an operator makes to replicas, leaders and voters during the run. `None` lets the seed
     /// decide.
@@ -126,19 +129,21 @@ pub struct ClusterPlan {
     /// Whether several features use one topic at once, while an operator alters the topics of all features and
     /// restarts their leaders.
     pub has_mixed_topic: bool,
-    /// Whether producers and consumers crash or stall, and deadlines are audited at the end of the run.
+    /// Whether some producers and consumers crash or stall, and the end of the run checks that fetches, share
+    /// record locks and other timeouts expire on time.
     pub has_stragglers: bool,
     /// Whether the run may have an object store. If so, about half of the seeds have one.
     pub has_store: bool,
     /// Whether disks sometimes run low on free space. Applies only to runs with an object store.
     pub has_low_disks: bool,
-    /// Whether the size limits of processing steps and responses are randomly set so low that a run reaches
-    /// them.
+    /// Whether the broker's limits on the work per processing step and on response sizes are randomly set so
+    /// low that a run reaches them.
     pub has_small_steps: bool,
     /// Whether clients repeat changes, use the same name for different resources, and lose permissions that
     /// they are using.
     pub has_edge_cases: bool,
-    /// The disasters (faults beyond the fault budget) with which the run may end.
+    /// The disasters with which the run may end: faults that exceed the usual limits and may lose acknowledged
+    /// data.
     pub disasters: Vec<DisasterKind>,
     /// The parts of the run that are disabled, to find out whether a failure depends on them.
     pub excluded_parts: Vec<RunPart>,
@@ -151,12 +156,12 @@ pub struct ClusterPlan {
 }
 
 impl ClusterPlan {
-    /// Returns the default plan for `seed`, with all guards enabled.
+    /// Returns the default plan for `seed`, in which none of the broker's safety checks is disabled.
     pub fn for_seed(seed: u64) -> Self {
         Self { seed, ..Self::default() }
     }
 
-    /// Returns the plan that runs `scenario`, with all guards enabled.
+    /// Returns the plan that runs `scenario`, with none of the broker's safety checks disabled.
     pub fn from_scenario(scenario: &Scenario) -> Self {
         if scenario.is_generated {
             let Scenario {
@@ -218,8 +223,8 @@ impl ClusterPlan {
     }
 }
 
-/// An optional part of a cluster run, which shrinking or `HIGHWATER_CLUSTER_WITHOUT` can disable. That variable
-/// accepts the variant names.
+/// An optional workload or fault of a cluster run, which can be disabled to narrow down a failure, by `shrink`
+/// or through the environment variable `HIGHWATER_CLUSTER_WITHOUT`. That variable accepts the variant names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RunPart {
     /// The share group workload.
@@ -246,15 +251,15 @@ pub enum RunPart {
     Tools,
     /// The topic that several features use at once, and its operator.
     Mixing,
-    /// Clients that crash or stall, and the final audit of deadlines.
+    /// Clients that crash or stall, and the final check that the broker's timeouts expire on time.
     Stragglers,
-    /// The faults beyond the fault budget at the end of a run.
+    /// The faults at the end of a run that exceed the usual limits and may lose acknowledged data.
     Disasters,
     /// The object store and tiered storage.
     Store,
     /// Disks that run low on free space.
     LowDisks,
-    /// The small size limits on processing steps and responses.
+    /// The low limits on the broker's work per processing step and on response sizes.
     SmallSteps,
     /// Repeated changes, names used for several resources, and permissions revoked while in use.
     EdgeCases,
@@ -514,8 +519,8 @@ async fn simulate_cluster(mut plan: ClusterPlan, world_slot: WorldSlot) {
     tokio::time::sleep(Duration::from_millis(5)).await;
 }
 
-/// Starts the optional clients that the plan enables: those of the mixed topic, the tools, the edge cases and
-/// the stragglers.
+/// Starts those of the following clients that the plan enables: the clients of the topic that several features
+/// share, the administrative tool, the client for edge cases, and the clients that crash or stall.
 async fn start_extra_clients(
     plan: &ClusterPlan,
     world: &Arc<SimWorld>,
@@ -568,7 +573,8 @@ fn fault_injector_for(plan: &ClusterPlan, rng: Rng, reshape: &[ReconfigurationKi
 }
 
 /// Runs the checks after the faults: groups stabilise, clients finish, and all acknowledged data is present.
-/// May then run a restore, an expiry check or a disaster.
+/// May then run a restore, an expiry check or a deliberate data loss. Returns `None` if the checks end early,
+/// as after a violation.
 async fn run_final_checks(
     plan: &ClusterPlan,
     cluster: &mut SimCluster,
@@ -673,8 +679,9 @@ async fn run_idle_audits(
     Some(())
 }
 
-/// Picks the changes that an operator makes to replicas, leaders and voters; a third of the runs have none.
-/// Voters are removed only in runs without disk loss, because both together could cost the majority.
+/// Picks the kinds of change that an operator makes to replicas, leaders and voters. A third of the runs, and
+/// all with fewer than three nodes, have none. Picks at most one of `Voters` and `LostVoters`, because removing
+/// voters in a run with disk loss could cost the majority.
 fn random_reshape(rng: &mut Rng, nodes: usize) -> Vec<ReconfigurationKind> {
     if nodes < 3 || rng.happens(330) {
         return Vec::new();

@@ -5,8 +5,9 @@ use super::run::{ClusterPlan, RunPart, run};
 use crate::whole::run::RunResult;
 use std::io::Write;
 
-/// Shrinks the plan of a failed run, and returns the result of the smallest run that still fails. Each optional
-/// part costs one run, as does each halving of the fault duration.
+/// Searches for a simpler plan that violates the same invariant as `failed`, by disabling optional workloads
+/// and faults and shortening fault injection. Returns the result of the simplest run that still fails. Each
+/// optional part costs one run, as does each halving of the fault duration.
 pub fn shrink(plan: &ClusterPlan, failed: RunResult) -> RunResult {
     let Some(oracle) = failed.violation.as_ref().map(|violation| violation.oracle) else { return failed };
     // Avoid `eprintln!`, whose output the test runner would capture until the test ends, minutes later.

@@ -25,7 +25,8 @@ pub(super) struct StoreFaultInjector {
     should_lose_objects: bool,
     next_at_ms: u64,
     ongoing: Vec<(u64, StoreFaultRecovery)>,
-    /// The time, in milliseconds, at which to copy the bucket for a restore at the end of the run.
+    /// The time, in milliseconds, at which to copy the object store's contents for a restore at the end of the
+    /// run. `None` once the copy is taken.
     copy_at_ms: Option<u64>,
     /// The scheduled changes of free disk space: the time in milliseconds, the machine index, and whether space
     /// is low from then on.
@@ -60,7 +61,8 @@ impl StoreFaultInjector {
         }
     }
 
-    /// Starts and ends the store faults that are due at `now_ms`.
+    /// Starts and ends the object store outages, object losses and periods of low disk space that are due at
+    /// `now_ms`. Also copies the store's contents once that is due. Panics if the run has no object store.
     pub(super) fn step(&mut self, cluster: &mut SimCluster, now_ms: u64) {
         let world = cluster.world.clone();
         let store = world.store().expect("store faults are injected only in a run with a store");

@@ -14,8 +14,9 @@ use std::time::Duration;
 const TAKEOVER_MAX: Duration = Duration::from_secs(4);
 
 impl SimCluster {
-    /// Kills the leader of the topic's first partition, checks how long the takeover lasts (O65), and restarts
-    /// the node. Does nothing if the cluster cannot spare the node.
+    /// Kills the leader of the topic's first partition, checks that a new leader acknowledges a write within
+    /// `TAKEOVER_MAX` (O65), and restarts the node. Does nothing if the partition's ISR or the metadata quorum
+    /// cannot spare a node.
     pub(super) async fn audit_takeover(
         &mut self,
         clients: &NodeHandle,

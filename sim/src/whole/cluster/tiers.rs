@@ -1,5 +1,7 @@
-//! The oracles that check replicas against the object store: continuously (O71, O72, O76), and after the faults
-//! have ended (O73).
+//! The oracles that check replicas against the object store. Throughout a run, they check that only uploaded
+//! records are deleted locally (O71), that the uploaded objects match the log (O72), and that reads from the
+//! store stay within their memory (O76). After the faults, they check that uploads, local retention and garbage
+//! collection complete (O73).
 
 use super::SimCluster;
 use crate::shared::rng::Rng;
@@ -25,8 +27,9 @@ use madsim::runtime::NodeHandle;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The number of polls, `SETTLE_STEP_MS` apart, for which the store may take to settle. Late requests take
-/// effect within 6 s, and garbage collection needs a backup that is older than the deletion delay.
+/// The number of polls, `SETTLE_STEP_MS` apart, within which uploads, local retention and garbage collection
+/// must complete. Delayed requests to the object store take effect within 6 s, and garbage collection needs a
+/// backup that is older than the deletion delay.
 const SETTLE_STEPS_MAX: u64 = 200;
 const SETTLE_STEP_MS: u64 = 200;
 
@@ -44,7 +47,7 @@ const BATCH_BYTES_MAX: u64 = 1000;
 pub(super) struct LocalLogRanges(SortedMap<(i32, PartitionKey), (i64, i64)>);
 
 impl SimCluster {
-    /// Returns the replicas on all running nodes whose disk is not frozen.
+    /// Returns the replicas on all running nodes whose disk still persists writes, each with its node.
     fn live_replicas(&self) -> Vec<(Arc<Node>, Arc<Partition>)> {
         let nodes =
             self.machines.iter().filter(|machine| !machine.disk().is_frozen()).filter_map(|it| it.node());
@@ -55,15 +58,16 @@ impl SimCluster {
             .collect()
     }
 
-    /// Records the newly committed batches, audits new manifest pointers and object deletions, and checks each
-    /// replica's start offsets and each node's cold read memory.
+    /// Runs the continuous checks of tiered storage, if the run has an object store. Records the newly
+    /// committed batches, checks new uploads and object deletions, and checks each replica's start offsets and
+    /// each node's memory for reads from the store.
     pub(super) fn poll_store_oracles(&mut self) {
         let world = self.world.clone();
         let Some(store) = world.store() else { return };
         store.model.lock().advance(store.clock.now());
         for (node, partition) in self.live_replicas() {
             store.record_committed(&world, node.id().0, &partition);
-            // Another check reports a broken cell.
+            // Ignore the error of a partition that has panicked, because `check_node` reports it.
             let _ =
                 partition.inspect(|replica, _| self.check_start_offsets(node.id().0, &partition, replica));
         }
@@ -74,8 +78,8 @@ impl SimCluster {
         self.check_cold_read_memory(store);
     }
 
-    /// O71: checks that the replica's manifest pointer covers all records between its log start and its local
-    /// start. Also counts local deletions.
+    /// Checks that all records between the replica's log start offset and the start of its log on disk are
+    /// uploaded, according to its manifest pointer (O71). Also counts how often the start on disk has advanced.
     fn check_start_offsets(&mut self, node: i32, partition: &Partition, replica: &Replica) {
         let (start, local_start, pointer) = (replica.log_start(), replica.local_start(), replica.pointer());
         let key = (node, partition_key(partition.id()));
@@ -100,8 +104,9 @@ impl SimCluster {
         }
     }
 
-    /// O73: after all writes have stopped, waits until everything is uploaded, local retention has been
-    /// applied, and the store contains no garbage.
+    /// After all writes have stopped, waits until everything is uploaded, local retention has been applied, and
+    /// the object store contains no unreferenced objects. Reports O73 on a timeout. Returns `None` if the run
+    /// is stopping, as after a violation.
     pub(super) async fn await_store_settled(&mut self) -> Option<()> {
         let world = self.world.clone();
         let Some(store) = world.store() else { return Some(()) };
@@ -155,8 +160,9 @@ impl SimCluster {
         Ok(())
     }
 
-    /// O70, O76: checks that consumers can read all records. Then makes the store hang, sometimes for hours,
-    /// and checks that only cold reads are affected.
+    /// If the run has an object store, checks that consumers can read all records (O70). Then makes the store
+    /// hang, sometimes for hours, and checks that recent records are unaffected and that reads from the store
+    /// fail with no fatal error (O76).
     pub(super) async fn audit_store(
         &mut self,
         clients: &NodeHandle,
@@ -199,8 +205,8 @@ impl SimCluster {
         self.await_store_settled().await
     }
 
-    /// O76: checks that each node's cold reads stay within their memory limit. Only a single block that is
-    /// larger than the limit may exceed it.
+    /// Checks that each node's reads from the object store stay within their memory limit (O76). Only a single
+    /// block of records that is larger than the limit may exceed it.
     fn check_cold_read_memory(&self, store: &RunStore) {
         let limit = store.read_memory_bytes.max(store.block_bytes + BATCH_BYTES_MAX);
         for node in self.machines.iter().filter_map(SimMachine::node) {
@@ -216,8 +222,8 @@ impl SimCluster {
     }
 }
 
-/// Checks that all records below the last stable offset are uploaded, and that a replica with cold records has
-/// loaded their producer snapshot.
+/// Checks that all records below the last stable offset are uploaded, and that a replica with records only in
+/// the object store has loaded the snapshot of their producer state.
 fn check_uploaded(replica: &Replica) -> Result<(), String> {
     let (pointer, stable) = (replica.pointer(), replica.last_stable_offset());
     if pointer.end.max(replica.log_start()) < stable {
@@ -275,8 +281,9 @@ fn check_size_retention(
     Ok(())
 }
 
-/// O76: writes a few records and reads each back immediately, within `WARM_TIME_MAX`. Stops without a violation
-/// if a request fails, as after a leader change.
+/// Writes a few records and reads each back immediately, while the object store hangs. Reports O76 if a record
+/// is not returned or takes longer than `RECENT_READ_TIME_MAX`. Returns `None` without a violation if a request
+/// fails, as after a leader change.
 async fn check_warm_latency(mut client: SimClient, topic: TopicInfo) -> Option<()> {
     for number in 0..4 {
         let value = format!("warm {number} {}", "x".repeat(400));
