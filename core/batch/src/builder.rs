@@ -19,8 +19,8 @@ pub struct BatchBuilder {
     header: BatchHeader,
     compression: Compression,
     records: Vec<u8>,
-    /// The header of the batch that is being rewritten, whose offsets and timestamps are preserved. `None` for
-    /// a new batch.
+    /// The header of the batch that compaction is rewriting, whose offsets and timestamps are preserved. `None`
+    /// for a new batch.
     original: Option<BatchHeader>,
 }
 
@@ -49,13 +49,14 @@ impl BatchBuilder {
         }
     }
 
-    /// Creates a builder that rewrites the batch `original` with a subset of its records. The records keep
-    /// their offsets, and the other header fields are preserved.
+    /// Creates a builder with which compaction rewrites the batch `original` with a subset of its records. The
+    /// records keep their offsets. The record count, maximum timestamp, length and CRC are recomputed, and the
+    /// other header fields are preserved.
     ///
-    /// The last offset delta is preserved too, so that offsets after the last retained record are never
-    /// reassigned (ST-10). A batch that retains no records exists only for its offsets and its producer's
-    /// sequence numbers. Such a batch has no codec, because readers would try to decompress empty data. It
-    /// keeps the original's maximum timestamp, which determines when its producer was last active.
+    /// The last offset delta is preserved too, so that compaction never loses the log end offset or a
+    /// producer's sequence number (ST-10). A batch that retains no records exists only for its offsets and its
+    /// producer's sequence numbers. Such a batch has no codec, because readers would try to decompress empty
+    /// data. It keeps the original's maximum timestamp, which determines when its producer was last active.
     pub fn retaining(original: &BatchHeader) -> Self {
         let codec = original.attributes.codec().unwrap_or_default();
         let header = BatchHeader { record_count: 0, max_timestamp: Timestamp::NONE, ..*original };
@@ -85,7 +86,8 @@ impl BatchBuilder {
         self
     }
 
-    /// Appends a record to the batch.
+    /// Appends a record to the batch at the next offset. Panics if the builder was created by
+    /// [`BatchBuilder::retaining`].
     pub fn push(
         &mut self,
         timestamp: Timestamp,
@@ -102,13 +104,14 @@ impl BatchBuilder {
         self.encode_record(timestamp, index, key, value, headers);
     }
 
-    /// Appends a record of the original batch at its original offset. Records must be added in their original
-    /// order.
+    /// Keeps `record` in the batch that compaction is rewriting, at the record's original offset. Records must
+    /// be added in their original order. Panics if the builder was not created by [`BatchBuilder::retaining`],
+    /// or if the offset is outside the original batch.
     pub fn retain(&mut self, record: &Record) {
         assert!(self.original.is_some(), "`retain` needs a retaining builder; use `push`");
         let delta = i32::try_from(record.offset.0 - self.header.base_offset.0).ok();
         let delta = delta.filter(|d| (0..=self.header.last_offset_delta).contains(d));
-        let delta = delta.expect("a retained record lies within its original batch");
+        let delta = delta.expect("a retained record's offset is within its original batch");
         self.encode_record(
             record.timestamp,
             delta,
@@ -118,8 +121,8 @@ impl BatchBuilder {
         );
     }
 
-    /// Sets the time from which compaction may remove the batch's tombstones (KIP-534). Must be called before
-    /// the first [`BatchBuilder::retain`].
+    /// Sets the time from which compaction may remove the batch's tombstones (KIP-534). Panics unless the
+    /// builder was created by [`BatchBuilder::retaining`] and has no records yet.
     #[must_use]
     pub fn delete_horizon(mut self, horizon: Timestamp) -> Self {
         assert!(

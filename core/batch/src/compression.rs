@@ -1,5 +1,5 @@
-//! Kafka's compression codecs as byte streams. Decompression goes through a small window, and compression
-//! writes into a bounded buffer.
+//! Kafka's compression codecs as byte streams, for validating, reading and building batches. Callers decompress
+//! into a small buffer (the window) one part at a time, and compression writes into a buffer with a size limit.
 
 use super::snappy;
 use bytes::Buf;
@@ -80,7 +80,8 @@ pub(super) const WINDOW_BYTES: usize = 32 << 10;
 /// MiB.
 pub(super) const DECOMPRESSED_BYTES_MAX: u64 = 512 << 20;
 
-/// The size above which a [`DecompressionScratch`] frees its Snappy buffer or zstd context after use.
+/// The size above which a [`DecompressionScratch`], the reusable buffers for decompression, frees its Snappy
+/// buffer or zstd context after use. One large batch then does not hold memory permanently.
 const SCRATCH_BYTES_MAX: usize = 8 << 20;
 
 /// Reusable buffers and codec state for validating compressed batches.
@@ -103,13 +104,13 @@ impl std::fmt::Debug for DecompressionScratch {
 }
 
 impl DecompressionScratch {
-    /// Creates an empty scratch space, which allocates on first use.
+    /// Creates an empty set of reusable decompression buffers, which allocates on first use.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Returns a decoder for `compressed` that reuses this scratch space, and the window buffer for the
-    /// decoder's output.
+    /// Returns a decoder for `compressed`, and a buffer of `WINDOW_BYTES` for the decoder's output. That
+    /// buffer, the zstd context and the Snappy block buffer are reused across batches.
     pub(super) fn decoder(
         &mut self,
         codec: Codec,
@@ -132,7 +133,8 @@ impl DecompressionScratch {
         Ok((decoder, &mut self.window))
     }
 
-    /// Frees the buffers that an unusually large batch has grown beyond `SCRATCH_BYTES_MAX`.
+    /// Frees the reusable Snappy buffer and zstd context if an unusually large batch has grown them beyond
+    /// `SCRATCH_BYTES_MAX`.
     pub(super) fn trim(&mut self) {
         if self.block.capacity() > SCRATCH_BYTES_MAX {
             self.block = Vec::new();

@@ -25,7 +25,9 @@ pub enum TransactionMarker {
 }
 
 impl TransactionMarker {
-    /// Builds the control batch that ends a producer's transaction with this marker.
+    /// Builds the control batch that commits or aborts a producer's transaction, according to `self`. The batch
+    /// stores the coordinator epoch of `transaction_number` in its record's value, and the serial number in its
+    /// base sequence.
     pub fn batch(
         self,
         (id, epoch): (ProducerId, ProducerEpoch),
@@ -44,16 +46,19 @@ impl TransactionMarker {
     }
 }
 
-/// Orders the coordinators' messages about the transactions of one producer id.
+/// The coordinator epoch and serial number of a transaction, which order the transactions of one producer id. A
+/// partition compares them with its last commit or abort marker to detect a stale or duplicate message from a
+/// coordinator.
 ///
 /// Older clients reuse their producer epoch across transactions, so the epoch cannot distinguish a delayed
 /// marker from a current one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransactionNumber {
-    /// The leader epoch of the transaction coordinator's partition.
+    /// The epoch of the transaction coordinator, which is the leader epoch of its partition of the transaction
+    /// state topic.
     pub coordinator_epoch: LeaderEpoch,
-    /// The serial number of the transaction. A marker stores it in the batch's base sequence field, which
-    /// clients ignore in control batches.
+    /// The serial number of the transaction among those of its producer id, or [`Self::UNNUMBERED`]. A commit
+    /// or abort marker stores it in the batch's base sequence field, which clients ignore in control batches.
     pub number: Sequence,
 }
 
@@ -61,9 +66,9 @@ impl TransactionNumber {
     /// The transaction number of a marker that ends whichever transaction is open, such as an operator's abort.
     pub const UNNUMBERED: Sequence = Sequence(-1);
 
-    /// Returns whether `self` belongs to a later coordinator epoch than `earlier`, or to a later transaction in
-    /// the same epoch. Numbers wrap like sequence numbers. Within one epoch, the result is true if either
-    /// number is [`Self::UNNUMBERED`].
+    /// Returns whether the transaction `self` has a later coordinator epoch than `earlier`, or the same epoch
+    /// and a later serial number. Serial numbers wrap like producer sequence numbers. Within one epoch, the
+    /// result is true if either number is [`Self::UNNUMBERED`].
     pub fn is_after(self, earlier: Self) -> bool {
         if self.coordinator_epoch != earlier.coordinator_epoch {
             return self.coordinator_epoch > earlier.coordinator_epoch;

@@ -8,26 +8,28 @@ use highwater_protocol::ErrorCode;
 pub struct RecordError {
     /// The record's index within the batch.
     pub index: i32,
-    /// The error message for the client.
+    /// The message that explains to the producer why the record is invalid.
     pub message: String,
 }
 
 /// The reason why the broker rejects a produced batch, or cannot read a stored batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BatchError {
-    /// The partition's data does not contain a complete batch.
+    /// The bytes for one partition, from a Produce request or from the log, end before their first batch is
+    /// complete.
     Missing,
-    /// The partition's data contains more than one batch.
+    /// A Produce request has further bytes after a partition's first batch, although only one batch per
+    /// partition is allowed.
     Several,
     /// The batch's length field has this value, which is too small for a batch header.
     Length(i32),
     /// The batch has this magic byte, which no version of Kafka uses.
     Magic(i8),
-    /// The data is a message set in the old format v0 or v1.
+    /// The data is a message set in an old record format. The value is its magic byte, 0 or 1.
     OldFormat(i8),
     /// The CRC in the batch header does not match the batch's bytes.
     Crc {
-        /// The CRC in the batch header.
+        /// The CRC in the batch header, which differs from the CRC computed from the batch's bytes.
         stated: u32,
     },
     /// The batch has this compression codec id, which Kafka does not define.
@@ -36,18 +38,19 @@ pub enum BatchError {
     ZstdTooOld,
     /// The batch has this non-zero base offset, although only the broker assigns offsets.
     BaseOffset(i64),
-    /// The batch is larger than `max.message.bytes`.
+    /// The batch is larger than `max.message.bytes`, either as produced or after recompression.
     TooLarge {
-        /// The size of the rejected batch.
+        /// The size of the rejected batch. If recompression exceeded the limit, the size is unknown and this is
+        /// the limit plus one.
         size_bytes: usize,
-        /// The value of `max.message.bytes`.
+        /// The topic's limit on the size of a batch (`max.message.bytes`).
         size_bytes_max: usize,
     },
     /// The batch is larger than `segment.bytes`.
     LargerThanSegment {
         /// The size of the rejected batch.
         size_bytes: usize,
-        /// The value of `segment.bytes`.
+        /// The topic's segment size (`segment.bytes`), which the batch exceeds.
         size_bytes_max: usize,
     },
     /// The batch's record count is not positive, or does not match its last offset delta.
@@ -72,8 +75,8 @@ pub enum BatchError {
         /// The sequence number of the batch's first record.
         base_sequence: i32,
     },
-    /// The producer set the timestamp type `LogAppendTime`, which only the broker may set. Reported only for
-    /// topics that use `LogAppendTime`.
+    /// The producer set the batch's timestamp type to `LogAppendTime`, which only the broker may set. Reported
+    /// only for topics that use `LogAppendTime`; on other topics, validation resets the type to `CreateTime`.
     TimestampType,
     /// The batch's records are malformed.
     Records {
@@ -127,7 +130,7 @@ impl BatchError {
     }
 
     /// Returns the errors of individual records, for the `record_errors` field of the Produce response
-    /// (KIP-467).
+    /// (KIP-467). Empty if the error concerns the batch as a whole.
     pub fn record_errors(&self) -> &[RecordError] {
         match self {
             Self::InvalidRecords(errors) | Self::InvalidTimestamps(errors) => errors,

@@ -10,8 +10,8 @@ const LENGTH_END: usize = 12;
 /// The position of the magic byte, which is the same in every record format.
 const MAGIC_POSITION: usize = 16;
 
-/// The exclusive upper limit for a source batch's base offset. It leaves headroom so that later offsets cannot
-/// overflow.
+/// The exclusive upper limit for the base offset of a batch that a mirror copies from another cluster. It
+/// leaves headroom so that later offsets cannot overflow.
 const OFFSET_MAX: i64 = i64::MAX / 2;
 
 /// The reason why a mirror cannot copy a batch from its source cluster.
@@ -20,7 +20,8 @@ pub enum ForeignBatchError {
     /// The batch has this record format (magic byte), which predates Kafka 0.11.
     #[error("it has record format {0}, from before Kafka 0.11")]
     OldFormat(u8),
-    /// The batch exceeds the size limit. The value is the batch's size in bytes.
+    /// A batch from a mirror's source cluster is too large to replicate. The value is the batch's size in
+    /// bytes.
     #[error("it has {0} bytes, which is too large to replicate")]
     TooLarge(usize),
     /// The batch's CRC does not match, or its header is invalid.
@@ -32,18 +33,21 @@ pub enum ForeignBatchError {
 /// source.
 #[derive(Debug)]
 pub struct ForeignBatches {
-    /// The batches, stamped with the local leader epoch. They share the response's memory.
+    /// The batches from the mirror's source cluster, with their leader epoch replaced by that of the local
+    /// partition. They share the Fetch response's memory.
     pub batches: Vec<StampedBatch>,
-    /// The leader epoch that the last of `batches` had at the source, or `LeaderEpoch::NONE` if there are no
-    /// batches.
+    /// The leader epoch that the last parsed batch had in the mirror's source cluster, before the local epoch
+    /// replaced it. `LeaderEpoch::NONE` if no batch was parsed.
     pub last_epoch: LeaderEpoch,
-    /// The error in the first batch after `batches`, if any. A batch that is merely truncated is not an error:
-    /// the next fetch returns it.
+    /// The reason why parsing stopped at a batch that the mirror cannot copy, or `None` if there is no such
+    /// batch. A truncated last batch is not an error, because the next fetch returns it.
     pub error: Option<ForeignBatchError>,
 }
 
-/// Parses the batches in `bytes`, and checks their headers and CRCs as a follower does. Replaces each batch's
-/// leader epoch, which the CRC does not cover, with `leader_epoch`.
+/// Parses the batches that a mirror fetched from another cluster, and checks their headers and CRCs. Replaces
+/// each batch's leader epoch, which the CRC does not cover, with the local partition's `leader_epoch`. Stops at
+/// the first batch that is truncated, invalid or larger than `batch_bytes_max`, and returns the batches before
+/// it.
 pub fn parse_foreign_batches(
     bytes: &Bytes,
     leader_epoch: LeaderEpoch,
@@ -64,7 +68,9 @@ pub fn parse_foreign_batches(
     }
 }
 
-/// Checks the first batch in `bytes` and returns its header, or `None` if the batch is incomplete.
+/// Checks the record format, size, offsets and CRC of the first batch in `bytes`, and returns its header.
+/// Returns `None` if the batch is incomplete. An old format or a size above `batch_bytes_max` is an error even
+/// for an incomplete batch.
 fn parse_complete_batch(
     bytes: &[u8],
     batch_bytes_max: usize,

@@ -126,9 +126,11 @@ pub struct BatchHeader {
     pub attributes: BatchAttributes,
     /// The last offset minus the base offset. Compaction preserves this value when it removes records.
     pub last_offset_delta: i32,
-    /// The timestamp to which the records' timestamp deltas are added.
+    /// The timestamp to which the records' timestamp deltas are added. If the attributes have the
+    /// delete-horizon bit, it is also the time from which compaction may remove tombstones (KIP-534).
     pub base_timestamp: Timestamp,
-    /// The largest record timestamp in the batch.
+    /// The largest record timestamp in the batch. With `LogAppendTime`, it is the append time, which applies to
+    /// all records.
     pub max_timestamp: Timestamp,
     /// The id of the idempotent producer that wrote the batch, or [`ProducerId::NONE`].
     pub producer_id: ProducerId,
@@ -214,8 +216,8 @@ impl BatchHeader {
         Offset(self.base_offset.0.saturating_add(self.last_offset_delta as i64 + 1))
     }
 
-    /// Returns the sequence number of the last record, or the negative base sequence if the batch has no
-    /// sequence numbers.
+    /// Returns the sequence number of the batch's last record (before compaction). If the batch has no sequence
+    /// numbers, returns the base sequence unchanged, which is then negative.
     pub const fn last_sequence(&self) -> Sequence {
         if self.base_sequence.0 < 0 {
             self.base_sequence
@@ -242,7 +244,7 @@ pub fn is_crc_valid(batch: &[u8]) -> bool {
         && u32::from_be_bytes(read_array(batch, 17)) == crc32c(&batch[CRC_COVERAGE_START..])
 }
 
-/// Returns the `N` bytes at `position`. Callers must check the bounds first.
+/// Returns the `N` bytes at `position`. Panics if they extend beyond `bytes`.
 fn read_array<const N: usize>(bytes: &[u8], position: usize) -> [u8; N] {
     bytes[position..position + N].try_into().expect("the slice has N bytes by construction")
 }

@@ -56,8 +56,8 @@ number! {
 }
 number! {
     /// An opaque id that matches a state machine's reply to its pending request. The code that submits the
-    /// request allocates the token and maps it back to the requester. A token is meaningful only within one
-    /// state machine and its host.
+    /// request allocates the token and maps it back to the requester. A token is meaningful only between one
+    /// state machine and the code that runs it.
     Token(u64)
 }
 
@@ -124,8 +124,9 @@ impl std::fmt::Display for TopicId {
     }
 }
 
-/// The random id that a data directory receives when it is created. It distinguishes a replacement disk from
-/// the lost disk that had the same node id (KIP-853, CQ-09).
+/// The random id that a data directory receives when it is created (KIP-853). It distinguishes a replacement
+/// disk from the lost disk that had the same node id, so that a quorum voter which returns with an empty disk
+/// cannot vote as its former self (CQ-09).
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct DirectoryId(pub [u8; 16]);
 

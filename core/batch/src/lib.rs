@@ -1,9 +1,10 @@
 //! Validates, builds and reads record batches in Kafka's record format 2.
 //!
 //! [`validate`] checks a producer's batch once, before any lock is taken, and only the [`ValidBatch`] that it
-//! returns can be appended. The log stores the bytes as the producer sent them, unless `compression.type`
-//! requires another codec: [`stamp`] only replaces the base offset and the leader epoch. [`records`] reads a
-//! stored batch, and a [`BatchBuilder`] builds the broker's own batches.
+//! returns can be appended. The log stores the record bytes as the producer sent them, unless
+//! `compression.type` requires another codec. [`stamp`] changes only the header: the base offset, the leader
+//! epoch and, if necessary, the timestamp fields and the CRC. [`records`] reads a stored batch, and a
+//! [`BatchBuilder`] builds the broker's own batches.
 //!
 //! Checks that depend on the log, such as those of offsets and producer sequences, belong to the replica state
 //! machine. Like Kafka 4, this crate rejects the older formats 0 and 1 (KIP-724).

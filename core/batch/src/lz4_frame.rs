@@ -21,7 +21,9 @@ mod flag {
 /// The mask for the length in a block's header. The remaining, highest bit marks an uncompressed block.
 const BLOCK_LENGTH_MASK: u32 = 0x7fff_ffff;
 
-/// Returns whether `bytes` start with a complete LZ4 frame of independent blocks.
+/// Returns whether `bytes` start with a complete LZ4 frame that Kafka's Java client can read: one with the
+/// standard magic number and version, independent blocks, an end mark and no dictionary. Does not verify
+/// checksums.
 pub(super) fn is_readable(bytes: &[u8]) -> bool {
     skip_frame(bytes).is_some()
 }

@@ -6,7 +6,8 @@ use crate::ids::Offset;
 use bytes::Bytes;
 use std::fmt;
 
-/// The error for data from a leader that is not a sequence of intact batches.
+/// The error for bytes that a follower fetched from its leader and that are not a sequence of intact record
+/// batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicatedBatchError {
     /// The base offset in the invalid batch's header, or `None` if the header cannot be parsed.
@@ -30,8 +31,8 @@ impl std::error::Error for ReplicatedBatchError {}
 /// share the memory of `bytes`. A truncated last batch is left for the next fetch, but a truncated first batch
 /// is an error, because the follower would never make progress.
 ///
-/// Checks only headers and CRCs, because the leader has validated the records. The replica checks whether the
-/// batches continue its log.
+/// Checks only headers and CRCs, because the leader has validated the records. Any invalid batch fails the
+/// entire call. The follower's replica checks later whether the batches continue its log.
 pub fn parse_replicated_batches(bytes: &Bytes) -> Result<Vec<StampedBatch>, ReplicatedBatchError> {
     let mut batches = Vec::new();
     let mut rest = bytes.clone();

@@ -14,11 +14,12 @@ pub(super) enum RecordScanError {
     Malformed(&'static str),
     /// The codec could not decompress the records.
     Decompression,
-    /// The decompressed records exceed the size limit.
+    /// The decompressed records exceed the limit on the decompressed size of one batch.
     DecompressionLimit,
 }
 
-/// A sequential source of uncompressed record bytes for a scan.
+/// A sequential reader of a batch's record bytes after decompression. It lets the same parsing code read
+/// compressed and uncompressed batches.
 pub(super) trait ByteSource {
     /// Reads the next byte.
     fn byte(&mut self) -> Result<u8, RecordScanError>;
@@ -101,13 +102,15 @@ impl ByteSource for SliceSource<'_> {
     }
 }
 
-/// A [`ByteSource`] that decompresses its input incrementally into a small buffer, the window.
+/// A [`ByteSource`] that decompresses a batch's records incrementally into a small buffer, the window, so that
+/// the entire decompressed batch is never in memory.
 pub(super) struct DecompressingSource<'a, W> {
     decoder: CodecDecoder<'a>,
     window: W,
     position: usize,
     end: usize,
-    /// The number of decompressed bytes that precede the current window.
+    /// The number of decompressed bytes that precede the current contents of `window`, the decompression
+    /// buffer.
     window_start: u64,
     /// The number of bytes that the decoder may still produce before it exceeds the decompression limit.
     budget_bytes: u64,
@@ -118,7 +121,9 @@ impl<'a, W: AsMut<[u8]> + AsRef<[u8]>> DecompressingSource<'a, W> {
         Self { decoder, window, position: 0, end: 0, window_start: 0, budget_bytes: decompressed_bytes_max }
     }
 
-    /// Refills the window after it has been consumed. Returns false at the end of the stream.
+    /// Decompresses the next bytes into `window`, whose previous contents must have been consumed. Returns
+    /// false at the end of the stream. Fails if the data is corrupt or exceeds the limit on the decompressed
+    /// size.
     #[cold]
     fn fill(&mut self) -> Result<bool, RecordScanError> {
         debug_assert_eq!(self.position, self.end, "the window is refilled only after it has been consumed");
@@ -191,8 +196,8 @@ impl<W: AsMut<[u8]> + AsRef<[u8]>> ByteSource for DecompressingSource<'_, W> {
     }
 }
 
-/// The properties of a record that validation needs. A scan obtains them without reading the key, value or
-/// headers.
+/// The properties of a record that validation needs. `scan_record` obtains them while it skips over the key,
+/// value and headers.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RecordSummary {
     pub(super) timestamp_delta: i64,

@@ -7,8 +7,9 @@ use crate::ids::{LeaderEpoch, Offset};
 use crate::time::Timestamp;
 use bytes::Bytes;
 
-/// A batch that is ready to append to the log, in two parts: an owned head with the rewritten header bytes, and
-/// the rest, which shares the request's memory.
+/// A record batch that has its final base offset and leader epoch, and is ready to append to the log. It
+/// consists of an owned head with the rewritten header bytes, and the rest, which shares the memory of the
+/// request or response that carried the batch.
 ///
 /// One `writev` writes both parts, so the record bytes are never copied.
 #[derive(Clone, Debug)]
@@ -59,11 +60,12 @@ impl StampedBatch {
     }
 }
 
-/// Assigns a batch its base offset and leader epoch, and its timestamp if `log_append_time` is set.
+/// Prepares a batch for the log by assigning its base offset and leader epoch. If `log_append_time` is set,
+/// also sets the timestamp type to `LogAppendTime` and the maximum timestamp to that time.
 ///
-/// The CRC does not cover the offset and the epoch, so normally only the 16-byte prefix changes. It does cover
-/// the attributes and the maximum timestamp, so `log_append_time` requires a new header and CRC. The record
-/// bytes stay shared in both cases.
+/// The CRC does not cover the offset and the epoch, so normally only the 16-byte prefix changes. The entire
+/// header is replaced if `log_append_time` is set or validation corrected the timestamp fields, because the CRC
+/// covers those fields. The record bytes are never copied.
 pub fn stamp(
     batch: &ValidBatch,
     base_offset: Offset,

@@ -56,8 +56,9 @@ impl Sub<Duration> for Instant {
 pub struct ArmedDeadline(Option<Instant>);
 
 impl ArmedDeadline {
-    /// Records the machine's `next` deadline. Returns the deadline if the host must start a timer for it, or
-    /// `None` if there is no deadline or an armed timer fires no later.
+    /// Tracks `next`, a state machine's next deadline, if it is earlier than the deadline of the running timer
+    /// or no timer runs. Returns the deadline for which the caller must then start a timer. Returns `None` if
+    /// `next` is `None` or the running timer fires no later.
     #[must_use]
     pub fn arm(&mut self, next: Option<Instant>) -> Option<Instant> {
         let next = next.filter(|next| self.0.is_none_or(|armed| *next < armed))?;
@@ -65,7 +66,8 @@ impl ArmedDeadline {
         Some(next)
     }
 
-    /// Records that the host's timer for `deadline` has fired. A later tracked deadline stays armed.
+    /// Records that the timer for `deadline` has fired, so that [`Self::arm`] requests a new timer. Does
+    /// nothing if the tracked deadline is later, because its timer is still running.
     pub fn on_fired(&mut self, deadline: Instant) {
         self.0.take_if(|armed| *armed <= deadline);
     }

@@ -24,7 +24,8 @@ pub enum Recompression {
     /// Stores batches with the producer's codec (`compression.type=producer`).
     #[default]
     Keep,
-    /// Recompresses batches that use a different codec with this codec and level.
+    /// Recompresses every produced batch whose codec differs from the given codec, using the given codec and
+    /// level.
     To(Compression),
 }
 
@@ -54,12 +55,13 @@ pub struct ValidationRules {
     pub recompression: Recompression,
     /// Whether the request's version supports zstd: Produce version 7 and later (KIP-110).
     pub allow_zstd: bool,
-    /// Whether transactional batches are accepted.
+    /// Whether transactional batches are accepted. If false, they fail with [`BatchError::Transactional`].
     pub allow_transactional: bool,
 }
 
 impl Default for ValidationRules {
-    /// Returns Kafka's default topic settings.
+    /// Returns the rules for a topic with Kafka's default settings. They reject transactional batches, and
+    /// `now` is 0, so callers must set the current time.
     fn default() -> Self {
         Self {
             now: Timestamp(0),
@@ -100,7 +102,8 @@ impl ValidBatch {
     }
 
     /// Returns the bytes of the entire batch. A produced batch shares them with its request, unless it was
-    /// recompressed.
+    /// recompressed. They lack any corrections that validation made to the timestamp fields;
+    /// [`ValidBatch::header`] has those.
     pub const fn bytes(&self) -> &Bytes {
         &self.bytes
     }
@@ -111,14 +114,14 @@ impl ValidBatch {
     }
 
     /// Whether the CRC-covered header fields in [`ValidBatch::bytes`] can be stored as they are. False if
-    /// validation corrected the timestamp type or the maximum timestamp.
+    /// validation corrected the timestamp type or the maximum timestamp only in [`ValidBatch::header`].
     pub(super) const fn is_header_unchanged(&self) -> bool {
         self.is_header_unchanged
     }
 }
 
-/// Validates the records that a Produce request contains for one partition. Has no side effects, and copies the
-/// bytes only to recompress them.
+/// Validates the records that a Produce request contains for one partition, which must be exactly one batch
+/// that satisfies `rules`. Has no side effects, and copies the bytes only to recompress them.
 pub fn validate(bytes: Bytes, rules: &ValidationRules) -> Result<ValidBatch, BatchError> {
     validate_with(&mut DecompressionScratch::new(), bytes, rules)
 }
@@ -310,8 +313,9 @@ impl RecordValidator<'_> {
     }
 }
 
-/// Collects the errors of individual records, at most one per record. If any record has an invalid timestamp,
-/// the batch fails with `INVALID_TIMESTAMP`, as in Kafka's `processRecordErrors`.
+/// Collects the errors of individual records, at most one per record and `RECORD_ERRORS_MAX` in total. If any
+/// record has an invalid timestamp, the batch fails with `INVALID_TIMESTAMP`, as in Kafka's
+/// `processRecordErrors`.
 #[derive(Default)]
 struct RecordErrors {
     errors: Vec<RecordError>,
@@ -337,8 +341,9 @@ impl RecordErrors {
     }
 }
 
-/// Accepts a batch without recompressing it. Corrects the timestamp type and the maximum timestamp in the
-/// header if they are wrong.
+/// Wraps a validated batch without recompressing it. In the parsed header, sets the timestamp type to
+/// `CreateTime` and the maximum timestamp to `max_timestamp`, the largest among the records, and updates the
+/// CRC if either changed.
 ///
 /// For a `LogAppendTime` topic, [`super::stamp`] later overwrites both fields.
 fn normalize_header(header: BatchHeader, bytes: Bytes, max_timestamp: Timestamp) -> ValidBatch {
@@ -351,7 +356,9 @@ fn normalize_header(header: BatchHeader, bytes: Bytes, max_timestamp: Timestamp)
     ValidBatch { header: normalized, bytes, is_header_unchanged }
 }
 
-/// Recompresses the batch's records from `codec` to the topic's codec `target`.
+/// Recompresses a validated batch's records from `codec` to the topic's codec `target`, and builds a new header
+/// with `max_timestamp`, the largest record timestamp. Fails with `TooLarge` if the result exceeds
+/// `max.message.bytes`.
 fn recompress(
     header: BatchHeader,
     codec: Codec,

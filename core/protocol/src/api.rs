@@ -19,12 +19,14 @@ use crate::{ApiKey, ErrorCode};
 pub struct Api {
     /// The API key.
     pub key: ApiKey,
-    /// The versions that the message declarations cover. The broker serves all of them if it advertises the
-    /// API.
+    /// The versions of the API that this crate can encode and decode. The broker serves all of them if it
+    /// advertises the API.
     pub versions: VersionRange,
     /// The flexible versions, which use compact lengths and tagged fields.
     pub flexible: VersionRange,
-    /// The versions that ApiVersions responses advertise, or `None` if the broker does not serve the API.
+    /// The versions of the API that ApiVersions responses advertise, or `None` if the broker does not serve the
+    /// API. For Produce, the range includes old versions that the broker rejects, because librdkafka needs them
+    /// to enable compression.
     pub advertised: Option<VersionRange>,
     /// The schema of the request.
     pub request: Type,
@@ -57,7 +59,8 @@ impl Api {
         api
     }
 
-    /// Looks up the API with this key. Returns `None` if the API is not declared.
+    /// Looks up the API with this key in [`API_TABLE`]. Returns `None` if this crate declares no messages for
+    /// the API.
     pub fn for_key(key: ApiKey) -> Option<&'static Self> {
         API_TABLE.iter().find(|api| api.key == key)
     }
@@ -157,15 +160,16 @@ macro_rules! apis {
         pub const API_TABLE: &[Api] =
             &[$(Api::served::<$request>(),)* $(Api::declared::<$other_request>(),)*];
 
-        /// The decoded body of a request to any served API. Produce and Fetch use views of the frame, so that
-        /// records are not copied.
+        /// The decoded body of a request to any API that the broker serves. Produce and Fetch bodies refer to
+        /// the request frame's bytes instead of copying them.
         #[derive(Clone, Debug, PartialEq)]
         pub enum RequestBody {
             $($name($body),)*
         }
 
         impl RequestBody {
-            /// Decodes the body of a request to the API `key`. Trailing bytes stay in the reader.
+            /// Decodes the body of a request to the API `key`. Trailing bytes stay in the reader. Fails with
+            /// `Unsupported` if the broker does not serve the API.
             pub fn decode(r: &mut Reader<'_>, key: ApiKey, version: i16) -> Result<Self, RequestError> {
                 match key {
                     $(ApiKey::$name => Ok(Self::$name($body::decode(r, version)?)),)*
@@ -201,7 +205,8 @@ macro_rules! apis {
                 }
             }
 
-            /// Encodes the complete response frame, including its length prefix.
+            /// Encodes the complete response frame, including its length prefix. Panics if `header` belongs to
+            /// another API than this response.
             pub fn frame(&self, header: ResponseHeader) -> Result<Bytes, EncodeError> {
                 assert_eq!(self.key(), header.key, "the response and its header must have the same API key");
                 match self {
@@ -209,8 +214,8 @@ macro_rules! apis {
                 }
             }
 
-            /// Sets the response's `throttle_time_ms`, which tells the client how long it is throttled
-            /// (KIP-219).
+            /// Sets the response's `throttle_time_ms`, the time for which the client is throttled (KIP-219).
+            /// Does nothing if the response has no such field.
             pub fn throttle(&mut self, throttle_time_ms: i32) {
                 match self {
                     $(Self::$name(body) => Message::set_throttle_time_ms(body, throttle_time_ms),)*
@@ -235,8 +240,8 @@ pub struct IncomingRequest {
     pub header: RequestHeader,
     /// The request body.
     pub body: RequestBody,
-    /// The number of unread bytes after the body. Like Kafka, the broker tolerates them; they merit only a
-    /// debug log message.
+    /// The number of bytes in the request frame after the decoded body. Like Kafka, the broker tolerates them;
+    /// they merit only a debug log message.
     pub trailing_bytes: usize,
 }
 
@@ -255,7 +260,8 @@ impl IncomingRequest {
 pub struct BrokerFeatures {
     /// The features and level ranges that this broker supports.
     pub supported: Vec<SupportedFeatureKey>,
-    /// The metadata offset at which `finalized` was read, or −1 if there is none.
+    /// The epoch of the cluster's finalized feature levels, which is the offset of the metadata log at which
+    /// they were read. −1 if it is unknown.
     pub finalized_epoch: i64,
     /// The feature levels that are finalized for the cluster.
     pub finalized: Vec<FinalizedFeatureKey>,
@@ -267,7 +273,8 @@ impl Default for BrokerFeatures {
     }
 }
 
-/// Builds the response to an ApiVersions request of `version`.
+/// Builds the response to an ApiVersions request of `version`, with the advertised API versions and `features`.
+/// Before version 4, omits supported features whose minimum level is 0, because such clients fail on them.
 pub fn api_versions_response(version: i16, features: &BrokerFeatures) -> ApiVersionsResponse {
     // Clients before version 4 fail on a feature whose minimum level is 0 (KAFKA-17492).
     let is_compatible = |feature: &&SupportedFeatureKey| version >= 4 || feature.min_version > 0;

@@ -58,7 +58,7 @@ error_codes! {
     ReplicaNotAvailable = 9 "REPLICA_NOT_AVAILABLE",
     /// A batch is larger than `max.message.bytes` allows.
     MessageTooLarge = 10 "MESSAGE_TOO_LARGE",
-    /// The controller has moved.
+    /// The request's controller epoch is outdated, because another node has become the controller.
     StaleControllerEpoch = 11 "STALE_CONTROLLER_EPOCH",
     /// The metadata of a committed offset is longer than `offset.metadata.max.bytes`.
     OffsetMetadataTooLarge = 12 "OFFSET_METADATA_TOO_LARGE",
@@ -219,13 +219,13 @@ error_codes! {
     ThrottlingQuotaExceeded = 89 "THROTTLING_QUOTA_EXCEEDED",
     /// A newer producer has taken over the transactional id.
     ProducerFenced = 90 "PRODUCER_FENCED",
-    /// There is no such resource.
+    /// The resource that the request refers to, such as a SCRAM credential, does not exist.
     ResourceNotFound = 91 "RESOURCE_NOT_FOUND",
     /// The request names the same resource twice.
     DuplicateResource = 92 "DUPLICATE_RESOURCE",
-    /// The credential does not meet the requirements.
+    /// The SCRAM credential does not meet the requirements.
     UnacceptableCredential = 93 "UNACCEPTABLE_CREDENTIAL",
-    /// The sender or the receiver is not in the voter set.
+    /// The sender or the receiver of a request is not a voter of the metadata quorum.
     InconsistentVoterSet = 94 "INCONSISTENT_VOTER_SET",
     /// The requested feature level is invalid.
     InvalidUpdateVersion = 95 "INVALID_UPDATE_VERSION",
@@ -233,13 +233,13 @@ error_codes! {
     FeatureUpdateFailed = 96 "FEATURE_UPDATE_FAILED",
     /// The principal of a forwarded request cannot be deserialized.
     PrincipalDeserializationFailure = 97 "PRINCIPAL_DESERIALIZATION_FAILURE",
-    /// There is no such snapshot.
+    /// The requested snapshot of the metadata log does not exist.
     SnapshotNotFound = 98 "SNAPSHOT_NOT_FOUND",
-    /// The position is outside the snapshot.
+    /// The requested byte position is outside the metadata snapshot.
     PositionOutOfRange = 99 "POSITION_OUT_OF_RANGE",
     /// The topic id is unknown to this broker (KIP-516).
     UnknownTopicId = 100 "UNKNOWN_TOPIC_ID",
-    /// The broker id is in use.
+    /// Another broker is registered with the same broker id.
     DuplicateBrokerRegistration = 101 "DUPLICATE_BROKER_REGISTRATION",
     /// The broker id is not registered.
     BrokerIdNotRegistered = 102 "BROKER_ID_NOT_REGISTERED",
@@ -275,11 +275,11 @@ error_codes! {
     UnknownSubscriptionId = 117 "UNKNOWN_SUBSCRIPTION_ID",
     /// The pushed telemetry data is too large (KIP-714).
     TelemetryTooLarge = 118 "TELEMETRY_TOO_LARGE",
-    /// The controller rejected the registration as invalid.
+    /// The controller rejected the broker's registration as invalid.
     InvalidRegistration = 119 "INVALID_REGISTRATION",
     /// The transaction has failed and can be aborted (KIP-890).
     TransactionAbortable = 120 "TRANSACTION_ABORTABLE",
-    /// The record's state does not allow the acknowledgement (KIP-932).
+    /// The record's delivery state in the share group does not allow the acknowledgement (KIP-932).
     InvalidRecordState = 121 "INVALID_RECORD_STATE",
     /// There is no such share session (KIP-932).
     ShareSessionNotFound = 122 "SHARE_SESSION_NOT_FOUND",
@@ -287,11 +287,12 @@ error_codes! {
     InvalidShareSessionEpoch = 123 "INVALID_SHARE_SESSION_EPOCH",
     /// The request's state epoch does not match the share group's state epoch (KIP-932).
     FencedStateEpoch = 124 "FENCED_STATE_EPOCH",
-    /// The voter key does not match the receiving replica's key (KIP-853).
+    /// The request's voter key (node id and directory id) does not match that of the receiving quorum replica
+    /// (KIP-853).
     InvalidVoterKey = 125 "INVALID_VOTER_KEY",
-    /// The node is a voter already (KIP-853).
+    /// The node is already a voter of the metadata quorum (KIP-853).
     DuplicateVoter = 126 "DUPLICATE_VOTER",
-    /// The node is not a voter (KIP-853).
+    /// The node is not a voter of the metadata quorum (KIP-853).
     VoterNotFound = 127 "VOTER_NOT_FOUND",
     /// The regular expression does not compile (KIP-848).
     InvalidRegularExpression = 128 "INVALID_REGULAR_EXPRESSION",
@@ -299,9 +300,9 @@ error_codes! {
     RebootstrapRequired = 129 "REBOOTSTRAP_REQUIRED",
     /// The streams topology is invalid (KIP-1071).
     StreamsInvalidTopology = 130 "STREAMS_INVALID_TOPOLOGY",
-    /// The topology epoch is invalid (KIP-1071).
+    /// The epoch of the member's streams topology is invalid (KIP-1071).
     StreamsInvalidTopologyEpoch = 131 "STREAMS_INVALID_TOPOLOGY_EPOCH",
-    /// The topology epoch is outdated (KIP-1071).
+    /// The epoch of the member's streams topology is outdated (KIP-1071).
     StreamsTopologyFenced = 132 "STREAMS_TOPOLOGY_FENCED",
     /// The broker has reached its limit of share sessions (KIP-932).
     ShareSessionLimitReached = 133 "SHARE_SESSION_LIMIT_REACHED",

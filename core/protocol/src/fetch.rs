@@ -129,14 +129,15 @@ pub struct FetchResponseWriter<P> {
     writer: Writer,
     format: Format,
     topics: TopicsWriter,
-    /// The parts that contain records, each with the position in `writer` at which it is inserted.
+    /// The record data of the response, which is not copied into `writer`. Each part is paired with the byte
+    /// position in `writer` at which it belongs on the wire.
     records: Vec<(usize, P)>,
     records_size: usize,
 }
 
 impl<P: ResponsePart> FetchResponseWriter<P> {
-    /// Starts a response that will contain `topics` topics. `error_code` and `session_id` refer to the fetch
-    /// session.
+    /// Starts a Fetch response that will contain exactly `topics` topics. `error_code` and `session_id` refer
+    /// to the fetch session, and are written only from version 7.
     pub fn new(
         header: ResponseHeader,
         throttle_time_ms: i32,
@@ -155,14 +156,16 @@ impl<P: ResponsePart> FetchResponseWriter<P> {
         Self { writer, format, topics, records: Vec::new(), records_size: 0 }
     }
 
-    /// Starts a topic that will contain `partitions` partitions. `topic` must be a name or an id, as in the
-    /// request.
+    /// Starts a topic of the Fetch response that will contain exactly `partitions` partitions. Panics if
+    /// `topic` is not in the form that the version requires (a name, or an id from version 13), if the previous
+    /// topic lacks partitions, or if all announced topics have been written.
     pub fn topic(&mut self, topic: TopicRef<'_>, partitions: usize) {
         self.topics.topic(&mut self.writer, topic, partitions);
     }
 
-    /// Writes one partition with `records` as its records; the records in `data` are ignored. A partition
-    /// without records gets an empty field instead of null, which some clients cannot read.
+    /// Writes one partition of the current topic with `records` as its records; the records in `data` are
+    /// ignored. A partition without records gets an empty field instead of null, which some clients cannot
+    /// read. Panics if the topic already has its announced number of partitions.
     pub fn partition(&mut self, data: &PartitionData, records: impl IntoIterator<Item = P>) {
         self.topics.partition();
         let first = self.records.len();
@@ -198,8 +201,9 @@ impl<P: ResponsePart> FetchResponseWriter<P> {
         w.put_length(length, Some(records_size));
     }
 
-    /// Returns the parts of the complete frame, including its length prefix. `node_endpoints` holds the
-    /// addresses of the leaders that the partitions refer to (KIP-951).
+    /// Returns the parts of the complete Fetch response frame in wire order, including its length prefix.
+    /// `node_endpoints` holds the addresses of the leaders that the partitions refer to (KIP-951). Panics if
+    /// fewer topics or partitions were written than announced.
     pub fn finish(mut self, node_endpoints: &Vec<NodeEndpoint>) -> Result<Vec<P>, EncodeError> {
         self.topics.end(&mut self.writer);
         if self.format.flexible {
@@ -223,8 +227,9 @@ impl<P: ResponsePart> FetchResponseWriter<P> {
     }
 }
 
-/// Writes the tagged fields of a partition in a Fetch response: the diverging epoch, the current leader, the
-/// snapshot id, and Highwater's `readable_from` offset.
+/// Writes those tagged fields of a partition in a Fetch response that differ from their defaults: the diverging
+/// epoch, the current leader, the snapshot id, and `readable_from`. The last is Highwater's extension that
+/// names the next readable offset after permanently lost records.
 fn write_partition_tags(w: &mut Writer, format: Format, data: &PartitionData) {
     let defaults = PartitionData::default();
     let diverging = data.diverging_epoch != defaults.diverging_epoch;

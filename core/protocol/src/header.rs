@@ -77,7 +77,8 @@ impl std::fmt::Display for RequestError {
 impl std::error::Error for RequestError {}
 
 impl RequestHeader {
-    /// Decodes a request header. Fails if the broker does not serve the API key or version.
+    /// Decodes a request header. Fails if the header is malformed, or if the broker does not serve the API key
+    /// or version.
     pub fn decode(r: &mut Reader<'_>) -> Result<Self, RequestError> {
         let (key, version, correlation_id) = (r.i16()?, r.i16()?, r.i32()?);
         let served = API_TABLE.iter().find(|api| api.key.code() == key && api.advertised.is_some());

@@ -17,8 +17,8 @@ use crate::topics::{TOPIC_ID_VERSION_MIN, TopicRef};
 #[derive(Clone, Debug)]
 pub struct IncomingProduce {
     format: Format,
-    /// The position in the body at which parsing resumes. It can be beyond the received bytes while records or
-    /// tagged fields are skipped.
+    /// The byte position in the Produce request's body at which parsing resumes. It can be beyond the received
+    /// bytes while records or tagged fields are skipped.
     position: usize,
     state: ParseState,
     topics_remaining: u32,
@@ -34,11 +34,13 @@ pub struct IncomingProduce {
 /// malformed input leads to `Done`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ParseState {
-    /// The fields before the first topic: the transactional id, acks, the timeout and the topic count.
+    /// The parser expects the fields before the first topic: the transactional id, acks, the timeout and the
+    /// topic count.
     Preamble,
     Topic,
     Partition,
-    /// The number of tagged fields at the end of a partition or, if `is_topic_level`, of a topic.
+    /// The parser expects the number of tagged fields at the end of a partition or, if `is_topic_level`, of a
+    /// topic.
     TagCount {
         is_topic_level: bool,
     },
@@ -54,8 +56,8 @@ enum ParseState {
 /// field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiscardRange {
-    /// The position at which the discarded bytes start, in the body without previously discarded ranges. Never
-    /// beyond the bytes received so far.
+    /// The position in the Produce request's body at which the bytes to discard start. Ranges that were
+    /// discarded earlier do not count. Never beyond the bytes received so far.
     pub position: usize,
     /// The number of bytes to discard, including bytes that have not arrived yet.
     pub bytes: usize,
@@ -81,9 +83,14 @@ impl IncomingProduce {
         }
     }
 
-    /// Continues parsing up to the next records field that exceeds `records_bytes_max` for its partition, and
-    /// returns the range to discard. The field's first `retained_bytes` bytes stay, and its length prefix in
-    /// `body` is rewritten to match. Returns `None` if the received bytes contain no further such field.
+    /// Continues parsing a partially received Produce request up to the next oversized records field, and
+    /// returns the range that the connection can discard instead of buffering it. A field is oversized if it
+    /// exceeds both `retained_bytes` and `records_bytes_max` for its topic and partition.
+    ///
+    /// The field's first `retained_bytes` bytes stay, so that the broker can still read the batch header and
+    /// reject the batch as too large. The field's length prefix in `body` is rewritten to match. Returns `None`
+    /// if the received bytes contain no further such field, if the bytes to retain have not all arrived, or if
+    /// the request is malformed.
     ///
     /// `body` holds the bytes received so far, without the ranges discarded earlier.
     pub fn next_discard_range(
@@ -201,8 +208,8 @@ fn topic_ref(bytes: &[u8], format: Format) -> Option<TopicRef<'_>> {
     std::str::from_utf8(bytes).ok().map(TopicRef::Name)
 }
 
-/// Overwrites the length prefix `field` with the smaller `length`, without changing the prefix's size. A
-/// compact length is padded with varint bytes of value zero.
+/// Overwrites the length prefix `field` with the smaller `length`, without changing the prefix's size, so that
+/// the following bytes stay in place. A compact length is padded to that size as a non-minimal varint.
 fn write_length(field: &mut [u8], format: Format, length: usize) {
     if !format.flexible {
         let length = u32::try_from(length).expect("the new length is smaller than the original");

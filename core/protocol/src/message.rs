@@ -63,7 +63,8 @@ pub trait Message: Field {
         Self::decode(&mut Reader::new(bytes), version)
     }
 
-    /// Encodes the message in `version` into a new buffer.
+    /// Encodes the message in `version` into a new buffer. Fails if a value is too long for its length prefix.
+    /// Panics if the message has no such version.
     fn to_bytes(&self, version: i16) -> Result<Bytes, EncodeError> {
         let mut w = Writer::new();
         self.encode(&mut w, version);
@@ -78,7 +79,8 @@ pub trait Message: Field {
         Ok((Self::decode(&mut r, version)?, version))
     }
 
-    /// Encodes the message, prefixed with its 16-bit version.
+    /// Encodes the message, prefixed with its 16-bit version, as in internal topics and the consumer protocol.
+    /// Panics if the message has no such version.
     fn to_versioned_bytes(&self, version: i16) -> Result<Bytes, EncodeError> {
         let mut w = Writer::new();
         w.put_i16(version);

@@ -68,7 +68,7 @@ pub struct ProduceResponseWriter {
 }
 
 impl ProduceResponseWriter {
-    /// Starts a response that will contain `topics` topics.
+    /// Starts a Produce response that will contain exactly `topics` topics.
     pub fn new(header: ResponseHeader, topics: usize) -> Self {
         let format = ProduceResponse::format(header.version);
         let mut writer = header.start_frame();
@@ -76,20 +76,23 @@ impl ProduceResponseWriter {
         Self { writer, format, topics }
     }
 
-    /// Starts a topic that will contain `partitions` partitions. `topic` must be a name or an id, as in the
-    /// request.
+    /// Starts a topic of the Produce response that will contain exactly `partitions` partitions. Panics if
+    /// `topic` is not in the form that the version requires (a name, or an id from version 13), if the previous
+    /// topic lacks partitions, or if all announced topics have been written.
     pub fn topic(&mut self, topic: TopicRef<'_>, partitions: usize) {
         self.topics.topic(&mut self.writer, topic, partitions);
     }
 
-    /// Writes the result for one partition of the current topic.
+    /// Writes the result for one partition of the current topic. Panics if the topic already has its announced
+    /// number of partitions.
     pub fn partition(&mut self, partition: &PartitionProduceResponse) {
         self.topics.partition();
         partition.write(&mut self.writer, self.format);
     }
 
-    /// Returns the complete frame, including its length prefix. `node_endpoints` holds the addresses of the
-    /// leaders that the partitions refer to (KIP-951).
+    /// Returns the complete Produce response frame, including its length prefix. `node_endpoints` holds the
+    /// addresses of the leaders that the partitions refer to (KIP-951). Panics if fewer topics or partitions
+    /// were written than announced.
     pub fn finish(
         mut self,
         throttle_time_ms: i32,

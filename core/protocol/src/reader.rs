@@ -25,7 +25,7 @@ pub enum DecodeError {
     /// The decoded message would use far more memory than its encoded size justifies; see
     /// [`Reader::memory_max`].
     TooLarge,
-    /// The message's declaration does not include the requested version.
+    /// The message type does not support the requested version.
     UnsupportedVersion,
 }
 
@@ -71,7 +71,8 @@ impl<'a> Reader<'a> {
         self.frame
     }
 
-    /// Returns the total memory, in bytes, that the arrays decoded from a frame of `len` bytes may use.
+    /// Returns the limit on the total memory, in bytes, of the arrays decoded from a frame of `len` bytes: 32
+    /// times `len` plus 4 KiB, or 4 times `len` plus 16 MiB if that is less.
     ///
     /// An element whose fields are empty can be 32 times as large in memory as on the wire, so checking counts
     /// against the remaining bytes is not enough. A message with real contents needs less than 4 times its
@@ -82,8 +83,10 @@ impl<'a> Reader<'a> {
         if small < large { small } else { large }
     }
 
-    /// Returns the number of unread bytes. The broker tolerates unread bytes after a request's body: librdkafka
-    /// 2.16.0 sends one extra byte after AlterUserScramCredentials, and Kafka accepts it.
+    /// Returns the number of unread bytes in the frame or, while a tagged field is being read, in that field.
+    ///
+    /// The broker tolerates unread bytes after a request's body: librdkafka 2.16.0 sends one extra byte after
+    /// AlterUserScramCredentials, and Kafka accepts it.
     pub fn remaining(&self) -> usize {
         self.end - self.position
     }
@@ -164,8 +167,8 @@ impl<'a> Reader<'a> {
         Err(DecodeError::VarintTooLong)
     }
 
-    /// Reads a length or an element count. Returns `None` for null, and fails if the value exceeds the number
-    /// of remaining bytes.
+    /// Reads a length or an element count in the encoding `kind`. Returns `None` for null. Fails if the value
+    /// is below −1 or exceeds the number of remaining bytes.
     pub fn length(&mut self, kind: Length) -> Result<Option<usize>, DecodeError> {
         let length = match kind {
             Length::Compact => i64::from(self.uvarint()?) - 1,

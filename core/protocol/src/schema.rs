@@ -68,16 +68,17 @@ pub enum Type {
 /// The wire format of a message or of a struct nested in a message.
 #[derive(Clone, Copy, Debug)]
 pub struct Schema {
-    /// The struct's name.
+    /// The name of the Rust struct that declares the message or the nested struct.
     pub name: &'static str,
-    /// The struct's fields, in wire order.
+    /// The fields of the message or nested struct, in declaration order. Untagged fields have this order on the
+    /// wire, and tagged fields follow them in the order of their tags.
     pub fields: &'static [FieldSchema],
 }
 
 /// The wire format of one field of a struct.
 #[derive(Clone, Copy, Debug)]
 pub struct FieldSchema {
-    /// The field's name.
+    /// The name of the message field, as declared in its Rust struct.
     pub name: &'static str,
     /// The field's type on the wire.
     pub ty: Type,

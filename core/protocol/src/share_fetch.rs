@@ -12,8 +12,9 @@ use crate::messages::{ShareFetchResponse, ShareFetchResponsePartitionData};
 use crate::reader::Length;
 use crate::writer::{EncodeError, Writer};
 
-/// Encodes a ShareFetch response as the parts of a complete frame, including its length prefix. `records`
-/// yields the records of each partition in response order; the records fields in `response` are ignored.
+/// Encodes a ShareFetch response as a complete frame, including its length prefix. Returns the frame as a list
+/// of parts in wire order, so that records are not copied. `records` yields the records of each partition in
+/// response order; the records fields in `response` are ignored.
 pub fn share_fetch_frame<P: ResponsePart>(
     header: ResponseHeader,
     response: &ShareFetchResponse,
@@ -71,8 +72,8 @@ fn write_error_message(w: &mut Writer, format: Format, message: Option<&String>)
     }
 }
 
-/// Splits `buffer` at the positions in `record_parts` and inserts each part there. Returns all parts in wire
-/// order.
+/// Merges the encoded fields of a response in `buffer` with its records: splits `buffer` at the positions in
+/// `record_parts`, and inserts each records part there. Returns all parts in wire order.
 fn interleave<P: ResponsePart>(buffer: &Bytes, record_parts: Vec<(usize, P)>) -> Vec<P> {
     let mut parts = Vec::with_capacity(2 * record_parts.len() + 1);
     let mut written = 0;

@@ -17,9 +17,9 @@ pub(crate) const TOPIC_ID_VERSION_MIN: i16 = 13;
 /// A topic's name or id, whichever the request's version uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TopicRef<'a> {
-    /// The topic's name, used before version 13.
+    /// The topic's name, which Produce and Fetch use before version 13.
     Name(&'a str),
-    /// The topic's id, used from version 13.
+    /// The topic's id, which Produce and Fetch use from version 13.
     Id(Uuid),
 }
 
@@ -56,7 +56,7 @@ pub struct RequestPartition<'a, T> {
     pub topic_index: usize,
     /// The name or id of the partition's topic.
     pub topic: TopicRef<'a>,
-    /// The request's data for the partition.
+    /// The partition's entry in a Produce or Fetch request, such as its records or its fetch offset.
     pub partition: T,
 }
 
@@ -65,12 +65,13 @@ pub struct RequestPartition<'a, T> {
 pub(crate) struct TopicArray {
     position: usize,
     format: Format,
-    /// The number of topics in the array.
+    /// The number of topics in the Produce or Fetch request's topic array, including topics without partitions.
     pub(crate) count: usize,
 }
 
 impl TopicArray {
-    /// Reads past the topic array and checks that it is well formed, so that later iterations over it cannot
+    /// Reads past the topic array of a Produce or Fetch request, whose partition entries have the type `T`, and
+    /// returns its location. Checks that the array is well formed, so that later iterations over it cannot
     /// fail.
     pub(crate) fn validate<T: Field>(r: &mut Reader<'_>, format: Format) -> Result<Self, DecodeError> {
         let position = r.position();
@@ -172,7 +173,8 @@ impl TopicsWriter {
         self.partitions_remaining = partitions;
     }
 
-    /// Counts one partition against the announced number. Must be called before each partition is written.
+    /// Counts one partition of the response's current topic. Must be called before each partition is written.
+    /// Panics if the topic already has the number of partitions that was passed to [`Self::topic`].
     pub(crate) fn partition(&mut self) {
         assert!(self.partitions_remaining > 0, "more partitions than announced");
         self.partitions_remaining -= 1;

@@ -119,15 +119,17 @@ impl Writer {
         self.buffer[position..position + 4].copy_from_slice(&value.to_be_bytes());
     }
 
-    /// Fills in the frame's four-byte length prefix. The length covers the rest of the buffer plus
-    /// `external_bytes`, the size of the records that are sent from outside the buffer.
+    /// Fills in the frame's length prefix, for which the buffer's first four bytes must be reserved. The length
+    /// covers the rest of the buffer plus `external_bytes`, the size of the records that are sent from outside
+    /// the buffer.
     pub(crate) fn patch_frame_length(&mut self, external_bytes: usize) {
         let length = self.buffer.len().checked_sub(4).and_then(|n| n.checked_add(external_bytes));
         let length = self.or_overflow(length.and_then(|n| i32::try_from(n).ok()));
         self.patch_i32(0, length);
     }
 
-    /// Unwraps a converted length. For `None`, records an overflow and returns zero.
+    /// Unwraps `value`, the result of converting a length to the integer type of its prefix. `None` means that
+    /// the length does not fit: the method then returns zero, and [`Writer::finish`] will fail.
     fn or_overflow<T: Default>(&mut self, value: Option<T>) -> T {
         self.overflowed |= value.is_none();
         value.unwrap_or_default()

@@ -30,7 +30,8 @@ impl VersionBounds {
 /// A struct that derives `Message`, with its parsed `#[kafka(..)]` attributes.
 pub(crate) struct MessageDeclaration {
     pub(crate) name: Ident,
-    /// The versions of a top-level message. `None` for a struct that is only nested in other messages.
+    /// The versions in which a top-level message can be encoded and decoded. `None` for a struct that is only
+    /// nested in other messages.
     pub(crate) versions: Option<VersionBounds>,
     pub(crate) flexible: VersionBounds,
     /// The API key and the response type, if the message is a request.

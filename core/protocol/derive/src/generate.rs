@@ -300,8 +300,8 @@ fn tagged(declaration: &MessageDeclaration) -> impl Iterator<Item = (&FieldDecla
     tagged.into_iter()
 }
 
-/// Returns the versions in which a field is encoded as a regular, untagged field: its versions before it became
-/// a tagged field.
+/// Returns the versions in which a field is encoded as a regular, untagged field: those before it became a
+/// tagged field, or all its versions if it has no tag.
 fn untagged_versions(field: &FieldDeclaration) -> VersionBounds {
     match field.tag {
         Some((_, tagged)) => {
@@ -311,8 +311,8 @@ fn untagged_versions(field: &FieldDeclaration) -> VersionBounds {
     }
 }
 
-/// Generates the expression that tests whether `format.version` is in the given range. Returns `None` if the
-/// range contains every version.
+/// Generates the expression with which a message's encoder and decoder test whether `format.version` is in the
+/// given range. Returns `None` if the range contains every version, so that no test is needed.
 fn condition(VersionBounds { min, max }: VersionBounds) -> Option<TokenStream> {
     match (min, max) {
         (0, i16::MAX) => None,

@@ -20,7 +20,8 @@ const ANY: i8 = 1;
 
 const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
 
-/// A resource name that is unlikely to have an ACL. Used to probe the source's permissions.
+/// A resource name that is unlikely to have an ACL. Requests for this name reveal the client's permissions and
+/// how the cluster treats resources without ACLs.
 const UNUSED_NAME: &str = "0-highwater-mirror-check";
 
 /// Which principals a cluster allows to use a resource that has no ACL.
@@ -35,13 +36,15 @@ pub enum DefaultAccess {
     /// The broker hides `allow.everyone.if.no.acl.found`, and the client's user may access a resource that has
     /// no ACL. Either access is open, or this user is a super user.
     OpenOrSuperUser,
-    /// The default access could not be determined, either from the broker's setting or by a probe.
+    /// It is unknown who may use a resource that has no ACL: the broker did not report
+    /// `allow.everyone.if.no.acl.found`, and the client could not test its own access to such a resource.
     Unknown,
 }
 
 /// The result of a DescribeAcls request to the source.
 enum DescribeAclsResult {
-    /// The ACLs that were read, and a finding for each ACL that cannot be copied.
+    /// The source returned its ACLs. Holds the ACLs that Highwater supports, and a note for the operator about
+    /// each other ACL, which the mirror cannot copy.
     Read(SortedSet<Acl>, Vec<MirrorFinding>),
     NoAuthorizer,
     Denied,
@@ -121,9 +124,9 @@ impl SourceClient {
         Ok(())
     }
 
-    /// Adds a finding that groups may be hidden if the mirror's user may not describe the source cluster. With
-    /// that permission, ListGroups returns all groups, and the mirror then detects the groups that it may not
-    /// read.
+    /// Adds a note for the operator to `catalog` if the mirror's user lacks the describe permission on the
+    /// source cluster. Without that permission, ListGroups silently omits the groups that the user may not
+    /// describe. With it, ListGroups returns all groups, and the mirror detects those that it may not read.
     pub(super) async fn note_hidden_groups(&self, catalog: &mut SourceCatalog) -> Result<(), SourceError> {
         if matches!(self.describe_acls_by_name(Some(UNUSED_NAME)).await?, DescribeAclsResult::Denied) {
             let message = "The source hides the groups that the mirror's user may not describe, because that user lacks the \
@@ -133,8 +136,9 @@ impl SourceClient {
         Ok(())
     }
 
-    /// Determines the effective value of `allow.everyone.if.no.acl.found` in this cluster, from the broker's
-    /// setting or else by probing a resource that has no ACL.
+    /// Determines who may use a resource without ACLs in the cluster to which this client connects. Reads the
+    /// broker setting `allow.everyone.if.no.acl.found`. If the broker does not report it, infers the result
+    /// from the client's own access to a resource that has no ACL.
     pub async fn default_access(&self) -> Result<DefaultAccess, SourceError> {
         let acls = match self.describe_acls().await? {
             DescribeAclsResult::NoAuthorizer => return Ok(DefaultAccess::NoAuthorizer),
@@ -172,7 +176,9 @@ impl SourceClient {
         Some(response.transaction_states.first()?.error_code != ErrorCode::TransactionalIdAuthorizationFailed)
     }
 
-    /// Creates ACLs at the source that deny all principals writes to `topics`. Super users can still write.
+    /// Creates ACLs at the source that deny all principals writes to `topics`, for `promote --fence`. Super
+    /// users can still write. Fails without creating any ACL if the source's ACLs are readable and one of the
+    /// topics has none, because its first ACL could lock out its consumers.
     pub async fn fence(&self, topics: &[String]) -> Result<(), SourceError> {
         let failure_message = |reason: &str| format!("Writes at the source cannot be denied: {reason}");
         // If the source has no authorizer or the user may not describe ACLs, skip this check: CreateAcls then

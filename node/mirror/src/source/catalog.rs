@@ -44,8 +44,9 @@ pub(super) fn missing_cluster_permission(permission: &str, subject: &str) -> Mir
 }
 
 impl SourceClient {
-    /// Reads the topics, settings, ACLs and quotas that `selection` includes. The topics in `copied_topics` are
-    /// read even if they are not selected.
+    /// Reads the source cluster's topics, topic and group settings, ACLs and quotas, as far as the mirror's
+    /// `selection` includes them. The topics in `copied_topics`, which the mirror already copies, are read even
+    /// if they are not selected.
     pub async fn catalog(
         &self,
         selection: &MirrorSelection,
@@ -54,8 +55,9 @@ impl SourceClient {
         self.refresh_catalog(selection, copied_topics, &SourceCatalog::default(), &SortedSet::new()).await
     }
 
-    /// Reads the source's catalog like [`Self::catalog`], but reuses the topic settings in `previous`, except
-    /// for the topics in `reread`. Topic settings make up most of the response bytes.
+    /// Reads the source's topics, settings, ACLs and quotas like [`Self::catalog`], but reuses the topic
+    /// settings in `previous`, because they make up most of the response bytes. Settings are requested only for
+    /// topics that are new, have a new topic id, or are listed in `reread`.
     pub async fn refresh_catalog(
         &self,
         selection: &MirrorSelection,
@@ -95,7 +97,9 @@ impl SourceClient {
         })
     }
 
-    /// Reads a catalog that contains only the selected topics and `copied_topics`, without their settings.
+    /// Lists the source's topics that `selection` includes or that are in `copied_topics`, except internal
+    /// topics. The returned catalog has no settings, ACLs or quotas. It reports missing permissions and the
+    /// topics that cannot be copied.
     pub async fn topics(
         &self,
         selection: &MirrorSelection,
@@ -139,8 +143,9 @@ impl SourceClient {
         Ok(catalog)
     }
 
-    /// Fills in the settings of the topics in `catalog`, from `previous` or from the source. A topic whose
-    /// settings cannot be read is removed from the catalog and reported in a finding.
+    /// Fills in the settings of the topics in `catalog`. Takes them from `previous` if it has the same topic
+    /// with the same id and the topic is not in `reread`, and otherwise from the source. A topic whose settings
+    /// cannot be read is moved from the catalog's topics to its `findings` or `missing_permissions`.
     async fn add_settings(
         &self,
         catalog: &mut SourceCatalog,
@@ -309,7 +314,8 @@ impl SourceClient {
     }
 }
 
-/// Adds a selected topic to `catalog`, or adds a finding that explains why the mirror cannot copy the topic.
+/// Adds a source topic that the mirror selects to `catalog`. If the topic is missing, unreadable or still being
+/// created, adds a message for the operator to the catalog's `findings` or `missing_permissions` instead.
 fn add_topic(catalog: &mut SourceCatalog, name: String, topic: &MetadataResponseTopic) {
     // The field is negative if the source does not report the authorized operations.
     let authorized_operations = topic.topic_authorized_operations;

@@ -6,14 +6,16 @@
 use std::sync::Arc;
 use tokio::sync::RwLock;
 
-/// A gate that lets fetches run concurrently, but gives a starved fetch exclusive use of the source's quota.
-/// Clones share the gate.
+/// A gate that lets fetches from a mirror's source cluster run concurrently, but repeats a starved fetch alone.
+/// A fetch starves if it returns no records because other fetches use up the source's quota. Clones share the
+/// gate.
 #[derive(Clone, Debug, Default)]
 pub struct FetchGate(Arc<RwLock<()>>);
 
 impl FetchGate {
-    /// Runs `fetch` concurrently with other fetches. If `has_starved` is true for the result, runs `fetch` once
-    /// more while all other fetches wait.
+    /// Runs `fetch` concurrently with other fetches. If `has_starved` reports that the source's quota left the
+    /// result without records, runs `fetch` once more while all other fetches wait, and returns that second
+    /// result.
     pub async fn run<T, F: Future<Output = T>>(
         &self,
         fetch: impl Fn() -> F,

@@ -28,9 +28,10 @@ const GROUPS_PER_REQUEST_MAX: usize = 100;
 /// The groups of a mirror's source cluster, with their offsets.
 #[derive(Clone, Debug, Default)]
 pub struct SourceGroups {
-    /// The selected groups whose offsets were read, sorted by group id.
+    /// The source's groups that the mirror selects and whose offsets were read, sorted by group id.
     pub groups: Vec<SourceGroup>,
-    /// Findings about the groups that could not be read or that the selection excludes.
+    /// Messages for the operator about the source's groups that could not be read or that the mirror's options
+    /// exclude.
     pub findings: Vec<MirrorFinding>,
 }
 
@@ -47,12 +48,14 @@ struct GroupReadResults {
 type OffsetEntry = (String, i32, i64, Option<String>, ErrorCode);
 
 impl SourceClient {
-    /// Reads the offsets of the selected groups. With `require_stable`, an offset that an open transaction may
-    /// replace is omitted, and its topic is listed in the group's `unstable_topics`.
+    /// Reads the offsets of the source's groups that `selection` includes. With `require_stable`, an offset
+    /// that an open transaction may replace is omitted, and its topic is listed in the group's
+    /// `unstable_topics`.
     ///
     /// ListGroups can omit a group for many reasons, and only the coordinator can confirm that a group was
-    /// deleted. So each group in `known_groups` (its id, and whether it is a share group) that no broker lists
-    /// is requested by id.
+    /// deleted. So each selected group in `known_groups` (its id, and whether it is a share group) that no
+    /// broker lists is requested by id. That step is skipped if a broker failed or a partition of the offsets
+    /// topic has no leader; the result's `findings` then report the problem.
     pub async fn groups(
         &self,
         selection: &MirrorSelection,
@@ -129,8 +132,9 @@ impl SourceClient {
         Ok(results)
     }
 
-    /// Reads the offsets of groups that ListGroups omitted. Queries every broker; all except a group's
-    /// coordinator respond with `NOT_COORDINATOR`.
+    /// Reads the offsets of `groups` (each an id, and whether it is a share group), which ListGroups omitted.
+    /// Queries every broker; all except a group's coordinator respond with `NOT_COORDINATOR`. A group for which
+    /// no coordinator responds is recorded as rejected with `COORDINATOR_NOT_AVAILABLE`.
     async fn read_unlisted_groups(
         &self,
         brokers: &[BrokerId],
@@ -247,9 +251,12 @@ async fn read_share_groups(
     Ok(())
 }
 
-/// Returns the offset at which a share group resumes in a partition. Kafka's start offset trails the group's
-/// last acknowledgement, whereas its lag is exact. So a group without lag resumes at the last stable offset in
-/// `ends`, which must have been read before the lag.
+/// Returns the source offset from which a share group continues in a partition after it has moved to the
+/// mirror's target. This is normally the group's start offset.
+///
+/// Kafka's start offset trails the group's last acknowledgement, whereas its lag is exact. So a group that has
+/// a start offset and no lag resumes at the last stable offset in `ends`, if that is higher. `ends` must have
+/// been read before the lag, or records appended in between would be skipped.
 fn share_resume_offset(
     described: &DescribeShareGroupOffsetsResponsePartition,
     ends: Option<&SourceEnds>,
@@ -263,8 +270,9 @@ fn share_resume_offset(
     }
 }
 
-/// Returns how many offsets after [`share_resume_offset`] a share group may already have acknowledged: all
-/// offsets up to the end that its lag does not count.
+/// Returns how many offsets after its start offset a share group may already have acknowledged in a source
+/// partition: the distance to the end offset in `ends`, minus the group's lag. An unknown (negative) lag counts
+/// as 0. Returns 0 if the group has no lag or no start offset, or if the end offset is unknown.
 fn share_acknowledged_count(
     described: &DescribeShareGroupOffsetsResponsePartition,
     ends: Option<&SourceEnds>,
@@ -357,8 +365,10 @@ impl GroupReadResults {
         }
     }
 
-    /// Adds `group` with its `offsets`, or records the group as rejected if it or one of its partitions has an
-    /// unexpected error.
+    /// Adds a source group with its committed `offsets` to the results. `error` is the group's error code in
+    /// the response. If the group or one of its partitions has an unexpected error, records the group as
+    /// rejected instead. A deleted group and an unknown or unauthorized topic are not errors. A topic with
+    /// pending transactional offsets is added to the group's `unstable_topics`.
     fn add_group(&mut self, mut group: SourceGroup, mut error: ErrorCode, offsets: Vec<OffsetEntry>) {
         for (topic, partition, offset, metadata, code) in offsets {
             match code {

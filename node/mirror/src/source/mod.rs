@@ -2,7 +2,8 @@
 //! `mirror verify`.
 //!
 //! Each request times out after `request.timeout.ms`, and requests to different brokers run concurrently. A
-//! failed request is retried only briefly.
+//! request that any broker can serve is retried for up to a second after retriable errors. The caller retries a
+//! request to a specific broker.
 
 mod acls;
 mod catalog;
@@ -55,11 +56,14 @@ pub type TopicEnds = SortedMap<String, Result<SourceEnds, EndOffsetsError>>;
 pub enum EndOffsetsError {
     /// The topic does not exist at the source.
     Deleted,
-    /// The mirror's user lacks the describe permission on the topic.
+    /// The user with which the mirror connects to the source cluster lacks the describe permission on the
+    /// topic.
     Denied,
-    /// No leader reported the end offsets of the partition with this index.
+    /// The source reported no end offsets for the partition with this index, because the partition has no
+    /// leader or its leader returned an error.
     NoLeader(usize),
-    /// The Metadata response has another error code for the topic.
+    /// The source's Metadata response has this error code for the topic, for a reason other than a missing
+    /// topic or permission.
     Rejected(ErrorCode),
 }
 
@@ -82,19 +86,20 @@ impl EndOffsetsError {
     }
 }
 
-/// The client through which a mirror reads its source cluster; see the [module documentation](self). Clones
-/// share their connections.
+/// The Kafka client through which a mirror reads its source cluster: metadata, records, settings, ACLs and
+/// group offsets. Clones share their connections.
 #[derive(Clone, Debug)]
 pub struct SourceClient {
     cluster: Cluster<SourceDial>,
-    /// Lets a fetch that the source's quota has starved run alone. For readers that send a separate fetch for
-    /// each partition.
+    /// The gate for readers that send a separate fetch for each partition. If concurrent fetches use up the
+    /// source's quota so that one fetch returns no records, the gate repeats that fetch alone.
     pub fetch_gate: FetchGate,
 }
 
 impl SourceClient {
-    /// Creates a client that connects on first use. `bootstrap` is a comma-separated list of `host:port`. Only
-    /// [`REQUEST_TIMEOUT`] is read from `settings`.
+    /// Creates a client for a mirror's source cluster, which connects through `dial` on first use. `bootstrap`
+    /// is a comma-separated list of `host:port`. Only [`REQUEST_TIMEOUT`] is read from `settings`. Fails if
+    /// that setting or `bootstrap` is invalid.
     pub fn new(dial: SourceDial, bootstrap: &str, settings: &ConfigMap) -> Result<Self, SourceError> {
         let request_max = request_timeout(settings)?;
         let client = ClientOptions {
@@ -114,7 +119,8 @@ impl SourceClient {
         })
     }
 
-    /// Sends a request to any broker of the source, and retries briefly after retriable errors.
+    /// Sends a request to any broker of the source cluster. After a retriable client error, such as a failed
+    /// connection, retries until a second has passed since the first attempt.
     pub async fn send<R: Request + Sync>(&self, request: &R) -> Result<R::Response, ClientError> {
         let started_at = Instant::now();
         loop {
@@ -151,7 +157,9 @@ impl SourceClient {
         self.cluster.broker(broker).await.map_err(|error| self.describe_broker_error(broker, &error))
     }
 
-    /// Requests the metadata of `topics`, or of all topics for `None`. Never auto-creates a topic.
+    /// Requests the source cluster's metadata for `topics`, or for all topics if `None`. Never auto-creates a
+    /// topic. Fails with `Unavailable` if the response has a top-level error or lists no brokers, as happens
+    /// while the source starts.
     pub async fn metadata(
         &self,
         topics: Option<&[String]>,
@@ -176,7 +184,11 @@ impl SourceClient {
         Ok(response)
     }
 
-    /// Sends two ListOffsets requests to `broker`, the second after the first has completed.
+    /// Reads two kinds of offsets from the source's `broker`, which takes two ListOffsets requests: the
+    /// earliest and the latest offsets, or the last stable offsets and the high watermarks.
+    ///
+    /// The second request is sent after the first has completed. Callers request the lower offset first, so
+    /// that it does not exceed the higher one even if the log advances between the requests.
     pub async fn list_offsets(
         &self,
         broker: BrokerId,
@@ -187,8 +199,8 @@ impl SourceClient {
         responses.await.map_err(|error| self.describe_broker_error(broker, &error))
     }
 
-    /// Sends a Fetch request to `broker`. If `has_ids` is false, the topics have no ids, so the request uses a
-    /// version that identifies topics by name.
+    /// Sends a Fetch request to the source's `broker`, without retries. `has_ids` states whether the topics in
+    /// `request` have topic ids. If they do not, the request uses a version that identifies topics by name.
     pub async fn fetch(
         &self,
         broker: BrokerId,
@@ -204,7 +216,9 @@ impl SourceClient {
         response.await.map_err(|error| self.describe_broker_error(broker, &error))
     }
 
-    /// Requests the high watermarks and last stable offsets of `topics` from the partition leaders.
+    /// Requests the high watermarks and last stable offsets of `topics` from the source's partition leaders. A
+    /// topic maps to an error unless all its partitions reported both offsets. The entire call fails if the
+    /// metadata request or the request to any leader fails.
     pub async fn end_offsets(&self, topics: &[String]) -> Result<TopicEnds, SourceError> {
         let (mut ends, by_leader) = plan_end_offset_requests(self.metadata(Some(topics), false).await?);
         let query_leader = |(leader, request): (BrokerId, ListOffsetsRequest)| async move {
@@ -271,7 +285,8 @@ fn read_error(subject: &str, code: ErrorCode) -> SourceError {
 }
 
 /// Returns the topics of `metadata` with placeholder end offsets (-1), and for each leader the ListOffsets
-/// request that obtains the real offsets.
+/// request that obtains the real offsets. A topic with an error in `metadata` maps to an [`EndOffsetsError`].
+/// Partitions without a leader appear in no request.
 fn plan_end_offset_requests(
     metadata: MetadataResponse,
 ) -> (TopicEnds, SortedMap<BrokerId, ListOffsetsRequest>) {
