@@ -1,4 +1,5 @@
-//! Tests the time that is used to compute ages when the wall clock jumps.
+//! Tests `ClockJumpDetector`, which supplies the time for computing ages and delays the effect of a forward
+//! jump of the wall clock on that time.
 
 use highwater_core::ageing::{ClockEvent, ClockJumpDetector};
 use highwater_core::time::{Instant, Now, Timestamp};

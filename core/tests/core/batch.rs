@@ -1,5 +1,5 @@
 //! Tests the validation of record batches from clients (which are accepted, which are rejected, and with which
-//! errors), and the stamping and building of batches.
+//! errors), the assignment of offsets and leader epochs (stamping), and the building of batches.
 
 use bytes::Bytes;
 use highwater_core::batch::{
@@ -27,7 +27,8 @@ fn batch_of(codec: Codec, values: &[&str]) -> ValidBatch {
     builder.build()
 }
 
-/// Returns a copy of the batch's bytes with `change` applied and the CRC recomputed.
+/// Returns a copy of the batch's bytes with `change` applied. Recomputes the CRC unless the result is shorter
+/// than a batch header.
 fn altered(batch: &ValidBatch, change: impl FnOnce(&mut Vec<u8>)) -> Bytes {
     let mut bytes = batch.bytes().to_vec();
     change(&mut bytes);
@@ -262,8 +263,9 @@ fn compacted_topics_require_keys_and_report_records_without_one() {
     );
 }
 
-/// As in Kafka 4.3, the error is `INVALID_TIMESTAMP` if any record fails the timestamp check, even if other
-/// records have other errors. That code tells the producer that it may be able to resend the batch later.
+/// Checks that, as in Kafka 4.3, the error is `INVALID_TIMESTAMP` if any record fails the timestamp check, even
+/// if other records have other errors. That code signals to the producer that it may be able to resend the
+/// batch later.
 #[test]
 fn an_invalid_timestamp_in_any_record_determines_the_error_code() {
     let mut builder = BatchBuilder::new(Codec::None);

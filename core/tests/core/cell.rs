@@ -1,4 +1,5 @@
-//! Tests a partition's cell with a fake log whose appends can complete asynchronously or fail.
+//! Tests `PartitionCell`, which connects a replica's state machine to its log, with a fake log whose appends
+//! can complete asynchronously or fail.
 
 use highwater_core::batch::{BatchBuilder, Codec, StampedBatch, ValidBatch};
 use highwater_core::cell::{CellDeliveries, CellDelivery, LogResult, PartitionCell, PartitionLog};
@@ -57,8 +58,8 @@ impl PartitionLog for FakeLog {
     fn flush(&mut self) {}
 }
 
-/// A test host for the cell of a single-replica partition, with its fake log. Waiters are identified by a
-/// `u32`.
+/// A test harness that runs the `PartitionCell` (the replica's state machine and its waiting requests) of a
+/// single-replica partition against a fake log. A `u32` identifies each waiting request.
 struct CellHost {
     cell: PartitionCell<u32, ()>,
     log: FakeLog,
@@ -83,8 +84,8 @@ impl CellHost {
         host
     }
 
-    /// Runs the cell. Returns each completed produce request as its waiter and base offset (`None` on error),
-    /// and whether this run reported a log failure.
+    /// Carries out the replica's pending effects against the fake log. Returns each completed produce request
+    /// as its id and base offset (`None` on error), and whether this run reported a log failure.
     fn run(&mut self) -> (Vec<(u32, Option<i64>)>, bool) {
         let mut deliveries = CellDeliveries::default();
         self.cell.run(NOW, &mut self.log, &mut deliveries);
@@ -171,8 +172,8 @@ fn the_log_of_a_deleted_partition_receives_no_more_appends() {
     );
 }
 
-/// Each update makes the fetcher resend the partition in its fetch request, so the cell must not report an
-/// unchanged position.
+/// Each update makes the replica fetcher resend the partition in its fetch request, so `PartitionCell` must not
+/// report an unchanged fetch position.
 #[test]
 fn a_follower_updates_its_fetcher_only_when_its_position_changes() {
     let mut host = CellHost::new();

@@ -90,7 +90,8 @@ impl Coordinator for SumCoordinator {
 
 const EPOCH: LeaderEpoch = LeaderEpoch(4);
 
-/// A coordinator shard under test, with a manual clock.
+/// A `CoordinatorShard` (the coordinator of one partition of an internal topic) under test, with a manual
+/// clock.
 struct ShardHarness {
     shard: CoordinatorShard<SumCoordinator>,
     now_ms: u64,
@@ -102,7 +103,8 @@ impl ShardHarness {
         Self { shard: CoordinatorShard::new(SumCoordinator, config), now_ms: 0 }
     }
 
-    /// Returns an active shard that has loaded `log`, with all of its records committed.
+    /// Returns a harness whose coordinator has become leader, has loaded `log` with all records committed, and
+    /// serves requests. `append_bytes_max` limits the size of each batch that it appends.
     fn loaded(append_bytes_max: usize, log: Vec<CoordinatorRecord>) -> Self {
         let mut shard = Self::new(append_bytes_max);
         let end = Offset(i64::try_from(log.len()).expect("few"));
@@ -119,7 +121,8 @@ impl ShardHarness {
         Now { mono, wall: Timestamp(0) }
     }
 
-    /// Passes `input` to the shard and returns the resulting effects as text.
+    /// Passes `input` to the `CoordinatorShard` under test, checks its invariants, and returns the resulting
+    /// effects as text.
     fn handle(&mut self, input: ShardInput<SumCoordinator>) -> Vec<String> {
         let mut out = Outbox::new();
         self.shard.handle(self.now(), input, &mut out);
@@ -238,7 +241,7 @@ fn a_coordinator_stays_unloaded_after_a_log_failure_even_in_a_new_leader_epoch()
             elr: Vec::new(),
         })
     };
-    // Pass the replica's leader epoch to the shard after each input, as a cell does.
+    // Pass the replica's leader epoch to the shard after each input, as `PartitionCell` does.
     let mut step = |shard: &mut ShardHarness, input| {
         replica.handle(shard.now(), input, &mut Outbox::new());
         shard.handle(ShardInput::Leadership(replica.leader_epoch()))

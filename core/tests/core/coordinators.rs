@@ -32,8 +32,8 @@ fn word_record(word: &str) -> CoordinatorRecord {
 }
 
 impl Coordinator for WordCoordinator {
-    /// Maps the record key of each word to the id of its producer while its transaction is open, and to `None`
-    /// otherwise.
+    /// Maps the record key of each stored word to the id of the producer whose open transaction wrote it, or to
+    /// `None` if the word is committed or was written outside a transaction.
     type Durable = SortedMap<Bytes, Option<ProducerId>>;
     type Volatile = ();
     type Request = &'static str;

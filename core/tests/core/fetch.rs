@@ -1,5 +1,5 @@
 //! Property test: a consumer with a fetch session eventually receives every record, even if responses are lost
-//! or truncated, or a fetch registers no watch.
+//! or truncated, or a fetch registers no watch (a one-time notification that a partition has new records).
 
 use highwater_core::fetch::{
     FetchBudget, FetchPartition, FetchSessionCache, FetchSessionLimits, PartitionFetchResult,
@@ -17,8 +17,8 @@ enum FetchTestStep {
     /// Appends one record to the partition with this index.
     Append(usize),
     /// The consumer sends a fetch. Each record counts as one byte, so `bytes_max` also limits the number of
-    /// records. If `should_watch`, the broker registers watches; if `is_response_lost`, the consumer never gets
-    /// the response.
+    /// records. If `should_watch`, the broker registers to be notified of new records in each partition that it
+    /// reads. If `is_response_lost`, the consumer never gets the response.
     Fetch { bytes_max: i32, should_watch: bool, is_response_lost: bool },
 }
 

@@ -101,12 +101,13 @@ fn rejection(index: i32) -> PartitionFetchReply {
     }
 }
 
-/// The base of the session ids under broker epoch 1, which the scenarios use. Lower ids belong to earlier
-/// broker epochs.
+/// The base of the replica fetch session ids under broker epoch 1, which the scenarios use. Lower ids belong to
+/// earlier broker epochs.
 const SESSION_ID_BASE: u64 = 1 << 20;
 
-/// Formats a fetch as `session/sequence +changed -forgotten`, with the session id relative to
-/// `SESSION_ID_BASE`. Formats other effects with `Debug`.
+/// Formats an effect that sends a fetch as `session/sequence +changed -forgotten`: the session id relative to
+/// `SESSION_ID_BASE`, the sequence number, and the indexes of the changed and removed partitions. Formats other
+/// effects with `Debug`.
 fn format_effect(effect: &FetcherEffect) -> String {
     let FetcherEffect::Send(ReplicaFetch { session, sequence, changed, forgotten, .. }) = effect else {
         return format!("{effect:?}");
@@ -117,7 +118,8 @@ fn format_effect(effect: &FetcherEffect) -> String {
     format!("{session}/{sequence}{}", changed_parts.chain(forgotten_parts).collect::<String>())
 }
 
-/// Applies each event to a new fetcher, and asserts that the formatted effects equal the event's expected text.
+/// Applies the events of `steps` in order to one new fetcher, and asserts that the formatted effects of each
+/// event equal the text paired with it. `name` identifies the scenario on failure.
 fn run_scenario(name: &str, steps: &[(FetcherEvent, &str)]) {
     let mut harness = FetcherHarness::new();
     for (n, (step, expected)) in steps.iter().enumerate() {

@@ -1,5 +1,6 @@
-//! Property tests of the producer state and leader epochs that a replica derives from its log. A full scan and
-//! any snapshot plus the log's tail must give the same result (O15, O11).
+//! Property tests of the producer state and leader epochs that a replica derives from its log. The producer
+//! state (O15) and the leader epoch index (O11) must match a full scan of the log, also when they are restored
+//! from any snapshot plus the log's tail.
 
 use highwater_core::batch::{BatchBuilder, BatchContent, BatchHeader, Codec, TransactionMarker};
 use highwater_core::ids::{
@@ -19,10 +20,11 @@ use proptest::prelude::*;
 enum ProduceAction {
     /// The producer sends a batch with its next sequence number.
     Next { producer: usize, records: i32 },
-    /// The producer resends an earlier batch. `back` counts backwards from its newest batch, which is 0.
+    /// The producer resends an earlier batch, if it has sent that many. `back` counts backwards from its newest
+    /// batch, which is 0.
     Retry { producer: usize, back: usize },
-    /// The producer sends a batch with an arbitrary sequence number, and an epoch that differs from its current
-    /// epoch by `epoch - 1`.
+    /// The producer sends a batch with an arbitrary sequence number. `epoch` selects the producer epoch: 0 for
+    /// the previous one, 1 for the current one, and 2 for the next.
     Arbitrary { producer: usize, records: i32, sequence: i32, epoch: i16 },
     /// The producer bumps its epoch and sends one record with sequence number 0.
     BumpEpoch { producer: usize },

@@ -32,7 +32,8 @@ impl LifecycleHarness {
         broker
     }
 
-    /// Creates a broker in a cluster that has not yet enabled the reporting of failed logs to the controller.
+    /// Creates a harness for an unregistered broker in a cluster that has not yet enabled the reporting of
+    /// failed logs to the controller.
     fn without_health_reports() -> Self {
         let announced = RegisterBroker {
             directory_id: [2; 16],
@@ -271,8 +272,9 @@ pub(crate) fn a_new_controller_gets_a_heartbeat_immediately_and_the_old_one_is_i
     assert_eq!(heartbeats(&broker.handle(LifecycleInput::ControllerChanged(Some(CONTROLLER)))).len(), 1);
 }
 
-/// OF-07, O20: a paused broker may have been replaced as leader, so replies to heartbeats sent before the pause
-/// must not renew its lease.
+/// Checks that replies to heartbeats sent before a pause do not renew the broker's lease, under which a leader
+/// may respond without consulting its followers. Another broker may have become leader during the pause, so the
+/// responses could contain outdated log end offsets (OF-07) or committed offsets (O20).
 #[test]
 fn a_paused_broker_has_no_lease_until_a_new_heartbeat_succeeds() {
     let mut broker = LifecycleHarness::active();
@@ -298,8 +300,9 @@ fn a_paused_broker_has_no_lease_until_a_new_heartbeat_succeeds() {
     assert!(!has_lease(&broker), "the broker is fenced, so another broker leads");
 }
 
-/// O20: after a pause, another broker may coordinate this broker's groups and may have accepted newer offset
-/// commits. The next test covers the same lease during a shutdown (O3, O20).
+/// Checks that a broker whose lease from the controller has expired during a pause serves no committed offsets.
+/// Another broker may now coordinate its groups and may have accepted newer commits, and a committed offset
+/// must behave like a single register (O20). The next test covers the lease during a shutdown (O3, O20).
 #[test]
 pub(crate) fn a_paused_broker_returns_no_committed_offsets() {
     let mut broker = LifecycleHarness::active();
@@ -308,8 +311,10 @@ pub(crate) fn a_paused_broker_returns_no_committed_offsets() {
     assert!(!can_serve_offsets(broker.machine.has_lease(broker.now().mono)));
 }
 
-/// O3, O20: the controller moves leadership away from a broker that is shutting down, and a new leader may
-/// start before the broker learns of the change.
+/// Checks that a broker gives up its lease, under which a leader may respond without consulting its followers,
+/// as soon as it requests a shutdown. The controller then moves its leaderships, and a new leader may start
+/// before the broker learns of the change. Stale responses could cause duplicate batches (O3) or return
+/// outdated committed offsets (O20).
 #[test]
 fn a_broker_that_is_shutting_down_has_no_lease() {
     let mut broker = LifecycleHarness::active();
@@ -443,8 +448,8 @@ enum LifecycleTestStep {
     Applied(i64),
     EpochPersisted(i64),
     Shutdown,
-    /// Delivers a reply to a recent request. The first field counts backwards from the newest request, and the
-    /// second selects the kind of reply.
+    /// Delivers the controller's reply to a recent request of the broker. The first field counts backwards from
+    /// the newest request, and the second selects the kind of reply.
     Reply(usize, u8),
 }
 

@@ -213,14 +213,15 @@ impl ScriptRunner {
         })
     }
 
-    /// Returns the proposal that a controller reply refers to: the newest, or the one that precedes it by the
-    /// command's `before` argument.
+    /// Returns the proposed ISR that a scripted controller reply refers to: the newest proposal, or the one
+    /// that many proposals earlier if the command has a `before` argument. Returns an empty list if there is no
+    /// such proposal.
     fn proposal(&self, c: &ScriptCommand<'_>) -> Vec<IsrMember> {
         self.proposed.iter().nth_back(c.number_or("before", 0) as usize).cloned().unwrap_or_default()
     }
 
-    /// Records the ISR of a `ProposeIsr` effect as the shell would send it, with a broker epoch for every
-    /// member (1 if unknown). Ignores other effects.
+    /// Records the ISR of a `ProposeIsr` effect as the broker would send it to the controller, with a broker
+    /// epoch for every member (1 if unknown). Ignores other effects and a repetition of the latest proposal.
     fn record_proposal(&mut self, effect: &ReplicaEffect) {
         let ReplicaEffect::ProposeIsr { isr, .. } = effect else { return };
         let with_broker_epoch = |member: &IsrMember| IsrMember {

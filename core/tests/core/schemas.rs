@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 const APPEND_BYTES_MAX: usize = 1000;
 
-/// A schema registry shard under test, with its in-memory log.
+/// The schema registry's coordinator for one partition under test, with its in-memory log.
 struct RegistryHarness {
     shard: CoordinatorShard<SchemaCoordinator>,
     log: Vec<CoordinatorRecord>,
@@ -33,7 +33,8 @@ impl RegistryHarness {
         Self::with_log(Vec::new())
     }
 
-    /// Creates a shard that becomes leader and loads the compacted form of `log`.
+    /// Creates a harness whose schema registry coordinator has become leader and has loaded the compacted form
+    /// of `log`.
     fn with_log(log: Vec<CoordinatorRecord>) -> Self {
         let config = ShardConfig { append_bytes_max: APPEND_BYTES_MAX, ..ShardConfig::default() };
         let shard = CoordinatorShard::new(SchemaCoordinator::new(APPEND_BYTES_MAX), config);
@@ -115,7 +116,8 @@ impl RegistryHarness {
         SchemaRegistration { subject, schema, id: None, version: None, basis }
     }
 
-    /// Submits a planned registration, and returns the schema id and the version.
+    /// Sends the schema registration `plan` to the registry's coordinator, and returns the assigned schema id
+    /// and version.
     fn submit(&mut self, plan: SchemaRegistration) -> Result<(i32, i32), SchemaRejection> {
         match self.write(SchemaChange::Register(Box::new(plan)))? {
             SchemaChangeOutcome::Registered { id, version } => Ok((id, version)),

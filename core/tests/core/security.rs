@@ -45,8 +45,9 @@ fn controller(level: i16) -> Controller {
     )
 }
 
-/// Applies the records of a plan to `controller` and returns the plan's response. Asserts that the changes
-/// survive record encoding and a snapshot round trip.
+/// Calls `plan` to decide a request, applies the resulting metadata records to `controller`, and returns the
+/// response. Asserts that the changes survive record encoding, a snapshot round trip, and a replay of the
+/// difference between the old and new image.
 fn apply<R>(controller: &mut Controller, plan: impl FnOnce(&Controller) -> Plan<R>) -> R {
     let (before, Plan { records, response }) = (controller.latest().clone(), plan(controller));
     controller.on_appended(records.iter().map(|record| Record::decode(&record.encode()).unwrap()).collect());

@@ -109,7 +109,8 @@ impl SharePartitionHarness {
         self.now = until;
     }
 
-    /// Applies and confirms pending state writes until the partition requests no more.
+    /// Acts as the share coordinator: persists and confirms the share partition's pending state writes until it
+    /// requests no more.
     fn complete_writes(&mut self) {
         while let Some(write) = self.pending_write.take() {
             apply(&mut self.stored, &write);
@@ -163,8 +164,8 @@ impl SharePartitionHarness {
         self.ack_results.get(&token).copied()
     }
 
-    /// Simulates a leader change: replaces the partition with a new one built from the persisted state, and
-    /// drops the pending write.
+    /// Simulates a leader change: replaces the share partition with a new one built from the persisted state,
+    /// and drops any state write that has not completed.
     fn fail_over(&mut self) {
         let settings = self.partition_settings();
         self.partition = SharePartition::new(settings, &self.stored);

@@ -309,7 +309,7 @@ fn broker_of(sent: &ShareMemberEffect) -> Option<BrokerId> {
     }
 }
 
-/// Releases the member's locks in all of `partitions` that `broker` leads.
+/// Makes the locked records available again in each of `partitions` that `broker` leads.
 fn release(partitions: &mut [ModelPartition], broker: i32) {
     let led_partitions = partitions.iter_mut().filter(|partition| partition.leader == broker);
     for state in led_partitions.flat_map(|partition| &mut partition.records) {

@@ -15,7 +15,8 @@ use highwater_core::share::{ShareStateWrite, StateRevision, StateWindow, StoredR
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Now;
 
-/// A share coordinator shard under test, with an in-memory log that commits every append immediately.
+/// The share coordinator of one state partition under test, with an in-memory log that commits every append
+/// immediately.
 struct ShareStateHarness {
     shard: CoordinatorShard<ShareStateCoordinator>,
     log: Vec<CoordinatorRecord>,
@@ -27,7 +28,8 @@ impl ShareStateHarness {
             .elected(1)
     }
 
-    /// Makes the shard leader in `epoch`, which reloads its state from the log.
+    /// Makes the share coordinator the leader of its partition in leader epoch `epoch`, so that it reloads its
+    /// state from the log.
     fn elected(mut self, epoch: i32) -> Self {
         self.input(ShardInput::Leadership(Some(LeaderEpoch(epoch))));
         self
@@ -113,8 +115,9 @@ impl ShareStateHarness {
         }
     }
 
-    /// Claims a partition of a topic that has `partitions` partitions, and returns the group's start offset
-    /// there. `None` means that the group's offset reset setting determines the start.
+    /// Takes ownership of the state of share group `g` in `partition`, as a new partition leader does, and
+    /// returns the group's start offset there. `topic` fills the bytes of the topic id, and `partitions` is the
+    /// topic's partition count. `None` means that the group's offset reset setting determines the start.
     fn start_offset(&mut self, topic: u8, partition: i32, partitions: i32) -> Option<Offset> {
         let persisted = self.claim_partition(key_of(topic, partition), LeaderEpoch(0), partitions);
         persisted.expect("the partition has no other owner").state().map(|state| state.start)
@@ -249,8 +252,9 @@ fn an_offset_reset_makes_the_group_a_consumer_of_the_topic() {
     );
 }
 
-/// Loads the head record of group `g` and partition 0 in the format of the first release with share groups,
-/// which did not record the expected partitions. The group must still count as a consumer of the topic.
+/// Loads the state record of group `g` and partition 0 in the format of the first release with share groups,
+/// which did not record the expected partitions of a topic. The group must still count as a consumer of the
+/// topic, so that partition 1 starts at its first record.
 #[test]
 fn a_group_stored_by_the_first_release_counts_as_a_consumer_of_its_topics() {
     let mut harness = ShareStateHarness::new();

@@ -1,4 +1,5 @@
-//! Tests the transaction coordinator together with its shard, which decides when a reply may be sent.
+//! Tests the transaction coordinator inside a `CoordinatorShard`, which holds back replies until their records
+//! are committed.
 
 use highwater_core::batch::TransactionMarker;
 use highwater_core::coordinator::transaction::requests::{End, EndTxnParams, Init, InitProducerParams};
@@ -10,8 +11,9 @@ use highwater_core::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Token}
 use highwater_core::machine::{Machine, Outbox};
 use highwater_core::time::Now;
 
-/// A deposed coordinator does not know the producer's newest epoch, and would reject a healthy producer (O25).
-/// A rejection therefore waits for a committed write.
+/// Checks that the transaction coordinator sends a rejection only after a write has committed, which proves
+/// that it is still the current coordinator (O25). A deposed coordinator does not know the producer's newest
+/// epoch, and would reject a healthy producer.
 #[test]
 pub(crate) fn a_rejection_waits_until_a_write_shows_that_the_coordinator_still_leads() {
     let coordinator = TransactionCoordinator::new(TransactionConfig::default(), 1000);

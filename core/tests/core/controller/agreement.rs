@@ -1,5 +1,5 @@
-//! Tests brokers whose configuration files differ. The safest value must apply, on both the leader and the
-//! controller.
+//! Tests brokers whose configuration files differ. The safest of their values must apply, on both the partition
+//! leader and the controller.
 
 use super::cluster::{ClusterHarness, PreviousShutdown, TOPIC_ID};
 use super::*;
@@ -25,16 +25,17 @@ fn config_map(file: ConfigFile<'_>) -> ConfigMap {
 }
 
 impl ClusterHarness {
-    /// Creates a cluster whose controller and brokers 1 and 2 all use `file`, with one topic replicated on both
-    /// brokers.
+    /// Creates a cluster whose controller and brokers 1 and 2 all use the configuration file `file`, with one
+    /// topic replicated on both brokers.
     fn with_two_brokers(file: ConfigFile<'_>) -> Self {
         let mut cluster = Self::new(2, file);
         assert_eq!(cluster.harness.create_one(assigned("t", &[(0, &[1, 2])])).error_code, ErrorCode::None);
         cluster
     }
 
-    /// Restarts broker `id` as `process` after a clean shutdown and unfences it. The controller then
-    /// reconsiders elections, as its shell would make it do.
+    /// Restarts broker `id` after a clean shutdown, with the roles and configuration file of `process`, and
+    /// unfences it. The controller then re-evaluates all leaders and ELRs under the new settings, as it does in
+    /// a real node.
     fn restart(&mut self, id: i32, incarnation: u8, process: BrokerProcess<'_>) {
         let mut registration = self.registration(id, incarnation, PreviousShutdown::Clean);
         registration.request.features.truncate(1);
@@ -54,7 +55,8 @@ impl ClusterHarness {
         self.harness.commit(plan);
     }
 
-    /// Restarts broker 1 as `process`, and makes it leader again with both brokers in the ISR.
+    /// Restarts broker 1 with the roles and configuration file of `process`, and makes it the test partition's
+    /// leader again, with brokers 1 and 2 in the ISR.
     fn restart_leader(&mut self, process: BrokerProcess<'_>) {
         self.restart(1, 2, process);
         self.alter_isr(2, self.isr_proposal(&[1, 2])).expect("1 has caught up");

@@ -17,7 +17,8 @@ use highwater_core::registration::incarnation;
 /// broker id and an incarnation number that the test chooses.
 pub(super) struct ClusterHarness {
     pub(super) harness: ControllerHarness,
-    /// The number of replica health reports sent so far, which numbers the next report.
+    /// The number of replica health reports that `report_log_health` has sent, which is also the sequence
+    /// number of the latest one.
     pub(super) report_count: u32,
 }
 
@@ -92,8 +93,9 @@ impl ClusterHarness {
         self.harness.commit(plan)
     }
 
-    /// Requests `level` for [`FORMAT_FEATURE`] and returns the error code. `upgrade_type` is 1 for an upgrade,
-    /// 2 for a safe downgrade and 3 for an unsafe downgrade.
+    /// Sends an UpdateFeatures request that sets the metadata log's format ([`FORMAT_FEATURE`]) to `level`, and
+    /// returns the error code. `upgrade_type` is 1 for an upgrade, 2 for a safe downgrade and 3 for an unsafe
+    /// downgrade.
     pub(super) fn finalize(&mut self, level: i16, upgrade_type: i8) -> ErrorCode {
         let key = FeatureUpdateKey {
             feature: FORMAT_FEATURE.into(),
@@ -106,8 +108,8 @@ impl ClusterHarness {
         self.harness.commit(plan).error_code
     }
 
-    /// Forces the finalized format level to `level`, as if a release whose newest level is `level` had
-    /// bootstrapped the cluster.
+    /// Sets the finalized level of the metadata log's format to `level` without validation, as if a release
+    /// whose newest level is `level` had bootstrapped the cluster.
     pub(super) fn force_format_level(&mut self, level: i16) {
         let records = vec![Record::Feature { name: FORMAT_FEATURE.into(), level }];
         self.harness.commit(Plan { records, response: () });
@@ -576,8 +578,8 @@ fn elections_on_request() {
     assert_eq!(cluster.elect(7), ErrorCode::InvalidRequest);
 }
 
-/// Registers a new incarnation of broker 1, which reports that it has lost no records since the broker epoch
-/// `since`, the last epoch that it knows of. Returns the new epoch.
+/// Registers a new incarnation of broker 1, which reports a clean shutdown in broker epoch `since`, the last
+/// epoch that it knows of. Returns the new broker epoch.
 fn register_since(cluster: &mut ClusterHarness, incarnation_number: u8, since: BrokerEpoch) -> BrokerEpoch {
     let mut registration = cluster.registration(1, incarnation_number, PreviousShutdown::Clean);
     registration.request.clean_shutdown_epoch = Some(since);
@@ -785,8 +787,13 @@ fn members(bits: u8) -> Vec<i32> {
     (1..=4).filter(|id| bits & (1 << (id - 1)) != 0).collect()
 }
 
-/// Checks O9 and O38 on the test partition, and that the broker, leader and partition epochs never decrease and
-/// increase with the changes that they track. `before` is the image before the last event.
+/// Checks the test partition after an event, given the metadata image from `before` it:
+///
+/// - The ISR contains only active replicas and does not overlap the ELR (O9).
+/// - The ELR is empty unless the ISR is below its minimum size.
+/// - The leader is in the ISR, so it is not fenced (O38), and a non-empty ISR has a leader.
+/// - Broker, leader and partition epochs never decrease. A new leader increases the leader epoch, and any
+///   change increases the partition epoch.
 fn check_invariants(cluster: &ClusterHarness, before: &MetadataImage) -> Result<(), TestCaseError> {
     let image = cluster.harness.image();
     let state = cluster.state();

@@ -18,8 +18,8 @@ fn a_failed_log_cannot_lead_or_join_the_isr_until_it_is_recreated() {
     ]);
 }
 
-/// The last complete replica stays eligible after its log fails, like the last ISR member in Kafka, because
-/// that log may hold the only copy of some records.
+/// The last replica that has all committed records stays eligible for leadership after its log fails, like the
+/// last ISR member in Kafka, because that log may hold the only copy of some records.
 #[test]
 fn the_last_complete_replica_stays_eligible_and_leads_only_after_a_restart() {
     run_scenario(&[

@@ -35,8 +35,9 @@ fn features_are_updated_together_or_not_at_all() {
     assert_eq!(update("metadata.version", 0, 3, false), (ErrorCode::InvalidUpdateVersion, 29));
 }
 
-/// Earlier releases cannot read the record of a failed log, and do not react to log failures. The controller
-/// therefore writes the record only after format level 1 is finalized.
+/// Earlier releases cannot read the metadata record that marks a replica's log as failed, and do not react to
+/// log failures. The controller therefore writes that record only after level 1 of the metadata format is
+/// finalized.
 #[test]
 fn failed_logs_are_recorded_only_once_every_broker_can_read_the_record() {
     let mut cluster = ClusterHarness::with_topic();
@@ -68,8 +69,8 @@ fn failed_logs_are_recorded_only_once_every_broker_can_read_the_record() {
     assert_eq!(cluster.finalize(0, 3), ErrorCode::InvalidUpdateVersion, "the log has such records");
 }
 
-/// Earlier releases cannot read the settings of a client metrics subscription, so these settings require format
-/// level 2.
+/// Earlier releases cannot read the settings of a client metrics subscription, so these settings require level
+/// 2 of the metadata format.
 #[test]
 fn metrics_subscriptions_are_recorded_only_once_every_broker_can_read_them() {
     let mut cluster = ClusterHarness::new(3, &[]);

@@ -93,8 +93,8 @@ fn step() -> impl Strategy<Value = ControllerTestStep> {
     ]
 }
 
-/// Returns the records that the controller plans for `step` on its latest image. `step_index` makes the ids of
-/// new topics unique.
+/// Returns the metadata records with which the controller would carry out `step`, without appending them.
+/// `Abandon` and `Commit` need none. `step_index` makes the ids of new topics unique.
 fn plan_step(harness: &ControllerHarness, step: &ControllerTestStep, step_index: usize) -> Vec<Record> {
     let name = |n: u8| format!("topic.{n}");
     match step {

@@ -40,8 +40,8 @@ mod tiering_settings;
 #[cfg(not(sim))]
 mod topics;
 
-/// A controller under test, with the static settings of its node. Every plan is committed immediately. `new`
-/// also registers one broker.
+/// A controller under test, with the static settings of its node. Its methods commit the metadata records of
+/// each request immediately. `new` also registers one broker.
 struct ControllerHarness {
     controller: Controller,
     static_config: ConfigMap,
@@ -158,7 +158,8 @@ impl ControllerHarness {
             .remove(0)
     }
 
-    /// Returns the value and the config source of one setting, as DescribeConfigs reports them.
+    /// Returns the value and the config source of `setting`, as DescribeConfigs reports them for the resource
+    /// `name` of resource type `kind`. Panics if the response lacks the setting.
     fn setting(&self, kind: i8, name: &str, setting: &str) -> (Option<String>, i8) {
         let described = self.describe(kind, name);
         let entry = described.configs.into_iter().find(|config| config.name == setting);

@@ -1,5 +1,6 @@
-//! Tests how the controller fences uploads: it accepts a manifest pointer only from the current leader, and
-//! only as the direct successor of the current pointer.
+//! Tests how the controller fences uploads to the object store. A manifest pointer identifies the current
+//! manifest of a partition's uploaded data. The controller accepts a new pointer only from the partition's
+//! current leader, and only as the direct successor of the current pointer.
 
 use super::cluster::{ClusterHarness, TOPIC_ID};
 use super::*;
@@ -9,8 +10,9 @@ use highwater_core::tier::{ManifestPointer, PointerKind, PointerProposal};
 
 const PARTITION: TopicPartition = TopicPartition { topic_id: TOPIC_ID, partition: PartitionIndex(0) };
 
-/// Proposes `pointer` from broker `sender` in leader epoch `epoch`, and returns whether the controller accepts
-/// it.
+/// Has broker `sender`, in leader epoch `epoch`, propose `pointer` as the reference to the test partition's
+/// manifest in the object store, and returns whether the controller accepts it. The request contains the
+/// proposal twice, to check that it is applied at most once.
 fn is_accepted(cluster: &mut ClusterHarness, (sender, epoch): (i32, i32), pointer: ManifestPointer) -> bool {
     let proposal = PointerProposal { partition: PARTITION, leader_epoch: LeaderEpoch(epoch), pointer };
     let (context, broker_epoch) = (cluster.harness.context(), cluster.epoch(sender));

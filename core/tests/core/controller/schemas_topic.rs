@@ -5,8 +5,9 @@ use super::*;
 use highwater_core::coordinator::internal_topics::{SCHEMAS, SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID};
 use highwater_core::metadata::{FORMAT_SCHEMAS, is_read_only};
 
-/// Tries five changes to the topic and returns their error codes, in order: set `cleanup.policy`, delete
-/// `unclean.leader.election.enable`, set `segment.ms`, add a partition, and delete the topic.
+/// Tries five changes to the topic named `SCHEMAS_TOPIC` and returns their error codes, in order: set
+/// `cleanup.policy`, delete `unclean.leader.election.enable`, set `segment.ms`, add a partition, and delete the
+/// topic. The last two are not committed.
 fn try_changes(harness: &mut ControllerHarness) -> [ErrorCode; 5] {
     let cleanup = harness.alter(TOPIC, SCHEMAS_TOPIC, &[("cleanup.policy", 0, Some("delete"))]).0;
     let unclean = harness.alter(TOPIC, SCHEMAS_TOPIC, &[("unclean.leader.election.enable", 1, None)]).0;

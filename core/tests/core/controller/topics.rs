@@ -183,7 +183,8 @@ fn topics_are_deleted_by_name_and_id() {
     assert_eq!(delete(&mut solo, Vec::new(), &["a"]), [(name("a"), ErrorCode::TopicDeletionDisabled)]);
 }
 
-/// As in Kafka, the request is rejected: a duplicate suggests a mistake, and a deletion cannot be undone.
+/// As in Kafka, a topic that a DeleteTopics request lists twice is not deleted: a duplicate suggests a mistake,
+/// and a deletion cannot be undone. The request's other topics are still deleted.
 #[test]
 fn a_topic_named_twice_in_a_request_is_not_deleted() {
     let mut solo = ControllerHarness::new(&[]);

@@ -4,7 +4,7 @@
 use highwater_schema::{Schema, SchemaType, frame, json};
 
 /// Runs the checks of the fuzz target `target`, and returns whether the input was valid enough to reach all of
-/// them.
+/// them. Panics if a check fails or the target is unknown.
 ///
 /// The input of a `*_schema` target is two schemas, and that of a `*_record` target is a schema and a record.
 /// The first zero byte separates the two parts.
@@ -77,9 +77,9 @@ fn assert_can_be_stored(schema: &Schema) {
     }
 }
 
-/// Checks decoding and encoding with the schema `text`. `value` is first decoded as a record's bytes; if that
-/// fails, it is encoded as JSON typed by a user. Returns `None` if the input is too invalid to reach all
-/// checks.
+/// Checks that the schema `text` decodes a record to one line of JSON, and can decode again what it encodes.
+/// `value` is treated as a record's bytes or, if it does not decode, as JSON typed by a user. Returns `None` if
+/// the input is too invalid to reach all checks.
 fn check_record(kind: SchemaType, text: &[u8], value: &[u8]) -> Option<()> {
     let schema = parse(kind, text)?;
     let decoded = schema.decode(value).ok();

@@ -55,7 +55,7 @@ fn valid_inputs(target: &str) -> Vec<Vec<u8>> {
 }
 
 /// Mutates `input` at a random position from `start` onwards: changes, inserts or removes one byte, or replaces
-/// the entire word there, which is more likely to leave the syntax valid.
+/// the entire alphanumeric word at that position, which is more likely to leave the syntax valid.
 fn mutate(input: &mut Vec<u8>, start: usize, random: &mut SeededRng) {
     let word_at = |position: usize| {
         let length = input[position..].iter().take_while(|byte| byte.is_ascii_alphanumeric()).count();
