@@ -75,18 +75,18 @@ fn number(object: &Json, name: &str) -> Result<Option<i32>, RegistryApiError> {
 /// The schema in the body of a registration, lookup or compatibility check, before its text is parsed.
 pub(crate) struct SubmittedSchema {
     pub(crate) kind: SchemaType,
-    /// The schema text. In a registration, `None` reuses the subject's latest schema with new metadata or
-    /// rules.
+    /// The schema text; `None` if the field is missing or blank. A registration without text reuses the
+    /// subject's latest schema with new metadata or rules.
     pub(crate) text: Option<String>,
     pub(crate) references: Vec<SchemaReference>,
     pub(crate) metadata: Option<Json>,
     pub(crate) rule_set: Option<Json>,
     pub(crate) id: Option<i32>,
-    /// The GUID that an imported schema has in the source registry.
+    /// The GUID that the schema has in the registry from which it is imported. `None` if the client sent none.
     pub(crate) guid: Option<[u8; 16]>,
     pub(crate) tags: TagEdits,
-    /// The requested version number, or 0 if the client sent none. -1 requests the next version, unless the
-    /// latest version already has this schema.
+    /// The version number that the client requests for the schema, or 0 if it sent none. -1 requests the next
+    /// version, unless the latest version already has this schema.
     pub(crate) version: i32,
 }
 
@@ -127,8 +127,9 @@ impl SubmittedSchema {
         Ok(())
     }
 
-    /// Whether registering this schema twice has the same effect as registering it once. A repeated request for
-    /// a numbered version would be rejected, or would add another version.
+    /// Whether registering this schema twice has the same effect as registering it once. This holds if the
+    /// request has a schema id, or if it names no version number, either in `version` or in its metadata. Any
+    /// other request would be rejected when repeated, or would add another version.
     pub(crate) fn is_idempotent(&self) -> bool {
         self.id.is_some()
             || (self.version <= 0 && contracts::version_property(self.metadata.as_ref()).is_none())

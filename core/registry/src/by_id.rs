@@ -58,8 +58,11 @@ impl RequestContext {
         )
     }
 
-    /// Returns the highest schema id of each context. Exports need this route because `fetchMaxId` requires an
-    /// existing schema, and all schemas of a context may have been permanently deleted.
+    /// Responds with the highest schema id of each context. Requires `DescribeConfigs` permission on the
+    /// cluster.
+    ///
+    /// An export of the registry needs this route: the query parameter `fetchMaxId` works only on an existing
+    /// schema, and all schemas of a context may have been permanently deleted.
     pub(crate) fn max_ids(&self) -> Result<RegistryResponse, RegistryApiError> {
         self.authorize_cluster(Operation::DescribeConfigs)?;
         let ids = self
@@ -94,8 +97,9 @@ impl RequestContext {
             .collect())
     }
 
-    /// Returns a subject version that uses schema `id` and that the client may read. Versions of the subject
-    /// `preferred` take precedence.
+    /// Returns a subject version that uses schema `id` and that the client may read, or `None` if there is
+    /// none. The version may be soft-deleted. Versions of a subject with the name of `preferred` take
+    /// precedence.
     fn visible_use(&self, id: &SchemaId, preferred: Option<&Subject>) -> Option<SchemaUse> {
         let preferred_uses =
             preferred.into_iter().flat_map(|subject| self.catalog.uses_in(id, &subject.name));
@@ -110,9 +114,10 @@ impl RequestContext {
         self.find_visible([&id].into_iter(), Some(&subject), &number.to_string())
     }
 
-    /// Searches all contexts for schema id `number` under a subject with the name of `subject`. As in
-    /// Confluent's registry, a consumer then need not know the context of its topic's subject. Returns `None`
-    /// unless `subject` is a subject in the default context.
+    /// Returns the schema id `number` in the first context where a subject with the name of `subject` uses it.
+    /// As in Confluent's registry, a consumer then need not know the context of its topic's subject.
+    ///
+    /// Returns `None` if no context matches, or if `subject` is not a subject of the default context.
     fn id_by_subject(&self, subject: &Subject, number: i32) -> Option<SchemaId> {
         if subject.is_context() || !subject.is_in_default_context() {
             return None;
@@ -125,8 +130,9 @@ impl RequestContext {
         self.find_visible(self.catalog.ids_of_guid(guid), None, &format_guid(&guid))
     }
 
-    /// Returns the schema of the first of `ids` that the client may read. Error messages refer to the schema as
-    /// `name`.
+    /// Returns the schema of the first of `ids` that the client may read, preferably through the subject
+    /// `preferred`. Fails with `Forbidden` if only subjects that the client may not read use the ids, and with
+    /// `SchemaNotFound` if no subject does. Error messages refer to the schema as `name`.
     fn find_visible<'a>(
         &self,
         ids: impl Iterator<Item = &'a SchemaId>,
@@ -155,8 +161,8 @@ impl RequestContext {
 }
 
 impl VisibleSchema<'_> {
-    /// Builds a successful response that any client with `Describe` permission on the topic of `readable_use`
-    /// may later receive from a cache.
+    /// Builds a successful response with `body`, and marks it as cacheable for any client with `Describe`
+    /// permission on the topic whose subject granted access to this schema.
     fn cacheable_response(&self, body: String) -> RegistryResponse {
         RegistryResponse {
             cacheable_for_topic: Some(self.readable_use.subject.topic().to_owned()),

@@ -9,7 +9,8 @@ use highwater_core::coordinator::schemas::{SchemaReference, StoredSchema, Subjec
 use highwater_schema::json::Json;
 use highwater_schema::{Schema, SchemaType, guid};
 
-/// The names of the settings that are merged into the metadata and rules of each new version.
+/// The names of the registry settings whose default and override values are merged into the metadata and rule
+/// set of each new schema version.
 pub(crate) const CONTRACT_SETTINGS: [&str; 4] =
     ["defaultMetadata", "overrideMetadata", "defaultRuleSet", "overrideRuleSet"];
 
@@ -17,8 +18,9 @@ pub(crate) const CONTRACT_SETTINGS: [&str; 4] =
 pub(crate) struct CandidateSchema {
     pub(crate) parsed: Schema,
     pub(crate) references: Vec<SchemaReference>,
-    /// The normalized text that earlier releases would have stored for this schema, if it may differ. Searches
-    /// also match this text. See [`Schema::legacy_normalized_text`].
+    /// The normalized text that earlier releases would have stored for this schema, so that a search also finds
+    /// the versions that those releases registered. `None` if the schema was not normalized, or if that text
+    /// cannot differ from the current one. See [`Schema::legacy_normalized_text`].
     pub(crate) legacy_normalized_text: Option<String>,
 }
 
@@ -64,9 +66,12 @@ impl DataContract {
 }
 
 impl RequestContext {
-    /// Resolves the references of `submitted`, parses it, and normalizes it if the request or the settings
-    /// enable `normalize`. Parsing is lenient, because the subject may already contain this schema from an
-    /// import or an earlier release.
+    /// Resolves and authorizes the references of `submitted`, and parses its text. Normalizes the schema if the
+    /// request has `normalize=true`, or if the subject's settings enable `normalize` and `submitted` has no
+    /// schema id.
+    ///
+    /// Parsing is lenient, because the subject may already contain this schema from an import or an earlier
+    /// release.
     pub(crate) fn parse_candidate(
         &self,
         subject: &Subject,

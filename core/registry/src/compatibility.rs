@@ -69,8 +69,9 @@ impl CompatibilityCheck {
         }
     }
 
-    /// Compares the new schema with the next earlier version, and returns the task's next stage. Like
-    /// Confluent's registry, the check starts with the newest version and stops at the first incompatible one.
+    /// Compares the new schema with the newest earlier version that remains, and returns the `TaskStage` with
+    /// which the request continues: this check again, or its response or proposal once no version remains. Like
+    /// Confluent's registry, the check stops at the first incompatible version.
     pub(crate) fn step(
         mut self: Box<Self>,
         request_context: &RequestContext,

@@ -1,8 +1,8 @@
 //! Parses and merges the `metadata` and `ruleSet` of a schema (its data contract). The registry only stores and
 //! merges rules; clients execute them.
 //!
-//! Both are part of a schema's identity, so each is stored in a canonical form: keys are sorted, and null or
-//! empty values are omitted.
+//! Both are part of a schema's identity, so each is stored in a canonical form: keys are sorted, and nulls,
+//! empty objects and empty arrays are omitted.
 
 use crate::body::{field, wrong_type};
 use crate::{RegistryApiError, RegistryErrorCode};
@@ -19,7 +19,8 @@ pub(crate) fn parse_stored_json(text: Option<&String>) -> Option<Json> {
     json::parse(text?).ok()
 }
 
-/// Returns the value of the setting `name`, which can be any setting except the compatibility level.
+/// Returns the JSON value of the registry setting `name`, or `None` if it is not set. The compatibility level
+/// is stored separately and cannot be read this way.
 pub(crate) fn setting(settings: &SubjectSettings, name: &str) -> Option<Json> {
     parse_stored_json(settings.others.get(name))
 }
@@ -180,8 +181,9 @@ pub(crate) fn rule_name(rule: &Json) -> &str {
     rule.get("name").and_then(Json::as_str).unwrap_or_default()
 }
 
-/// Merges layers of rule sets. A rule in a later layer replaces an earlier rule of the same name, and is
-/// ordered after the remaining earlier rules. Returns `None` if all layers are `None`.
+/// Merges the rule sets in `layers`, in order. A rule in a later layer replaces an earlier rule with the same
+/// name in the same list (such as `domainRules`), and is ordered after the remaining earlier rules. Returns
+/// `None` if all layers are `None`.
 pub(crate) fn merge_rule_sets(layers: &[Option<&Json>]) -> Option<Json> {
     let mut merged = SortedMap::new();
     for layer in layers.iter().flatten() {

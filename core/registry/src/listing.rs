@@ -11,7 +11,7 @@ use highwater_schema::json::Json;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// The maximum number of subjects that one step of a listing scans in a range before it yields.
+/// The maximum number of subjects that a listing scans in one `SubjectRange` before it yields to other work.
 const SUBJECTS_PER_STEP: usize = 256;
 /// A `subjectPrefix` that starts with this wildcard matches subjects in every context.
 const ANY_CONTEXT: &str = ":*:";
@@ -20,13 +20,14 @@ const ANY_CONTEXT: &str = ":*:";
 enum ListingKind {
     Subjects,
     Schemas,
-    /// Lists contexts. Holds the most recently listed context, so that each context appears only once.
+    /// Lists schema contexts, the namespaces of subjects. Holds the most recently listed context, so that each
+    /// context appears only once.
     Contexts(Arc<str>),
 }
 
 /// A range of consecutive subjects in the catalog's order.
 struct SubjectRange {
-    /// The subject at which the next step resumes the scan (inclusive).
+    /// The first subject of the range that has not been scanned yet.
     next: Subject,
     /// The exclusive end of the range, or `None` to scan to the end of the catalog.
     end: Option<Subject>,
@@ -60,8 +61,9 @@ pub(crate) struct CatalogListing {
     /// The filter for subjects: the context to list, and the prefix that subject names must start with.
     prefix: Subject,
     match_any_context: bool,
-    /// The aliases that match the prefix, as JSON strings, keyed by their target subject. Empty unless the
-    /// request has `aliases=true`.
+    /// The names of the alias subjects that match the listing's prefix and that the client may read, as JSON
+    /// strings, keyed by the subject that they point to. Empty except in a `/schemas` listing with
+    /// `aliases=true`.
     aliases: BTreeMap<Subject, Vec<String>>,
     /// The subject ranges that remain to be scanned, as a stack: the last element is scanned next.
     ranges: Vec<SubjectRange>,
@@ -151,8 +153,8 @@ impl CatalogListing {
         RegistryApiError::new(RegistryErrorCode::TooLarge, message)
     }
 
-    /// Scans the next batch of subjects. Returns the response if the scan is complete, and otherwise the
-    /// listing to resume.
+    /// Scans the next batch of subjects and adds their rows to the listing. Returns the response if the scan is
+    /// complete, and otherwise the listing to resume. Fails if the response would exceed `RESPONSE_BYTES_MAX`.
     pub(crate) fn step(mut self, request_context: &RequestContext) -> Result<TaskStage, RegistryApiError> {
         while let Some(SubjectRange { next, end }) = self.ranges.pop() {
             for (count, (subject, versions)) in request_context.catalog.subjects_from(&next).enumerate() {

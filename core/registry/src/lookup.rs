@@ -9,8 +9,8 @@ use crate::{RegistryApiError, RegistryErrorCode, RegistryResponse, contracts};
 use highwater_core::coordinator::schemas::{StoredSchema, Subject, SubjectVersion};
 use highwater_schema::Schema;
 
-/// The maximum number of bytes of schema text that one search may read. This exceeds the size of any single
-/// schema with its references.
+/// The maximum number of bytes of schema text and metadata that one search among a subject's versions may read
+/// before it fails with `TooLarge`. This exceeds the size of any single schema with its references.
 const SEARCH_BYTES_MAX: usize = 64 << 20;
 
 /// A search for one schema among the versions of one subject, with a limit on the bytes that it reads.
@@ -70,8 +70,11 @@ impl RequestContext {
 }
 
 impl SchemaSearch<'_> {
-    /// Returns the newest version that matches the schema. An identical version takes precedence over versions
-    /// that are only equivalent.
+    /// Returns the subject's newest version that matches the searched schema, or `None` if no version does.
+    /// Soft-deleted versions count only if `with_deleted` is true.
+    ///
+    /// An identical version takes precedence over versions that are only equivalent. If `submitted` inherits
+    /// its metadata from a latest version that has a version number property, that version is tried first.
     pub(crate) fn find_newest(
         mut self,
         submitted: &SubmittedSchema,
@@ -107,8 +110,8 @@ impl SchemaSearch<'_> {
         self.first_match(similar.filter_map(version))
     }
 
-    /// Returns the selected version if it matches the searched schema, and `None` if it differs or does not
-    /// exist.
+    /// Returns the subject's version that `selector` names if it matches the searched schema. Returns `None` if
+    /// that version differs, is soft-deleted or does not exist.
     pub(crate) fn match_version(
         mut self,
         which: VersionSelector,
@@ -130,9 +133,9 @@ impl SchemaSearch<'_> {
         Ok(None)
     }
 
-    /// Whether version `number`, whose schema is `stored`, has the searched metadata and rule set. The client
-    /// may omit the version number property from the metadata. If the client includes the property, it must
-    /// match the version.
+    /// Whether version `number`, whose schema is `stored`, has the metadata and rule set that the search looks
+    /// for. The client may omit the metadata property `confluent:version`. If the client includes it, it must
+    /// equal the stored property, or `number` if none is stored.
     fn matches_contract(&self, number: i32, stored: &StoredSchema) -> bool {
         let metadata = contracts::parse_stored_json(stored.metadata.as_ref());
         let requested = self.contract.metadata.as_ref();

@@ -7,7 +7,8 @@ use highwater_schema::format_guid;
 use highwater_schema::json::write_string;
 use std::fmt::{Display, Write};
 
-/// The maximum size of a response body. A larger listing is rejected, and the client has to paginate.
+/// The maximum size in bytes of a response body. A larger response is replaced by a `TooLarge` error, and the
+/// client has to paginate.
 pub const RESPONSE_BYTES_MAX: usize = 32 << 20;
 
 /// An HTTP response of the schema registry.
@@ -16,8 +17,9 @@ pub struct RegistryResponse {
     pub status: u16,
     /// The response body: JSON, or the plain text of a schema.
     pub body: Bytes,
-    /// Set if the response resolves a schema id or GUID, and therefore never becomes stale. The broker may
-    /// cache such a response and serve it to any client with `Describe` permission on this topic.
+    /// The topic whose ACLs protect this response, if the response may be cached; otherwise `None`. Only the
+    /// schema of an id or GUID is cacheable, because it never changes. The broker may serve the cached response
+    /// to any client with `Describe` permission on the topic.
     pub cacheable_for_topic: Option<String>,
 }
 

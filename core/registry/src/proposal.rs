@@ -12,8 +12,8 @@ use highwater_core::coordinator::schemas::{
 #[derive(Debug)]
 pub struct ChangeProposal {
     change: SchemaChange,
-    /// Text that the task prepared for the success response: a new schema in the client's requested format, or
-    /// the JSON of the cleared settings or mode. Empty for other changes.
+    /// Text prepared in advance for the success response: for a registration, the new schema in the format that
+    /// the client requested; for a deletion of settings or a mode, the JSON body. Empty for other changes.
     response_text: String,
 }
 

@@ -15,8 +15,9 @@ use highwater_schema::{format_guid, limits};
 use std::sync::Arc;
 
 impl RequestContext {
-    /// Starts a compatibility check of the submitted schema, without registering it. `selector` names the
-    /// version to compare with; with `None`, the subject's compatibility level decides.
+    /// Starts a compatibility check of the schema in the request body, without registering it. `selector` names
+    /// the version to compare with; with `None`, the subject's compatibility level selects the versions. At
+    /// level `NONE`, no version is compared in either case.
     pub(crate) fn check_compatibility(
         &self,
         subject: Subject,
@@ -46,9 +47,12 @@ impl RequestContext {
         self.start_compatibility_check(subject, candidate, &contract, earlier, CheckPurpose::ReportOnly)
     }
 
-    /// Registers `submitted` under `subject`. Responds at once if a matching version exists. Otherwise
-    /// validates the schema and starts the compatibility check that precedes the proposal. An import skips
-    /// both.
+    /// Starts the registration of `submitted` under `subject`. Responds at once if a matching version exists.
+    /// Otherwise validates the schema and starts a compatibility check, which ends with a proposal to the
+    /// coordinator if the schema is compatible.
+    ///
+    /// An import (a schema with an id, for a subject in import mode) is proposed directly, without any of these
+    /// steps.
     pub(crate) fn register(
         &self,
         subject: Subject,
@@ -100,8 +104,11 @@ impl RequestContext {
         )
     }
 
-    /// Proposes to store a schema from another registry, even if the schema is invalid in this one, because
-    /// existing records refer to it by id and GUID.
+    /// Proposes to store a schema from another registry under its original id. The schema is accepted even if
+    /// it is invalid in this registry, because existing records refer to it by id and GUID.
+    ///
+    /// Requires `AlterConfigs` permission on the cluster. Fails if the submitted GUID already identifies
+    /// another schema.
     fn import(
         &self,
         subject: Subject,

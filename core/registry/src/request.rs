@@ -17,8 +17,8 @@ const TARGET_BYTES_MAX: usize = 16 << 10;
 #[derive(Debug)]
 pub struct RegistryRequest {
     pub(crate) route: RegistryRoute,
-    /// The context from a `/contexts/C/...` path prefix, if any. It applies to subject names that do not
-    /// specify a context.
+    /// The schema context (a namespace of subjects) from a `/contexts/{context}/...` path prefix, if any. It
+    /// applies to subject names that do not specify a context.
     pub(crate) context: Option<String>,
     query: Vec<(String, String)>,
     pub(crate) body: Bytes,
@@ -138,8 +138,8 @@ impl RegistryRequest {
         }
     }
 
-    /// Whether the request queries the cluster id. The registry's state does not contain that id, so the caller
-    /// passes it to `cluster_id_response`.
+    /// Whether the request is `GET /v1/metadata/id`, which queries the Kafka cluster id. The registry's state
+    /// does not contain that id, so the broker must supply it to `cluster_id_response`.
     pub const fn is_cluster_id_query(&self) -> bool {
         matches!(self.route, RegistryRoute::ClusterId)
     }
@@ -159,9 +159,10 @@ impl RegistryRequest {
         matches!(self.route, RegistryRoute::Register(_)) || !self.is_idempotent()
     }
 
-    /// Whether the request can safely be retried when its outcome is unknown. For example, a second deletion of
-    /// `latest` would delete another version, and a delayed duplicate of a settings update would overwrite a
-    /// newer update.
+    /// Whether the request can safely be retried when its outcome is unknown. Reads can, and so can most
+    /// registrations (see `SubmittedSchema::is_idempotent`). Other changes cannot: for example, a second
+    /// deletion of `latest` would delete another version, and a delayed duplicate of a settings update would
+    /// overwrite a newer update.
     pub fn is_idempotent(&self) -> bool {
         if let RegistryRoute::Register(_) = self.route {
             return SubmittedSchema::parse(&self.body).ok().is_none_or(|submitted| submitted.is_idempotent());
@@ -178,13 +179,16 @@ impl RegistryRequest {
         )
     }
 
-    /// Whether the request fetches a schema by id or GUID. A leader without a lease may serve such a request if
-    /// it knows the id.
+    /// Whether the request fetches a schema by id or GUID. These never change their meaning, so the broker may
+    /// serve a schema that it knows from a cache, or from registry state that may be stale because the leader
+    /// has no lease.
     pub const fn is_lookup_by_id(&self) -> bool {
         matches!(self.route, RegistryRoute::Schema(_) | RegistryRoute::SchemaText(_) | RegistryRoute::Guid(_))
     }
 
     /// Whether the request may be expensive, because it can involve parsing a schema or building a listing.
+    /// Only a read of one schema, version, configuration or mode counts as cheap, and only without `format` and
+    /// `findTags`.
     pub(crate) fn is_costly(&self) -> bool {
         let is_single_lookup = self.is_lookup_by_id()
             || matches!(
@@ -329,7 +333,8 @@ fn match_route(
     }))
 }
 
-/// Converts a context name to the form `.c`. Users may write `c`, `.c` or `:.c:`.
+/// Converts a context name to its canonical form with one leading dot. For example, `sales`, `.sales` and
+/// `:.sales:` all become `.sales`.
 fn normalize_context_name(text: &str) -> String {
     let name = text.trim_matches(':');
     format!(".{}", name.strip_prefix('.').unwrap_or(name))

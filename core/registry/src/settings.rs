@@ -64,9 +64,9 @@ impl RequestContext {
         RegistryResponse::ok(describe_settings(object, settings))
     }
 
-    /// Starts the JSON object of a response. With `listInherited=true`, the object lists `names` as the
-    /// inherited fields. An import requests this list so that the same fields are inherited in the target
-    /// registry.
+    /// Starts the JSON object of a `/config` or `/mode` response. With `listInherited=true`, the field
+    /// `inherited` lists `names`: the values that the subject or context inherits rather than sets itself. An
+    /// import requests this list so that the same values are inherited in the target registry.
     fn start_response<'a>(&self, names: impl IntoIterator<Item = &'a str>) -> JsonObjectWriter {
         if !self.request.flag("listInherited") {
             return JsonObjectWriter::new();
@@ -178,8 +178,10 @@ impl RequestContext {
         ))
     }
 
-    /// Returns the subjects among `configured_scopes` that `recursive=true` clears together with the context
-    /// `scope`. Fails unless the client has `AlterConfigs` permission on each subject's topic.
+    /// Returns the subjects among `configured_scopes` whose own settings or mode a `DELETE` with
+    /// `recursive=true` clears together with those of the context `scope`. The result is empty without that
+    /// parameter, or if `scope` is a subject. Fails unless the client has `AlterConfigs` permission on each
+    /// returned subject's topic.
     fn recursively_cleared_subjects<'a>(
         &self,
         scope: &Subject,

@@ -135,8 +135,9 @@ impl RequestContext {
     }
 
     /// Checks that the client may reference version `number` of `subject`, which normally requires `Describe`
-    /// permission. A lookup or compatibility check stores nothing, so it may also use a version that a readable
-    /// schema references.
+    /// permission on the subject's topic. A lookup or compatibility check stores nothing, so it may also use a
+    /// version that a readable schema references. The search for such a schema consumes `remaining_visits`, and
+    /// gives up at 0.
     fn authorize_reference(
         &self,
         subject: &Subject,
@@ -155,7 +156,7 @@ impl RequestContext {
     }
 
     /// Whether a schema that the client may read references version `number` of `subject`, directly or
-    /// transitively.
+    /// transitively. Returns `false` if no such schema is found within `REFERRER_VISITS_MAX` versions.
     ///
     /// A client cannot exploit this to read other schemas, because registering a reference requires permission
     /// on the referenced subject.

@@ -99,8 +99,8 @@ impl RequestContext {
     }
 
     /// Resolves an unqualified subject name. As in Confluent's registry, if the default context has no such
-    /// subject, the first other context that has one is used. The required permissions are the same in every
-    /// context.
+    /// subject, the first other context that has one is used. Returns `subject` unchanged if it names another
+    /// context, or if no context has the subject. The required permissions are the same in every context.
     pub(crate) fn resolve_in_any_context(&self, subject: &Subject) -> Subject {
         if !subject.is_in_default_context() {
             return subject.clone();

@@ -51,7 +51,9 @@ impl TagEdits {
 }
 
 impl RequestContext {
-    /// Applies the registration's tag edits to the schema text in `submitted`.
+    /// Applies the registration's tag edits to the schema text in `submitted`, and with `propagateSchemaTags`
+    /// also adds the tags of the subject's latest version. If the request adds or removes tags and names no
+    /// version, sets the version to -1, so that only the latest version can count as an existing match.
     pub(crate) fn apply_tags(
         &self,
         subject: &Subject,
@@ -113,7 +115,7 @@ impl RequestContext {
     }
 
     /// Returns a JSON array of the schema's records and fields that have one of the tags in the `findTags`
-    /// query parameter, or `None` if the parameter is absent.
+    /// query parameter, where `*` matches any tag. Returns `None` if the parameter is absent.
     pub(crate) fn find_tags(
         &self,
         context: &str,

@@ -29,8 +29,8 @@ pub trait SubjectPermissions: Send + Sync {
     /// Whether the client may perform `operation` on `resource`. Listings use this to filter their results.
     fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool;
 
-    /// Notifies the implementation that a request was rejected because the client may not perform `operation`
-    /// on `resource`.
+    /// Reports to the broker that a registry request was rejected because the client may not perform
+    /// `operation` on `resource`, so that the broker can log the denial.
     fn report_denial(&self, operation: Operation, resource: Resource<'_>);
 }
 
@@ -43,15 +43,16 @@ pub enum RegistryTaskOutcome {
     Proposal(ChangeProposal),
 }
 
-/// A request, together with the catalog snapshot that it is evaluated against and the client's permissions. The
-/// route handlers are methods of this type.
+/// A registry request, together with the client's permissions and the `Catalog` (a snapshot of all schemas,
+/// subjects and settings) against which it is evaluated. The route handlers are methods of this type.
 pub(crate) struct RequestContext {
     pub(crate) request: Arc<RegistryRequest>,
     pub(crate) catalog: Catalog,
     permissions: Arc<dyn SubjectPermissions>,
 }
 
-/// The progress of a [`RegistryTask`]. The module documentation describes the transitions.
+/// The progress of one registry request in a [`RegistryTask`]. The first step leads from `NotStarted` to any
+/// other stage. `Listing` and `Comparing` repeat until their scan or compatibility check ends in `Done`.
 pub(crate) enum TaskStage {
     NotStarted,
     Listing(CatalogListing),
@@ -80,8 +81,8 @@ impl From<ChangeProposal> for TaskStage {
     }
 }
 
-/// The evaluation of one registry request against one catalog snapshot. Call `step` until it returns an
-/// outcome, or call `run`.
+/// The evaluation of one registry request against one snapshot of the registry's state. Call `step` until it
+/// returns an outcome, or call `run`.
 pub struct RegistryTask {
     request_context: RequestContext,
     stage: TaskStage,
@@ -106,7 +107,8 @@ impl RegistryTask {
         }
     }
 
-    /// Runs one step, which parses and compares one schema or lists one batch of subjects. Returns the outcome
+    /// Runs one step of the request. The first step authorizes and dispatches the request; each later step
+    /// compares the new schema with one earlier version, or lists one batch of subjects. Returns the outcome
     /// after the last step, and `None` while more steps remain.
     pub fn step(&mut self) -> Option<RegistryTaskOutcome> {
         let next = match std::mem::replace(&mut self.stage, TaskStage::NotStarted) {
@@ -124,8 +126,8 @@ impl RegistryTask {
         }
     }
 
-    /// Whether the entire task needs only a few catalog lookups, so that it can run inline. Any other task must
-    /// run on a worker.
+    /// Whether the entire task needs only a few lookups in the registry's state, so that the caller can run it
+    /// inline. Any other task must run on a worker pool.
     ///
     /// A lookup may have to examine every context, and every subject that uses a schema id. Clients control how
     /// many of those exist, so this method counts them.
@@ -243,7 +245,8 @@ impl RequestContext {
 
     /// Authorizes reading one version of `subject`, and returns the resolved subject. A client without
     /// permission on the subject may still read a version that a readable schema references, because it needs
-    /// that version to decode records.
+    /// that version to decode records. This exception applies only to a version selected by number, not to
+    /// `latest`.
     fn authorize_version_read(
         &self,
         subject: &Subject,

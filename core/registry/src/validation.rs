@@ -1,5 +1,6 @@
-//! Validation that applies only to new versions. Imports and already stored versions are never subject to these
-//! checks.
+//! Validates the schema, rules and reserved field names of a prospective new version, for registrations and
+//! compatibility checks. Rule sets in settings are validated too. Imports and already stored versions are never
+//! subject to these checks.
 
 use crate::candidate::CandidateSchema;
 use crate::sources::{missing_reference_error, resolve_sources};
@@ -69,8 +70,8 @@ pub(crate) fn reserved_field_violations(
         .collect()
 }
 
-/// Rejects rules that no client could execute: those with an invalid or duplicate name, no type, or an
-/// unsuitable mode.
+/// Rejects data contract rules that no client could execute: those with an invalid or duplicate name, no type,
+/// a mode that their list does not allow, or two actions in a mode that has only one direction.
 pub(crate) fn validate_rules(rule_set: Option<&Json>) -> Result<(), RegistryApiError> {
     let mut names = BTreeSet::new();
     for (list, rule) in contracts::rules(rule_set) {

@@ -2,7 +2,7 @@
 
 use crate::{ErrorCode, Message};
 
-/// Tells the transaction coordinator that the transaction is about to commit offsets for a group.
+/// Notifies the transaction coordinator that a transaction is about to commit offsets for a group.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = AddOffsetsToTxn, versions = "0-4", flexible = "3+", response = AddOffsetsToTxnResponse)]
 pub struct AddOffsetsToTxnRequest {

@@ -2,7 +2,8 @@
 
 use crate::{ErrorCode, Message};
 
-/// Tells the transaction coordinator which partitions a transaction is about to write to.
+/// Registers with the transaction coordinator the partitions that a transaction is about to write to. With
+/// `verify_only` (since version 4), only checks that the transaction already includes them.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = AddPartitionsToTxn, versions = "0-5", flexible = "3+", response = AddPartitionsToTxnResponse)]
 pub struct AddPartitionsToTxnRequest {

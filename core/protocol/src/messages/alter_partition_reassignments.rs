@@ -2,7 +2,8 @@
 
 use crate::{ErrorCode, Message};
 
-/// Starts partition reassignments. Null `replicas` cancel a partition's reassignment.
+/// Starts or cancels partition reassignments. A partition whose `replicas` field is null has its reassignment
+/// cancelled.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = AlterPartitionReassignments, versions = "0-1", flexible = "0+", response = AlterPartitionReassignmentsResponse)]
 pub struct AlterPartitionReassignmentsRequest {

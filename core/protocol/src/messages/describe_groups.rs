@@ -8,13 +8,16 @@ use bytes::Bytes;
 
 use crate::{ErrorCode, Message};
 
-/// Requests the state and members of classic groups.
+/// Requests the state and members of classic groups. With the Highwater extension `include_rebalances`, also
+/// covers consumer and streams groups.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = DescribeGroups, versions = "0-6", flexible = "5+", response = DescribeGroupsResponse)]
 pub struct DescribeGroupsRequest {
     pub groups: Vec<String>,
     #[kafka(versions = "3+")]
     pub include_authorized_operations: bool,
+    /// Highwater extension: whether the response should list each group's recent rebalances, and also describe
+    /// consumer and streams groups.
     #[kafka(tag = 10000, tagged = "5+")]
     pub include_rebalances: bool,
 }
@@ -40,12 +43,14 @@ pub struct DescribedGroup {
     pub members: Vec<DescribedGroupMember>,
     #[kafka(versions = "3+", default = -2147483648)]
     pub authorized_operations: i32,
+    /// Highwater extension: the group's recent rebalances. Empty unless the request set `include_rebalances`.
     #[kafka(tag = 10000, tagged = "5+")]
     pub rebalances: Vec<DescribedRebalance>,
     /// Highwater extension: the group's type. Empty for a classic group.
     #[kafka(tag = 10001, tagged = "5+")]
     pub group_type: String,
-    /// Highwater extension: the reason why a streams group is not ready. Empty if there is none.
+    /// Highwater extension: the reason why a streams group is not ready. Empty if the group is ready or is not
+    /// a streams group.
     #[kafka(tag = 10002, tagged = "5+")]
     pub obstacle: String,
 }
@@ -62,7 +67,8 @@ pub struct DescribedRebalance {
     /// not stable yet, or if the broker does not report the duration.
     #[kafka(tag = 10000, tagged = "5+", default = -1)]
     pub duration_ms: i64,
-    /// Whether all members stopped consuming during the rebalance.
+    /// Whether the rebalance paused the entire group: all members stopped consuming, as they do with an eager
+    /// assignor.
     #[kafka(tag = 10001, tagged = "5+")]
     pub is_pause: bool,
 }
@@ -84,7 +90,8 @@ pub struct DescribedGroupMember {
     /// partitions or to rejoin. -1 if the group is not waiting for the member.
     #[kafka(tag = 10001, tagged = "5+", default = -1)]
     pub awaited_ms: i64,
-    /// Highwater extension: whether this is a static member that has stopped but retains its partitions.
+    /// Highwater extension: whether the member is offline. An offline member is a static member that has left
+    /// temporarily (member epoch -2) and retains its partitions.
     #[kafka(tag = 10002, tagged = "5+")]
     pub is_away: bool,
 }

@@ -13,6 +13,8 @@ use crate::{ErrorCode, Message};
 pub struct DescribeLogDirsRequest {
     #[kafka(nullable = "0+")]
     pub topics: Option<Vec<DescribableLogDirTopic>>,
+    /// Highwater extension: whether the response should also report the broker's connections and traffic, and
+    /// the high watermark and tiered storage status of each partition that the broker leads.
     #[kafka(tag = 10000, tagged = "2+")]
     pub include_activity: bool,
 }
@@ -44,8 +46,8 @@ pub struct DescribeLogDirsResult {
     pub usable_bytes: i64,
     #[kafka(versions = "5+")]
     pub is_cordoned: bool,
-    /// Highwater extension: one element with the broker's activity if the request set `include_activity`;
-    /// otherwise empty.
+    /// Highwater extension: the broker's connection and traffic statistics. Has one element if the request set
+    /// `include_activity`; otherwise empty.
     #[kafka(tag = 10000, tagged = "2+")]
     pub activity: Vec<BrokerActivity>,
 }

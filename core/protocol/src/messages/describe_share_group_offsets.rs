@@ -1,7 +1,7 @@
 //! DescribeShareGroupOffsets (90): returns the start offsets of share groups (KIP-932).
 //!
-//! Highwater extension: with `include_figures`, the response also reports the persisted delivery attempts. The
-//! extension uses tagged fields, which other brokers and clients ignore (KIP-482).
+//! Highwater extension: with `include_figures`, the response also reports statistics on the persisted delivery
+//! attempts. The extension uses tagged fields, which other brokers and clients ignore (KIP-482).
 
 use super::SharePartitionFigures;
 use crate::{ErrorCode, Message, Uuid};
@@ -18,6 +18,7 @@ pub struct DescribeShareGroupOffsetsRequestGroup {
     pub group_id: String,
     #[kafka(nullable = "0+")]
     pub topics: Option<Vec<DescribeShareGroupOffsetsRequestTopic>>,
+    /// Highwater extension: whether the response should include each partition's delivery statistics.
     #[kafka(tag = 10000, tagged = "0+")]
     pub include_figures: bool,
 }
@@ -62,9 +63,11 @@ pub struct DescribeShareGroupOffsetsResponsePartition {
     pub error_code: ErrorCode,
     #[kafka(nullable = "0+")]
     pub error_message: Option<String>,
-    /// Highwater extension: statistics on the unfinished records, derived from the persisted share state, if
-    /// the request set `include_figures`. Only the partition leader knows which records are currently acquired;
-    /// ListOffsets reports those.
+    /// Highwater extension: the share group's delivery statistics for the partition's unfinished records,
+    /// derived from the persisted share state. Empty unless the request set `include_figures`.
+    ///
+    /// These statistics omit the currently acquired records, which only the partition leader knows. ListOffsets
+    /// reports those.
     #[kafka(tag = 10000, tagged = "0+")]
     pub figures: Vec<SharePartitionFigures>,
 }

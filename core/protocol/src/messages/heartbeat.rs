@@ -2,7 +2,7 @@
 
 use crate::{ErrorCode, Message};
 
-/// Tells the coordinator that a member of a classic group is still alive.
+/// Notifies the group coordinator that a member of a classic group is still alive.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(key = Heartbeat, versions = "0-4", flexible = "4+", response = HeartbeatResponse)]
 pub struct HeartbeatRequest {
@@ -13,7 +13,8 @@ pub struct HeartbeatRequest {
     pub group_instance_id: Option<String>,
 }
 
-/// Reports through the error code whether the member's generation is still current.
+/// The result of a classic group member's heartbeat. The error code reports whether the member must rejoin, for
+/// example because a rebalance has started.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0-4", flexible = "4+")]
 pub struct HeartbeatResponse {

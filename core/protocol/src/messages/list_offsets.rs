@@ -26,6 +26,7 @@ pub struct ListOffsetsRequest {
     /// for none.
     #[kafka(tag = 10000, tagged = "6+")]
     pub share_group: String,
+    /// Highwater extension: whether the response should include each partition's tiered storage status.
     #[kafka(tag = 10001, tagged = "6+")]
     pub include_tiers: bool,
 }
@@ -42,6 +43,9 @@ pub struct ListOffsetsPartition {
     #[kafka(versions = "4+", default = -1)]
     pub current_leader_epoch: i32,
     pub timestamp: i64,
+    /// Highwater extension: an offset, usually a group's committed offset, from which to measure lag. The
+    /// response then reports how many records remain from that offset, and the age of the first. −1 for no
+    /// measurement.
     #[kafka(tag = 10000, tagged = "6+", default = -1)]
     pub age_at: i64,
 }
@@ -71,12 +75,13 @@ pub struct ListOffsetsPartitionResponse {
     pub offset: i64,
     #[kafka(versions = "4+", default = -1)]
     pub leader_epoch: i32,
-    /// Highwater extension: the age in milliseconds of the record at the request's `age_at` offset. −1 if there
-    /// is no such record, or if the request did not set `age_at`.
+    /// Highwater extension: the age in milliseconds of the first record at or after the request's `age_at`
+    /// offset. −1 if there is no such record, or if the request did not set `age_at`.
     #[kafka(tag = 10000, tagged = "6+", default = -1)]
     pub age_ms: i64,
-    /// Highwater extension: this partition's statistics for the request's `share_group`. Empty if no member of
-    /// that group reads the partition.
+    /// Highwater extension: the partition's delivery statistics for the share group that the request names in
+    /// `share_group`. Has at most one element. Empty if the request names no group, if the client may not
+    /// describe the group, or if the group does not read the partition on this broker.
     #[kafka(tag = 10001, tagged = "6+")]
     pub share: Vec<SharePartitionFigures>,
     /// Highwater extension: the number of records remaining from the request's `age_at` offset onwards. −1 if
@@ -101,8 +106,9 @@ pub struct PartitionTiers {
     pub kind: i8,
     pub local_start: i64,
     pub local_bytes: i64,
-    /// The partition's first offset in the object store. Like `store_end`, it is −1 before the first upload.
+    /// The partition's first offset in the object store; −1 before the first upload.
     pub store_start: i64,
+    /// The offset that follows the partition's last record in the object store; −1 before the first upload.
     pub store_end: i64,
     pub store_bytes: i64,
     /// The number of bytes that have not been uploaded to the object store yet.
@@ -116,22 +122,24 @@ pub struct PartitionTiers {
 /// and −1 if they do not apply.
 #[derive(Clone, Debug, PartialEq, Message)]
 pub struct SharePartitionFigures {
-    /// The number of records that members have currently acquired.
+    /// The number of the partition's records that members of the share group have acquired and still hold
+    /// locked.
     pub held: i64,
     /// The longest time in milliseconds for which any currently acquired record has been locked; −1 if no
     /// record is acquired.
     #[kafka(default = -1)]
     pub held_ms: i64,
-    /// The number of records that are waiting out a backoff before their next delivery attempt.
+    /// The number of records that a share group cannot redeliver until their retry backoff ends.
     pub pausing: i64,
     /// The time in milliseconds until the earliest retry backoff of a record ends; −1 if no record is in
     /// backoff.
     #[kafka(default = -1)]
     pub next_retry_ms: i64,
-    /// The number of records that the group has given up on and whose dead letters are not stored yet.
+    /// The number of records that the share group has given up on, and that are not yet stored in its
+    /// dead-letter queue.
     pub dying: i64,
-    /// The remaining time in milliseconds for which the circuit breaker pauses delivery from this partition,
-    /// because the group gave up on too many records; −1 if delivery is not paused.
+    /// The remaining time in milliseconds for which the share group's circuit breaker pauses delivery from this
+    /// partition, because the group gave up on too many records; −1 if delivery is not paused.
     #[kafka(default = -1)]
     pub paused_ms: i64,
     pub attempts: Vec<ShareAttempts>,

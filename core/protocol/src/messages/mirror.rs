@@ -8,7 +8,8 @@ use bytes::Bytes;
 
 use crate::{DecodeError, EncodeError, ErrorCode, Length, Message, Reader, Writer};
 
-/// Carries an encoded command that changes a mirror or queries its status.
+/// Carries an encoded command of `highwater mirror`, which changes or queries a mirror: the continuous copying
+/// of topics from another cluster.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0")]
 pub struct MirrorRequest {
@@ -20,12 +21,13 @@ pub struct MirrorRequest {
 #[kafka(versions = "0")]
 pub struct MirrorResponse {
     pub error_code: ErrorCode,
-    /// The encoded reply to the command. If `error_code` is an error, the error message in UTF-8 instead.
+    /// The encoded reply to the `highwater mirror` command. If `error_code` is an error, holds the error
+    /// message in UTF-8 instead.
     pub answer: Bytes,
 }
 
 impl MirrorRequest {
-    /// The API key of Mirror, which follows the key of Restore.
+    /// The API key of Highwater's Mirror API (18521), one above the key of its Restore API.
     pub const KEY: i16 = 0x4859;
     /// The only version of the Mirror API.
     pub const VERSION: i16 = 0;

@@ -8,34 +8,34 @@ use bytes::Bytes;
 
 use crate::{DecodeError, EncodeError, ErrorCode, Length, Message, Reader, Writer};
 
-/// Requests a summary of the target cluster, restores topics from a backup into that cluster, or carries a
-/// backup command.
+/// Carries one step of `highwater restore`, which either queries a summary of the cluster to restore into or
+/// restores topics from a backup. Also carries the commands of `highwater backup`.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0")]
 pub struct RestoreRequest {
-    /// The encoded metadata to restore, or an encoded command of `highwater backup`. If empty, the request only
-    /// queries a summary of the target cluster.
+    /// The encoded metadata to restore from a backup, or an encoded command of `highwater backup`. If empty,
+    /// the request only queries a summary of the cluster to restore into.
     pub restoration: Bytes,
     /// If `true`, the controller validates the restore and changes nothing.
     pub validate_only: bool,
 }
 
-/// The result of a restore or backup command, or the requested summary of the target cluster.
+/// The result of a restore or backup command, or the requested summary of the cluster to restore into.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0")]
 pub struct RestoreResponse {
     pub error_code: ErrorCode,
     #[kafka(nullable = "0+")]
     pub error_message: Option<String>,
-    /// The encoded summary of the target cluster if the request's `restoration` was empty, or the encoded reply
-    /// to a command of `highwater backup`.
+    /// The encoded summary of the cluster to restore into if the request's `restoration` was empty, or the
+    /// encoded reply to a command of `highwater backup`.
     pub survey: Bytes,
     /// Messages for the operator that describe where the cluster differs from the backup.
     pub notes: Vec<String>,
 }
 
 impl RestoreRequest {
-    /// The API key of Restore, which follows the key of SchemaRegistry.
+    /// The API key of Highwater's Restore API (18520), one above the key of its SchemaRegistry API.
     pub const KEY: i16 = 0x4858;
     /// The only version of the Restore API.
     pub const VERSION: i16 = 0;

@@ -57,7 +57,8 @@ pub struct AcknowledgementBatch {
 
 #[derive(Clone, Debug, PartialEq, Message)]
 pub struct AcknowledgementReason {
-    /// The exit code of the command that processed the record; -1 if there is none.
+    /// The exit code of the external program that failed to process the record for a share consumer; -1 if
+    /// there is no exit code.
     #[kafka(default = -1)]
     pub exit_code: i32,
     pub text: String,

@@ -48,7 +48,8 @@ pub struct StreamsTopology {
 }
 
 impl StreamsTopology {
-    /// Returns the name of every topic in the topology. A name can appear more than once.
+    /// Returns the names of the topology's source, repartition and changelog topics, excluding those that only
+    /// `source_topic_regex` matches. A name can appear more than once.
     pub fn topics(&self) -> impl Iterator<Item = &String> {
         self.subtopologies.iter().flat_map(|subtopology| {
             let internal =

@@ -32,11 +32,13 @@ pub struct TransactionLogValue {
     /// Highwater extension: a counter that increases with each transaction of this transactional id.
     #[kafka(tag = 10000, tagged = "1+")]
     pub number: i32,
-    /// Highwater extension: a metadata log offset at which all partitions of the transaction exist.
+    /// Highwater extension: an offset of the metadata log at which all partitions of the transaction existed. A
+    /// broker whose metadata has reached this offset and lacks such a partition knows that it was deleted.
     #[kafka(tag = 10001, tagged = "1+")]
     pub metadata_offset: i64,
-    /// Highwater extension: the reason why the previous producer epoch ended (1: EndTxn, 2: InitProducerId, 3:
-    /// timeout), if the same producer may continue in the current epoch; otherwise 0.
+    /// Highwater extension: the cause of the last producer epoch bump (1: EndTxn, 2: InitProducerId, 3:
+    /// transaction timeout), recorded because the producer may not know its new epoch yet and may retry with
+    /// the previous one. 0 if no such retry is allowed.
     #[kafka(tag = 10002, tagged = "1+")]
     pub former_cause: i8,
     /// Highwater extension: the producer id that was in use before the last epoch bump. Meaningful only if

@@ -23,7 +23,7 @@ pub struct FeatureUpdateKey {
     pub upgrade_type: i8,
 }
 
-/// The result of the update, per feature in versions 0 and 1.
+/// The result of the feature update. Versions 0 and 1 of the response also report a result for each feature.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0-2", flexible = "0+")]
 pub struct UpdateFeaturesResponse {

@@ -1,5 +1,5 @@
-//! Checks that every API has a fuzz target. The targets live in a separate workspace that builds on stable Rust
-//! do not compile, so a missing target would go unnoticed.
+//! Checks that every API has a fuzz target. The targets are in a separate workspace, which a normal build with
+//! stable Rust does not compile, so a missing target would otherwise go unnoticed.
 
 use highwater_protocol::API_TABLE;
 

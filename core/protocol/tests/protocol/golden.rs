@@ -79,8 +79,8 @@ impl GoldenFrame {
     }
 }
 
-/// Returns all captured frames except ApiVersions version 5, which franz-go sends first and which neither
-/// Highwater nor Kafka 4.3.1 supports.
+/// Returns all frames captured from real clients and Kafka, except those of ApiVersions version 5. franz-go
+/// tries that version first, and neither Highwater nor Kafka 4.3.1 supports it.
 fn golden_frames() -> impl Iterator<Item = GoldenFrame> {
     all_golden_frames().filter(|golden| (golden.key, golden.version) != (ApiKey::ApiVersions, 5))
 }

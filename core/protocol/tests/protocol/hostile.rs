@@ -133,8 +133,13 @@ fn frame(codec: &MessageCodec, version: i16, body: &[u8]) -> Option<Bytes> {
     Some(frame.into())
 }
 
-/// Decodes `body` and returns the result. Asserts that decoding stays within the allocation limit, that
-/// re-encoding is stable, and that `IncomingRequest::decode` accepts the same inputs as the derived decoder.
+/// Decodes `body` with `codec` and returns the result.
+///
+/// # Panics
+///
+/// Panics if decoding exceeds the allocation limit, or if a second round of decoding and encoding changes the
+/// bytes. For a request of an advertised API, also panics if `IncomingRequest::decode` disagrees with `codec`
+/// on whether the input is valid, unless `codec` rejects it as `TooLarge`.
 fn check_decoders(codec: &MessageCodec, version: i16, body: Vec<u8>) -> Result<(), DecodeError> {
     let body = Bytes::from(body);
     let (decoded, peak_bytes) = measure(|| (codec.decode)(&body, version));
@@ -168,8 +173,8 @@ fn check_decoders(codec: &MessageCodec, version: i16, body: Vec<u8>) -> Result<(
     decoded
 }
 
-/// Feeds `inputs` mutated messages to the decoders of `codecs` in round-robin order. Returns the number of
-/// messages that still decoded successfully.
+/// Generates `inputs` valid messages, taking each version of each of `codecs` in turn, corrupts them at random,
+/// and checks them with `check_decoders`. Returns the number of messages that still decoded successfully.
 fn check_mutations(codecs: &[MessageCodec], inputs: usize, seed: u64) -> usize {
     let mut random = XorShiftRng(seed);
     let codec_versions: Vec<_> =

@@ -35,8 +35,9 @@ fn request(version: i16, topics: &[Vec<Option<usize>>]) -> ProduceRequest {
     }
 }
 
-/// Simulates a connection that receives the request body `sent` in fixed-size reads and discards oversized
-/// records. Returns the bytes that remain.
+/// Simulates a connection that receives the Produce request body `sent` in reads of `read_size` bytes. Each
+/// `records` field longer than its partition's `records_bytes_max` is truncated to `RETAINED_PREFIX_BYTES`.
+/// Returns the request body that remains.
 fn receive(
     version: i16,
     sent: &[u8],
@@ -73,8 +74,8 @@ fn decode_records(version: i16, body: Vec<u8>) -> Vec<(i32, Option<Bytes>)> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(256))]
 
-    /// Oversized records are truncated to a prefix and all other bytes are preserved, regardless of the read
-    /// size.
+    /// Checks that each oversized `records` field is truncated to a prefix and that all others are preserved,
+    /// regardless of the read size.
     #[test]
     fn only_oversized_records_are_truncated(
         version in 3..=13_i16,
@@ -90,7 +91,8 @@ proptest! {
         prop_assert_eq!(decode_records(version, retained), expected);
     }
 
-    /// Arbitrary input causes no panic, and a discarded range never starts before the retained prefix ends.
+    /// Checks that arbitrary input causes no panic, and that the first range to discard starts at least
+    /// `RETAINED_PREFIX_BYTES` into the buffer.
     #[test]
     fn arbitrary_input_causes_no_panic(version in 3..=13_i16, sent in prop::collection::vec(any::<u8>(), 0..300), read_size in 1..64_usize) {
         let mut parser = IncomingProduce::new(version);

@@ -85,7 +85,8 @@ macro_rules! codecs_of_apis {
 
 highwater_protocol::for_each_api!(codecs_of_apis);
 
-/// Returns a codec for each message type under test.
+/// Returns a codec for the request and response of every API, and for the embedded consumer payloads and the
+/// stored records of offsets, classic groups and transactions.
 pub(crate) fn codecs() -> Vec<MessageCodec> {
     let mut codecs = codecs_of_apis();
     codecs.extend([
@@ -107,8 +108,8 @@ pub(crate) fn codecs() -> Vec<MessageCodec> {
     codecs
 }
 
-/// The generator's source of randomness: yields the given bytes, then zeros. Fewer or smaller bytes produce a
-/// smaller message, so proptest can shrink failures.
+/// The source of randomness for `MessageGenerator`: yields the given bytes, then zeros. Fewer or smaller bytes
+/// produce a smaller message, so proptest can shrink failures.
 pub(crate) struct ChoiceBytes<'a>(pub(crate) &'a [u8]);
 
 impl ChoiceBytes<'_> {
@@ -131,8 +132,8 @@ pub(crate) struct MessageGenerator<'a> {
     pub(crate) choices: ChoiceBytes<'a>,
     /// Whether to append an unknown tagged field to each flexible struct.
     pub(crate) unknown_tags: bool,
-    /// A pending request for one long array: the number of arrays that precede it, and its length. Becomes
-    /// `None` once that array is written.
+    /// The one array that the generator should make long: the number of arrays still to write before it, and
+    /// its length. `None` if no long array is requested, or once it is written.
     long_array: Option<(usize, usize)>,
 }
 
@@ -150,8 +151,9 @@ impl<'a> MessageGenerator<'a> {
         generator.out
     }
 
-    /// Generates a message whose array number `index`, in encoding order, has `length` elements. Earlier arrays
-    /// have one element, and later arrays are empty. Returns `None` if the message has no such array.
+    /// Generates an encoded message without tagged fields whose array number `index`, in encoding order, has
+    /// `length` elements. Earlier arrays have one element, and later arrays are empty. Returns `None` if the
+    /// message has no such array.
     pub(crate) fn long_array(
         codec: &MessageCodec,
         version: i16,
