@@ -5,7 +5,8 @@
 use crate::SchemaError;
 use crate::limits::BudgetExhausted;
 
-/// The highest valid field number. A range writes this number as `max`.
+/// The highest valid field number. In a `reserved` or `extensions` range, the keyword `max` stands for this
+/// number.
 pub(super) const FIELD_NUMBER_MAX: i32 = (1 << 29) - 1;
 
 /// An error that makes a `.proto` file or descriptor an invalid schema.

@@ -11,8 +11,8 @@ use super::types::TypeTable;
 /// file starts with a line `// file NAME`.
 const FILES: &str = include_str!("builtin.txt");
 
-/// Returns the built-in types, which form the lowest layer of every schema's type table. The first call parses
-/// them.
+/// Returns the types of Google's and Confluent's built-in `.proto` files, which every schema can use without a
+/// reference. The first call parses the files.
 pub(super) fn types() -> &'static Arc<TypeTable> {
     static TYPES: LazyLock<Arc<TypeTable>> = LazyLock::new(|| {
         let mut files = Vec::new();

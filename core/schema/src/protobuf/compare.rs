@@ -50,8 +50,8 @@ impl MessagePairWalk {
         }
     }
 
-    /// Marks the entry messages of two maps as visited, because the caller has already compared the maps' key
-    /// and value types.
+    /// Marks the entry messages of two map fields as visited, so that the traversal does not compare them: the
+    /// caller has already compared the maps' key and value types. Does nothing unless both types are messages.
     pub(super) fn skip_map_entries(&mut self, first: ValueType, second: ValueType) {
         if let (ValueType::Message(first), ValueType::Message(second)) = (first, second) {
             self.seen.insert((first, second));
@@ -73,7 +73,7 @@ impl MessagePairWalk {
 /// An incompatible difference between the types of a field in two schemas.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum TypeChange {
-    /// The field's type changes from one of scalar (or enum), map and message to another.
+    /// The field's type moves to another of three categories: scalar or enum, map, and message.
     Kind,
     /// The field's type changes between scalars that have different wire encodings.
     Encoding,
@@ -81,8 +81,8 @@ pub(super) enum TypeChange {
     Message,
 }
 
-/// Classifies the difference between two field types. Returns `None` if the types are wire-compatible. Message
-/// types are compared by name only.
+/// Classifies the difference between two field types. Returns `None` if the types are wire-compatible. Maps are
+/// compared by their key and value types, and messages only by their names without the package.
 pub(super) fn type_change(
     first: (&TypeTable, ValueType),
     second: (&TypeTable, ValueType),
@@ -123,8 +123,9 @@ fn canonical_scalar(value_type: ValueType) -> Scalar {
     }
 }
 
-/// Returns whether the compatibility rules reject the change of label between two versions of a field. The
-/// rules check only fields with a numeric encoding, and only if both labels are explicit.
+/// Returns whether the compatibility rules reject the change of label (`optional`, `required` or `repeated`)
+/// between two versions of a field. They do if both versions have a label, the labels differ, and the type of
+/// `first` is a number, boolean or enum.
 pub(super) fn is_label_change_rejected(first: &LinkedField, second: &LinkedField) -> bool {
     let are_explicit = first.label.is_some() && second.label.is_some();
     are_explicit && first.label != second.label && canonical_scalar(first.value_type) != Scalar::Bytes

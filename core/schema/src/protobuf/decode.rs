@@ -25,12 +25,13 @@ use crate::limits::RECORD_BYTES_MAX;
 /// Selects which fields the decoded JSON contains, and how it names them.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum ProtoJsonDialect {
-    /// Prints only the fields that are present in the record.
+    /// The JSON contains only the fields that are present in the record, under their declared names.
     Sparse,
-    /// Prints the fields that are present, and the scalar fields that writers omit when their value is zero.
+    /// The JSON contains the fields that are present in the record, and also the absent scalar and enum fields
+    /// that writers omit when their value is zero. Fields have their declared names.
     WithZeros,
-    /// Like `WithZeros`, but also prints empty lists and maps, and uses the JSON names of fields, such as
-    /// `riderId`.
+    /// The JSON contains the fields that are present in the record, the absent fields that writers omit when
+    /// their value is zero, and empty lists and maps. Fields have their JSON names, such as `riderId`.
     Standard,
 }
 
@@ -82,8 +83,9 @@ impl<'a> MessageContent<'a> {
         self.known.iter().rfind(|(field, _)| field.number == number).map(|(_, value)| *value)
     }
 
-    /// Applies Protobuf's rule that setting a field of a oneof clears the others: retains only the final run of
-    /// values of each oneof.
+    /// Applies Protobuf's rule that setting a field of a oneof clears the others. For each oneof, retains only
+    /// the field that was set last, and only its values since another field of that oneof was set. The values
+    /// must still be in wire order.
     fn retain_last_oneof_fields(&mut self) {
         let mut runs: BTreeMap<usize, (i32, usize)> = BTreeMap::new();
         for (index, (field, _)) in self.known.iter().enumerate() {
@@ -330,8 +332,9 @@ impl<'a> ProtoRecordDecoder<'a> {
         }
     }
 
-    /// Writes one value of `field`. If the value is a group on the wire but the schema declares a message, adds
-    /// the member `"@group":true`.
+    /// Writes one value of `field` as JSON. If the value is a group on the wire but the schema declares a
+    /// message, adds the member `"@group":true`, so that encoding the JSON restores the group. Map entries and
+    /// well-known types never get that member.
     fn write_group_or_value(
         &mut self,
         field: &LinkedField,

@@ -206,8 +206,9 @@ impl<'a> ProtoRecordEncoder<'a> {
         Ok(())
     }
 
-    /// Encodes one value of `field`. An object with the member `"@group":true` is encoded as a group instead of
-    /// a message.
+    /// Encodes one value of `field`. If the field's type is a message, an object with the member
+    /// `"@group":true` is encoded as a group instead. That member is not recognised for map entries, well-known
+    /// types, and fields that are always encoded as groups.
     fn encode_group_or_value(
         &mut self,
         field: &LinkedField,
@@ -447,8 +448,8 @@ fn parse_float(json: &Json) -> Option<f64> {
     }
 }
 
-/// Parses a JSON number or string as an integer. Also accepts forms such as `1.0` and `1e3`, if a double
-/// represents the value exactly.
+/// Parses a JSON number or string as an integer. Also accepts forms such as `1.0` and `1e3`, if they parse as a
+/// double that is a whole number with a magnitude below 2^53. Returns `None` for any other value.
 fn parse_integer(json: &Json) -> Option<i128> {
     const EXACT_INTEGER_LIMIT: f64 = (1_u64 << f64::MANTISSA_DIGITS) as f64;
     let from_float =

@@ -13,7 +13,9 @@ pub(super) struct EditionFeatures {
 }
 
 impl EditionFeatures {
-    /// Returns these features, overridden by the `features` options among `options`.
+    /// Returns these features, overridden by the `features` options among `options`. Only editions have such
+    /// options, so any of them also applies the editions' default of packing repeated fields, unless an option
+    /// sets their encoding.
     pub(super) fn with_options(mut self, options: &[OptionDecl]) -> Self {
         for option in options.iter().filter(|option| !option.is_custom && option.name == "features") {
             let OptionValue::Map(entries) = option.expanded_value() else { continue };

@@ -13,17 +13,19 @@ use super::types::{LinkedField, MessageId, TypeTable, ValueType};
 /// although the schema declares a message.
 pub(super) const GROUP_MARKER: &str = "@group";
 
-/// Returns the message type of `field` if the field's JSON values may carry the group marker. Returns `None`
-/// for non-message fields, delimited fields, maps and well-known types.
+/// Returns the message type of `field` if the field's JSON values may have the member `"@group":true`, which
+/// marks a value that is a group on the wire. Returns `None` for non-message fields, fields that are always
+/// encoded as groups, maps and well-known types.
 pub(super) fn markable_message(types: &TypeTable, field: &LinkedField) -> Option<MessageId> {
     let ValueType::Message(id) = field.value_type else { return None };
     let message = types.message(id);
     (!field.is_delimited && !message.is_map_entry && message.well_known.is_none()).then_some(id)
 }
 
-/// Returns the full names of the fields that may have been groups in a descriptor. The type of such a field is
-/// the fully qualified name of a message nested in the same parent, and the field's name is that message's name
-/// in lower case.
+/// Returns the full names of the message fields that may have been groups in the descriptor from which `file`
+/// was printed. The type of such a field is the fully qualified name of a message nested in the same parent,
+/// and the field's name is that message's name in lower case. Returns an empty list for proto3, which has no
+/// groups.
 pub(super) fn possible_group_fields(file: &ProtoFile) -> Vec<String> {
     let mut paths = Vec::new();
     if file.syntax == Some(Syntax::Proto3) {

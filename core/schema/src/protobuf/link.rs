@@ -20,8 +20,8 @@ use super::well_known::WellKnown;
 use super::wire::WireType;
 use crate::limits::WorkBudget;
 
-/// Adds the types of `files` to the top layer of `types`. An error includes the index in `files` of the file
-/// that caused it.
+/// Adds the messages, enums and extensions of `files` to `types`, and resolves the type names that they use.
+/// Each file is paired with its import path. An error includes the index in `files` of the file that caused it.
 pub(super) fn link(
     mut types: TypeTable,
     files: &[(&str, &ProtoFile)],
@@ -57,7 +57,8 @@ pub(super) fn link(
     Ok(types)
 }
 
-/// Adds the types of one file to a layer of the type table.
+/// Adds the messages, enums and extensions of one parsed `.proto` file to a `TypeTable`, and resolves the type
+/// names that they use.
 struct FileLinker<'a> {
     types: &'a mut TypeTable,
     budget: &'a mut WorkBudget,
@@ -210,8 +211,9 @@ impl<'a> FileLinker<'a> {
         Ok(())
     }
 
-    /// Links the fields of a message and returns them sorted by number. Each of `members` comes with the index
-    /// of its oneof, if any. Fails if two fields have the same number or name.
+    /// Resolves the types of a message's fields, and returns the fields sorted by number. Each of `members`
+    /// comes with the index of its oneof, if any. Fails if two fields have the same number or name, if a number
+    /// is out of range, or if a type is unknown.
     fn link_fields(
         &mut self,
         scope: &str,

@@ -66,7 +66,9 @@ const EMPTY_SCHEMA_ERROR: &str = "the schema is empty";
 pub struct ProtobufSchema {
     text: String,
     package: String,
-    /// The schema's linked types. The top layer contains the types that the schema's own file declares.
+    /// The messages and enums that the schema can use, with all type names resolved. The table's top layer
+    /// holds the types of the schema's own file; its lower layers hold those of the references and the built-in
+    /// files.
     types: TypeTable,
     /// The name of the imported file to which the message indexes of records refer, if the schema only
     /// re-exports that file with `import public`. `None` if the indexes refer to the schema's own file.
@@ -79,8 +81,8 @@ impl fmt::Debug for ProtobufSchema {
     }
 }
 
-/// The file name under which the type table lists the schema's own file, as opposed to the files that it
-/// imports.
+/// The placeholder file name under which a `TypeTable` lists the messages of the schema's own file. Imported
+/// files are listed under their import paths.
 const OWN_FILE: &str = "";
 
 impl ProtobufSchema {
@@ -122,7 +124,8 @@ impl ProtobufSchema {
         self.types.file(file).unwrap_or_default()
     }
 
-    /// Returns the top-level messages among which the first message index of a record selects.
+    /// Returns the top-level messages that a record can have as its type, or as the outermost parent of its
+    /// type. The first message index in a record's payload is a position in this list.
     fn record_messages(&self) -> &[MessageId] {
         self.top_level_messages(self.wrapped_file.as_deref().unwrap_or(OWN_FILE))
     }

@@ -18,9 +18,11 @@ use crate::limits::{SCHEMA_BYTES_MAX, WorkBudget};
 /// ones.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum OneofGroupHandling {
-    /// Groups do not count as fields of a oneof, as in Confluent's registry.
+    /// Groups do not count as fields when normalisation removes empty oneofs and sorts the others, as in
+    /// Confluent's registry.
     Ignored,
-    /// Groups count as fields of a oneof, as in earlier releases of Highwater.
+    /// Groups count as fields when normalisation removes empty oneofs and sorts the others, as in earlier
+    /// releases of Highwater.
     Counted,
 }
 
@@ -259,7 +261,7 @@ impl ProtoNormalizer<'_> {
 }
 
 /// Merges several assignments of the same option into one. Message values are combined, and any other value
-/// replaces the earlier assignments.
+/// replaces the earlier assignments. Panics if `assignments` is empty.
 fn merge_options(mut assignments: Vec<OptionDecl>) -> OptionDecl {
     let mut merged = assignments.pop().expect("the option has at least one assignment");
     let OptionValue::Map(last) = &mut merged.value else { return merged };
@@ -301,7 +303,8 @@ fn sort_reserved(statements: &mut Vec<Vec<ReservedItem>>) {
 }
 
 /// Formats a numeric literal as Confluent does with Java's `DecimalFormat`: without an exponent, and with at
-/// most three decimal places. Returns `None` if `literal` is not a finite number.
+/// most three decimal places. Returns `None` unless `literal` is a finite number that starts with a digit,
+/// after an optional minus sign.
 fn format_decimal(literal: &str) -> Option<String> {
     let (sign, digits) = literal.strip_prefix('-').map_or(("", literal), |digits| ("-", digits));
     if !digits.starts_with(|first: char| first.is_ascii_digit()) {

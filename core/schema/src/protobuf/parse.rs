@@ -69,7 +69,7 @@ impl ProtoParser<'_> {
     }
 
     /// Skips empty statements inside a block. Returns `true` if another statement follows, or consumes the
-    /// closing brace and returns `false`.
+    /// closing brace and returns `false`. Fails if the text ends first.
     fn advance_to_statement(&mut self) -> Result<bool, ProtoError> {
         while self.scanner.consume(';') {}
         if self.scanner.peek().is_none() {

@@ -298,7 +298,8 @@ pub(super) fn check_length(name: &str, offset: usize) -> Result<(), ProtoError> 
 }
 
 /// Reads the escape sequence after a backslash. As in Confluent's registry, a numeric escape denotes a
-/// character instead of a byte, and an unknown escape denotes the escaped character itself.
+/// character instead of a byte, and an unknown escape denotes the escaped character itself. Returns `None` if
+/// the text ends after the backslash.
 fn unescape(chars: &mut std::str::Chars<'_>) -> Option<char> {
     let rest = chars.as_str();
     let (digits, radix, digits_max) = match rest.strip_prefix(['x', 'X']) {

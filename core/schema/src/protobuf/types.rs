@@ -36,12 +36,14 @@ impl ValueType {
     }
 }
 
-/// One layer of linked messages, enums and extensions. Lookups also search the lower layers.
+/// The messages, enums and extensions of a set of `.proto` files, with all type names resolved. Tables are
+/// layered: a schema's own types are stacked on those of its references and of the built-in files, and a lookup
+/// searches the layers from the top down.
 #[derive(Default)]
 pub(super) struct TypeTable {
     pub lower_layer: Option<Arc<TypeTable>>,
-    /// The id of this layer's first message. The message ids and enum ids of a layer continue those of the
-    /// layer below.
+    /// The `MessageId` of the first element of `messages`. Message ids and enum ids continue those of the table
+    /// in `lower_layer`, so that they are unique among all types that a schema can use.
     pub first_message_id: usize,
     pub first_enum_id: usize,
     pub messages: Vec<MessageType>,
@@ -238,8 +240,8 @@ impl TypeTable {
     }
 }
 
-/// Returns the worst-case cost of [`search_scopes`] in budget steps. Longer names make each lookup more
-/// expensive.
+/// Returns the worst-case cost of resolving `name` in `scope` with [`search_scopes`], in the steps by which a
+/// `WorkBudget` limits the work for one schema. Longer names make each lookup more expensive.
 pub(super) fn search_steps(scope: &str, name: &str) -> usize {
     let lookups = if name.starts_with('.') { 1 } else { 1 + scope.split('.').count() };
     lookups * (1 + (scope.len() + name.len()) / 128)

@@ -222,7 +222,8 @@ impl WarningSearch<'_> {
         self.walk.report(code, path, format!("the field `{path}` {problem}"), remedy);
     }
 
-    /// Compares two wire-compatible field types, and warns if old values can be lost or misread.
+    /// Compares two wire-compatible field types, and warns if old values can be lost or misread. Two message
+    /// types are queued for a later comparison instead.
     fn compare_value_types(
         &mut self,
         path: &str,
@@ -260,7 +261,7 @@ impl WarningSearch<'_> {
     }
 
     /// Returns the minimum and maximum value that a writer with the old schema could write for `value_type`, or
-    /// `None` if the type is not an integer, boolean or enum.
+    /// `None` if the type is not an integer, a boolean or an enum with at least one value.
     fn written_bounds(&self, value_type: ValueType) -> Option<(i128, i128)> {
         let ValueType::Enum(id) = value_type else { return bounds(value_type) };
         let values = &self.old.enumeration(id).values;

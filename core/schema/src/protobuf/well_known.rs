@@ -127,7 +127,7 @@ fn format_fraction(nanos: u32) -> String {
 }
 
 /// Converts a field mask path to its camel-case JSON form. Returns `None` if parsing that form would not
-/// reproduce the path.
+/// reproduce the path, which includes an empty path and a path with a comma.
 pub(super) fn format_mask_path(path: &str) -> Option<String> {
     let camel = camel_case(path);
     (!path.is_empty() && !path.contains(',') && parse_mask_path(&camel) == path).then_some(camel)

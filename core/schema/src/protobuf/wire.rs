@@ -120,7 +120,8 @@ impl<'a> ProtoWireReader<'a> {
         Ok((number, value))
     }
 
-    /// Reads a value that has no tag, such as an element of a packed repeated field.
+    /// Reads a value that has no tag, such as an element of a packed repeated field. Fails if `wire_type` is
+    /// the start or end of a group.
     pub(super) fn read_value(&mut self, wire_type: WireType) -> Result<WireValue<'a>, ProtoWireError> {
         match wire_type {
             WireType::Varint => Ok(WireValue::Varint(self.read_varint()?)),

@@ -4,8 +4,8 @@ use highwater_schema::{CompatibilityLevel, SchemaType, check};
 
 use crate::avro::parse;
 
-/// For each level of `CompatibilityLevel::ALL`, returns the index in `earlier` of the first version reported as incompatible
-/// with `new`, or `None` if `new` passes.
+/// For each level of `CompatibilityLevel::ALL`, returns the index in `earlier` of the first version reported as
+/// incompatible with `new`, or `None` if `new` is compatible at that level.
 fn incompatible_versions(new: &str, earlier: [&str; 2]) -> [Option<usize>; 7] {
     let [first, last] = earlier.map(parse);
     CompatibilityLevel::ALL

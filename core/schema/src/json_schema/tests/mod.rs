@@ -34,8 +34,8 @@ fn schema(text: &str) -> JsonSchema {
     parse_with(text, &[]).unwrap_or_else(|invalid| panic!("{text}: {invalid}"))
 }
 
-/// Returns the space-separated codes of the findings when `new` is checked against `earlier` at level
-/// `BACKWARD`.
+/// Returns the space-separated codes of the compatibility findings when `new` is checked against `earlier` at
+/// level `BACKWARD`. An empty string means that `new` is compatible.
 fn backward_codes(earlier: &JsonSchema, new: &JsonSchema) -> String {
     let codes: Vec<_> =
         new.compare(earlier, CompatibilityDirection::Backward).iter().map(|finding| finding.code).collect();

@@ -9,7 +9,8 @@ use crate::json_schema::JsonSchema;
 struct SchemaGenerator {
     state: u64,
     choice_count: usize,
-    /// The number of the random choice whose result is shifted by one, counting from 1. Zero alters no choice.
+    /// Which of the generator's random choices, counting from 1, has its result shifted by one, so that the
+    /// generated schema differs slightly from the seed's unaltered schema. Zero alters no choice.
     altered_choice: usize,
 }
 
@@ -35,7 +36,7 @@ impl SchemaGenerator {
     }
 
     /// Generates a schema with at most `depth` levels of nesting. Omits `oneOf` and the keywords for which
-    /// Confluent's rules are known to be too lenient.
+    /// Confluent's compatibility rules are known to be too lenient.
     fn schema(&mut self, depth: usize) -> String {
         let mut inner = || self.schema(depth - 1);
         let (a, b) = if depth == 0 { Default::default() } else { (inner(), inner()) };

@@ -48,7 +48,8 @@ mod field {
     pub(super) const JSON_NAME: i32 = 10;
     pub(super) const PROTO3_OPTIONAL: i32 = 17;
 
-    /// The value of the `TYPE` field for a group. Groups, messages and enums are the only non-scalar types.
+    /// The value of `FieldDescriptorProto.type` for a group. Groups, messages and enums are the only non-scalar
+    /// types.
     pub(super) const TYPE_GROUP: i32 = 10;
     pub(super) const TYPE_MESSAGE: i32 = 11;
     pub(super) const TYPE_ENUM: i32 = 14;

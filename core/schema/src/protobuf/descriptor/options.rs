@@ -198,8 +198,9 @@ fn read_message(bytes: &[u8], id: MessageId) -> Result<OptionValue, ProtoError> 
     Ok(OptionValue::Map(entries))
 }
 
-/// Writes an option's value as `field` of an options message. Skips a value of the wrong type, which a
-/// descriptor cannot represent; only the text preserves such a value.
+/// Writes an option's value as `field` of an options message. Skips a value that cannot be converted to the
+/// field's type; only the schema's text preserves such a value. For a boolean field, any string or literal
+/// other than `true` is written as `false`.
 fn write_value(writer: &mut ProtoWireWriter, field: &LinkedField, value: &OptionValue) {
     match (field.value_type, value) {
         (_, OptionValue::List(items)) => items.iter().for_each(|item| write_value(writer, field, item)),

@@ -65,7 +65,8 @@ pub(in crate::protobuf) fn write(source: &ProtoFile, types: &TypeTable) -> Vec<u
 struct DescriptorBuilder<'a> {
     types: &'a TypeTable,
     is_proto3: bool,
-    /// The import paths of the built-in files whose types the schema uses.
+    /// The import paths of the built-in files whose types the schema uses. The descriptor lists them as
+    /// dependencies even if the schema does not import them, because clients could not load it otherwise.
     built_in_files: BTreeSet<&'a str>,
 }
 

@@ -139,8 +139,8 @@ fn the_normal_form_merges_option_assignments_and_formats_numbers_like_java() {
     assert_eq!(proto3(parts).normalized().unwrap().text(), proto3(merged).text());
 }
 
-/// The Base64 descriptor that `protoc` generates for Python's serializer from the `source` schema of the
-/// following test.
+/// The Base64 descriptor that `protoc` generates for Python's serializer from a proto3 schema with a map field
+/// and an `optional` field that has a Confluent tag. The test that uses this constant has the schema's text.
 const FROM_PROTOC: &str = "\
     CgdtLnByb3RvEgFwGhRjb25mbHVlbnQvbWV0YS5wcm90byJ1CgFNEh0KBWJ5X2lkGAEgAygLMg4ucC5NLkJ5SWRFbnRyeRIYCgFu\
     GAIgASgFQgiCRAUaA1BJSUgAiAEBGjEKCUJ5SWRFbnRyeRILCgNrZXkYASABKAkSEwoFdmFsdWUYAiABKAsyBC5wLk06AjgBQgQK\

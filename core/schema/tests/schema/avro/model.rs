@@ -179,7 +179,8 @@ impl ModelType {
         }
     }
 
-    /// Appends a random value of this type to `out` in its shortest encoding, and returns the value's shape.
+    /// Appends a random value of this type to `out` in its shortest encoding. Returns the enum symbols, union
+    /// branches and elements that were chosen for the value, which determine whether a reader can resolve it.
     pub(super) fn write(&self, random: &mut SeededRng, out: &mut Vec<u8>) -> ValueShape {
         match self {
             ModelType::Logical("bytes", _) => {
@@ -219,8 +220,9 @@ impl ModelType {
         ValueShape::Leaf
     }
 
-    /// Returns whether this reader type can read a value with the given shape written as `writer`, according to
-    /// the section "Schema Resolution" of the Avro specification.
+    /// Returns whether this reader type can read a value that was written with the type `writer`, according to
+    /// the section "Schema Resolution" of the Avro specification. `shape` holds the value's enum symbols, union
+    /// branches and elements.
     pub(super) fn resolves(&self, writer: &ModelType, shape: &ValueShape) -> bool {
         let same_name = self.name() == writer.name();
         match (self, writer, shape) {
