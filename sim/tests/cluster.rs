@@ -25,13 +25,14 @@ fn env_number(variable: &str) -> Option<u64> {
 }
 
 /// Reads the fault profile from `HIGHWATER_CLUSTER_PROFILE`, which uses the same names as scenario files.
+/// Returns `None` if the variable is unset, and panics on an unknown name.
 fn profile() -> Option<FaultProfile> {
     let name = std::env::var("HIGHWATER_CLUSTER_PROFILE").ok()?;
     Some(Scenario::parse(&format!("profile = '{name}'")).unwrap_or_else(|error| panic!("{error}")).profile)
 }
 
-/// Reads the parts of a run to omit from `HIGHWATER_CLUSTER_WITHOUT`, which uses the same names as failure
-/// reports.
+/// Reads the workloads and fault kinds to omit from `HIGHWATER_CLUSTER_WITHOUT`, a comma-separated list of the
+/// names that failure reports use. Panics on an unknown name.
 fn omitted_parts() -> Vec<RunPart> {
     let names = std::env::var("HIGHWATER_CLUSTER_WITHOUT").unwrap_or_default();
     let part = |name: &str| RunPart::all().find(|part| part.name() == name);
@@ -39,8 +40,9 @@ fn omitted_parts() -> Vec<RunPart> {
     names.map(|name| part(name).unwrap_or_else(|| panic!("{name} is not a part of a run"))).collect()
 }
 
-/// Builds the plan that all runs share from the environment. The variables also override a scenario, because
-/// the command for a shrunk failure specifies both.
+/// Builds the cluster configuration that all seeds share, from a scenario file or the defaults. The
+/// `HIGHWATER_CLUSTER_*` variables override either, because the command that reproduces a shrunk failure names
+/// both a scenario and overrides.
 fn base_plan() -> ClusterPlan {
     let plan = match std::env::var("HIGHWATER_CLUSTER_SCENARIO") {
         Ok(name) => {

@@ -1,7 +1,7 @@
 //! Seed sweep of two mirrored clusters on the full-node driver. No oracle may report a violation.
 //!
 //! `HIGHWATER_MIRROR_SEED=n cargo sim --test mirror no_oracle -- --nocapture` replays one seed, and `HIGHWATER_MIRROR_SEEDS=a..b` runs a range. `HIGHWATER_TRACE`, `HIGHWATER_OFF` and `HIGHWATER_KEEP_GOING`
-//! work as in the other sweeps.
+//! work as in the other seed sweeps.
 #![cfg(madsim)]
 
 use highwater_sim::shared::scenario::{Scenario, Simulator};

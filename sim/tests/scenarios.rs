@@ -38,8 +38,8 @@ fn selected_scenario() -> Option<String> {
     std::env::var("HIGHWATER_SCENARIO").ok()
 }
 
-/// Returns the scenarios for `simulator`, each with its file name. If `HIGHWATER_SCENARIO` is set, all other
-/// scenarios are dropped.
+/// Returns the scenarios for `simulator`, each with its file path. If `HIGHWATER_SCENARIO` is set, returns only
+/// the scenario of that name. Panics if a file is invalid or `simulator` has fewer than three scenarios.
 fn scenarios_for(simulator: Simulator) -> Vec<(String, Scenario)> {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
     let entries = std::fs::read_dir(dir).expect("the folder of scenarios");

@@ -6,7 +6,8 @@ use highwater_sim::shared::scenario::{Scenario, Simulator};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Returns the guards that a test of the bug bank or a scenario disables.
+/// Returns the guards (safety checks that can be disabled) that a `found_by` call in `tests/sim` or a scenario
+/// file disables. Ignores scenarios that run only on the multi-node simulator, which keeps all guards enabled.
 pub(crate) fn disabled_guards() -> Vec<Guard> {
     let sim = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut guards = Vec::new();
@@ -24,8 +25,8 @@ pub(crate) fn disabled_guards() -> Vec<Guard> {
     guards
 }
 
-/// Returns the guards that `source` passes as the first argument of `found_by`, written as `"Name"` or
-/// `Guard::Name`.
+/// Returns the guards that the Rust code in `source` disables: those passed as the first argument of
+/// `found_by`, written as `"Name"` or `Guard::Name`. Ignores comments.
 fn guards_in_found_by_calls(source: &str) -> Vec<Guard> {
     let code: String = source.lines().filter_map(|line| line.split("//").next()).collect();
     let arguments = code.split("found_by(").skip(1).filter_map(|call| call.split(',').next());

@@ -1,7 +1,9 @@
 //! Checks that every guard has a run that fails without it, or a documented reason why no such run can exist.
 //!
-//! The bug bank and the scenarios cover the guards whose absence an oracle detects within a few seeds. For
-//! every other guard, this binary lists a short test and runs it with the guard enabled and disabled.
+//! A guard is a named safety check that this build can disable. The bug bank (the tests in `tests/sim` that
+//! reintroduce known bugs) and the scenarios cover the guards whose absence an oracle detects within a few
+//! seeds. For every other guard, this binary lists a short test and runs it with the guard enabled and
+//! disabled.
 #![cfg(madsim)]
 
 mod bank;
@@ -15,10 +17,12 @@ use highwater_core::guard::{Guard, run as guards};
 use mirror::{copying, source, world};
 use std::panic::catch_unwind;
 
-/// A test function and the guards that it proves necessary: the test fails if any one of them is disabled.
+/// A test function and the guards (safety checks that can be disabled) that it proves necessary: the test fails
+/// if any one of them is disabled.
 type GuardProof = (fn(), &'static [Guard]);
 
-/// The guards that need no proof because no input can make them reject, each with the reason.
+/// The guards (safety checks that can be disabled) that need no test to prove them necessary, because no input
+/// can make them reject. Each comes with the reason.
 const EXEMPTIONS: &[(Guard, &str)] = &[(
     Guard::AckMinIsr,
     "An append with acks=all is acknowledged in the step in which the high watermark passes it. Below `min.insync.replicas`, \

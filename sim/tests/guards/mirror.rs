@@ -39,8 +39,9 @@ pub(crate) const PROOFS: &[GuardProof] = &[
     (moving::group_offsets_are_clamped_to_the_records_in_both_clusters, &[CopiedOffsetsHeldBack]),
 ];
 
-/// Asks the leader to truncate its mirrored log to offset 3, in a request planned for `leader_epoch` and the
-/// log end `end`. Returns the resulting log end offset.
+/// Sends the leader of the mirror's target partition a request to truncate its log to offset 3. The request is
+/// valid only for the leader epoch `leader_epoch` and the log end offset `end`. Returns the resulting log end
+/// offset.
 fn truncate(fixture: &MirrorFixture, leader_epoch: i32, end: i64) -> i64 {
     let change = CopyChange::Truncate(Offset(3));
     fixture.with_replica(0, |cell| {
@@ -61,8 +62,9 @@ fn change_planned_for_another_epoch_or_log_end_is_ignored() {
     assert_eq!(truncate(&fixture, 1, 12), 3);
 }
 
-/// A leader must not truncate batches of its own epoch. Followers would keep them, because their replacements
-/// have the same offsets and epoch.
+/// Checks that the leader of a mirror's target partition does not truncate batches while it is in the epoch in
+/// which it copied them. Followers would keep those batches, because their replacements have the same offsets
+/// and epoch.
 fn leader_does_not_truncate_batches_of_its_own_epoch() {
     let mut fixture = copying::caught_up_mirror(copying::source_with_batches(1, 4));
     assert_eq!(truncate(&fixture, 0, 12), 12);

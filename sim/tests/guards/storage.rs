@@ -32,8 +32,9 @@ pub(crate) const PROOFS: &[GuardProof] = &[
     (follower_served_from_a_file_rejects_batches_rewritten_after_truncation, &[Guard::FileForFollowerEpoch]),
 ];
 
-/// The guard that a seed search on the full-node driver proves necessary, because only a full node reports a
-/// clean shutdown to the controller.
+/// The safety check that makes a broker report a possible power loss to the controller. A search over seeds of
+/// a simulated cluster proves it necessary instead of a short test, because only a full node reports how it
+/// shut down.
 pub(crate) const PROVED_BY_SEED_SEARCH: Guard = Guard::LostTailEndsLife;
 
 const NOW: Timestamp = Timestamp(1_000_000);
@@ -80,8 +81,8 @@ fn disk_with_two_topics() -> SimDisk {
     disk.kill()
 }
 
-/// O41: the batches of another topic's segment have valid checksums and offsets, so only the index can reveal
-/// the swap.
+/// Checks that a log whose segment was replaced with another topic's segment fails to open as corrupt (O41).
+/// The foreign batches have valid checksums and offsets, so only the index can reveal the swap.
 fn segment_of_another_topic_is_rejected() {
     let disk = disk_with_two_topics();
     let segment = |topic: &str| Path::new("/data").join(topic).join("00000000000000000000.log");
@@ -89,8 +90,8 @@ fn segment_of_another_topic_is_rejected() {
     assert!(matches!(open_log(&open_dir(&disk), "a", 1), Err(LogError::Corrupt(_))));
 }
 
-/// ST-07: a power loss has undone half of a topic's deletion, and a new topic reuses the name. The new topic
-/// must start empty.
+/// Checks that a new topic starts empty when it reuses the name of a topic whose deletion a power loss has half
+/// undone, leaving the records but no topic id (ST-07).
 fn new_topic_does_not_inherit_records_without_a_topic_id() {
     let disk = disk_with_two_topics();
     disk.remove(&Path::new("/data/a-0").join(METADATA_FILE)).expect("the file exists");
@@ -98,8 +99,9 @@ fn new_topic_does_not_inherit_records_without_a_topic_id() {
     assert_eq!(log.end(), Offset(0));
 }
 
-/// O40: a clean shutdown does not sync the files of an empty log, so the next process must sync them when it
-/// writes the first records.
+/// Checks that the first flushed records of a log that was closed empty survive a power loss (O40). A clean
+/// shutdown does not sync the files of an empty log, so the next process must sync them when it writes the
+/// first records.
 fn log_closed_empty_syncs_its_directory_with_its_first_records() {
     for seed in 0..50 {
         let disk = SimDisk::new(seed);
@@ -125,8 +127,9 @@ fn batch_at(offset: i64, epoch: i32) -> StampedBatch {
     stamp(&builder.build(), Offset(offset), LeaderEpoch(epoch), None)
 }
 
-/// A fetch reply waits in a link's queue while the leader becomes a follower, truncates, and writes another
-/// batch at the same file position. The queued batches must not be delivered.
+/// Checks that batches queued for a follower as a file range are not delivered after a truncation. A fetch
+/// reply can wait in the send queue while the leader becomes a follower, truncates, and writes another batch at
+/// the same file position.
 fn truncation_invalidates_batches_queued_for_a_follower() {
     let disk = disk_with_two_topics();
     let dir = open_dir(&disk);
@@ -146,8 +149,9 @@ fn truncation_invalidates_batches_queued_for_a_follower() {
     assert!(received().is_err() && sendfile_region(&*part).is_none());
 }
 
-/// The leader of epoch 3 hands file pages to the socket, and then overwrites them with batches of another
-/// leader. A reply may be sent from a file only if the follower would reject those batches.
+/// Checks that a fetch reply may be sent directly from a file exactly when the follower would reject the
+/// batches of another leader. The leader of epoch 3 may hand file pages to the socket, and then truncate and
+/// overwrite them with such batches before they are sent.
 fn follower_served_from_a_file_rejects_batches_rewritten_after_truncation() {
     let (leader, leader_epoch) = (BrokerId(2), LeaderEpoch(3));
     let now = Now { mono: Instant::ZERO, wall: NOW };
@@ -186,8 +190,9 @@ fn follower_served_from_a_file_rejects_batches_rewritten_after_truncation() {
     assert_eq!(files_sent, 2);
 }
 
-/// PR-06 (KIP-966): all nodes go down, and node 1 loses power. Node 1 restarts before node 3 and must not count
-/// as a complete replica.
+/// Checks that a node that hides its power loss causes data loss that the oracles detect (PR-06, KIP-966). All
+/// nodes go down, and node 1 loses power. Node 1 restarts before node 3 and must not count as a complete
+/// replica.
 #[test]
 fn detects_node_that_hides_its_power_loss() {
     const SEEDS_MAX: u64 = 30;

@@ -12,8 +12,9 @@ use highwater_sim::shared::scenario::{ReconfigurationKind, Scenario, Simulator, 
 use highwater_sim::shared::tier::StoreFaults;
 use std::path::Path;
 
-/// Runs seeds with `guard` disabled until an oracle in `expect` reports a violation, and panics if none does.
-/// Also checks that the failing seed is reproducible and passes with the guard enabled.
+/// Runs up to `seeds_max` seeds of `base` with the safety check named `guard` disabled, until an oracle in
+/// `expect` reports a violation. Panics if none does. Also checks that the failing seed is reproducible and
+/// passes with the guard enabled.
 fn found_by(guard: &str, base: &Scenario, expect: &[&str], seeds_max: u64) {
     let mut others = Vec::new();
     for seed in base.seed..base.seed + seeds_max {
@@ -54,29 +55,31 @@ fn every_scenario_reproduces_its_bug_without_its_guard() {
     }
 }
 
-/// PR-01 (KIP-101): a follower truncates its log to its high watermark instead of the point where it diverges
-/// from the leader.
+/// Checks that the oracles detect a follower that truncates its log to its high watermark instead of the point
+/// where it diverges from the leader (PR-01, KIP-101).
 #[test]
 fn detects_follower_truncating_to_its_high_watermark() {
     found_by("FollowerKeepsTail", &scenario(FaultProfile::FastElections), &["O1", "O2", "O7"], 200);
 }
 
-/// OF-04 (KAFKA-5600): a coordinator serves committed offsets before it has loaded its entire log.
+/// Checks that the oracles detect a coordinator that serves committed offsets before it has loaded its entire
+/// log (OF-04, KAFKA-5600).
 #[test]
 fn detects_offset_fetch_before_the_log_is_loaded() {
     let base = Scenario { workload: Some(Workload::default()), ..scenario(FaultProfile::FastElections) };
     found_by("CoordinatorLoaded", &base, &["O20", "O24"], 2000);
 }
 
-/// PR-05 (KIP-497): the high watermark advances without waiting for the members of a proposed ISR.
+/// Checks that the oracles detect a high watermark that advances without waiting for the members of a proposed
+/// ISR (PR-05, KIP-497).
 #[test]
 fn detects_high_watermark_ignoring_the_proposed_isr() {
     found_by("HighWatermarkMaximalIsr", &scenario(FaultProfile::Mixed), &["O1", "O7", "O10"], 2000);
 }
 
-/// A caught-up replica stays out of the ISR of an idle partition: the leader rejected its position just before
-/// becoming leader, and the position is never reported again. The bug needs topics that are created under load,
-/// and nodes that learn of them at different times.
+/// Checks that the oracles detect a caught-up replica that stays out of the ISR of an idle partition. The
+/// follower reports its fetch position only once, to a replica that rejects it just before becoming leader. The
+/// bug needs topics that are created under load, and nodes that learn of them at different times.
 #[test]
 fn detects_follower_position_reported_only_once() {
     let network = NetworkFaults { tail_permille: 20, ..NetworkFaults::default() };
@@ -95,15 +98,16 @@ fn detects_follower_position_reported_only_once() {
     found_by("ReplicaPositionTaken", &base, &["L2"], 500);
 }
 
-/// Runs `scenario` with all guards enabled, and returns whether the guard called `name` rejected anything.
+/// Runs `scenario` with all safety checks (guards) enabled, and returns whether the guard called `name`
+/// rejected anything. Panics if an oracle reports a violation.
 fn has_rejected(name: &str, scenario: &Scenario) -> bool {
     let outcome = run(scenario, RunOptions::default()).expect("nothing is removed");
     assert_eq!(outcome.violation, None, "{name}: seed {}", scenario.seed);
     outcome.guards.iter().any(|guard| guard.name == name && guard.rejects > 0)
 }
 
-/// Every guard must reject something in some run, or have a documented reason why it cannot on the direct
-/// driver.
+/// Checks that the simulation exercises every guard (a named safety check): each must reject something in some
+/// run, or have a documented reason why it cannot in this simulator.
 #[test]
 fn every_guard_rejects_or_has_a_reason() {
     let profiles = [
@@ -159,15 +163,16 @@ fn every_guard_rejects_or_has_a_reason() {
     panic!("these never rejected: {never_rejected:?}");
 }
 
-/// CQ-02 (KAFKA-10533): a quorum leader or follower counts metadata records towards a commit before it has
-/// flushed them.
+/// Checks that the oracles detect a quorum leader or follower that counts metadata records towards a commit
+/// before it has flushed them (CQ-02, KAFKA-10533).
 #[test]
 fn detects_metadata_acknowledged_before_flush() {
     found_by("QuorumLeaderFlushed", &scenario(FaultProfile::PowerLoss), &["O39", "O40", "O5"], 200);
     found_by("QuorumFetchFlushed", &scenario(FaultProfile::PowerLoss), &["O44"], 3);
 }
 
-/// OF-01 (KIP-447): the coordinator accepts an offset commit from a member of an old group generation.
+/// Checks that the oracles detect a coordinator that accepts an offset commit from a member of an old group
+/// generation (OF-01, KIP-447).
 #[test]
 fn detects_commit_from_an_old_generation() {
     let workload = Workload { members: 3, ..Workload::default() };
@@ -175,14 +180,15 @@ fn detects_commit_from_an_old_generation() {
     found_by("GroupGeneration", &base, &["O20", "O21", "O22"], 200);
 }
 
-/// CQ-11: the controller replies from uncommitted metadata, which can later be rolled back.
+/// Checks that the oracles detect a controller that replies from uncommitted metadata, which can later be
+/// rolled back (CQ-11).
 #[test]
 fn detects_reply_from_uncommitted_metadata() {
     found_by("AnswerCommitted", &scenario(FaultProfile::Mixed), &["O37"], 200);
 }
 
-/// CQ-05: two voter changes overlap. Voters are removed and added while nodes are killed and partitioned, and
-/// operators retry their requests.
+/// Checks that the oracles detect two overlapping changes of the quorum's voters (CQ-05). Voters are removed
+/// and added while nodes are killed and partitioned, and operators retry their requests.
 #[test]
 fn detects_second_voter_change_before_the_first_commits() {
     let base = Scenario {
@@ -199,7 +205,7 @@ fn failing_log_scenario() -> Scenario {
     Scenario { reconfigurations: vec![ReconfigurationKind::Unclean], ..scenario(FaultProfile::FailingLogs) }
 }
 
-/// A replica whose log has failed must not lead or be in the ISR.
+/// Checks that the oracles detect a replica that leads or is in the ISR although its log has failed.
 #[test]
 fn detects_election_of_a_replica_with_a_failed_log() {
     // The log of the only replica fails. Its broker is fenced and unfenced, so the controller tries to elect a
@@ -215,11 +221,11 @@ fn detects_election_of_a_replica_with_a_failed_log() {
     found_by("FailedReplicaLeadsNothing", &base, &["O1", "O7", "O9"], 10);
 }
 
-/// O41: a log is damaged on disk while its broker runs, and the broker serves and replicates the damaged
-/// records unchecked.
+/// Checks that the oracles detect a broker that serves and replicates records unchecked after they were damaged
+/// on its disk (O41).
 #[test]
 fn detects_damaged_records_served_unchecked() {
-    // Node 2 is paused. When it resumes, it replicates the records that were damaged in the meantime.
+    // Node 2 is paused. When it resumes, it replicates the records that were damaged during the pause.
     let faults = [
         (1000, Fault::Pause { node: 2 }),
         (5000, Fault::DamageLog { node: 1, log: 100 }),
@@ -232,50 +238,56 @@ fn detects_damaged_records_served_unchecked() {
     found_by("RecordsChecked", &base, &["O41"], 40);
 }
 
-/// SH-01: a share group member acknowledges a record that another member has acquired.
+/// Checks that the oracles detect a share group member that acknowledges a record that another member has
+/// acquired (SH-01).
 #[test]
 fn detects_acknowledgement_of_another_members_record() {
     found_by("ShareRecordsHeld", &scenario(FaultProfile::Mixed), &["O32"], 20);
 }
 
-/// SH-02: an acknowledgement is confirmed before it is persisted, so the record can be delivered again.
+/// Checks that the oracles detect a share group acknowledgement that is confirmed before it is persisted, so
+/// that the record can be delivered again (SH-02).
 #[test]
 fn detects_acknowledgement_confirmed_before_it_is_persisted() {
     found_by("ShareAcknowledgedStored", &scenario(FaultProfile::Mixed), &["O34", "O35"], 20);
 }
 
-/// SH-03: a deposed leader keeps writing the share group's state.
+/// Checks that the oracles detect a deposed leader that keeps writing the state of a share partition (SH-03).
 #[test]
 fn detects_deposed_leader_writing_share_state() {
     found_by("ShareWriteByOwner", &scenario(FaultProfile::Mixed), &["O34", "O35"], 100);
 }
 
-/// PR-06 (KIP-966): a broker is unfenced and dies before it has persisted its registration, so it wrongly
-/// counts as having lost records.
+/// Checks that the oracles detect a broker that is unfenced before it has persisted its registration. If it
+/// dies then, it wrongly counts as having lost records (PR-06, KIP-966).
 #[test]
 fn detects_broker_unfenced_before_its_registration_is_persisted() {
     found_by("LetInOnceRemembered", &scenario(FaultProfile::Mixed), &["O44"], 300);
 }
 
-/// KIP-1222: renewing an acquisition lock must restart the lock's duration.
+/// Checks that the oracles detect a renewal of a share group's acquisition lock that does not restart the
+/// lock's duration (KIP-1222).
 #[test]
 fn detects_renewal_that_does_not_extend_the_lock() {
     found_by("ShareRenewalFromNow", &scenario(FaultProfile::Mixed), &["O32"], 300);
 }
 
-/// The bug: when a coordinator reloads a member, it uses the rebalance timeout as the session timeout.
+/// Checks that the oracles detect a coordinator that uses the rebalance timeout as the session timeout when it
+/// loads a group member from its log.
 #[test]
 fn detects_member_changed_by_a_reload() {
     found_by("MemberReloadedWhole", &scenario(FaultProfile::Mixed), &["O24"], 300);
 }
 
-/// The bug: each heartbeat adds a full lease duration to the end of the previous lease.
+/// Checks that the oracles detect a broker lease that outlasts the broker's session at the controller, because
+/// each heartbeat adds a full lease duration to the end of the previous lease.
 #[test]
 fn detects_lease_outlasting_the_session() {
     found_by("LeaseNotAddedUp", &scenario(FaultProfile::Mixed), &["O48"], 300);
 }
 
-/// The bug: the heartbeats of live members keep a dead member in the group.
+/// Checks that the oracles detect a dead member that stays in its group because the heartbeats of live members
+/// extend its session.
 #[test]
 fn detects_dead_member_keeping_its_partitions() {
     found_by("HeartbeatOfOneMember", &scenario(FaultProfile::Mixed), &["O23"], 300);
@@ -294,7 +306,8 @@ fn transaction_scenario(profile: FaultProfile) -> Scenario {
     Scenario { has_transactions: true, partitions: 1, workload: Some(workload), ..scenario(profile) }
 }
 
-/// TX-01 (KIP-890): a delayed write opens a transaction on a partition after the coordinator has ended it.
+/// Checks that the oracles detect a delayed write that opens a transaction on a partition after the coordinator
+/// has ended that transaction (TX-01, KIP-890).
 #[test]
 fn detects_late_write_opening_a_transaction() {
     found_by(
@@ -313,7 +326,8 @@ fn detects_late_write_opening_a_transaction() {
     );
 }
 
-/// TX-01 (KIP-890, KAFKA-6119): the producer epoch stays valid after its transaction has ended or timed out.
+/// Checks that the oracles detect a producer epoch that stays valid after its transaction has ended or timed
+/// out (TX-01, KIP-890, KAFKA-6119).
 #[test]
 fn detects_epoch_outliving_its_transaction() {
     found_by(
@@ -325,8 +339,8 @@ fn detects_epoch_outliving_its_transaction() {
     found_by("TimeoutEndsEpoch", &transaction_scenario(FaultProfile::Mixed), &["O26", "O27", "O28"], 1000);
 }
 
-/// TX-01 (KIP-1228): a duplicated marker, or a duplicated reply to a marker, is applied to the next
-/// transaction.
+/// Checks that the oracles detect a duplicated transaction marker, or a duplicated reply to a marker, that is
+/// applied to the next transaction (TX-01, KIP-1228).
 #[test]
 fn detects_marker_or_marker_reply_applied_twice() {
     found_by("MarkerOnce", &transaction_scenario(FaultProfile::Mixed), &["O26", "O27", "O28", "O31"], 1000);
@@ -341,27 +355,30 @@ fn detects_marker_or_marker_reply_applied_twice() {
     found_by("MarkedThisTransaction", &lossy, &["O26", "O27", "O28", "O31"], 1000);
 }
 
-/// TX-03 (KAFKA-9807): a `read_committed` fetch reads past the first open transaction.
+/// Checks that the oracles detect a `read_committed` fetch that reads past the first open transaction (TX-03,
+/// KAFKA-9807).
 #[test]
 fn detects_read_past_an_open_transaction() {
     found_by("StableBeforeOpen", &transaction_scenario(FaultProfile::None), &["O27"], 1000);
 }
 
-/// TX-04: a transaction coordinator replies or sends markers before its state is committed, so its successor
-/// may not know that state.
+/// Checks that the oracles detect a transaction coordinator that replies or sends markers before its state is
+/// committed, so that its successor may not know that state (TX-04).
 #[test]
 fn detects_coordinator_acting_on_uncommitted_state() {
     found_by("TransactionLogged", &transaction_scenario(FaultProfile::Mixed), &["O26", "O28", "O31"], 1000);
     found_by("MarkerAfterDecision", &transaction_scenario(FaultProfile::Mixed), &["O26", "O28", "O31"], 1000);
 }
 
-/// TX-05: a partition accepts a transaction marker from a coordinator that has been replaced.
+/// Checks that the oracles detect a partition that accepts a transaction marker from a coordinator that has
+/// been replaced (TX-05).
 #[test]
 fn detects_marker_from_a_deposed_coordinator() {
     found_by("MarkerCoordinatorEpoch", &transaction_scenario(FaultProfile::Zombie), &["O26", "O28"], 1000);
 }
 
-/// TX-06: the transaction coordinator accepts a request with an old producer epoch.
+/// Checks that the oracles detect a transaction coordinator that accepts a request with an old producer epoch
+/// (TX-06).
 #[test]
 fn detects_request_with_an_old_producer_epoch() {
     found_by(
@@ -372,21 +389,23 @@ fn detects_request_with_an_old_producer_epoch() {
     );
 }
 
-/// TX-07 (KAFKA-17507), KIP-447: an offset fetch returns an offset that does not yet reflect a transactional
-/// commit.
+/// Checks that the oracles detect an OffsetFetch response that does not yet reflect a transactional offset
+/// commit (TX-07, KAFKA-17507, KIP-447).
 #[test]
 fn detects_offset_lagging_its_transaction() {
     found_by("MarkerApplied", &transaction_scenario(FaultProfile::Mixed), &["O30", "O31"], 1000);
     found_by("OffsetStable", &transaction_scenario(FaultProfile::Mixed), &["O30", "O31"], 1000);
 }
 
-/// ID-03: a batch of a new transaction is dropped as a duplicate of a batch of an aborted transaction.
+/// Checks that the oracles detect a batch of a new transaction that is dropped as a duplicate of a batch of an
+/// aborted transaction (ID-03).
 #[test]
 fn detects_record_mistaken_for_a_duplicate_of_an_aborted_record() {
     found_by("DuplicateOfThisTransaction", &transaction_scenario(FaultProfile::None), &["O26"], 1000);
 }
 
-/// OF-07 (KIP-207): a new leader returns the latest offset before its high watermark has caught up.
+/// Checks that the oracles detect a new leader that returns the latest offset before its high watermark has
+/// caught up (OF-07, KIP-207).
 #[test]
 fn detects_latest_offset_decreasing_after_an_election() {
     found_by("LatestOffsetKnown", &scenario(FaultProfile::Mixed), &["O5"], 1000);
@@ -402,44 +421,46 @@ fn group_migration_scenario(profile: FaultProfile) -> Scenario {
     }
 }
 
-/// KIP-848: a partition moves to a new member only after its previous owner has released it, and only in a new
-/// epoch.
+/// Checks that the oracles detect a partition that is assigned to a new group member before its previous owner
+/// has released it, or without a new group epoch (KIP-848).
 #[test]
 fn detects_partition_reassigned_too_early() {
     found_by("PartitionReleased", &group_migration_scenario(FaultProfile::None), &["O22", "assertion"], 200);
     found_by("OneTargetPerEpoch", &group_migration_scenario(FaultProfile::Mixed), &["O22"], 2000);
 }
 
-/// GC-03 (KIP-1251): a commit with an older member epoch is accepted for a partition that has since been
-/// reassigned.
+/// Checks that the oracles detect a coordinator that accepts an offset commit with an older member epoch for a
+/// partition that has since been reassigned (GC-03, KIP-1251).
 #[test]
 fn detects_commit_for_a_reassigned_partition() {
     found_by("AssignmentEpoch", &group_migration_scenario(FaultProfile::None), &["O22"], 200);
 }
 
-/// The bug: a member's rack is lost at the first heartbeat that omits it.
+/// Checks that the oracles detect a coordinator that forgets a member's rack at the first heartbeat that omits
+/// it.
 #[test]
 fn detects_field_lost_when_a_heartbeat_omits_it() {
     found_by("LeftOutStays", &group_migration_scenario(FaultProfile::None), &["O54"], 10);
 }
 
-/// The bug: two members process a partition at the same time, although each epoch has only one owner per
-/// partition.
+/// Checks that the oracles detect two group members that process a partition at the same time, although each
+/// epoch has only one owner per partition.
 #[test]
 fn detects_partition_reassigned_while_its_owner_processes_it() {
     found_by("SilenceReleasesNothing", &group_migration_scenario(FaultProfile::None), &["O52"], 20);
     found_by("CooperativeMemberOwns", &group_migration_scenario(FaultProfile::None), &["O52"], 40);
 }
 
-/// A group switches between the classic protocol and the KIP-848 protocol while its members are active, and
-/// must carry over their assignments and its epoch.
+/// Checks that the oracles detect a group that loses its members' pending revocations or its epoch when it
+/// switches between the classic protocol and the KIP-848 protocol while its members are active.
 #[test]
 fn detects_protocol_change_losing_member_assignments() {
     found_by("UpgradeKeepsRevoking", &group_migration_scenario(FaultProfile::None), &["O56"], 400);
     found_by("DowngradeKeepsEpoch", &group_migration_scenario(FaultProfile::None), &["O56"], 100);
 }
 
-/// KIP-1071: a streams task must not be assigned to two threads of the same process.
+/// Checks that the oracles detect a streams task that is assigned to two threads of the same process
+/// (KIP-1071).
 #[test]
 fn detects_task_assigned_to_two_threads_of_a_process() {
     found_by("OneCopyPerProcess", &group_migration_scenario(FaultProfile::None), &["O52"], 40);
@@ -450,7 +471,8 @@ fn detects_member_removed_before_its_deadlines() {
     found_by("ReleaseEndsDeadline", &group_migration_scenario(FaultProfile::None), &["O53"], 10);
 }
 
-/// The bug: a member of a streams group takes over the id of a consumer group, or vice versa.
+/// Checks that the oracles detect a member of a streams group that takes over the id of a consumer group, or
+/// vice versa.
 #[test]
 fn detects_group_taking_over_the_id_of_another_group() {
     found_by(
@@ -473,15 +495,16 @@ fn detects_added_partition_that_is_never_assigned() {
     );
 }
 
-/// The bug: a new coordinator does not time out an inherited transaction. The producer is alive and ends the
-/// transaction itself, so only the audit of deadlines detects it.
+/// Checks that the oracles detect a new coordinator that does not time out an inherited transaction. The
+/// producer is alive and ends the transaction itself, so only the check that every open transaction has a
+/// deadline (O24) detects the bug.
 #[test]
 fn detects_transaction_without_a_timeout() {
     found_by("InheritedTransactionTimed", &transaction_scenario(FaultProfile::FastElections), &["O24"], 40);
 }
 
-/// The bug: a fetch response omits an aborted transaction. It needs three transactions that overlap in one
-/// partition.
+/// Checks that the oracles detect a fetch response that omits an aborted transaction. The bug needs three
+/// transactions that overlap in one partition.
 #[test]
 fn detects_aborted_transaction_missing_from_a_fetch_response() {
     found_by(
@@ -492,8 +515,8 @@ fn detects_aborted_transaction_missing_from_a_fetch_response() {
     );
 }
 
-/// The bug: a replica gets the wrong `min.insync.replicas`, in the broker code that converts settings into
-/// machine parameters.
+/// Checks that the oracles detect a replica that receives the wrong `min.insync.replicas` from the broker code
+/// that converts settings into the parameters of the replica's state machine.
 #[test]
 fn detects_setting_that_does_not_reach_its_machine() {
     found_by("MinIsrAsSet", &scenario(FaultProfile::FastElections), &["O14"], 20);
@@ -505,7 +528,8 @@ fn registry_scenario(profile: FaultProfile) -> Scenario {
     Scenario { has_schemas: true, workload: Some(workload), ..scenario(profile) }
 }
 
-/// schema-registry#858: an import reuses a schema id for a different schema.
+/// Checks that the oracles detect an import that reuses a schema id for a different schema
+/// (schema-registry#858).
 #[test]
 fn detects_id_with_two_schemas() {
     found_by("SchemaIdMeansOne", &registry_scenario(FaultProfile::None), &["O66"], 50);
@@ -543,21 +567,23 @@ fn tiered_transaction_scenario() -> Scenario {
     }
 }
 
-/// The bug: the leader deletes its local segments right after the upload, although the controller may never
-/// commit the manifest pointer.
+/// Checks that the oracles detect a leader that deletes its local segments right after uploading them, although
+/// the controller may never commit the metadata entry (the manifest pointer) that references the upload.
 #[test]
 fn detects_local_deletion_before_the_pointer_is_committed() {
     found_by("LocalDeletionBelowPointer", &tiering_scenario(FaultProfile::None), &["O71"], 10);
 }
 
-/// A leader stalls between its upload and its pointer proposal, and is deposed in the meantime. The controller
-/// must reject the pointer.
+/// Checks that the oracles detect a controller that accepts a manifest pointer, the metadata entry that
+/// references a partition's uploaded data, from a deposed leader. The leader stalls between its upload and its
+/// proposal, and is deposed during the stall.
 #[test]
 fn detects_pointer_from_a_deposed_leader() {
     found_by("PointerLeaderEpoch", &tiering_scenario(FaultProfile::Zombie), &["O72"], 100);
 }
 
-/// A duplicate of an old pointer proposal arrives after a newer one. The controller must reject it.
+/// Checks that the oracles detect a manifest pointer, the metadata entry that references a partition's uploaded
+/// data, that moves backwards because the controller accepts a duplicate of an old proposal after a newer one.
 #[test]
 fn detects_pointer_moving_backwards() {
     found_by("PointerVersion", &tiering_scenario(FaultProfile::LostAnswers), &["O72"], 100);

@@ -23,7 +23,7 @@ fn guard(name: &str) -> Guard {
 }
 
 /// Returns a plan for three nodes with faults from `profile` for `seconds`, and without an operator that
-/// reassigns replicas.
+/// reassigns replicas. The nodes acknowledge records without waiting for a disk sync.
 fn plan(profile: FaultProfile, seconds: u64) -> ClusterPlan {
     ClusterPlan {
         nodes: Some(3),
@@ -47,8 +47,9 @@ fn slow_producers() -> Workload {
     }
 }
 
-/// Runs seeds with the guard `removed` disabled until an oracle in `expect` reports a violation, and panics if
-/// none does. Also checks that the failing seed is reproducible and passes with the guard enabled.
+/// Runs seeds of `base` with the safety check named `guard_name` disabled, until an oracle in `expect` reports
+/// a violation. Panics if none does. Also checks that the failing seed is reproducible and passes with the
+/// guard enabled. If `base` has an object store, skips the seeds that do not use it.
 ///
 /// `HIGHWATER_BANK_SEEDS=a..b` selects other seeds.
 fn found_by(removed: &str, base: &ClusterPlan, expect: &[&str]) {
@@ -75,29 +76,31 @@ fn found_by(removed: &str, base: &ClusterPlan, expect: &[&str]) {
     panic!("{removed}: none of {expect:?} reports a violation in seeds {seeds:?}; others: {others:?}");
 }
 
-/// PR-01 (KIP-101): a follower truncates its log to its high watermark instead of the point where it diverges
-/// from the leader.
+/// Checks that the oracles detect a follower that truncates its log to its high watermark instead of the point
+/// where it diverges from the leader (PR-01, KIP-101).
 #[test]
 fn detects_follower_truncating_to_its_high_watermark() {
     found_by("FollowerKeepsTail", &plan(FaultProfile::FastElections, 8), &["O1", "O2", "O7"]);
 }
 
-/// PR-05 (KIP-497): the high watermark advances without waiting for the members of a proposed ISR.
+/// Checks that the oracles detect a high watermark that advances without waiting for the members of a proposed
+/// ISR (PR-05, KIP-497).
 #[test]
 fn detects_high_watermark_ignoring_the_proposed_isr() {
     found_by("HighWatermarkMaximalIsr", &plan(FaultProfile::OneWay, 8), &["O1", "O7", "O10"]);
 }
 
-/// PR-06 (KIP-966): the last replica in the ISR becomes leader although it lost records in a power loss.
+/// Checks that the oracles detect the last replica in the ISR becoming leader although it lost records in a
+/// power loss (PR-06, KIP-966).
 #[test]
 fn detects_last_replica_leading_after_losing_records() {
-    // O20 is included because the lost record may be an offset commit.
+    // O20, the oracle for committed offsets, is included because the lost record may be an offset commit.
     let expect = ["O1", "O7", "O9", "O14", "O20"];
     found_by("EligibleLeadersKept", &plan(FaultProfile::PowerLoss, 8), &expect);
 }
 
-/// CQ-02 (KAFKA-10533): metadata records count towards a commit before they are flushed. One of three nodes is
-/// down, so each commit needs the disks of both others.
+/// Checks that the oracles detect metadata records that count towards a commit before they are flushed (CQ-02,
+/// KAFKA-10533). One of three nodes is down, so each commit needs the disks of both others.
 #[test]
 fn detects_metadata_acknowledged_before_flush() {
     let faults = vec![PlannedFault { at_ms: 0, fault: Fault::Kill { node: 3 } }];
@@ -125,8 +128,9 @@ fn sole_isr_member_faults(rounds: u64) -> Vec<PlannedFault> {
     (0..rounds).flat_map(round).collect()
 }
 
-/// KIP-107, KIP-966: DeleteRecords does not wait for replicas outside the ISR. If the ISR is below its minimum,
-/// such a replica may be elected and expose the deleted records again.
+/// Checks that the oracles detect deleted records that reappear (KIP-107, KIP-966). DeleteRecords does not wait
+/// for replicas outside the ISR, so if it succeeds while the ISR is below its minimum, such a replica may be
+/// elected and expose the records again.
 #[test]
 fn detects_leader_resurrecting_deleted_records() {
     let base = ClusterPlan {
@@ -137,7 +141,8 @@ fn detects_leader_resurrecting_deleted_records() {
     found_by("DeletionMinIsr", &base, &["O13"]);
 }
 
-/// OF-01 (KIP-447): the coordinator accepts an offset commit from a member of an old group generation.
+/// Checks that the oracles detect a coordinator that accepts an offset commit from a member of an old group
+/// generation (OF-01, KIP-447).
 #[test]
 fn detects_commit_from_an_old_generation() {
     found_by("GroupGeneration", &plan(FaultProfile::Zombie, 8), &["O20", "O21", "O22"]);
@@ -148,7 +153,8 @@ fn share_group_plan(profile: FaultProfile) -> ClusterPlan {
     ClusterPlan { has_share_group: true, ..plan(profile, 8) }
 }
 
-/// SH-01: a share group member acknowledges a record that another member has acquired.
+/// Checks that the oracles detect a share group member that acknowledges a record that another member has
+/// acquired (SH-01).
 #[test]
 fn detects_acknowledgement_of_another_members_record() {
     // With a single partition, a slow member's record is soon redelivered to another member.
@@ -160,15 +166,16 @@ fn detects_acknowledgement_of_another_members_record() {
     found_by("ShareRecordsHeld", &base, &["O32"]);
 }
 
-/// SH-02 (KAFKA-17442): an acknowledgement is confirmed before it is persisted, so the record can be delivered
-/// again.
+/// Checks that the oracles detect a share group acknowledgement that is confirmed before it is persisted, so
+/// that the record can be delivered again (SH-02, KAFKA-17442).
 #[test]
 fn detects_acknowledgement_confirmed_before_it_is_persisted() {
     found_by("ShareAcknowledgedStored", &share_group_plan(FaultProfile::Mixed), &["O34"]);
 }
 
-/// Returns a plan that isolates one node after another, just long enough to depose it. The requests that the
-/// node sent to the share coordinator in the meantime arrive right after its successor has taken ownership.
+/// Returns a plan that isolates one node after another, just long enough for it to lose its leaderships. The
+/// requests that the isolated node sent to the share coordinator arrive right after the new leader has taken
+/// ownership of the share partition.
 fn rolling_isolation_plan() -> ClusterPlan {
     let round = |round: u64| {
         let node = (round % 3 + 1) as usize;
@@ -185,29 +192,33 @@ fn rolling_isolation_plan() -> ClusterPlan {
     }
 }
 
-/// SH-03 (KAFKA-17796): a deposed leader keeps writing the state of a share partition.
+/// Checks that the oracles detect a deposed leader that keeps writing the state of a share partition (SH-03,
+/// KAFKA-17796).
 #[test]
 fn detects_deposed_leader_writing_share_state() {
     found_by("ShareWriteByOwner", &rolling_isolation_plan(), &["O33", "O34"]);
 }
 
-/// SH-03 (KAFKA-17002, KAFKA-19456): a deposed leader takes ownership of a share partition from its successor.
+/// Checks that the oracles detect a deposed leader that takes ownership of a share partition from its successor
+/// (SH-03, KAFKA-17002, KAFKA-19456).
 #[test]
 fn detects_deposed_leader_taking_ownership_of_share_state() {
     found_by("ShareClaimNotOlder", &rolling_isolation_plan(), &["O8", "O33", "O34"]);
 }
 
-/// SH-05 (KAFKA-19476): a delivery whose lock times out does not count towards the delivery limit.
+/// Checks that the oracles detect a share group delivery whose lock times out and that does not count towards
+/// the delivery limit (SH-05, KAFKA-19476).
 ///
-/// SH-04 has no test, because a record state that could not be persisted is written again and never rolled
-/// back.
+/// The related bug SH-04, a redelivery before a release is known to have taken effect, has no test: a record
+/// state that could not be persisted is written again and never rolled back.
 #[test]
 fn detects_uncounted_delivery() {
     found_by("ShareTimeoutCounted", &share_group_plan(FaultProfile::Zombie), &["O33"]);
 }
 
-/// The bug: the first write of a dead letter fails because its topic is still being created, and the cell is
-/// dropped together with its pending retry.
+/// Checks that the oracles detect a lost write to a share group's dead-letter queue. The first write fails
+/// because the topic is still being created, and the share partition is dropped together with its pending retry
+/// when the last member leaves.
 #[test]
 fn detects_dead_letter_lost_when_the_last_member_leaves() {
     found_by(
@@ -217,15 +228,16 @@ fn detects_dead_letter_lost_when_the_last_member_leaves() {
     );
 }
 
-/// The bug: committed metadata is queued after the controller unlocks. A single-threaded simulation cannot
-/// reorder the commits, so only an assertion detects it.
+/// Checks that an assertion detects a controller that queues committed metadata after releasing its lock, so
+/// that a later commit could overtake it. No oracle can detect this bug, because a single-threaded simulation
+/// cannot reorder the commits.
 #[test]
 fn detects_commits_queued_after_the_unlock() {
     found_by("CommitsQueuedUnderLock", &plan(FaultProfile::None, 1), &["panic"]);
 }
 
-/// O23: a new coordinator waits for the configured `group.share.max.session.timeout.ms` before it removes a
-/// dead member, not for that setting's default.
+/// Checks that a new coordinator removes a dead share group member after the configured
+/// `group.share.max.session.timeout.ms`, not after that setting's default (O23).
 #[test]
 fn a_member_that_died_with_its_coordinator_is_removed_in_time() {
     let faults = (1..=3).map(|node| PlannedFault { at_ms: 1900, fault: Fault::Kill { node } }).collect();
@@ -234,7 +246,8 @@ fn a_member_that_died_with_its_coordinator_is_removed_in_time() {
     assert_eq!(outcome.violation, None, "{}", outcome.report());
 }
 
-/// ST-09 (KAFKA-8351): compaction removes a transaction marker while records of its transaction remain.
+/// Checks that the oracles detect compaction that removes a transaction marker while records of its transaction
+/// remain (ST-09, KAFKA-8351).
 #[test]
 fn detects_marker_compacted_before_its_records() {
     found_by(
@@ -244,7 +257,8 @@ fn detects_marker_compacted_before_its_records() {
     );
 }
 
-/// ST-10: compaction must retain every batch that a producer may still resend, not only its newest batch.
+/// Checks that the oracles detect compaction that retains only a producer's newest batch, instead of every
+/// batch that the producer may still resend (ST-10).
 #[test]
 fn detects_cleaner_retaining_only_a_producers_newest_batch() {
     found_by(
@@ -254,7 +268,7 @@ fn detects_cleaner_retaining_only_a_producers_newest_batch() {
     );
 }
 
-/// The bug: a follower applies retention on its own, before its leader does.
+/// Checks that the oracles detect a follower that applies retention on its own, before its leader does.
 #[test]
 fn detects_follower_deleting_records_that_its_leader_retains() {
     found_by("RetentionOnLeader", &plan(FaultProfile::None, 2), &["O13"]);
@@ -281,13 +295,15 @@ fn detects_deleted_key_resurrected_by_a_replica() {
     found_by("TombstoneWaitsForAll", &base, &["O36"]);
 }
 
-/// OF-05 (KAFKA-13636): the committed offsets of a group with members expire while the group rebalances.
+/// Checks that the oracles detect committed offsets that expire while a group with members rebalances (OF-05,
+/// KAFKA-13636).
 #[test]
 fn detects_offset_expiring_during_a_rebalance() {
     found_by("OffsetExpiryStable", &plan(FaultProfile::None, 1), &["O20"]);
 }
 
-/// OF-06 (KAFKA-19154): a committed offset of a deleted topic is returned for a new topic with the same name.
+/// Checks that the oracles detect a committed offset of a deleted topic that is returned for a new topic with
+/// the same name (OF-06, KAFKA-19154).
 #[test]
 fn detects_offset_outliving_its_topic() {
     found_by("OffsetTopicId", &plan(FaultProfile::None, 3), &["O20"]);
@@ -321,8 +337,8 @@ fn detects_uncounted_unclean_election() {
     found_by("UncleanElectionCounted", &disaster_plan(DisasterKind::LostLeader), &["O62"]);
 }
 
-/// The bug: a log forgets its aborted transactions. It needs transactions, a DeleteRecords request and a
-/// restart on the same topic.
+/// Checks that the oracles detect a log that forgets its aborted transactions. The bug needs transactions, a
+/// DeleteRecords request and a restart on the same topic.
 #[test]
 fn detects_aborted_records_visible_after_deletion_and_restart() {
     let base = ClusterPlan {
@@ -338,7 +354,8 @@ fn with_tools() -> ClusterPlan {
     ClusterPlan { has_tools: true, has_acls: true, nodes: Some(1), ..plan(FaultProfile::None, 4) }
 }
 
-/// The bug: after a broker default has changed, open replicas still use the settings that they started with.
+/// Checks that the oracles detect open replicas that keep their original settings after a broker default has
+/// changed.
 #[test]
 fn detects_replicas_ignoring_a_new_default() {
     found_by("ReplicasFollowDefaults", &with_tools(), &["O46"]);
@@ -368,8 +385,9 @@ fn detects_permission_leaking_to_another_resource_type() {
     found_by("DecisionForOneKind", &with_edge_cases(), &["O51"]);
 }
 
-/// The bug: a repeated APPEND adds a list value twice. The regular admin tool is disabled, because it appends a
-/// value that the default already contains.
+/// Checks that the oracles detect a repeated APPEND of IncrementalAlterConfigs that adds a list value twice.
+/// The regular admin client (`has_tools`) is disabled, because it appends a value that the default already
+/// contains and would trigger the bug without a repetition.
 #[test]
 fn detects_repeated_append_adding_a_duplicate_value() {
     found_by("WordAppendedOnce", &ClusterPlan { has_tools: false, ..with_edge_cases() }, &["O63"]);
@@ -380,8 +398,9 @@ fn detects_overlapping_producer_id_blocks() {
     found_by("ProducerIdBlocksApart", &with_edge_cases(), &["O63"]);
 }
 
-/// These bugs need small step sizes. With the default sizes, a coordinator loads its log in one step, and no
-/// read has enough aborted transactions.
+/// Checks that the oracles detect a coordinator that loads only the first portion of its log, and a fetch that
+/// reads beyond its size-limited list of aborted transactions. Both bugs need small size limits: by default a
+/// coordinator loads its log in one step, and no read has enough aborted transactions.
 #[test]
 fn detects_bugs_after_the_first_step_of_a_load_or_read() {
     let base =
@@ -398,8 +417,9 @@ fn detects_bugs_after_the_first_step_of_a_load_or_read() {
     found_by("ReadEndsWithAbortedList", &calm, &["O26", "O27"]);
 }
 
-/// The bug: a share partition ignores the configured lock duration. The direct driver has the same oracle, but
-/// passes the duration to the machine without going through a setting.
+/// Checks that the oracles detect an acquisition lock that ends early, because the share partition ignores the
+/// configured lock duration or a renewal does not restart it. The direct simulator has the same oracle, but
+/// passes the duration to the share partition without going through a setting.
 #[test]
 fn detects_lock_shorter_than_configured() {
     let base = ClusterPlan { has_stragglers: true, nodes: Some(1), ..plan(FaultProfile::None, 0) };
@@ -416,8 +436,8 @@ fn detects_dead_producer_that_never_expires() {
     );
 }
 
-/// The bug: two schema versions are validated against the same predecessor. Full nodes validate a new version
-/// on a worker and forward calls to the leader.
+/// Checks that the oracles detect two schema versions that are validated against the same predecessor. Unlike
+/// in the direct simulator, nodes here validate a new version on a worker and forward calls to the leader.
 #[test]
 fn detects_two_versions_checked_against_the_same_predecessor() {
     found_by(
@@ -442,8 +462,9 @@ fn with_store(profile: FaultProfile, seconds: u64) -> ClusterPlan {
     ClusterPlan { has_store: true, ..plan(profile, seconds) }
 }
 
-/// The bug: while the store is unavailable, the cleaner removes a tombstone whose key is still in the backup,
-/// and the upload then resumes instead of starting over.
+/// Checks that the oracles detect a backup of a compacted log that misses a deletion. While the object store is
+/// unavailable, the cleaner removes a tombstone whose key is still in the backup, and the upload then resumes
+/// instead of starting over.
 #[test]
 fn detects_backup_resuming_after_the_cleaner_overtook_it() {
     let base = ClusterPlan {
@@ -455,8 +476,9 @@ fn detects_backup_resuming_after_the_cleaner_overtook_it() {
     found_by("CleanedLogUploadedAnew", &base, &["O75"]);
 }
 
-/// Checks that the runs upload, delete locally, read and search cold records, start over, collect garbage and
-/// restore. Otherwise the store's oracles could pass without ever being exercised.
+/// Checks that runs with an object store exercise every tiering operation: uploads, local deletions, reads and
+/// searches of tiered records, restarts of a replica's log at the end of the tiered data, garbage collection,
+/// and restores of clusters and topics. Otherwise the oracles for tiering could pass without checking anything.
 #[test]
 fn runs_with_a_store_exercise_every_tiering_operation() {
     let mut totals = RunTotals::default();

@@ -12,8 +12,8 @@ use highwater_sim::shared::tier::{StoreFaults, StoreOutage};
 use std::path::Path;
 use std::process::{Command, Output};
 
-/// The number of consecutive seeds, starting at a scenario's own seed, that may be tried until the scenario's
-/// cluster changes take place.
+/// The number of consecutive seeds, starting at a scenario's own seed, that may be tried until a run performs
+/// the reconfigurations that the scenario requests, such as replica moves or voter changes.
 const SEEDS_MAX: u64 = 20;
 
 fn run_seed(scenario: &Scenario, seed: u64) -> RunResult {
@@ -91,8 +91,9 @@ fn runs_with_a_store_pass_and_exercise_every_tiering_operation() {
     assert!(counts.all(|count| count.as_u64() > Some(5)), "{sum:?}");
 }
 
-/// O76: a hanging object store must not slow producers or readers of new records. Time is simulated, so a
-/// request that waited for the store would lower the counts.
+/// Checks that a hanging object store does not slow producers or readers of new records (O76). Time is
+/// simulated, so requests that waited for the store would reduce the numbers of acknowledged records and offset
+/// commits.
 #[test]
 fn hanging_store_blocks_neither_producers_nor_tail_readers() {
     // Group members read at the end of the log. Consumers without a group seek backwards, so they are disabled.
@@ -195,8 +196,8 @@ fn every_direct_driver_scenario_passes() {
             }
             _ => 3,
         };
-        // A change to the shell alters what a seed does, so a later seed may exercise what this one no longer
-        // does.
+        // A change to the simulated node alters the run of every seed, so a later seed may perform a
+        // reconfiguration that this seed no longer performs.
         let has_changed = (scenario.seed..scenario.seed + SEEDS_MAX).any(|seed| {
             let outcome = run_seed(&scenario, seed);
             assert_eq!(outcome.verdict, RunVerdict::Ok, "{}: {:?}", file.display(), outcome.violation);

@@ -12,15 +12,16 @@ const TABLE_HEADER: &str = "| request | never sent | why not |\n| --- | --- | --
 
 const NO_REASON: &str = "? |";
 
-/// The maximum number of seeds. The sweep ends earlier once every request form that the table does not list has
-/// been sent.
+/// The maximum number of seeds to run. The test stops earlier once clients have sent every request version and
+/// field that `forms.md` does not list as unsent.
 const SEEDS_MAX: u64 = 150;
 
-/// When the table is regenerated, the sweep ends after this many seeds that send no new request form.
+/// When `forms.md` is regenerated, the test stops after this many consecutive seeds that send no new request
+/// version or field.
 const UNCHANGED_SEEDS_MAX: usize = 8;
 
-/// Renders the table of the request forms that were never sent. A row keeps its reason from the `old` table,
-/// unless the row has gained a form.
+/// Renders the Markdown table of the request versions and fields that no client sent, one row per API. A row
+/// keeps its reason from the `old` table, unless it has gained a version or field.
 fn table(coverage: &RequestCoverage, old: &str) -> String {
     let row = |(key, forms): (_, Vec<String>)| {
         let name = format!("| {key} | ");

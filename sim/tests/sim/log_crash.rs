@@ -33,9 +33,11 @@ enum LogOperation {
     Roll,
     Flush,
     Checkpoint,
-    /// Truncates this many offsets from the end. A new leader epoch starts, as always after a truncation.
+    /// Truncates up to this many offsets from the end of the log, but not below the log start or into compacted
+    /// data. A new leader epoch starts, as always after a truncation.
     Truncate(u8),
-    /// Advances the log start offset by this many offsets.
+    /// Advances the log start offset by this many offsets, at most to the log end, then writes a checkpoint and
+    /// deletes the obsolete segments.
     AdvanceStart(u8),
     Clean,
 }
@@ -78,8 +80,8 @@ type LogContents = SortedMap<i64, (Vec<u8>, Vec<u8>)>;
 #[derive(Clone, Debug, Default)]
 struct LogModel {
     current: LogContents,
-    /// The contents before an operation that a kill interrupted. A power loss may bring them back until the
-    /// next flush.
+    /// The log's records from before an operation that a process kill interrupted. A later power loss may bring
+    /// them back, until the next flush. `None` if no such earlier state can return.
     revivable: Option<LogContents>,
     end: i64,
     log_start: i64,
@@ -223,8 +225,10 @@ impl LogModel {
         Ok(())
     }
 
-    /// Checks that the recovered `log` is an acceptable outcome of the crash, and then adopts its state as the
-    /// model. `before_step` is the model before the operation that the crash may have interrupted.
+    /// Checks that the recovered `log` is an acceptable outcome of a crash: it is a prefix of the written
+    /// records and has all flushed records, or all written records if the process was only killed. Then adopts
+    /// the log's state as the model. `before_step` is the model before the operation that the crash may have
+    /// interrupted.
     fn check(&mut self, log: &Log, before_step: &LogModel, is_power_cut: bool) -> Result<(), TestCaseError> {
         let actual = contents(log);
         let end = log.end().0;
@@ -417,9 +421,9 @@ proptest! {
     }
 }
 
-/// A kill during a truncation leaves the file truncated in the page cache but not on disk, and a power loss at
-/// the next start brings the tail back. This is safe: the truncation was never reported, and a follower
-/// compares epochs and truncates again.
+/// Checks that recovery tolerates a truncation that is undone. A kill during a truncation leaves the file
+/// truncated in the page cache but not on disk, and a power loss at the next start brings the tail back. This
+/// is safe: the truncation was never reported, and a follower compares epochs and truncates again.
 #[test]
 fn power_loss_may_undo_a_truncation_interrupted_by_a_kill() {
     use LogOperation::*;

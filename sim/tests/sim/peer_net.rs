@@ -61,7 +61,8 @@ impl TestNode {
         self.peers.send(to.id, TrafficClass::Control, frame)
     }
 
-    /// Waits for in-flight frames to arrive, then returns the events recorded since the previous call.
+    /// Waits 50 ms of simulated time for in-flight frames to arrive, then returns the frames and link events
+    /// that this node has received since the previous call.
     async fn take_events(&self) -> Vec<String> {
         sleep(Duration::from_millis(50)).await;
         std::mem::take(&mut *self.recorder.0.lock().unwrap())

@@ -10,8 +10,9 @@ use highwater_core::guard::{Guard, run as guards};
 
 const STEPS: usize = 600;
 
-/// Runs seeds with `guard` disabled until one of `oracles` reports a violation, then reruns that seed with the
-/// guard enabled. Panics if no seed fails.
+/// Runs up to `seeds_max` seeds with the safety check `guard` disabled, until one of `oracles` reports a
+/// violation, and checks that the same seed passes with the guard enabled. Panics if none of `oracles` reports
+/// one.
 fn found_by(guard: Guard, oracles: &[&str], seeds_max: u64) {
     let mut others = Vec::new();
     for seed in 0..seeds_max {

@@ -5,7 +5,8 @@
 use highwater_core::guard::Guard;
 use highwater_sim::whole::run::{SingleNodePlan, run};
 
-/// Runs seeds with `guard` disabled until an oracle in `expect` reports a violation, and panics if none does.
+/// Runs up to `seeds_max` seeds of a single node with the safety check `guard` disabled, until an oracle in
+/// `expect` reports a violation. Panics if none does.
 fn found_by(guard: Guard, durable: Option<bool>, expect: &[&str], seeds_max: u64) {
     let mut others = Vec::new();
     for seed in 0..seeds_max {

@@ -18,29 +18,32 @@ use highwater_protocol::ErrorCode;
 use madsim::runtime::NodeHandle;
 use std::sync::Arc;
 
-/// The name of the mixed topic. The share group and the first transactional id use the same name.
+/// The name of the topic that mixes transactions, non-transactional records and a share group. The share group
+/// and the first transactional id use the same name.
 pub const MIXED_TOPIC: &str = "commons";
 
-/// The history of the records that were written to the mixed topic, against which the oracles check its
-/// readers.
+/// The history of the records that clients wrote to `MIXED_TOPIC`, in and outside transactions. The oracles
+/// check the topic's `read_committed` readers against it.
 #[derive(Debug, Default)]
 pub struct MixedTopicHistory {
     /// For each value sent, whether a `read_committed` reader may see it. True if the value is
     /// non-transactional, or if a commit of its transaction was sent.
     may_be_visible: SortedMap<Bytes, bool>,
-    /// The records that every `read_committed` reader must see, keyed by partition and offset.
+    /// The values that every `read_committed` reader must see, keyed by partition and offset: acknowledged
+    /// non-transactional writes, and the writes of transactions whose commit was acknowledged.
     committed: SortedMap<(i32, i64), Bytes>,
-    /// For each partition, the offset of the most recently acknowledged transactional write. The topic operator
-    /// deletes records up to an offset close to it.
+    /// For each partition, the offset of the most recently acknowledged transactional write. The
+    /// `topic_operator` client deletes records up to an offset close to it, so that a deletion can split a
+    /// transaction.
     pub(super) last_transactional_offsets: SortedMap<i32, i64>,
-    /// For each partition, the highest offset before which the topic operator has requested the deletion of
-    /// records.
+    /// For each partition, the highest offset that the `topic_operator` client has sent in a DeleteRecords
+    /// request. The log start offset must not exceed it.
     pub(super) deletable_before: SortedMap<i32, i64>,
 }
 
 impl MixedTopicHistory {
-    /// O26: checks that a `read_committed` reader was allowed to receive `value`. The error describes the
-    /// violation.
+    /// Checks that a `read_committed` reader was allowed to receive `value`: a producer sent it outside a
+    /// transaction, or in a transaction that it tried to commit (O26). The error describes the violation.
     fn check_visible(
         &self,
         reader: &str,
@@ -58,7 +61,9 @@ impl MixedTopicHistory {
     }
 }
 
-/// Creates the mixed topic and starts its writers, its readers and the topic operator.
+/// Configures a `read_committed` share group, creates `MIXED_TOPIC`, and starts its clients: two writers, a
+/// consumer, a share group member, and an operator that deletes records and moves partitions. Starts no client
+/// if the setup does not complete.
 pub async fn start(world: &Arc<SimWorld>, clients: &NodeHandle, rng: &mut Rng, workload: &mut Workload) {
     let mut client = |name: &str| SimClient::new(world, rng.fork(), name);
     let mut setup = client("setup");

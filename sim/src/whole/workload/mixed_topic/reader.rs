@@ -12,11 +12,12 @@ use highwater_core::share::AcknowledgementKind;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_protocol::messages as wire;
 
-/// The maximum number of attempts, 100 ms apart, to read a partition to its end while transactions are still
-/// open.
+/// The number of attempts, 100 ms apart, to read a partition to its end, after which `read_to_end` reports a
+/// violation. An attempt fails if a request fails or a transaction is still open.
 const ATTEMPTS_MAX: usize = 300;
 
-/// Repeatedly reads a random partition from its start, until the run stops.
+/// Repeatedly reads a random partition of `MIXED_TOPIC` from its start with `read_committed` and checks the
+/// records, until the run stops.
 pub(super) async fn run(mut client: SimClient) {
     while !client.world.is_stopping() {
         if let Some(topic) = admin::find_topic(&mut client, MIXED_TOPIC).await {
@@ -27,7 +28,8 @@ pub(super) async fn run(mut client: SimClient) {
     }
 }
 
-/// O31: checks that each partition can be read to its end after the faults have stopped.
+/// Checks that a `read_committed` consumer can read each partition to its end after the faults have stopped,
+/// which requires that no transaction stays open (O31).
 pub async fn read_to_end(mut client: SimClient, topic: TopicInfo) {
     for partition in 0..topic.partitions {
         let mut attempts = 0;
@@ -43,8 +45,11 @@ pub async fn read_to_end(mut client: SimClient, topic: TopicInfo) {
     }
 }
 
-/// Reads a partition up to its last stable offset and checks the records. Returns `Some(true)` if no open
-/// transaction and no committed record follows that offset, and `None` if a request fails.
+/// Reads a partition from its start to its last stable offset, and checks that it receives all committed
+/// records and no others (O26) and that no record was deleted without a request (O1).
+///
+/// Returns whether the whole partition was read, with no open transaction and no committed record remaining.
+/// Returns `None` if a request fails.
 async fn read_partition(client: &mut SimClient, topic: &TopicInfo, partition: i32) -> Option<bool> {
     let mut position = list_offset(client, topic, partition, EARLIEST).await?.offset;
     let deletable_before = client.world.history().mixed_topic.deletable_before.get(&partition).copied();
@@ -131,8 +136,8 @@ pub(crate) fn committed_records(data: &wire::PartitionData, position: i64) -> (S
     (visible, next_offset)
 }
 
-/// O26: runs a member of a `read_committed` share group until the run stops, and checks that it receives only
-/// committed records.
+/// Runs a member of a `read_committed` share group until the run stops, and checks that it receives no record
+/// of an open or aborted transaction (O26).
 pub(super) async fn run_share_member(client: SimClient, topic: TopicInfo) {
     let mut member = StepwiseShareMember::new(client, MIXED_TOPIC, topic);
     while !member.client.world.is_stopping() {

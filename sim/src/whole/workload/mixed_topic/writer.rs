@@ -16,7 +16,8 @@ struct MixedTopicWriter {
     values_written: u64,
 }
 
-/// Writes to the mixed topic until the run stops. The client's name is the transactional id.
+/// Writes transactions and occasional non-transactional records to `topic` until the run stops. The client's
+/// name is the transactional id.
 pub(super) async fn run(mut client: SimClient, topic: TopicInfo) {
     // In these versions each transaction has its own epoch, and a Produce request implicitly adds its partition
     // to the transaction (KIP-890).

@@ -23,8 +23,9 @@ pub(in crate::whole::workload) async fn run(mut client: SimClient, topics: Vec<T
     }
 }
 
-/// Sends a series of describe and list requests. The broker's metadata may lag, so most responses are barely
-/// checked: they must decode, and the node must keep running.
+/// Sends a series of describe and list requests, and one InitProducerId. Checks only that Metadata lists each
+/// of `topics` with an error or with all its known partitions (O46). The broker's metadata may lag, so the
+/// other responses only have to decode.
 async fn describe(client: &mut SimClient, topics: &[TopicInfo]) -> Option<()> {
     let names = || topics.iter().map(|topic| topic.name.clone());
     let named_topics =
@@ -80,8 +81,8 @@ async fn describe(client: &mut SimClient, topics: &[TopicInfo]) -> Option<()> {
     client.send(RequestTarget::Any, &request).await.map(drop)
 }
 
-/// O20: commits offsets for several topics, deletes either the offsets or the entire group, and checks the
-/// fetched offsets after each step.
+/// Commits offsets for several topics, and then deletes either the offsets or the entire group. Checks after
+/// each step that OffsetFetch reflects the acknowledged change (O20).
 async fn commit_and_delete(client: &mut SimClient, topics: &[TopicInfo], group: &str) -> Option<()> {
     let to = RequestTarget::Coordinator(group);
     let offsets: Vec<i64> = (1..).take(topics.len()).collect();
@@ -152,8 +153,8 @@ async fn expect_offsets(
     Some(())
 }
 
-/// O20: commits an offset, deletes and recreates the topic, and checks that the new topic does not inherit the
-/// offset. Returns the new topic.
+/// Commits an offset for `old`, sends `deletion`, recreates the topic, and checks that the new topic does not
+/// inherit the offset (O20). Returns the new topic.
 async fn recreate_topic(
     client: &mut SimClient,
     old: TopicInfo,
@@ -186,8 +187,9 @@ async fn recreate_topic(
     Some(new)
 }
 
-/// O46: creates a topic and checks that a `validate_only` CreatePartitions request changes nothing. Then
-/// recreates the topic and deletes it by name, once in every version of DeleteTopics.
+/// Creates a topic and checks that a `validate_only` CreatePartitions request changes nothing (O46). Then
+/// recreates the topic and deletes it by name: first in a random version of DeleteTopics, and then again in
+/// every version.
 async fn create_and_delete(client: &mut SimClient, name: &str) -> Option<()> {
     let topic = admin::create(client, name, 1, &[]).await?;
     let growth = wire::CreatePartitionsTopic { name: name.into(), count: 2, assignments: None };

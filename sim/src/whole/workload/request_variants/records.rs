@@ -16,7 +16,8 @@ use highwater_protocol::{ErrorCode, Uuid};
 #[derive(Clone, Copy, Debug)]
 struct ReadPosition {
     offset: i64,
-    /// The leader epoch of the record before `offset`, or -1 if the client has not read that record.
+    /// The leader epoch of the record before the next fetch offset, or -1 if the client has not read that
+    /// record.
     last_epoch: i32,
     /// The newest leader epoch that the client has seen for the partition.
     leader_epoch: i32,
@@ -59,7 +60,8 @@ impl MultiPartitionClient {
         self.validate_positions(to).await
     }
 
-    /// Returns the key of a partition in a response, which identifies the topic either by name or by id.
+    /// Returns the key of a partition in a response, which identifies the topic either by name or by id. Panics
+    /// if the topic is not one of the client's topics.
     fn key(&self, name: &str, id: Uuid, index: i32) -> PartitionKey {
         let topic = self.topics.iter().find(|topic| topic.name == name || topic.id == id);
         topic.expect("a response contains only the topics of its request").key(index)
@@ -115,8 +117,9 @@ impl MultiPartitionClient {
         Some(())
     }
 
-    /// Advances each read position to the log start offset, or to the first record of the last second. O16: a
-    /// record found by timestamp must not be older than that timestamp.
+    /// Sends ListOffsets for either the log start offset or the first record of the last second, and moves each
+    /// read position forward to the result. Checks that a record found by timestamp is not older than that
+    /// timestamp (O16).
     async fn list_offsets(&mut self, to: RequestTarget<'_>) -> Option<()> {
         let timestamp =
             *self.client.rng.pick(&[crate::whole::workload::reading::EARLIEST, Clock::wall().0 - 1000]);
@@ -239,8 +242,8 @@ impl MultiPartitionClient {
         Some(())
     }
 
-    /// O2: checks with OffsetForLeaderEpoch that no leader reports a truncation of records that this client has
-    /// already read (KIP-320).
+    /// Checks with OffsetForLeaderEpoch that the broker `target` reports no truncation of records that this
+    /// client has already read (KIP-320, O2).
     async fn validate_positions(&mut self, to: RequestTarget<'_>) -> Option<()> {
         let topics = self.request_topics(
             |topic, _, partitions| wire::OffsetForLeaderTopic { topic, partitions },

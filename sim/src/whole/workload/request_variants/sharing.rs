@@ -80,7 +80,7 @@ async fn run_session(client: &mut SimClient, topics: &[TopicInfo]) -> Option<()>
     Some(())
 }
 
-/// O2: checks that the fetched records match what other readers saw at the same topic, partition and offset.
+/// Checks that the fetched records match what other readers saw at the same topic, partition and offset (O2).
 fn check_records(client: &SimClient, topics: &[TopicInfo], fetched: &wire::ShareFetchResponse) {
     let mut history = client.world.history();
     for topic in topics {
@@ -106,8 +106,8 @@ fn check_records(client: &SimClient, topics: &[TopicInfo], fetched: &wire::Share
     }
 }
 
-/// O34: accepts all acquired records, and checks that the response has a result for each acknowledged
-/// partition.
+/// Accepts all records acquired in `fetched` with one ShareAcknowledge request, and checks that the response
+/// has a result for each acknowledged partition (O34).
 async fn accept(
     client: &mut SimClient,
     to: RequestTarget<'_>,

@@ -33,7 +33,8 @@ struct ReadTarget {
     is_read_committed: bool,
 }
 
-/// A client that reads old, possibly tiered records and checks the responses (O70).
+/// A client that reads old, possibly tiered records, and checks that the responses are the same as without an
+/// object store (O70).
 #[derive(Debug)]
 pub(crate) struct LateReader {
     client: SimClient,
@@ -63,7 +64,7 @@ impl LateReader {
     }
 
     /// Fetches once from a partition's log start offset. Returns the error code and whether the response
-    /// contained records.
+    /// contained records, or `None` if the leader is unavailable or does not respond.
     pub(crate) async fn fetch_first(mut self, topic: TopicInfo, partition: i32) -> Option<(ErrorCode, bool)> {
         let target = self.leader_target(topic, partition).await?;
         let start = self.bounds(&target)?.1.start;
@@ -88,7 +89,7 @@ impl LateReader {
         let mut offset = self.random_offset(&target)?;
         self.search(&target, offset).await;
         if self.client.rng.happens(250) {
-            // Followers also serve cold records (KIP-392).
+            // Followers also serve records from the object store (KIP-392).
             target.broker = self.client.rng.within(1, self.client.world.hosts.len() as u64) as i32;
         }
         for _ in 0..self.client.rng.within(1, 6) {
@@ -132,15 +133,16 @@ impl LateReader {
     }
 
     /// Picks at random the log start offset, the last offset that is only in the object store, or an arbitrary
-    /// offset of the log.
+    /// offset up to the readable end of the log. Returns `None` if the replica is unavailable.
     fn random_offset(&mut self, target: &ReadTarget) -> Option<i64> {
         let (_, ReplicaBounds { start, local_start, end, .. }) = self.bounds(target)?;
         let random = self.client.rng.within(start as u64, end.max(start) as u64) as i64;
         Some(*self.client.rng.pick(&[start, (local_start - 1).max(start), random, random]))
     }
 
-    /// Runs and checks three lookups: a random special timestamp, the timestamp of the batch at `offset`, and
-    /// the end of that batch's leader epoch.
+    /// Sends three lookups and checks them against the committed log: ListOffsets for a random special
+    /// timestamp, ListOffsets for the maximum timestamp of the batch at `offset` (or 1 ms later), and
+    /// OffsetForLeaderEpoch for that batch's leader epoch.
     async fn search(&mut self, target: &ReadTarget, offset: i64) -> Option<()> {
         let (special_timestamp, version) = *self.client.rng.pick(&SPECIAL_TIMESTAMPS);
         self.list_offset(target, special_timestamp, version).await?;
@@ -192,7 +194,8 @@ impl LateReader {
         self.check_against_model(target, bounds, |model| model.check_list_offset(timestamp, &result))
     }
 
-    /// Fetches at `offset` and checks the response. Returns the error code and the next fetch offset.
+    /// Fetches at `offset` and checks the response against the committed log. Returns the error code and the
+    /// next fetch offset, or `None` if no response can be checked.
     async fn fetch(
         &mut self,
         target: &ReadTarget,
@@ -230,8 +233,8 @@ impl LateReader {
         Some((data.error_code, next))
     }
 
-    /// Returns the replica that `target` addresses and its current bounds, read directly from the simulated
-    /// node.
+    /// Returns the replica that `target` addresses and its current start and end offsets, read directly from
+    /// the simulated node. Returns `None` if the node is down or the replica is unavailable.
     fn bounds(&self, target: &ReadTarget) -> Option<(Arc<Partition>, ReplicaBounds)> {
         let node = self.client.world.history().nodes.get(&target.broker)?.upgrade()?;
         let partition = node.partition_table().find(TopicRef::Id(target.topic.id), target.partition).ok()?;
@@ -241,9 +244,9 @@ impl LateReader {
         Some((partition, bounds))
     }
 
-    /// Sends a request to the target's broker. Returns the response with the replica's bounds before and after
-    /// the request. Returns `None` if no response arrives, or if the replica is missing or was replaced in the
-    /// meantime.
+    /// Sends a request to the broker of `target`. Returns the response with the replica's start and end offsets
+    /// from before and after the request. Returns `None` if no response arrives, or if the replica is missing
+    /// or was replaced during the request.
     async fn send_request<R: Request<Response: Send> + Sync>(
         &mut self,
         target: &ReadTarget,

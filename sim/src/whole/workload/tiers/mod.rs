@@ -17,11 +17,12 @@ use madsim::runtime::NodeHandle;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The topic whose old records the operator may delete by any method, and whose objects may be temporarily
-/// missing from the store.
+/// The name of the tiered topic that may lose old records: the tiering operator deletes them through retention,
+/// DeleteRecords or by disabling tiering. Its objects may also be temporarily missing from the object store.
 pub(crate) const ARCHIVE: &str = "archive";
 
-/// The topics that late readers read, if they exist in the run. None of them is compacted.
+/// The topics from which `LateReader` clients read old, possibly tiered records, if the topics exist in the
+/// run. None of them is compacted.
 pub(crate) const LATE_READ_TOPICS: [&str; 6] = [
     ARCHIVE,
     "orders",
@@ -31,7 +32,8 @@ pub(crate) const LATE_READ_TOPICS: [&str; 6] = [
     "dlq.sharers",
 ];
 
-/// Creates the `ARCHIVE` topic and starts its producer, the late readers and the tiering operator.
+/// Creates the `ARCHIVE` topic, and starts its producer, two readers of old records (`LateReader`), and an
+/// operator that changes tiering configs.
 pub(crate) async fn start(
     world: &Arc<SimWorld>,
     clients: &NodeHandle,

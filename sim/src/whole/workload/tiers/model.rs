@@ -14,12 +14,14 @@ use highwater_core::tier::ManifestPointer;
 use highwater_protocol::{ErrorCode, messages as wire};
 use std::ops::Range;
 
-/// A snapshot of a replica's start offsets, readable end offset and manifest pointer.
+/// A snapshot of a replica's log start offset, local log start offset, readable end offset, and manifest
+/// pointer (the metadata entry that records how far the log is uploaded).
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ReplicaBounds {
     pub(super) start: i64,
     pub(super) local_start: i64,
-    /// The high watermark, or the last stable offset for a `read_committed` reader.
+    /// The offset at which the reader must stop: the high watermark, or the last stable offset for a
+    /// `read_committed` reader.
     pub(super) end: i64,
     pointer: ManifestPointer,
 }
@@ -36,8 +38,8 @@ impl ReplicaBounds {
     }
 }
 
-/// The data against which one response of one replica is checked: the committed log, and the replica's bounds
-/// before and after the request.
+/// The data against which one response of one replica is checked: the simulator's copy of the committed log,
+/// and the replica's start and end offsets from before and after the request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LogModel<'a> {
     pub(super) log: &'a CommittedLog,
@@ -112,7 +114,8 @@ impl LogModel<'_> {
         Err(format!("the offset of timestamp {timestamp} is {response:?}; its batch has epoch {epoch:?}"))
     }
 
-    /// Returns whether the response identifies the first record whose timestamp is at least `time`.
+    /// Returns whether `response` identifies the first readable record whose timestamp is at least `time`. A
+    /// response without a record passes if no readable record has such a timestamp.
     fn is_first_at_or_after(&self, time: i64, response: &wire::ListOffsetsPartitionResponse) -> bool {
         let readable = self.readable();
         let skipped =
@@ -141,7 +144,9 @@ impl LogModel<'_> {
                 && !self.log.records(self.readable()).any(is_later))
     }
 
-    /// Checks an OffsetForLeaderEpoch response for `leader_epoch`, which is the epoch of the batch at `offset`.
+    /// Checks that an OffsetForLeaderEpoch response for `leader_epoch`, the epoch of the batch at `offset`,
+    /// returns that epoch and the offset at which it ends in the committed log. Accepts any response if
+    /// `offset` was not readable throughout the request.
     pub(super) fn check_epoch_end(
         &self,
         offset: i64,

@@ -16,7 +16,8 @@ const STOP_UPLOADS: [(&str, &str); 3] =
 const DISABLE_TIERING: [(&str, &str); 2] =
     [("remote.storage.enable", "false"), ("remote.log.delete.on.disable", "true")];
 
-/// Retention, upload lag and segment configs that the operator applies only to the `ARCHIVE` topic.
+/// Retention, upload lag and segment configs, one of which is set at a time. They apply only to `ARCHIVE`, the
+/// topic that may lose old records.
 const ARCHIVE_SETTINGS: [(&str, &str); 7] = [
     ("retention.bytes", "6000"),
     ("retention.bytes", "-1"),
@@ -27,7 +28,8 @@ const ARCHIVE_SETTINGS: [(&str, &str); 7] = [
     ("segment.bytes", "1024"),
 ];
 
-/// Makes random tiering changes until the faults end.
+/// Repeatedly changes the tiering configs of a random topic or deletes old records of `archive`, until fault
+/// injection ends or the run stops.
 pub(super) async fn run(mut client: SimClient, archive: TopicInfo) {
     while !client.world.is_stopping() && !client.world.have_faults_ended() {
         apply_random_change(&mut client, &archive).await;

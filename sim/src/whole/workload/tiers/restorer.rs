@@ -1,4 +1,6 @@
-//! The operator's part of O75: performs the steps of `highwater restore` and reads the restored records.
+//! A simulated operator that performs the steps of `highwater restore` and reads the restored records. The
+//! driver uses it to check that a restored cluster has a prefix of each committed log, no aborted record, and
+//! no committed offset beyond a log end (O75).
 
 use crate::shared::tier::StoreClient;
 use crate::whole::client::{RequestTarget, SimClient, TopicInfo};
@@ -21,15 +23,15 @@ use highwater_tier::store::Store;
 use std::error::Error;
 use std::ops::Range;
 
-/// The number of failed attempts, up to 100 ms apart, after which the restorer reports a violation. A working
-/// cluster must have served the request by then.
+/// The number of failed attempts, up to 100 ms apart, after which a `RestoreOperator` reports a violation. A
+/// working cluster must have served its requests by then.
 const ATTEMPTS_MAX: usize = 300;
 
 /// The consumer groups that commit offsets during a run.
 const GROUPS: [&str; 4] =
     [READERS, "group-members", "group-register", crate::shared::transactions::COPIER_GROUP];
 
-/// An error in a step of a restore, after which the step is retried.
+/// An error in one step of a restore, or in reading the restored data. Most steps are retried after it.
 type RestoreStepError = Box<dyn Error + Send + Sync>;
 
 /// The offset range and the records that a `read_committed` reader finds in a restored partition.
@@ -66,8 +68,8 @@ impl RestoreOperator {
         (!self.client.world.is_stopping()).then_some(())
     }
 
-    /// Restores an empty cluster from the newest backup. After any failure the preparation starts over, as a
-    /// human operator would do.
+    /// Restores an empty cluster from the newest backup, and returns the committed plan. If preparing the plan
+    /// fails, it starts over, as a human operator would. Returns `None` if the run stops first.
     pub(crate) async fn restore_cluster(mut self) -> Option<RestorePlan> {
         let plan = loop {
             match Box::pin(self.prepare_cluster()).await {
@@ -78,7 +80,9 @@ impl RestoreOperator {
         self.commit(plan).await
     }
 
-    /// Deletes a topic and, after a short delay, restores it as `name`. The store must be free of faults.
+    /// Deletes a topic and, after a short delay, restores it from a backup as `name`. The object store must be
+    /// free of faults. Returns the committed plan, or `None` if the deletion or the preparation of the plan
+    /// fails or the run stops.
     pub(crate) async fn delete_and_restore(mut self, topic: TopicInfo, name: String) -> Option<RestorePlan> {
         let state = wire::DeleteTopicState { name: None, topic_id: topic.id };
         let request =
@@ -197,7 +201,8 @@ impl RestoreOperator {
         Some(plan)
     }
 
-    /// Reads the committed records of a partition up to its end. The partition must have no open transaction.
+    /// Reads the committed records of a restored partition from its start to its end, retrying after errors.
+    /// The partition must have no open transaction. Returns `None` if the run stops first.
     pub(crate) async fn read(mut self, topic: TopicInfo, partition: i32) -> Option<RestoredRecords> {
         let mut restored = None;
         loop {
@@ -270,7 +275,8 @@ impl RestoreOperator {
         Ok(next >= data.high_watermark)
     }
 
-    /// Reports a violation for each group whose committed offset is beyond `end`, the partition's end offset.
+    /// Checks that no consumer group in `GROUPS` has a committed offset beyond `end`, the end offset of the
+    /// restored partition (O75).
     pub(crate) async fn check_groups(mut self, topic: TopicInfo, partition: i32, end: i64) -> Option<()> {
         for name in GROUPS {
             let offsets = loop {
@@ -296,7 +302,8 @@ impl RestoreOperator {
 }
 
 impl RestoredRecords {
-    /// Checks that the restored records are those that readers saw in the `lost` log before `end`. For a
+    /// Checks that the restored partition has exactly the records that were visible to `read_committed` readers
+    /// of `lost`, the original log, from the restored start offset up to `end`, where the backup ends. For a
     /// compacted log, the newest record of each key is sufficient.
     pub(crate) fn check_is_prefix_of(
         &self,

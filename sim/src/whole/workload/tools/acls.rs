@@ -1,7 +1,7 @@
 //! Creates ACLs, describes them with filters, tests their effect as a user, and deletes them.
 //!
-//! The ACLs apply to transactional ids, for which the [`guarded`](crate::whole::workload::acl_clients) workload
-//! creates none.
+//! The ACLs apply to transactional ids, for which the [`acl_clients`](crate::whole::workload::acl_clients)
+//! workload creates none.
 
 use super::users::PASSWORD;
 use super::{AdminTool, OK, split_cases};
@@ -73,7 +73,7 @@ pub(super) async fn expect_count(
     )
 }
 
-/// Checks which of the transactional ids in `ids` the user may describe.
+/// Checks that `user` may describe exactly those transactional ids in `ids` whose entry in `expected` is true.
 async fn expect_describe_permissions(
     tool: &AdminTool,
     user: &Connection,
@@ -140,8 +140,9 @@ pub(super) async fn acl_lifecycle(tool: &mut AdminTool) -> Option<()> {
     expect_describe_permissions(tool, &ada, &ids, &[false; 3]).await
 }
 
-/// Creates several ACLs, sometimes more than one chunk of the metadata image holds, and deletes them all with
-/// one filter. Some of the ACLs can never match.
+/// Creates 5 or 140 ACLs for one principal, and checks that one filter lists and deletes them all. The larger
+/// number exceeds one chunk of the ACL collection in the broker's metadata. Some of the ACLs can never match a
+/// request.
 pub(super) async fn create_many_acls(tool: &mut AdminTool) -> Option<()> {
     let principal = format!("{}:{}", tool.client.rng.pick(&["User", "Group"]), tool.name);
     let count = *tool.client.rng.pick(&[5, 5, 5, 140]);

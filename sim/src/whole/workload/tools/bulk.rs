@@ -1,7 +1,7 @@
 //! Work that is too large for a run with faults: a transaction over many partitions, and a throttled replica
 //! reassignment.
 //!
-//! Each creates its own topic and deletes it at the end.
+//! Each check creates its own topic and deletes it at the end.
 
 use super::configs::{self, DELETE, SET};
 use super::topics::{topic_deletion, topic_with_assignment};
@@ -18,13 +18,14 @@ use highwater_protocol::{Uuid, messages as wire};
 use std::ops::Range;
 use std::time::Duration;
 
-/// The partitions that the large transaction writes first. Once a transaction has 16 partitions, the
-/// coordinator adds further partitions in batches.
+/// The partitions that the 20-partition transaction writes first. Once a transaction has 16 partitions, the
+/// coordinator adds further partitions in batches, which the remaining writes exercise.
 const FIRST_PARTITIONS: Range<i32> = 0..16;
 const LATER_PARTITIONS: Range<i32> = 16..20;
 
-/// The size of the record in each partition of the throttled reassignment. As in Kafka, the fetch that exceeds
-/// the throttle is served in full, so the first reassignment is fast and the second waits two seconds.
+/// The size of the single record in each of the two partitions that are reassigned under a throttle. As in
+/// Kafka, the fetch that exceeds the throttle is served in full, so the first reassignment is fast and the
+/// second waits two seconds.
 const PARTITION_BYTES: usize = 32 << 10;
 const BYTES_PER_SECOND: &str = "16384";
 const SECOND_REASSIGNMENT_TIME: Range<Duration> = Duration::from_secs(1)..Duration::from_secs(10);
@@ -121,8 +122,8 @@ async fn expect_offsets(
     Some(())
 }
 
-/// O64: checks that a new replica copies no faster than the leader's or the follower's throttle allows, and not
-/// much slower.
+/// Checks that a new replica copies no faster than the leader's or the follower's replication throttle allows,
+/// and not much slower (O64). Also checks that a consumer in the new replica's rack is redirected to it.
 pub(super) async fn throttled_reassignment(tool: &mut AdminTool) -> Option<()> {
     let topic = create(tool, "moved", 2).await?;
     let target = tool.broker % tool.node_count() + 1;
@@ -149,7 +150,7 @@ async fn reassign_both_partitions(tool: &mut AdminTool, topic: &TopicInfo, targe
 }
 
 /// Adds a replica on broker `target` and waits for the reassignment. Returns the time until it completed or
-/// until the wait timed out.
+/// until the wait timed out after 10 seconds, or `None` if a request fails.
 async fn add_replica(
     tool: &mut AdminTool,
     topic: &TopicInfo,
@@ -177,7 +178,8 @@ async fn add_replica(
     }
 }
 
-/// Checks that the leader redirects a consumer to the follower in the consumer's rack (KIP-392).
+/// Checks that the leader redirects a consumer in the rack of `follower` to that follower, unless the leader is
+/// in the same rack (KIP-392).
 async fn expect_nearest_replica(tool: &mut AdminTool, topic: &TopicInfo, follower: i32) -> Option<()> {
     let partition = wire::FetchPartition { partition_max_bytes: 1, ..Default::default() };
     let topics =
@@ -189,7 +191,8 @@ async fn expect_nearest_replica(tool: &mut AdminTool, topic: &TopicInfo, followe
     tool.expect("the nearest replica", data.preferred_read_replica, expected)
 }
 
-/// Creates a topic whose only replicas are on the current round's broker.
+/// Creates a topic whose only replicas are on `tool.broker`, and pauses so that the broker can open its
+/// partitions.
 async fn create(tool: &mut AdminTool, suffix: &str, partitions: i32) -> Option<TopicInfo> {
     let name = format!("{}-{suffix}", tool.name);
     let brokers = [tool.broker];

@@ -25,8 +25,9 @@ pub(super) async fn describe(tool: &mut AdminTool) -> Option<()> {
     };
     let mut response = tool.send_in_versions(&request, 2, i16::MAX).await?;
     if response.brokers.len() < tool.node_count() as usize {
-        // A broker that is still starting answers only this form of the request, for its operator, from
-        // metadata that may be empty.
+        // A broker that is still starting serves DescribeCluster only with `include_fenced_brokers`, as an
+        // operator sends it, and from metadata that may be empty. A response to an ordinary request shows that
+        // the broker has finished starting.
         let client_request = wire::DescribeClusterRequest { include_fenced_brokers: false, ..request };
         tool.send_in_versions(&client_request, 2, i16::MAX).await?;
         response = tool.send_in_versions(&request, 2, i16::MAX).await?;
@@ -186,8 +187,8 @@ async fn add_absent_voter(tool: &mut AdminTool, voter_directory_id: Uuid) -> Opt
     tool.expect("a node that does not exist becomes a voter", response.error_code == OK, false)
 }
 
-/// Describes a broker's log directories, and checks that DescribeProducers and WriteTxnMarkers reject unknown
-/// partitions.
+/// Checks that DescribeLogDirs lists one directory and only the requested partitions, and that
+/// DescribeProducers and WriteTxnMarkers reject unknown partitions.
 pub(super) async fn describe_logs(tool: &mut AdminTool) -> Option<()> {
     let names = [tool.topic.name.clone(), UNKNOWN_TOPIC.to_owned()];
     let named_topics =

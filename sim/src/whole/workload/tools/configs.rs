@@ -70,7 +70,8 @@ pub(super) async fn alter(
     tool.expect_codes(&format!("{changes:?}"), response.responses.iter().map(|entry| entry.error_code), &[OK])
 }
 
-/// Checks that the resource's configs from `source`, sorted by name, equal `expected`.
+/// Checks with DescribeConfigs that the resource's configs whose `ConfigSource` code is `source`, sorted by
+/// name, equal `expected`.
 pub(super) async fn expect_settings(
     tool: &mut AdminTool,
     resource: ConfigResource<'_>,
@@ -165,7 +166,8 @@ pub(super) async fn check_group_and_subscription_configs(tool: &mut AdminTool) -
     expect_listed(tool, &[]).await
 }
 
-/// Checks that ListConfigResources lists the current round's name under exactly the resource types in `types`.
+/// Checks that ListConfigResources lists `tool.name` under exactly the resource types in `types`, which must be
+/// sorted. Version 0 must list only client metrics subscriptions.
 async fn expect_listed(tool: &mut AdminTool, types: &[i8]) -> Option<()> {
     let resource_types = tool.client.rng.pick(&[Vec::new(), vec![GROUP, CLIENT_METRICS]]).clone();
     let version = tool.client.rng.within(0, 1) as i16;
@@ -179,8 +181,8 @@ async fn expect_listed(tool: &mut AdminTool, types: &[i8]) -> Option<()> {
     tool.expect("the listed types", actual, expected.collect::<Vec<i8>>())
 }
 
-/// Changes a topic default, either cluster-wide or for one broker, and reads it back. At the end of the run
-/// every replica must use the current default.
+/// Changes a topic default, either cluster-wide or for one broker, and reads it back unless an earlier
+/// unconfirmed change may still overwrite it. At the end of the run every replica must use the current default.
 pub(super) async fn check_broker_configs(tool: &mut AdminTool) -> Option<()> {
     const SETTING: &str = "log.index.interval.bytes";
     let broker = tool.broker.to_string();

@@ -15,7 +15,9 @@ const DRAINED: &str = "highwater.broker.drained";
 /// that receives a record only when its parked fetch times out would need up to 300 ms.
 const COMMIT_LATENCY_MAX: Duration = Duration::from_millis(150);
 
-/// Checks the commit latency, disables and re-enables a feature, sometimes does bulk work, and drains a broker.
+/// Makes the admin changes that need an idle, healthy cluster: checks the quorum's commit latency, disables and
+/// re-enables a feature, sometimes runs a large transaction or a throttled reassignment, and drains a broker.
+/// Returns `None` at the first step that fails.
 pub async fn run(mut tool: AdminTool) -> Option<()> {
     tool.broker = tool.client.rng.within(1, tool.node_count() as u64) as i32;
     check_commit_latency(&mut tool).await?;
@@ -28,8 +30,8 @@ pub async fn run(mut tool: AdminTool) -> Option<()> {
     drain(&mut tool).await
 }
 
-/// O64: checks that the quorum commits a change promptly. Only the faster of two changes counts, because an
-/// election may delay the other.
+/// Checks that a healthy quorum commits a config change within `COMMIT_LATENCY_MAX` (O64). Only the faster of
+/// two changes counts, because an election may delay the other.
 async fn check_commit_latency(tool: &mut AdminTool) -> Option<()> {
     let name = tool.name.clone();
     let mut fastest = Duration::MAX;
@@ -73,8 +75,8 @@ async fn change_feature(tool: &mut AdminTool) -> Option<()> {
     Some(())
 }
 
-/// Drains a broker, then checks that it leads no partition that another replica could lead and receives no new
-/// replicas.
+/// Drains `tool.broker`, checks that it leads no partition with another in-sync replica and receives no new
+/// replicas, and then ends the drain.
 async fn drain(tool: &mut AdminTool) -> Option<()> {
     let (drained, name) = (tool.broker, tool.broker.to_string());
     configs::alter(tool, (BROKER, &name), &[(SET, DRAINED, Some("true"))]).await?;

@@ -25,7 +25,8 @@ use std::fmt::Debug;
 use std::pin::Pin;
 use std::time::Duration;
 
-/// The node settings that the security rounds need, in addition to those of [`super::acl_clients`].
+/// The node settings that the checks of users, ACLs and delegation tokens need, in addition to those of
+/// [`super::acl_clients`].
 pub const SECURITY_CONFIG: [(&str, &str); 6] = [
     ("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512,OAUTHBEARER"),
     (
@@ -76,11 +77,12 @@ const NON_IDEMPOTENT_APIS: [ApiKey; 5] = [
 /// How long a broker waits before it forwards a request to the controller again.
 const FORWARD_RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// How long a broker waits for its metadata to reflect a change that it forwarded. After this timeout it
-/// responds anyway, and its next responses may be stale.
+/// How long a broker waits for its metadata to reflect a request that it forwarded to the controller. After
+/// this timeout it responds anyway, and its next responses may be stale.
 const APPLY_TIME_MAX: Duration = Duration::from_secs(2);
 
-/// One round of requests and checks. It returns `None` if it ends early.
+/// A round of an `AdminTool`: a series of admin requests to one broker, with checks of the responses. The
+/// function returns `None` if it ends early, after a missing response, a retriable error or a violation.
 type RoundFn = for<'a> fn(&'a mut AdminTool) -> Pin<Box<dyn Future<Output = Option<()>> + Send + 'a>>;
 
 const ROUNDS: [RoundFn; 13] = [
@@ -99,7 +101,8 @@ const ROUNDS: [RoundFn; 13] = [
     |tool| Box::pin(cluster::describe_logs(tool)),
 ];
 
-/// The rounds that need an authorizer and a SASL listener.
+/// The series of admin requests and checks that need an authorizer and a SASL listener: those for users, ACLs
+/// and delegation tokens.
 const SECURITY_ROUNDS: [RoundFn; 6] = [
     |tool| Box::pin(users::check_malformed_authentication(tool)),
     |tool| Box::pin(acls::create_many_acls(tool)),
@@ -109,13 +112,15 @@ const SECURITY_ROUNDS: [RoundFn; 6] = [
     |tool| Box::pin(tokens::token_lifecycle(tool)),
 ];
 
-/// The edge-case rounds, which a second tool runs.
+/// The series of admin requests and checks for edge cases, which `AdminTool::run_edge_cases` runs: repeated
+/// topic changes, and more producer ids than one block holds.
 const EDGE_ROUNDS: [RoundFn; 2] = [
     |tool| Box::pin(repeats::repeat_topic_changes(tool)),
     |tool| Box::pin(producer_ids::check_unique_across_blocks(tool)),
 ];
 
-/// The edge-case rounds that need the settings in [`SECURITY_CONFIG`].
+/// The series of admin requests and checks for edge cases that need the settings in [`SECURITY_CONFIG`]:
+/// revoked credentials, repeated changes, and resources that share a name.
 const EDGE_SECURITY_ROUNDS: [RoundFn; 4] = [
     |tool| Box::pin(revocation::revoke_user(tool)),
     |tool| Box::pin(repeats::repeat_acl_and_user_changes(tool)),
@@ -129,14 +134,17 @@ pub struct AdminTool {
     client: SimClient,
     /// A topic that other clients use and that is never deleted.
     topic: TopicInfo,
-    /// The id of the broker to which the current round sends its requests.
+    /// The id of the broker that receives the current series of requests, so that the client can read its own
+    /// writes.
     broker: i32,
-    /// The name that the current round gives to the topics, users and other resources that it creates.
+    /// The name for the topics, users and other resources that the current series of requests creates. Each
+    /// series has a new name, so that a delayed request cannot disturb a later series.
     name: String,
-    /// Whether a change of the broker configs went unanswered. Such a change may still take effect at any time.
+    /// Whether an earlier change of the broker configs was not confirmed as successful. Such a change may still
+    /// take effect at any time, so later changes cannot be verified by reading them back.
     has_unanswered_change: bool,
-    /// Whether the broker may have forwarded the last request twice, so that the response may be that of the
-    /// second execution.
+    /// Whether the broker may have forwarded the last request to the controller twice, so that the response may
+    /// be that of the second execution.
     may_be_retried: bool,
 }
 
@@ -147,20 +155,24 @@ impl AdminTool {
         Self { name, client, topic, broker: 1, has_unanswered_change: false, may_be_retried: false }
     }
 
-    /// Runs the regular rounds, and the security rounds if `has_security` is set, until the run stops.
+    /// Repeatedly checks the admin APIs for topics, configs, quotas and the cluster until the run stops. If
+    /// `has_security` is set, also checks those for users, ACLs and delegation tokens.
     pub async fn run(self, has_security: bool) {
         let security_rounds: &[RoundFn] = if has_security { &SECURITY_ROUNDS } else { &[] };
         self.run_rounds([&ROUNDS, security_rounds].concat()).await;
     }
 
-    /// Runs the edge-case rounds until the run stops. They repeat changes, give many resources the same name,
-    /// and remove users that are connected.
+    /// Repeatedly checks edge cases of the admin APIs until the run stops: repeated changes, and the uniqueness
+    /// of producer ids. If `has_security` is set, also gives many resources the same name, and removes
+    /// credentials that connections are using.
     pub async fn run_edge_cases(self, has_security: bool) {
         let security_rounds: &[RoundFn] = if has_security { &EDGE_SECURITY_ROUNDS } else { &[] };
         self.run_rounds([&EDGE_ROUNDS, security_rounds].concat()).await;
     }
 
-    /// Cycles through `rounds` from a random start, so that even a short run covers many kinds of round.
+    /// Runs the series of requests and checks in `rounds` cyclically until the run stops, each against a random
+    /// broker and with a new resource name. Starts at a random index, so that short runs together cover all of
+    /// them.
     async fn run_rounds(mut self, rounds: Vec<RoundFn>) {
         let mut number = self.client.rng.below(rounds.len() as u64) as usize;
         while !self.client.world.is_stopping() {
@@ -177,13 +189,15 @@ impl AdminTool {
         self.client.world.hosts.len() as i32
     }
 
-    /// Sends a request to the current round's broker, in a random version.
+    /// Sends a request to `self.broker` in a random version. Returns `None` if no response arrives, or if it
+    /// took so long that the broker's metadata may not reflect the request yet.
     async fn send<R: Request<Response: Send> + Sync>(&mut self, request: &R) -> Option<R::Response> {
         self.send_in_versions(request, 0, i16::MAX).await
     }
 
-    /// Sends a request to the current round's broker, in a random version between `min` and `max`. Returns
-    /// `None` if no response arrives, or if it took so long that the broker's metadata may lack the change.
+    /// Sends a request to `self.broker` in a random supported version in `min..=max`, and records whether the
+    /// controller may have executed it twice. Returns `None` if no response arrives, or if it took so long that
+    /// the broker's metadata may not reflect the request yet.
     async fn send_in_versions<R: Request<Response: Send> + Sync>(
         &mut self,
         request: &R,
@@ -201,8 +215,8 @@ impl AdminTool {
         response.filter(|_| !may_lack_change)
     }
 
-    /// Returns `None` if `actual` differs from `expected`. A difference is reported as a violation (O63),
-    /// unless the broker may have forwarded the request twice.
+    /// Checks that `actual` equals `expected`, and returns `None` if it does not. A difference is reported as a
+    /// wrong admin response (O63), unless the controller may have executed the last request twice.
     fn expect<T: PartialEq<E> + Debug, E: Debug>(
         &self,
         description: &str,
@@ -222,8 +236,8 @@ impl AdminTool {
         None
     }
 
-    /// Checks the error codes of a response against `expected`. Returns `None` without a violation if one of
-    /// the codes is retriable.
+    /// Checks that the error codes of a response equal `expected`, and returns `None` if they do not. If one of
+    /// the codes is retriable, returns `None` without reporting a violation.
     fn expect_codes(
         &self,
         description: &str,

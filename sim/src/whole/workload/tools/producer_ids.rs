@@ -9,7 +9,8 @@ use highwater_protocol::messages as wire;
 const BURSTS: usize = 11;
 const REQUESTS_PER_BURST: usize = 100;
 
-/// O63: requests more than one block of producer ids from the round's broker, and reports any duplicate.
+/// Requests more than one block of producer ids from `tool.broker`, and checks that no id is assigned twice
+/// (O63).
 pub(super) async fn check_unique_across_blocks(tool: &AdminTool) -> Option<()> {
     let connection = tool.client.connect(&node_host(tool.broker), BROKER_PORT).await.ok()?;
     let request = wire::InitProducerIdRequest {

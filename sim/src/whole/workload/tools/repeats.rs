@@ -12,8 +12,9 @@ use highwater_protocol::ErrorCode::{
 };
 use highwater_protocol::{Request, Uuid, messages as wire};
 
-/// Sends a request that must succeed. If the broker may have forwarded it twice, `duplicate_code` is also
-/// accepted, but no other error.
+/// Sends a request that must succeed. If the broker may have forwarded it to the controller twice,
+/// `duplicate_code` is also accepted. Returns `None` without a violation after a retriable error, or if too few
+/// brokers are running to place a partition.
 pub(super) async fn send_expecting_success<R: Request<Response: Send> + Sync>(
     tool: &mut AdminTool,
     request: &R,
@@ -50,7 +51,7 @@ fn deletion(id: Uuid) -> wire::DeleteTopicsRequest {
     wire::DeleteTopicsRequest { topics, topic_names: Vec::new(), timeout_ms: TIMEOUT_MS }
 }
 
-/// Creates a topic with one partition under the current round's name, and returns its id.
+/// Creates a topic named `tool.name` with one partition, and returns its id.
 pub(super) async fn create_topic(tool: &mut AdminTool) -> Option<Uuid> {
     let name = tool.name.clone();
     send_expecting_success(

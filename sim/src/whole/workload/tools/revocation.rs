@@ -14,8 +14,8 @@ async fn is_served(connection: &Connection) -> bool {
     connection.send(&request).await.is_ok()
 }
 
-/// Reports a violation if the round's broker still serves `connection`. That broker must already have
-/// acknowledged the removal of the credential.
+/// Reports a violation (O57) if `tool.broker` still serves `connection`, whose credential was removed. That
+/// broker must already have acknowledged the removal.
 async fn expect_revoked(tool: &AdminTool, connection: &Connection, description: &str) {
     if is_served(connection).await {
         let message = format_args!("broker {} still serves {description} of {}", tool.broker, tool.name);
@@ -44,8 +44,8 @@ pub(super) async fn revoke_user(tool: &mut AdminTool) -> Option<()> {
     users::remove(tool, Hash::Sha256).await
 }
 
-/// Sends the same creation request twice, which creates two tokens. Removes one token twice while a connection
-/// uses it, and checks that the other token remains.
+/// Sends the same CreateDelegationToken request twice, which creates two tokens, and removes one of them twice
+/// while a connection uses it. Checks that the connection is no longer served and that the other token remains.
 pub(super) async fn revoke_token(tool: &AdminTool) -> Option<()> {
     let ada = tokens::UserSession::open(tool, &Login::Plain("ada".into(), PASSWORD.into())).await?;
     let creation = tokens::creation(None, "User");

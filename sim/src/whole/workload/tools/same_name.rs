@@ -9,7 +9,8 @@ use highwater_core::security::scram::Hash;
 use highwater_core::security::{PatternType, Permission, ResourceType};
 use highwater_protocol::{Uuid, messages as wire};
 
-/// A kind of resource that is created under the current round's name.
+/// A kind of resource that an admin client can create. The check creates all kinds under the same name, to show
+/// that they are independent.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum NamedResource {
     /// A topic with one config override.
@@ -70,8 +71,8 @@ pub(super) async fn check_resources_are_independent(tool: &mut AdminTool) -> Opt
     }
 }
 
-/// Checks that the quota of the user with the round's name, one fetched byte per second, does not apply to a
-/// client id with that name.
+/// Checks that the quota of the user named `tool.name`, one fetched byte per second, does not apply to a client
+/// id with the same name.
 async fn check_client_id_is_not_throttled(tool: &mut AdminTool) -> Option<()> {
     let mut client = SimClient::new(&tool.client.world, tool.client.rng.fork(), tool.name.clone());
     let partitions = vec![wire::FetchPartition { partition_max_bytes: 1000, ..Default::default() }];

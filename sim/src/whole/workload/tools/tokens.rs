@@ -17,8 +17,8 @@ const EXPIRY_PERIOD_MS: i64 = 60_000;
 
 const LIFETIME_MS: i64 = 90_000;
 
-/// An authenticated user's connection. Its responses count only as long as no node's wall clock has been
-/// changed.
+/// An authenticated user's connection for delegation token requests. Tokens expire by the wall clock, so the
+/// session discards responses once any node's wall clock has been changed.
 pub(super) struct UserSession {
     connection: Connection,
     clock_changes: u64,

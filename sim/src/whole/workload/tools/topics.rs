@@ -155,7 +155,7 @@ pub(super) fn unless_brokers_are_down(codes: impl Iterator<Item = ErrorCode>) ->
 }
 
 /// Pages through DescribeTopicPartitions for `names`, checks the partition counts against `counts`, and returns
-/// the topic ids.
+/// the ids of the topics that exist. An empty `counts` means that none of the topics may exist.
 pub(super) async fn expect_partitions(
     tool: &mut AdminTool,
     names: &[String],
@@ -325,8 +325,8 @@ async fn list_reassignments(tool: &mut AdminTool) -> Option<()> {
     Some(())
 }
 
-/// Checks that a reassignment request can forbid a change of the replication factor (KIP-860), and that
-/// cancelling fails if no reassignment is in progress.
+/// Checks that a reassignment that changes the replication factor succeeds only if the request allows such a
+/// change (KIP-860), and that cancelling fails if no reassignment is in progress.
 async fn check_replication_factor_change(tool: &mut AdminTool, name: &str, brokers: &[i32]) -> Option<()> {
     let fewer = wire::ReassignablePartition { partition_index: 0, replicas: Some(brokers[1..].to_vec()) };
     let cancelled = wire::ReassignablePartition { partition_index: 1, replicas: None };

@@ -14,16 +14,15 @@ pub(super) const PASSWORD: &str = "password";
 const ITERATIONS: i32 = 4096;
 
 impl AdminTool {
-    /// Authenticates at the current round's broker and returns the connection. A rejection is reported as a
-    /// violation.
+    /// Authenticates at `self.broker` and returns the connection. Returns `None` if the broker does not respond
+    /// or rejects `login`; a rejection counts as a violation.
     pub(super) async fn log_in(&self, login: &Login) -> Option<Connection> {
         let outcome = self.client.try_login(&node_host(self.broker), login).await?;
         self.expect(&format!("the refusal of {login:?}"), outcome.as_ref().err(), None::<&String>)?;
         outcome.ok()
     }
 
-    /// Returns whether the current round's broker accepts the credentials in `login`, or `None` if it does not
-    /// respond.
+    /// Returns whether `self.broker` accepts the credentials in `login`, or `None` if it does not respond.
     pub(super) async fn can_authenticate(&self, login: &Login) -> Option<bool> {
         Some(self.client.try_login(&node_host(self.broker), login).await?.is_ok())
     }
@@ -57,7 +56,7 @@ pub(super) fn removal(name: &str, hash: Hash) -> wire::AlterUserScramCredentials
     wire::AlterUserScramCredentialsRequest { upsertions: Vec::new(), deletions: vec![deletion(name, hash)] }
 }
 
-/// Removes the credential for `hash` from the user that has the current round's name.
+/// Removes the SCRAM credential for the mechanism `hash` from the user named `tool.name`, and expects success.
 pub(super) async fn remove(tool: &mut AdminTool, hash: Hash) -> Option<()> {
     let request = removal(&tool.name, hash);
     repeats::send_expecting_success(
@@ -82,7 +81,8 @@ async fn alter(tool: &mut AdminTool, request: &wire::AlterUserScramCredentialsRe
     )
 }
 
-/// Checks that the current round's user has credentials for exactly the SCRAM mechanisms in `hashes`.
+/// Checks that the user named `tool.name` has credentials for exactly the SCRAM mechanisms in `hashes`. If
+/// `hashes` is empty, the user must not exist.
 pub(super) async fn expect_mechanisms(tool: &mut AdminTool, hashes: &[Hash]) -> Option<()> {
     let users = Some(vec![wire::UserName { name: tool.name.clone() }]);
     let response = tool.send(&wire::DescribeUserScramCredentialsRequest { users }).await?;
