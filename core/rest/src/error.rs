@@ -42,7 +42,7 @@ const fn status_of(error_code: u16) -> u16 {
     if error_code < 1000 { error_code } else { error_code / 100 }
 }
 
-/// An error response of the REST API, which tells the client why its request failed.
+/// An error response of the REST API: the HTTP status, and the error code and message for the JSON body.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RestApiError {
     /// The HTTP status.
@@ -80,7 +80,7 @@ impl RestApiError {
         self.error_code == code as i32
     }
 
-    /// Returns whether a retry of the same request can succeed.
+    /// Returns whether a retry of the same request can succeed, which is the case for the HTTP statuses 429 and 503.
     pub const fn is_retriable(&self) -> bool {
         matches!(self.status, 429 | 503)
     }
@@ -103,7 +103,8 @@ impl fmt::Display for RestApiError {
 impl std::error::Error for RestApiError {}
 
 /// Converts a schema registry error. Five-digit codes are not copied, because they mean different things in the
-/// two APIs: 40401 is an unknown subject in the registry, but an unknown topic in this API.
+/// two APIs: 40401 is an unknown subject in the registry, but an unknown topic in this API. The statuses 429
+/// and 5xx become a retriable 503.
 impl From<highwater_registry::RegistryApiError> for RestApiError {
     fn from(error: highwater_registry::RegistryApiError) -> Self {
         match status_of(error.code as u16) {

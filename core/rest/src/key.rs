@@ -14,9 +14,10 @@ use highwater_schema::json::{self, JsonValue};
 use std::borrow::Cow;
 use std::fmt::Write;
 
-/// Returns whether the key bytes `sent` are either `name` itself or the JSON string that the HTTP API would
-/// store for `name`. Other spellings can have the same name, but compaction and consumers treat each spelling
-/// as a different key.
+/// Returns whether the key bytes `sent` are either the text `name` itself, or that text as the quoted JSON
+/// string that the HTTP API would store. A token that is bound to a key may write only these two forms. Key
+/// filters also match other forms, such as other JSON escapes, but compaction and consumers treat each form as
+/// a different key.
 pub fn is_usual_spelling(sent: &[u8], name: &str) -> bool {
     let mut quoted = String::new();
     json::write_string(&mut quoted, name);
@@ -37,16 +38,16 @@ pub fn has_schema_header(headers: &[Header]) -> bool {
     headers.iter().any(|header| header.key == KEY_HEADER.as_bytes())
 }
 
-/// Returns the [`name`] of a record's key, whether the key's schema id is a prefix or in a header. Returns
-/// `None` for a null key.
+/// Returns the [`name`] of a record's key: the bytes by which keys are compared, without JSON quotes or schema
+/// framing. The key's schema id may be a prefix or in a header. Returns `None` for a null key.
 pub fn record_key_name(record: &Record) -> Option<Cow<'_, [u8]>> {
     let stored = record.key.as_deref()?;
     let text = if has_schema_header(&record.headers) { string_payload(stored) } else { None };
     Some(text.map_or_else(|| name(stored), Cow::Borrowed))
 }
 
-/// Returns the name by which a stored key is compared: the text of a JSON string or of a schema-framed string,
-/// and otherwise the stored bytes themselves.
+/// Returns the name by which a stored key is compared: the text of a JSON string, or of an Avro or JSON string
+/// after a schema id prefix, and otherwise the stored bytes themselves.
 pub fn name(stored: &[u8]) -> Cow<'_, [u8]> {
     let [b'"', text @ .., b'"'] = stored else { return framed_string(stored).unwrap_or(stored).into() };
     if !text.iter().any(|byte| matches!(byte, b'"' | b'\\')) {

@@ -65,7 +65,8 @@ fn format_of(content_type: &str) -> Option<EmbeddedFormat> {
     EmbeddedFormat::ALL.into_iter().find(|format| is_media_type(content_type, format.media_type()))
 }
 
-/// Returns the format of a version 1 media type. In version 1, a media type that names no format means Base64.
+/// Returns the record format that a media type of REST API version 1 names, or `None` for any other media type.
+/// In version 1, a media type that names no format means Base64.
 fn format_of_v1(content_type: &str) -> Option<EmbeddedFormat> {
     if is_media_type(content_type, "application/vnd.kafka.v1+json")
         || is_media_type(content_type, "application/vnd.kafka+json")
@@ -105,8 +106,8 @@ pub fn expect_json(content_type: Option<&str>) -> Result<(), RestApiError> {
     Err(unsupported(content_type, "Send Content-Type: application/json."))
 }
 
-/// Returns whether an `Accept` header lists exactly the type `media` with a weight above zero. Wildcards are
-/// not expanded.
+/// Returns whether an `Accept` header lists the type `media`, ignoring case, with a weight above zero.
+/// Wildcards are not expanded.
 pub fn is_listed(accept: &str, media: &str) -> bool {
     let is_zero_weight = |parameter: &str| {
         let weight = parameter.trim().strip_prefix("q=");
@@ -115,16 +116,17 @@ pub fn is_listed(accept: &str, media: &str) -> bool {
     accept.split(',').any(|range| is_media_type(range, media) && !range.split(';').any(is_zero_weight))
 }
 
-/// Returns whether the `Accept` header allows records of this format. A missing header or a generic type allows
-/// every format.
+/// Returns whether the `Accept` header allows a response with records in `format`. A missing or empty header, a
+/// matching wildcard, `application/json` and `application/vnd.kafka.v2+json` allow every format.
 pub fn accepts_records(accept: Option<&str>, format: EmbeddedFormat) -> bool {
     let accept = accept.unwrap_or_default();
     let acceptable = [format.media_type(), V2, JSON, "application/*", "*/*"];
     accept.trim().is_empty() || acceptable.iter().any(|media| is_listed(accept, media))
 }
 
-/// Chooses the `Content-Type` of a JSON response: the first supported type that `accept` lists, starting with
-/// `preferred`, which is also the fallback. Some HTTP libraries decode only the type that they requested.
+/// Chooses the `Content-Type` of a JSON response: `preferred` if the `Accept` header lists it, otherwise
+/// another supported type that the header lists, and otherwise `preferred`. Some HTTP libraries decode only the
+/// type that they requested.
 pub fn negotiate(accept: Option<&str>, preferred: &'static str) -> &'static str {
     let Some(accept) = accept else { return preferred };
     let mut offered =

@@ -66,8 +66,9 @@ pub enum InstanceAction {
 }
 
 impl Route {
-    /// Finds the route for a method and a path without its query string. Fails with 404 for an unknown path,
-    /// and with 405 if the path does not support the method.
+    /// Finds the route for a method and a path without its query string. Fails with 404 for an unknown path or
+    /// an invalid partition number, with 405 if the path does not support the method, and with 400 if a name in
+    /// the path is not UTF-8.
     pub fn parse(method: &str, path: &str) -> Result<Self, RestApiError> {
         if let Some(route) = Self::find(method, path)? {
             return Ok(route);
@@ -163,8 +164,9 @@ impl MetadataRoute {
 }
 
 impl InstanceAction {
-    /// Finds the action for a method and the path segments after the instance name. HEAD is not supported,
-    /// because a poll without a response body would skip records.
+    /// Finds the operation on a consumer instance for a method and the path segments after the instance name,
+    /// or `None` if there is none. HEAD is not supported, because a poll without a response body would skip
+    /// records.
     fn find(method: &str, segments: &[&str]) -> Option<Self> {
         Some(match (method, segments) {
             ("DELETE", []) => Self::Delete,

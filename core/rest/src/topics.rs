@@ -70,7 +70,8 @@ pub fn configs(
     ))
 }
 
-/// Builds the response to `GET /topics/T`. `configs` is the result of [`configs`].
+/// Builds the response to `GET /topics/T`. `configs` holds the topic's settings as JSON members, as the
+/// function [`configs`] returns them.
 pub fn topic(topic: &Topic, configs: &str) -> String {
     let name = Json::from(&*topic.name);
     format!(r#"{{"name":{name},"configs":{{{configs}}},"partitions":{}}}"#, partitions(topic))

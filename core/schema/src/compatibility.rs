@@ -50,8 +50,8 @@ impl fmt::Display for CompatibilityFinding {
     }
 }
 
-/// Whether the new schema is the reader or the writer in a comparison. Affects only the wording of a finding,
-/// never the verdict.
+/// Whether the new schema is the reader or the writer in a compatibility check. Once the reader and the writer
+/// are fixed, the direction affects only the wording of a finding, never the verdict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CompatibilityDirection {
     /// The new schema reads records written with the earlier schema.
@@ -84,9 +84,10 @@ pub enum CompatibilityLevel {
     Forward,
     /// Every earlier version can read records written with the new schema.
     ForwardTransitive,
-    /// Both `Backward` and `Forward`.
+    /// The new schema and the latest version can read each other's records: both `Backward` and `Forward`.
     Full,
-    /// Both `BackwardTransitive` and `ForwardTransitive`.
+    /// The new schema and every earlier version can read each other's records: both `BackwardTransitive` and
+    /// `ForwardTransitive`.
     FullTransitive,
 }
 

@@ -85,7 +85,7 @@ pub fn split(bytes: &[u8]) -> Option<(SchemaId, &[u8])> {
 }
 
 /// Returns the schema id of a key or value, and the payload to pass to
-/// [`Schema::decode`](crate::Schema::decode).
+/// [`Schema::decode`](crate::Schema::decode), or `None` if there is no valid schema id.
 ///
 /// `header` is the value of the record's last [`KEY_HEADER`] or [`VALUE_HEADER`]. If the header is present,
 /// `bytes` has no id prefix.
@@ -110,7 +110,8 @@ pub fn join(id: SchemaId, payload: &[u8]) -> Vec<u8> {
 }
 
 /// Whether serializers register the schemas of `topic`'s keys (if `is_key`) or values under `subject`, which
-/// must not include a context prefix.
+/// must not include a context prefix. Keys use `TOPIC-key`. Values use `TOPIC-` with any other suffix that has
+/// no hyphen, such as `value` or a record name.
 ///
 /// Unrelated bytes, such as an eight-byte integer, can happen to start like a schema id. An id that resolves to
 /// any other subject is therefore only a guess.

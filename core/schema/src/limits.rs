@@ -73,7 +73,8 @@ impl WorkBudget {
         WorkBudget { remaining_steps: steps, depth: 0, depth_max: DEPTH_MAX }
     }
 
-    /// Lowers the depth limit below [`DEPTH_MAX`], for recursion with large stack frames.
+    /// Lowers the depth limit from [`DEPTH_MAX`] to `depth_max`, for recursion with large stack frames. Panics
+    /// if `depth_max` is larger than [`DEPTH_MAX`].
     pub fn with_depth_max(self, depth_max: usize) -> WorkBudget {
         assert!(depth_max <= DEPTH_MAX, "a depth above DEPTH_MAX could overflow the stack");
         WorkBudget { depth_max, ..self }
@@ -86,8 +87,8 @@ impl WorkBudget {
         if self.remaining_steps == 0 { Err(BudgetExhausted::Steps) } else { Ok(()) }
     }
 
-    /// Deducts one step and enters a nesting level. After a successful call, [`WorkBudget::leave`] exits the
-    /// level.
+    /// Deducts one step and enters a nesting level. Fails if no steps remain or the depth limit is reached.
+    /// After a successful call, [`WorkBudget::leave`] exits the level.
     pub fn enter(&mut self) -> Result<(), BudgetExhausted> {
         self.spend(1)?;
         if self.depth == self.depth_max {
@@ -97,7 +98,7 @@ impl WorkBudget {
         Ok(())
     }
 
-    /// Exits the nesting level of the matching call to `enter`.
+    /// Exits the nesting level of the matching call to `enter`. Panics if there is no such call.
     pub fn leave(&mut self) {
         assert!(self.depth > 0, "`leave` was called without a matching `enter`");
         self.depth -= 1;

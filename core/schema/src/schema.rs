@@ -69,8 +69,9 @@ impl Schema {
         }
     }
 
-    /// Applies the checks that the `validateFields` setting enables. `references` must be the references that
-    /// the schema was parsed with.
+    /// Applies the checks that the registry's `validateFields` setting enables: a Protobuf schema must import
+    /// the referenced types that it uses, and a JSON schema's top-level property names must not start with
+    /// `$$`. `references` must be the references that the schema was parsed with.
     pub fn validate_fields(&self, references: &[ResolvedReference<'_>]) -> Result<(), SchemaError> {
         match &self.0 {
             ParsedSchema::Avro(_) => Ok(()),
@@ -115,7 +116,7 @@ impl Schema {
     }
 
     /// Calls `visitor` with the tags of each record and field, and returns the schema's text with the visitor's
-    /// changes applied.
+    /// changes applied. Always fails for a JSON schema.
     pub(crate) fn visit_tags(&self, visitor: &mut TagVisitor<'_>) -> Result<String, SchemaError> {
         match &self.0 {
             ParsedSchema::Avro(schema) => schema.visit_tags(visitor),
@@ -302,8 +303,9 @@ impl Schema {
         }
     }
 
-    /// Returns the Protobuf fields that may have been proto2 groups in the descriptor from which the text was
-    /// printed. The encoder writes such a field as a group only if its JSON has `"@group": true`.
+    /// Returns the Protobuf fields that may have been proto2 groups in the binary descriptor from which the
+    /// schema's text was printed. The encoder writes such a field as a group only if its JSON has
+    /// `"@group": true`. The list is empty for other schema types.
     pub fn possible_groups(&self) -> Vec<String> {
         match &self.0 {
             ParsedSchema::Protobuf(schema) => schema.possible_groups(),

@@ -48,6 +48,8 @@ impl EntityTags {
 
 impl Schema {
     /// Returns the tagged records and fields that this schema defines, excluding those of referenced schemas.
+    /// Fails for a JSON schema whose text contains `confluent:tags`, because tag paths are not supported for
+    /// JSON schemas.
     pub fn tags(&self) -> Result<Vec<EntityTags>, SchemaError> {
         let mut tagged_entities = Vec::new();
         if self.schema_type() == SchemaType::Json && !self.text().contains(TAGS_KEY) {
@@ -65,7 +67,7 @@ impl Schema {
     }
 
     /// Returns the schema's text after adding the `added` tags and then removing the `removed` tags. Fails if a
-    /// path matches no record or field.
+    /// path matches no record or field, and always for a JSON schema.
     pub fn retagged(&self, added: &[EntityTags], removed: &[EntityTags]) -> Result<String, SchemaError> {
         let mut edits: BTreeMap<_, TagEdit<'_>> = BTreeMap::new();
         for tagged in added {

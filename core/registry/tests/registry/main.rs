@@ -37,7 +37,7 @@ impl SubjectPermissions for TestUser {
     fn report_denial(&self, _: Operation, _: Resource<'_>) {}
 }
 
-/// An in-memory schema registry that handles REST requests as `user`.
+/// An in-memory schema registry that handles all REST requests with the permissions of one test user.
 struct TestRegistry {
     shard: CoordinatorShard<SchemaCoordinator>,
     user: Arc<TestUser>,
@@ -52,9 +52,9 @@ impl TestRegistry {
         registry
     }
 
-    /// Feeds `input` to the shard, completes the resulting loads and appends, and returns the shard's reply, if
-    /// any. Every append ends at offset 0, which the high watermark has already reached, so it commits
-    /// immediately.
+    /// Feeds `input` to the coordinator shard that stores the registry's schemas, completes the resulting loads
+    /// and appends, and returns the shard's first reply, if any. Every append ends at offset 0, which the high
+    /// watermark has already reached, so it commits immediately.
     fn input(
         &mut self,
         input: ShardInput<SchemaCoordinator>,
@@ -81,7 +81,9 @@ impl TestRegistry {
             Arc::new(TestUser(Some(permissions.iter().map(|permission| (*permission).to_owned()).collect())));
     }
 
-    /// Creates the registry task for a request. `line` holds the HTTP method and target, separated by a space.
+    /// Parses a REST request, and creates the task that evaluates it against the current schemas with the test
+    /// user's permissions. `line` holds the HTTP method and target, separated by a space. Returns the error
+    /// response if parsing fails.
     fn task(&self, line: &str, body: &[u8]) -> Result<RegistryTask, RegistryResponse> {
         let (method, target) = line.split_once(' ').unwrap_or((line, ""));
         let request = RegistryRequest::parse(method, target, body.to_vec().into())?;
@@ -100,7 +102,8 @@ impl TestRegistry {
         }
     }
 
-    /// Handles a request to completion, commits the change that it proposes, if any, and returns the response.
+    /// Evaluates a REST request, commits the resulting change to the registry's state, if any, and returns the
+    /// HTTP response. `line` holds the HTTP method and target, separated by a space.
     fn exchange(&mut self, line: &str, body: &[u8]) -> RegistryResponse {
         match self.task(line, body).map(RegistryTask::run) {
             Ok(RegistryTaskOutcome::Response(response)) | Err(response) => response,

@@ -18,8 +18,9 @@ const VERSION: u8 = 1;
 /// The special ListOffsets timestamp that requests the earliest offset.
 const LOG_START: Timestamp = Timestamp(-2);
 
-/// The value of an event id's epoch field that marks the partition's number as a timestamp instead of an
-/// offset. `LOOKUP - n` means `n` offsets before the offset of that timestamp.
+/// Marks a partition's entry in an encoded event id as a timestamp to look up, instead of an offset. The marker
+/// takes the place of the entry's leader epoch. `LOOKUP - n` means `n` offsets before the offset of that
+/// timestamp.
 const LOOKUP: i32 = -2;
 
 /// The contents of an event id: the format version, the checksum of the topic id, and a pair for each
@@ -30,13 +31,14 @@ type EncodedCursor = (u8, [u8; 4], Vec<(i64, i32)>);
 /// An event stream's read position in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StreamPosition {
-    /// The next offset to read, and the epoch of the leader that served the preceding records, if any. A later
-    /// leader uses the epoch to check whether its log contains those records (KIP-320).
+    /// The next offset to read, and the epoch of the leader that served the preceding records, or
+    /// `LeaderEpoch::NONE`. After a leader change, the stream uses the epoch to check whether the new leader's
+    /// log contains those records (KIP-320).
     At(Offset, LeaderEpoch),
-    /// The offset that ListOffsets will return for this timestamp.
+    /// An unresolved position: the stream starts at the offset that ListOffsets will return for this timestamp.
     Lookup(Timestamp),
-    /// The given number of offsets before the offset that ListOffsets will return for the timestamp, but not
-    /// before the log start offset.
+    /// An unresolved position: the stream starts the given number of offsets before the offset that ListOffsets
+    /// will return for the timestamp, but not before the log start offset.
     Before(Timestamp, i32),
 }
 
@@ -96,8 +98,12 @@ impl IdScope {
         URL_SAFE_NO_PAD.encode(bytes)
     }
 
-    /// Decodes an event id. Returns `None` if the id belongs to an earlier topic with the same name. The cursor
-    /// omits partitions that were added after the id was issued.
+    /// Decodes an event id into a position for each of `partitions`, the stream's selected partitions in
+    /// ascending order. The result omits partitions that were added after the id was issued. Returns `None` if
+    /// the id belongs to an earlier topic with the same name.
+    ///
+    /// Fails with 400 if the id is corrupt or belongs to another cluster, topic or partition selection, and
+    /// with 503 if it has more partitions than this node knows.
     pub fn decode_id(
         self,
         id: &str,

@@ -88,7 +88,7 @@ pub fn end_event(id: Option<&str>, out: &mut Vec<u8>) {
     out.extend_from_slice(b"\n\n");
 }
 
-/// Returns the `retry:` line, which tells a browser how long to wait before it reconnects.
+/// Returns the `retry:` line, which sets how long a browser waits before it reconnects.
 pub fn retry_after(delay: Duration) -> String {
     format!("retry: {}\n", delay.as_millis())
 }

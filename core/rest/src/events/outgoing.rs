@@ -39,8 +39,9 @@ impl OutgoingEvents {
         Self { events: SortedMap::new(), reserved: SortedMap::new(), bytes: 0, bytes_max }
     }
 
-    /// Evicts stalled or old events, least recently read first, until `bytes` more fit. Returns whether they
-    /// fit.
+    /// Evicts buffered events that are too old or whose clients have stopped reading, least recently read
+    /// first, until `bytes` more fit within the memory limit. Returns whether they fit. Any size fits into an
+    /// empty buffer.
     fn free_capacity(&mut self, bytes: usize, now: Instant) -> bool {
         while self.bytes > 0 && self.bytes + bytes > self.bytes_max {
             let evictable = self.events.iter().filter(|(_, event)| {
@@ -54,8 +55,9 @@ impl OutgoingEvents {
         true
     }
 
-    /// Reserves `bytes` for a stream until the stream stores its event or is removed. Returns `false` if there
-    /// is not enough capacity.
+    /// Reserves `bytes` of buffer memory for an event that `stream` is about to encode, until the stream stores
+    /// the event or is removed. Replaces the stream's earlier event or reservation. Returns `false` if there is
+    /// not enough capacity, even after evicting stalled and old events.
     pub fn reserve(&mut self, stream: StreamId, bytes: usize, now: Instant) -> bool {
         self.remove(stream);
         let fits = self.free_capacity(bytes, now);
@@ -66,7 +68,8 @@ impl OutgoingEvents {
         fits
     }
 
-    /// Buffers the encoded event `text` for a stream. Returns `false` if there is not enough capacity.
+    /// Buffers the encoded event `text` for a stream, and replaces the stream's reservation or earlier event.
+    /// Returns `false` if there is not enough capacity, even after evicting stalled and old events.
     pub fn store(&mut self, stream: StreamId, text: Vec<u8>, now: Instant) -> bool {
         self.remove(stream);
         let fits = self.free_capacity(text.len(), now);

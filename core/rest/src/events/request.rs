@@ -15,21 +15,23 @@ const KEY_BYTES_MAX: usize = 8192;
 const PARAMETERS: [&str; 5] = ["key", "from", "partition", "format", "access_token"];
 
 /// The query parameters that can carry the last event id, in order of precedence: the two names that
-/// `EventSource` polyfills use, then Highwater's own. An id from a polyfill is newer than an id in the original
-/// URL.
+/// `EventSource` polyfills use, then Highwater's own. The polyfills come first because they append the latest
+/// id on each reconnect, whereas `last_event_id` is the older id from the original URL.
 const ID_PARAMETERS: [&str; 3] = ["lastEventId", "evs_last_event_id", "last_event_id"];
 
-/// The query parameters that polyfills and libraries add to bypass caches.
+/// The query parameters that a stream request accepts and ignores, because polyfills and libraries add them,
+/// for example to bypass caches.
 const IGNORED_PARAMETERS: [&str; 5] = ["", "r", "t", "evs_preamble", "evs_buffer_size_limit"];
 
 /// A number in the `from` parameter that is at least this large is a time in milliseconds, as from JavaScript's
 /// `Date.now()`, and not an offset.
 const MILLISECONDS_MIN: i64 = 1_000_000_000_000;
 
-/// How far back in time a stream may start without being charged quota for the scanned records of other keys.
+/// How far back in time a stream with a key filter may start before the records that the filter discards also
+/// count against the client's quota.
 const RECENT_MS: i64 = 15 * 60 * 1000;
-/// How many offsets before the end a stream may start without being charged quota for the scanned records of
-/// other keys.
+/// How many offsets before the log end a stream with a key filter may start before the records that the filter
+/// discards also count against the client's quota.
 const RECENT_OFFSETS: i64 = 10_000;
 
 /// A client's parsed request to open an event stream.
@@ -63,8 +65,8 @@ pub struct PartitionSelection {
 }
 
 impl StreamRequest {
-    /// Parses a stream request. `id_header` is the value of `Last-Event-ID`. The host supplies `parse_time`,
-    /// because a relative time such as "an hour ago" needs a clock.
+    /// Parses a request to open an event stream. `id_header` is the value of `Last-Event-ID`. The caller
+    /// supplies `parse_time`, because a relative time such as "an hour ago" needs a clock.
     pub fn parse(
         query: &QueryParameters,
         id_header: Option<&str>,
@@ -96,9 +98,12 @@ impl StreamRequest {
         })
     }
 
-    /// Returns whether the stream starts further back than the recent past, so that scanned records of other
-    /// keys count against the quota. Always `false` for a resuming stream: if it were charged for all keys of a
-    /// busy topic, throttling would prevent it from ever catching up.
+    /// Returns whether the stream searches old records, so that the records that its key filter discards also
+    /// count against the client's quota. That is the case if it starts at the log start, at an explicit offset,
+    /// more than `RECENT_OFFSETS` before the end, or more than `RECENT_MS` ago.
+    ///
+    /// Always `false` for a stream that resumes from an event id: if it were charged for all keys of a busy
+    /// topic, throttling would prevent it from ever catching up.
     pub const fn is_history_search(&self, now: Timestamp) -> bool {
         let is_old = match self.start {
             StreamStart::Latest => false,
@@ -111,6 +116,7 @@ impl StreamRequest {
 }
 
 /// Rejects unknown parameter names, because a misspelled `key` parameter would stream the records of all keys.
+/// Names that start with `_` are accepted.
 fn check_names(query: &QueryParameters) -> Result<(), RestApiError> {
     const DISPLAYED_CHARS_MAX: usize = 20;
     let is_known = |name: &&str| {

@@ -6,7 +6,7 @@ use highwater_core::sorted::SortedMap;
 const ENTRY_OVERHEAD_BYTES: usize = 2048;
 
 /// A cache that approximates LRU eviction with two generations. When the young generation is full, it replaces
-/// the old one. A lookup moves an entry back into the young generation.
+/// the old one, whose entries are evicted. A lookup moves an entry back into the young generation.
 #[derive(Debug)]
 pub struct GenerationalCache<V> {
     young: SortedMap<String, (V, usize)>,

@@ -105,7 +105,8 @@ impl SchemaChoice {
         })
     }
 
-    /// Parses the schema text from the request. Parsing can be slow.
+    /// Parses the schema text from the produce request. Fails if the text or the schema type is missing, or if
+    /// the schema is invalid. Parsing can be slow.
     pub fn parse(&self, part: RecordPart) -> Result<Schema, RestApiError> {
         let (kind, text) = self.kind.zip(self.text.as_deref()).ok_or_else(|| schema_missing(part))?;
         Schema::parse(kind, text, &[]).map_err(|reason| invalid(part, &reason))

@@ -19,7 +19,8 @@ const BYTES_PER_JSON_BYTE: usize = 8;
 /// The placeholder that is written as the schema id until the schema is registered.
 const PENDING_ID: SchemaId = SchemaId::Id(i32::MAX);
 
-/// Formats the path of a record's key or value for an error message, such as `records[3].value`.
+/// Formats the JSON path of a key or value for an error message, such as `records[3].value`, from the record's
+/// index in the request.
 pub type PathFormatter = fn(usize, RecordPart) -> String;
 
 /// Encodes either all keys or all values of a request with one schema. Call `step` until `is_done`, then call
@@ -63,7 +64,8 @@ impl PartEncoder {
         self.ranges.len() == self.texts.len()
     }
 
-    /// Encodes the next record.
+    /// Encodes the key or value of the next record. Fails if its JSON does not match the schema or exceeds a
+    /// size limit. Panics if all records are already encoded.
     pub fn step(&mut self) -> Result<(), RestApiError> {
         let index = self.ranges.len();
         let Some(json) = &self.texts[index] else {
@@ -98,12 +100,13 @@ impl PartEncoder {
     }
 
     /// Returns the encoded key or value of the record at `index`, or `None` if it is null. The schema id is
-    /// still a placeholder.
+    /// still a placeholder. Panics if that record is not encoded yet.
     pub fn bytes_of(&self, index: usize) -> Option<&[u8]> {
         Some(&self.encoded[self.ranges[index].clone()?])
     }
 
-    /// Writes the schema `id` into each encoded key or value, and returns them in record order.
+    /// Writes the schema `id` into each encoded key or value, and returns them in record order, with `None` for
+    /// null. Panics unless all records are encoded.
     pub fn finish(mut self, id: i32) -> Vec<Option<Bytes>> {
         assert!(self.is_done(), "each record was encoded");
         let head = frame::join(SchemaId::Id(id), &[]);

@@ -49,14 +49,15 @@ fn unusable_schema(part: RecordPart, reason: &str) -> RestApiError {
 }
 
 /// Extracts the text of a key that a serializer wrote as an Avro or JSON Schema string, prefixed by a schema
-/// id. Checks only the form of the bytes, and does not query the registry. Returns `None` for any other key.
+/// id. Checks only the form of the bytes, and does not query the registry. Returns `None` for any other key,
+/// and for the strings that `string_payload` rejects, such as an empty one.
 pub fn framed_string(stored: &[u8]) -> Option<&[u8]> {
     let (SchemaId::Id(1..) | SchemaId::Guid(_), payload) = frame::split(stored)? else { return None };
     string_payload(payload)
 }
 
-/// Extracts the text of a non-empty Avro or JSON string that has no schema id prefix. Returns `None` for any
-/// other payload.
+/// Extracts the text of a non-empty UTF-8 string without a schema id prefix: an Avro string of less than 8 KiB,
+/// or a JSON string without escapes. Returns `None` for any other payload.
 pub(crate) fn string_payload(payload: &[u8]) -> Option<&[u8]> {
     let text = match payload {
         [b'"', text @ .., b'"'] if !text.iter().any(|byte| matches!(byte, b'"' | b'\\')) => text,

@@ -70,8 +70,8 @@ impl VersionRequest {
         Self { method: "GET", target, body: Bytes::new(), subject: String::new(), id: 0 }
     }
 
-    /// Creates a request for a schema by its id or GUID. For an id, the registry prefers the version and the
-    /// context of `subject`.
+    /// Creates a request for a schema by its id or GUID. For an id, `subject` is a hint: the registry prefers
+    /// that subject's context, and a version of that subject.
     pub fn by_id(id: SchemaId, subject: &str) -> Self {
         match id {
             SchemaId::Id(id) => {
@@ -115,7 +115,7 @@ impl VersionRequest {
     }
 
     /// Converts a lookup by schema text into a request that registers the schema. Used after the lookup found
-    /// nothing.
+    /// nothing. Panics for a request that contains no schema.
     pub fn into_registration(self) -> Self {
         assert_eq!(self.method, "POST", "only a lookup by text contains a schema");
         Self { target: self.target + "/versions", ..self }
@@ -200,8 +200,8 @@ impl RegistryFailure {
         message
     }
 
-    /// Converts the failure into the error response for a produce request. `part` says whether the key's or the
-    /// value's schema failed.
+    /// Converts the registry failure into the error response for a produce request. `part` specifies whether
+    /// the key's or the value's schema failed.
     pub fn into_api_error(self, part: RecordPart) -> RestApiError {
         match self {
             Self::NotFound(reason) => {
@@ -246,8 +246,8 @@ impl ReferenceResolver {
         }
     }
 
-    /// Returns the request for the next unresolved reference, or `None` if all are resolved. Pass the result to
-    /// [`ReferenceResolver::add`].
+    /// Returns the registry request for the next unresolved schema reference, or `None` if all are resolved.
+    /// Pass the version in the response to [`ReferenceResolver::add`].
     pub fn next_request(&mut self) -> Option<VersionRequest> {
         loop {
             let referrer = self.path.last_mut().map_or(&mut self.root, |(_, version)| version);
@@ -265,8 +265,8 @@ impl ReferenceResolver {
         }
     }
 
-    /// Adds the version that the registry returned for the last request. Fails if the references exceed the
-    /// count or size limit.
+    /// Adds the referenced schema version that the registry returned for the last request from `next_request`.
+    /// Its own references are resolved next. Fails if the references exceed the count or size limit.
     pub fn add(&mut self, version: SchemaVersion) -> Result<(), RegistryFailure> {
         self.bytes += version.text.len();
         if self.names.len() > REFERENCES_MAX || self.bytes > REFERENCES_BYTES_MAX {

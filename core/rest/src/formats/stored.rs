@@ -19,8 +19,8 @@ const DECODED_BYTES_PER_BYTE: usize = 32;
 /// The way in which a record's key and value are rendered in JSON output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RenderMode {
-    /// Uses the first form that applies: decoded with its schema, as in `highwater consume`; JSON; text;
-    /// Base64.
+    /// Renders a key or value in the first form that applies: decoded with its schema, as in
+    /// `highwater consume`; JSON; text; Base64.
     Automatic,
     /// Renders the bytes as a Base64 string.
     Binary,
@@ -69,7 +69,8 @@ pub struct DecodedRecord {
 }
 
 impl DecodedPart {
-    /// Decodes `payload`, the bytes that follow the schema id. Decoding can be slow.
+    /// Decodes `payload`, the bytes that follow the schema id, to JSON. The result is `Failed` if the bytes do
+    /// not match the schema or the JSON is too large. Decoding can be slow.
     pub fn new(schema: &Schema, id: SchemaId, payload: &[u8], render_mode: RenderMode) -> Self {
         if schema.schema_type() == SchemaType::Json {
             let mut json = Vec::with_capacity(payload.len());
@@ -111,15 +112,16 @@ impl<'a> StoredRecord<'a> {
         }
     }
 
-    /// Returns whether rendering needs a schema from the registry. If not, the output is the same for all
-    /// callers.
+    /// Returns whether rendering the record needs a schema from the registry, because `render_mode` decodes
+    /// with schemas and the key or value has a schema id. If not, the output does not depend on the caller's
+    /// registry permissions.
     pub fn needs_schemas(&self, render_mode: RenderMode) -> bool {
         matches!(render_mode, RenderMode::Automatic | RenderMode::Schema)
             && (self.split(RecordPart::Value).is_some() || self.split(RecordPart::Key).is_some())
     }
 
     /// Splits the key or value into its schema id, from its prefix or from a header, and its payload. Returns
-    /// `None` if the part is null or has no schema id.
+    /// `None` if the part is null, has no schema id, or has the id 0, which registries do not assign.
     pub fn split(&self, part: RecordPart) -> Option<(SchemaId, Cow<'a, [u8]>)> {
         let bytes = match part {
             RecordPart::Key => self.key?,

@@ -32,7 +32,8 @@ pub(super) struct JsonFields {
 }
 
 impl JsonFields {
-    /// Parses a body as a JSON object. An empty body counts as an object without fields.
+    /// Parses a body as a JSON object. An empty body or `null` counts as an object without fields. `code` is
+    /// the error code for fields that later turn out to be invalid or missing.
     pub(super) fn parse(body: &[u8], code: RestErrorCode) -> Result<Self, RestApiError> {
         let body = body.strip_prefix("\u{feff}".as_bytes()).unwrap_or(body);
         let parsed =
@@ -53,8 +54,8 @@ impl JsonFields {
         Ok(Self { path_prefix: String::new(), remaining, code })
     }
 
-    /// Fails if the object has a field that is not in `known`, because ignoring a misspelled field would change
-    /// the request's effect.
+    /// Fails if the object has a non-null field that is not in `known`, because ignoring a misspelled field
+    /// would change the request's effect.
     pub(super) fn deny_unknown(self, known: &[&str]) -> Result<Self, RestApiError> {
         let is_unknown =
             |(name, value): &(&String, &Value)| !value.is_null() && !known.contains(&name.as_str());

@@ -23,19 +23,23 @@ pub struct PartitionProgress {
     /// The first position in each leader epoch that the instance has read since the last seek.
     epochs: Vec<Position>,
     committed: Option<Offset>,
-    /// The offset after the last record that is staged in a poll or that the client is still processing. `None`
-    /// if all records are done.
+    /// The offset after the last record that is in the current poll's response or that the client is still
+    /// processing. `None` if the client has finished all records, by polling again or by committing them.
     unfinished_end: Option<Offset>,
     /// Whether the group has revoked the partition in order to assign it to another member.
     is_revoked: bool,
-    /// The number of the last poll that returned records from this partition.
+    /// The number of the last poll that returned records from this partition, or 0 if none has. The least
+    /// recently served partitions are fetched first.
     last_served_poll: u64,
     /// Whether the position is outside the offset range of the leader's log.
     pub is_out_of_range: bool,
-    /// The time of the first attempt to look up the initial position. Cleared once the position is set.
+    /// The time of the first attempt to look up the initial position. If the lookup is retried, an instance
+    /// that starts at the log end goes back to this time, so that it skips no records produced since. Cleared
+    /// once the position is set.
     pub lookup_started_at: Option<Timestamp>,
-    /// A fetch offset whose response is known to contain a huge record. The next poll from this offset acquires
-    /// the permit for huge records before it decompresses anything.
+    /// A fetch offset whose response is known to contain a very large record, which a poll had to discard
+    /// because the permit for such records was unavailable. The next poll from this offset acquires that permit
+    /// before it decompresses anything.
     pub huge_fetch_offset: Option<Offset>,
     /// The error from the last attempt to read the partition, if that attempt failed.
     pub error: Option<RestApiError>,
@@ -54,7 +58,8 @@ impl PartitionProgress {
         self.is_revoked
     }
 
-    /// Returns whether the position must be looked up or reset before the partition can be fetched.
+    /// Returns whether the position must be looked up or reset before the partition can be fetched: it is
+    /// unknown, or it is out of range and the current poll's response holds no records of this partition.
     pub const fn needs_position(&self) -> bool {
         // Defer the reset while records are staged: if their response is not delivered, the reset would skip
         // them.
@@ -62,7 +67,8 @@ impl PartitionProgress {
         self.position.is_none() || (self.is_out_of_range && !has_staged_records)
     }
 
-    /// Sets the position from which reading continues, and discards staged progress and errors.
+    /// Sets the position from which reading continues, discards the position that the current poll has reached,
+    /// and clears the partition's error and out-of-range flag.
     pub fn seek(&mut self, position: Position) {
         self.position = Some(position);
         self.lookup_started_at = None;
@@ -72,8 +78,8 @@ impl PartitionProgress {
         self.error = None;
     }
 
-    /// Records that the group's committed offset is `offset`. Unfinished records count as done if the commit
-    /// covers all of them.
+    /// Records that the group's committed offset is `offset`. If the commit covers all records that the client
+    /// was still processing, they count as finished.
     pub fn record_commit(&mut self, offset: Offset) {
         self.committed = Some(offset);
         self.unfinished_end.take_if(|end| *end <= offset);
@@ -112,17 +118,20 @@ impl InstanceProgress {
         }
     }
 
-    /// Returns whether [`InstanceProgress::release`] would release a partition.
+    /// Returns whether any revoked partition has no unfinished records, so that [`InstanceProgress::release`]
+    /// would remove it.
     pub fn can_release(&self) -> bool {
         self.cursors.values().any(|cursor| cursor.is_revoked && cursor.unfinished_end.is_none())
     }
 
-    /// Releases the revoked partitions whose records the client has finished.
+    /// Removes the revoked partitions whose records the client has finished, so that they can move to other
+    /// group members.
     pub fn release(&mut self) {
         self.cursors.retain(|_, cursor| !cursor.is_revoked || cursor.unfinished_end.is_some());
     }
 
-    /// Drops all partitions immediately, because the group has taken them away from the instance.
+    /// Drops all partitions immediately, without waiting for the client to finish their records, because the
+    /// instance is no longer a member of the group.
     pub fn lose_all(&mut self) {
         self.has_lost_unfinished_records |=
             self.cursors.values().any(|cursor| cursor.unfinished_end.is_some());
@@ -130,11 +139,13 @@ impl InstanceProgress {
     }
 
     /// Returns whether the instance lost a partition while the client was still processing records from it.
+    /// `finish_records` clears this flag.
     pub const fn has_lost_unfinished_records(&self) -> bool {
         self.has_lost_unfinished_records
     }
 
-    /// Marks all delivered records as done.
+    /// Marks all delivered records as processed by the client, which lets automatic commits cover them and
+    /// revoked partitions be released. Also clears `has_lost_unfinished_records`.
     pub fn finish_records(&mut self) {
         self.has_lost_unfinished_records = false;
         self.cursors.values_mut().for_each(|cursor| cursor.unfinished_end = None);
@@ -155,8 +166,8 @@ impl InstanceProgress {
         }
     }
 
-    /// Advances each partition to its staged position, because the current poll's response is being sent to the
-    /// client.
+    /// Advances each partition to the position that the current poll has reached, because the poll's response
+    /// is being sent to the client.
     pub fn mark_delivered(&mut self) {
         self.polls += 1;
         for cursor in self.cursors.values_mut() {
@@ -164,8 +175,8 @@ impl InstanceProgress {
         }
     }
 
-    /// Discards the staged positions, because the current poll's response could not be delivered. The records
-    /// will be read again.
+    /// Discards the positions that the current poll has reached, because its response could not be delivered.
+    /// The records will be read again.
     pub fn discard_staged(&mut self) {
         for cursor in self.cursors.values_mut() {
             if cursor.staged.take().is_some() {
@@ -175,7 +186,8 @@ impl InstanceProgress {
         }
     }
 
-    /// Returns whether the instance has at least one partition, and every partition has a position.
+    /// Returns whether the instance has at least one partition, and no partition needs its position looked up
+    /// or reset.
     pub fn is_ready(&self) -> bool {
         !self.cursors.is_empty() && !self.cursors.values().any(PartitionProgress::needs_position)
     }
@@ -227,7 +239,8 @@ impl InstanceProgress {
     }
 
     /// Pairs an offset to commit with the leader epoch of the preceding record, if this instance has read that
-    /// record. The epoch lets the partition's next consumer detect a log truncation (KIP-320).
+    /// record, and otherwise with `LeaderEpoch::NONE`. The epoch lets the partition's next consumer detect a
+    /// log truncation (KIP-320).
     pub fn with_epoch(&self, partition: TopicPartition, offset: Offset) -> Position {
         let has_read = |cursor: &&PartitionProgress| cursor.position.is_some_and(|end| offset <= end.offset);
         let cursor = self.cursors.get(&partition).filter(has_read);
@@ -244,8 +257,8 @@ impl InstanceProgress {
             .collect()
     }
 
-    /// Returns the offsets for an automatic commit: the positions of the partitions whose records are all done
-    /// but not yet committed.
+    /// Returns the offsets for an automatic commit: the position of each partition in which the client has
+    /// finished all delivered records, unless that position is already committed.
     pub fn done_and_uncommitted(&self) -> Vec<(TopicPartition, Offset)> {
         let mut offsets = self.delivered_offsets();
         offsets.retain(|(partition, offset)| {

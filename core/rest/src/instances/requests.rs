@@ -66,7 +66,8 @@ pub enum SeekTarget {
 pub struct PollLimits {
     /// The `timeout` parameter: the maximum time to wait for records. `None` selects the instance's default.
     pub wait: Option<Duration>,
-    /// The `max_bytes` parameter: the maximum total size of the returned keys and values, as stored.
+    /// The `max_bytes` parameter: the maximum total size of the returned keys and values, as stored. The first
+    /// record is returned regardless of its size.
     pub bytes_max: usize,
 }
 

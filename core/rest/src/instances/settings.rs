@@ -39,7 +39,7 @@ pub struct InstanceSettings {
     pub reset: OffsetReset,
     /// `auto.commit.enable`: whether the offsets of finished records are committed automatically.
     pub auto_commit: bool,
-    /// `fetch.min.bytes`: the number of bytes that a poll waits for before it returns.
+    /// `fetch.min.bytes`: the number of key and value bytes that a poll waits for, until its timeout.
     pub poll_bytes_min: usize,
     /// `consumer.request.timeout.ms`: how long a poll waits for records by default.
     pub poll_wait: Duration,

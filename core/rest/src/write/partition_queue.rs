@@ -42,8 +42,8 @@ pub enum BatchReply {
         /// The leader's append time, which is relevant if the topic uses `LogAppendTime`.
         append_time: Timestamp,
     },
-    /// The attempt failed. Holds the leader's error code, or `NetworkException` if the leader did not respond,
-    /// and a message for the callers.
+    /// The attempt to produce the batch failed. Holds the leader's error code, or `NetworkException` if the
+    /// leader did not respond, and a message for the HTTP callers.
     Failed(ErrorCode, String),
 }
 
@@ -93,14 +93,17 @@ pub(super) struct PartitionQueue {
     pub(super) timestamp_type: TimestampType,
     pub(super) waiting: VecDeque<RecordRef>,
     batch: Option<SealedBatch>,
-    /// The destination broker and the number of the in-flight attempt, if any.
+    /// The destination broker and the unique number of the in-flight attempt to send a batch, if any. Replies
+    /// to any other attempt are ignored.
     pub(super) in_flight: Option<(BrokerId, u64)>,
-    /// The maximum number of records in the next batch. It is halved after a rejection, to isolate the invalid
-    /// record, and doubled after each success.
+    /// The maximum number of records in the next batch. After a leader rejects a batch, the limit becomes half
+    /// of that batch's record count, to isolate the invalid record. It doubles after each success.
     records_max: usize,
     /// The time at which a batch was last stored, or else at which the queue was created.
     pub(super) last_progress_at: Instant,
-    /// The latest reason why records could not be stored. Cleared when a batch is stored.
+    /// The latest reason why records could not be stored. While it is set, batches use the connection for
+    /// retries. Cleared when a batch is stored or definitely rejected, or when the partition gets a new
+    /// producer id.
     pub(super) stall_reason: Option<String>,
 }
 
@@ -143,7 +146,9 @@ impl PartitionQueue {
         )
     }
 
-    /// Starts an attempt to send the current batch again, or a new batch if there is no current one.
+    /// Starts an attempt to send the unacknowledged batch again, or else a new batch of waiting records.
+    /// `number` identifies the attempt, so that its reply can be matched. Panics if another attempt is in
+    /// flight.
     pub(super) fn send(&mut self, leader: BrokerId, number: u64, requests: &RequestTable) -> BatchAttempt {
         assert!(self.in_flight.is_none(), "only one attempt may be in flight");
         let mut batch = self.batch.take().unwrap_or_else(|| self.seal(requests));
@@ -173,7 +178,9 @@ impl PartitionQueue {
         SealedBatch { bytes: batch.bytes().clone(), records, attempts: 0 }
     }
 
-    /// Handles the reply to the in-flight attempt.
+    /// Applies the leader's reply to the in-flight batch. On success, completes the batch's records. After a
+    /// retriable error, keeps the batch for another attempt. After any other error, bumps the producer epoch,
+    /// and requeues or fails the records. Panics if there is no batch.
     pub(super) fn handle_reply(&mut self, reply: BatchReply, now: Instant, requests: &mut RequestTable) {
         self.in_flight = None;
         let batch = self.batch.take().expect("an in-flight attempt has a batch");
@@ -214,8 +221,14 @@ impl PartitionQueue {
         }
     }
 
-    /// Handles a non-retriable error from the leader. Each record was validated on arrival, but a topic setting
-    /// may have changed since, or may differ at the leader.
+    /// Requeues or fails the records of a batch after a non-retriable error from the leader.
+    ///
+    /// - After an out-of-order sequence number, or if the first attempt was fenced, the records are requeued.
+    /// - If an earlier attempt may have stored the batch, or the code does not prove that the leader rejected
+    ///   it, the records' outcome is unknown.
+    /// - Otherwise a single record is rejected, and several records are requeued in smaller batches to find the
+    ///   invalid one. Each record was validated on arrival, but a topic setting may have changed since, or may
+    ///   differ at the leader.
     fn handle_rejection(
         &mut self,
         batch: &SealedBatch,
@@ -255,8 +268,8 @@ impl PartitionQueue {
         }
     }
 
-    /// Completes the batch's records with `outcome`. Also skips the queued records of the batch's last request,
-    /// because they must not overtake the failed records.
+    /// Completes the batch's records with `outcome`. Also completes the queued records of the batch's last HTTP
+    /// request as `Skipped`, because they must not overtake the failed records.
     fn fail(&mut self, batch: &SealedBatch, outcome: &RecordOutcome, requests: &mut RequestTable) {
         for record_ref in &batch.records {
             requests.complete_record(*record_ref, outcome.clone());
@@ -266,8 +279,8 @@ impl PartitionQueue {
         }
     }
 
-    /// Drops the records of completed requests, and abandons the current batch if no open request is waiting
-    /// for it.
+    /// Drops the queued records of completed HTTP requests. If no open request is waiting for the current
+    /// batch, abandons the batch and bumps the producer epoch, which fences delayed copies of it.
     pub(super) fn drop_completed(&mut self, requests: &RequestTable) {
         let is_open = |record_ref: &RecordRef| requests.is_open(record_ref.request);
         self.waiting.retain(is_open);
@@ -278,8 +291,8 @@ impl PartitionQueue {
     }
 }
 
-/// Returns the error for the caller if `code` means that the leader rejected the batch before appending it.
-/// Returns `None` for any other code.
+/// Returns the error for the HTTP caller if `code` means that the leader rejected the batch for its size, its
+/// contents or a policy, without appending it. Returns `None` for any other code.
 fn rejection_error(code: ErrorCode, reason: &str) -> Option<RestApiError> {
     match code {
         ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge => {

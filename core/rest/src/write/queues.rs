@@ -13,8 +13,8 @@ use highwater_core::time::Instant;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The interval at which the host must call [`ProduceQueues::tick`] while requests are open. It is also the
-/// retry backoff.
+/// The interval at which the HTTP server must call [`ProduceQueues::tick`] while produce requests are open. It
+/// is also the retry backoff.
 pub const TICK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The maximum total memory of the requests that wait for stalled partitions. Above this limit, the oldest
@@ -54,7 +54,7 @@ pub struct ProduceSubmission {
 /// A partition's leader status according to the metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaderStatus {
-    /// This broker is the partition's leader.
+    /// The broker with this id leads the partition.
     Led(BrokerId),
     /// The partition has no leader.
     Leaderless,
@@ -101,7 +101,8 @@ struct OpenRequest {
     pending_records: usize,
 }
 
-/// The open HTTP requests, and the outcomes of completed requests that the host has not collected yet.
+/// The HTTP produce requests that still have records without an outcome, and the outcomes of completed requests
+/// that `take_completed` has not returned yet.
 #[derive(Debug, Default)]
 pub(super) struct RequestTable {
     open: SortedMap<Token, OpenRequest>,
@@ -132,7 +133,7 @@ impl RequestTable {
 
 /// The state of the producer that all HTTP produce requests of a node share.
 ///
-/// The host reports events through [`submit`](Self::submit), [`handle_replies`](Self::handle_replies),
+/// The HTTP server reports events through [`submit`](Self::submit), [`handle_replies`](Self::handle_replies),
 /// [`tick`](Self::tick) and [`set_producer_id`](Self::set_producer_id). It then calls
 /// [`take_sendable`](Self::take_sendable), [`take_completed`](Self::take_completed) and
 /// [`needs_producer_id`](Self::needs_producer_id) to learn what to do.
@@ -141,21 +142,21 @@ pub struct ProduceQueues {
     requests: RequestTable,
     /// The queues of the partitions that have records without an outcome.
     busy: SortedMap<TopicPartition, PartitionQueue>,
-    /// The producer sequences saved when a partition's queue became empty. The partition's next batch continues
-    /// from there.
+    /// The producer id, epoch and next sequence number of each partition, saved when its queue became empty.
+    /// The partition's next batch continues from there.
     idle: SortedMap<TopicPartition, ProducerSequence>,
     /// The partitions that may send a batch, in the order in which they will be served.
     ready: Vec<TopicPartition>,
     in_flight: SortedMap<ProduceLink, usize>,
     producer_id: Option<ProducerId>,
-    /// The counter from which request tokens and attempt numbers are drawn.
+    /// The counter that supplies unique ids for HTTP requests and for attempts to send a batch.
     counter: u64,
     pruned_at: Instant,
 }
 
 impl ProduceQueues {
-    /// Enqueues the records of a request, and returns a token that identifies the request. The request
-    /// completes no later than the first tick after `deadline`.
+    /// Enqueues the records of an HTTP request, and returns a token that identifies the request. The request
+    /// completes no later than the first call of `tick` after `deadline`. Panics if the request has no records.
     pub fn submit(&mut self, submission: ProduceSubmission, now: Instant, deadline: Instant) -> Token {
         let pending_records = submission.records.len();
         assert!(pending_records > 0, "a request without records would never complete");
@@ -182,7 +183,8 @@ impl ProduceQueues {
         self.requests.open.is_empty()
     }
 
-    /// Returns whether the host should request a new producer id.
+    /// Returns whether the caller should request a producer id from the controller, because requests are open
+    /// and the producer has no usable id.
     pub const fn needs_producer_id(&self) -> bool {
         self.producer_id.is_none() && !self.is_empty()
     }
@@ -193,8 +195,8 @@ impl ProduceQueues {
         self.schedule_partitions();
     }
 
-    /// Returns the Produce requests to send now. The host must pass each of them back to
-    /// [`Self::handle_replies`].
+    /// Returns the Produce requests to send now. The caller must pass each of them back to
+    /// [`Self::handle_replies`], with its replies.
     pub fn take_sendable(&mut self, leaders: LeaderLookup<'_>) -> Vec<OutgoingProduce> {
         let mut produces: Vec<OutgoingProduce> = Vec::new();
         for partition in std::mem::take(&mut self.ready) {
@@ -238,8 +240,9 @@ impl ProduceQueues {
         produces
     }
 
-    /// Handles the replies to a Produce request. `replies` must contain one reply per attempt, in the same
-    /// order.
+    /// Applies the leader's replies to the batches of a Produce request: completes, retries or fails their
+    /// records, and schedules the next batch of each healthy partition. Replies to abandoned attempts are
+    /// ignored. Panics unless `replies` has one reply per attempt; they must be in the same order.
     pub fn handle_replies(&mut self, produce: OutgoingProduce, replies: Vec<BatchReply>, now: Instant) {
         assert_eq!(produce.attempts.len(), replies.len(), "each attempt has a reply");
         *self.in_flight.entry(produce.link).or_default() -= 1;
@@ -259,8 +262,9 @@ impl ProduceQueues {
         }
     }
 
-    /// Fails the requests that cannot wait any longer, abandons attempts to former leaders, and schedules
-    /// failed batches for retry.
+    /// Fails the HTTP requests whose deadline has passed, whose topic was deleted, or that exceed
+    /// `STALLED_BYTES_MAX` while they wait for stalled partitions. Also abandons attempts to former leaders,
+    /// schedules failed batches for retry, and periodically drops the producer sequences of deleted topics.
     pub fn tick(&mut self, now: Instant, leaders: LeaderLookup<'_>) {
         let mut expired = SortedSet::new();
         let mut stalled = SortedSet::new();
@@ -315,8 +319,8 @@ impl ProduceQueues {
         });
     }
 
-    /// Adds each partition that has pending records and no in-flight attempt to `ready`, unless it is already
-    /// there.
+    /// Adds each partition that has pending records and no batch in flight to `ready`, the list of partitions
+    /// that may send a batch, unless it is already there.
     fn schedule_partitions(&mut self) {
         let ready: SortedSet<_> = self.ready.iter().copied().collect();
         for (partition, queue) in &self.busy {

@@ -54,7 +54,8 @@ impl<'a> JsonReader<'a> {
         result.map_err(|error| self.add_location(error))
     }
 
-    /// Checks that the entire text is a sequence of JSON objects, and returns their number.
+    /// Checks that the entire text is a sequence of at most `RECORDS_MAX` JSON objects, and returns their
+    /// number.
     pub(super) fn count_objects(mut self) -> ParseResult<usize> {
         let mut count = 0;
         while let Some(first) = self.peek() {
@@ -81,7 +82,7 @@ impl<'a> JsonReader<'a> {
     }
 
     /// Parses an object, and calls `field` with each member's name. The callback must read the value, and must
-    /// reject unknown names.
+    /// reject unknown names. Fails if a name is repeated.
     pub(super) fn object(&mut self, field: &mut dyn FnMut(&mut Self, &str) -> ParseResult) -> ParseResult {
         let mut names = Vec::new();
         let mut is_closed = self.open(b'{', b'}', "an object")?;

@@ -39,8 +39,9 @@ impl RecordSplitter {
         Self { record_bytes_max, partial: Vec::new(), depth: 0, state: ScanState::Structure, records: 0 }
     }
 
-    /// Consumes bytes from `fragment` until a record is complete, and returns that record. Returns `None` if
-    /// `fragment` ran out first. An error is fatal, because the start of the next record is then unknown.
+    /// Consumes bytes from `fragment` until a record's JSON object is complete, and returns that JSON. Returns
+    /// `None` if `fragment` ran out first. Fails if the record is too large, does not start with `{`, or has a
+    /// line break inside a string. An error is fatal, because the start of the next record is then unknown.
     pub fn split(&mut self, fragment: &mut Bytes) -> Result<Option<Vec<u8>>, RestApiError> {
         if self.depth == 0 {
             let is_separator = |byte: &&u8| is_space(**byte) || BYTE_ORDER_MARK.contains(byte);

@@ -19,7 +19,8 @@ pub struct ProduceTarget {
 }
 
 impl ProduceTarget {
-    /// Creates the target for a topic. Fails if the topic is a mirror, which only mirroring may write to.
+    /// Creates the validator and partitioner for the records of a topic. Fails if the topic is a read-only copy
+    /// of another cluster's topic (a mirror), unless the mirror is already being promoted to accept writes.
     pub fn new(topic: Arc<Topic>, config: &TopicConfig) -> Result<Self, RestApiError> {
         // If the mirror is already being promoted, accept the records; they wait until the promotion completes.
         if let Some(mirror) = config.mirror.as_ref().filter(|mirror| !mirror.is_opening) {

@@ -31,9 +31,11 @@ pub struct ParsedRecord {
 pub enum PartEncoding {
     /// The request contains no data for this key or value.
     Absent,
-    /// The type is `BINARY`, `JSON` or `STRING`, and the draft already holds the final bytes.
+    /// The type is `BINARY`, `JSON` or `STRING`, and the parsed record already holds the final bytes of this
+    /// key or value.
     Plain(&'static str),
-    /// The draft holds JSON that still has to be encoded with the selected schema.
+    /// The parsed record holds this key or value as JSON, which still has to be encoded with the selected
+    /// schema.
     Pending(Box<SchemaChoice>),
     /// The data were encoded with this schema.
     Encoded(UsedSchema),
@@ -136,6 +138,7 @@ fn plain_bytes(name: &str, json: Bytes) -> Result<Option<Bytes>, RestApiError> {
 
 /// Adds a hint about the `type` field to the error if the request specified neither a type nor a schema. Such
 /// data use the subject's latest schema; if that schema is unusable, the caller probably forgot the type.
+/// Server errors and errors for data that do not match the schema get no hint.
 pub fn suggest_type(choice: &SchemaChoice, mut error: RestApiError) -> RestApiError {
     if *choice == SchemaChoice::default() && error.status < 500 && !error.has_code(RestErrorCode::Conversion)
     {
@@ -194,7 +197,8 @@ impl ReportWriter {
         Self { success_prefix, lines: String::new(), status: None }
     }
 
-    /// Appends the report of a stored record.
+    /// Appends the delivery report of a stored record. `description` holds the report's `key` and `value`
+    /// members, from `ParsedRecord::describe`.
     pub fn add(
         &mut self,
         ProducedRecord { partition, offset, timestamp }: ProducedRecord,
@@ -220,8 +224,9 @@ impl ReportWriter {
         }
     }
 
-    /// Returns the HTTP status for a response with only the reports so far: 5xx if any record should be
-    /// retried, and 4xx only if no record was stored.
+    /// Returns the HTTP status for a response with only the reports so far: the first 5xx status among the
+    /// failures; otherwise 200 if a record was stored or there are no reports; otherwise the status of the
+    /// first failure.
     pub fn status(&self) -> u16 {
         self.status.unwrap_or(200)
     }

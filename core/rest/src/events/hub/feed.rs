@@ -1,5 +1,6 @@
-//! The hub's state for one topic: the fetch position (head) of each partition, and the topic's streams, indexed
-//! by record key.
+//! The state that the `StreamHub` keeps for one topic: the offset from which each partition's new records are
+//! fetched (its head), and the topic's event streams, indexed by record key. When records arrive, the index
+//! finds the streams to wake.
 
 use super::pages::{PageOrigin, RecordPage};
 use super::stalls::{STALL_REPORT_DELAY, StallCause, StreamStall};
@@ -11,7 +12,7 @@ use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::time::Instant;
 use std::sync::Arc;
 
-/// The hub's state for one topic: its partitions and its open streams.
+/// A topic that is being fetched for event streams: the fetch state of its partitions, and its open streams.
 #[derive(Debug)]
 pub(super) struct TopicFeed {
     pub(super) id: TopicId,
@@ -27,21 +28,25 @@ pub(super) struct TopicFeed {
     pub(super) used_at: Instant,
 }
 
-/// The hub's state for one partition. All offsets come from the leader of the current epoch.
+/// The state of fetching one partition for all event streams of a node. All offsets come from the leader of the
+/// current epoch.
 #[derive(Debug)]
 pub(super) struct FeedPartition {
     pub(super) id: TopicPartition,
     pub(super) leadership: LeaderAndEpoch,
-    /// The next offset that the reader fetches. While it is unknown, every stream of the partition is pinned,
-    /// which means that it tracks its own position.
+    /// The offset from which the partition's next new records are fetched. Streams that are caught up share
+    /// this position. While it is unknown (`None`), every stream of the partition is pinned, which means that
+    /// it tracks its own position.
     pub(super) head: Option<Offset>,
     pub(super) log_start: Offset,
-    /// An offset that the leader's log is known to have reached.
+    /// An offset that the leader's log is known to have reached. A stream's position up to this offset needs no
+    /// further verification with the leader.
     pub(super) verified_end: Offset,
     /// The end offsets of earlier leader epochs in the current leader's log. Contains only the epochs that
     /// streams have queried.
     pub(super) epoch_ends: SortedMap<LeaderEpoch, Offset>,
-    /// The serial numbers of the pinned streams to wake when the head advances.
+    /// The serial numbers of the streams to wake when the partition's fetch offset, `head`, becomes known or
+    /// advances.
     pub(super) waiters: SortedSet<u64>,
     pub(super) retry_at: Instant,
     last_response_at: Instant,
@@ -113,8 +118,9 @@ impl TopicFeed {
         self.wake_all(context);
     }
 
-    /// Discards a partition's head and cached pages, and pins every stream at its current position. The caller
-    /// must wake the streams.
+    /// Discards a partition's fetch offset, cached records and pending jobs, after a leader change or a loss of
+    /// records. Streams that shared the fetch offset keep it as their own position. The caller must wake the
+    /// streams.
     fn reset_partition(&mut self, index: PartitionIndex, context: &mut HubContext) {
         let partition = self.partition(index);
         let head = partition.head_position();
@@ -136,8 +142,10 @@ impl TopicFeed {
         }
     }
 
-    /// Caches a newly fetched page and advances the head past it. Streams whose keys may occur in the page are
-    /// first pinned at the page's start.
+    /// Caches the newly fetched records in `page`, and advances the partition's fetch offset (its head) past
+    /// them. Caught-up streams whose keys may occur in the page are woken, and get their own position at the
+    /// page's start; the other caught-up streams skip the page. Ignores a page that covers no offsets or does
+    /// not start at the head.
     pub(super) fn append(&mut self, index: PartitionIndex, page: RecordPage, context: &mut HubContext) {
         let partition = &mut self.partitions[index.0 as usize];
         if partition.head != Some(page.start) || page.end <= page.start {
@@ -194,7 +202,8 @@ impl FeedPartition {
         PartitionSource { topic: topic.clone(), partition: self.id, epoch: self.leadership.epoch }
     }
 
-    /// Returns the head as a stream position. Every stream that is not pinned is at this position.
+    /// Returns the partition's fetch offset with the current leader epoch, or `None` if the offset is unknown.
+    /// Every stream without a position of its own is at this position.
     pub(super) fn head_position(&self) -> Option<StreamPosition> {
         self.head.map(|head| StreamPosition::At(head, self.leadership.epoch))
     }

@@ -19,7 +19,8 @@ use std::sync::Arc;
 
 const WORKERS_MAX: usize = 4;
 
-/// Identifies a job queue. Each queue has its own worker tasks.
+/// Identifies a queue of requests that lagging event streams need to send to one leader broker. Each queue has
+/// its own worker tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct QueueId {
     pub leader: BrokerId,
@@ -41,14 +42,15 @@ pub struct LeaderJob {
 pub enum LeaderQuery {
     /// Fetches the records starting at this offset.
     Records(Offset),
-    /// Looks up the offset for `time`, or uses `head` if all records are older. The result is then moved `back`
-    /// offsets earlier, but not before the log start offset.
+    /// Looks up the offset for `time`, or uses `head`, the offset from which the node fetches new records, if
+    /// all records are older. The result is then moved `back` offsets earlier, but not before the log start
+    /// offset.
     Offset { time: Timestamp, head: Offset, back: i32 },
     /// Looks up the end offset of this leader epoch in the leader's log.
     EpochEnd(LeaderEpoch),
-    /// Checks whether the current leader can have served this offset and epoch. If so, the reply is its log end
-    /// offset. If not, the cluster was restored from a copy and is reusing epochs, and the reply is the start
-    /// offset of the current epoch.
+    /// Checks whether the current leader can have served a stream's position, given as offset and leader epoch.
+    /// If so, the reply is the leader's log end offset, but at least the given offset. If not, the cluster was
+    /// restored from a copy and is reusing epochs, and the reply is the start offset of the current epoch.
     Verify(Offset, LeaderEpoch),
 }
 
@@ -95,7 +97,8 @@ impl JobQueues {
         Some(HubEffect::StartWorker(id))
     }
 
-    /// Dequeues the next job, rotating between clients. On `None`, the calling worker is counted as exited.
+    /// Dequeues the stream and partition that a worker of queue `id` serves next, rotating between clients.
+    /// Returns `None` if the queue is empty, and then counts the calling worker as exited.
     fn pop(&mut self, id: QueueId) -> Option<QueuedJob> {
         let queue = self.0.get_mut(&id)?;
         let Some(client) = queue.round_robin.pop_front() else {
@@ -116,7 +119,9 @@ impl JobQueues {
 
 /// Methods that worker tasks call.
 impl StreamHub {
-    /// Returns the next job for a worker of `queue`. `None` means that the worker must exit.
+    /// Returns the next request that a worker task of `queue` sends to the leader for a lagging stream. Skips
+    /// queued entries that no longer need a request. `None` means that the queue is empty and the worker must
+    /// exit.
     pub fn next_job(&mut self, queue: QueueId) -> Option<LeaderJob> {
         loop {
             let (id, index) = self.context.queues.pop(queue)?;
@@ -184,8 +189,9 @@ impl StreamHub {
     }
 }
 
-/// Applies the result of an offset lookup or verification to a stream's position, unless the stream has moved
-/// in the meantime.
+/// Applies `resolved`, a leader's reply to a timestamp lookup or to a position check, to a stream, unless the
+/// stream has moved since the query. If a checked position is beyond `resolved`, a truncation gap is queued,
+/// which later moves the stream back.
 fn resolve_position(stream: &mut HubStream, partition: &FeedPartition, query: LeaderQuery, resolved: Offset) {
     let index = partition.id.partition;
     match (query, stream.pinned.get(&index).copied()) {

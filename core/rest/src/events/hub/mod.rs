@@ -40,11 +40,13 @@ use pages::PageCache;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The number of reader tasks per leader across which topics are spread. This bounds the number of connections,
-/// while most topics still get a reader of their own.
+/// The maximum number of tasks that fetch new records from one leader broker. Each topic is assigned to one of
+/// these reader tasks. The limit bounds the number of connections, while most topics still get a reader of
+/// their own.
 const READERS_PER_LEADER: usize = 16;
 
-/// How long the hub keeps fetching a topic after its last stream has closed, in case the client reconnects.
+/// How long the node keeps fetching a topic after the topic's last event stream has closed, in case the client
+/// reconnects.
 const LINGER: Duration = Duration::from_secs(3);
 
 /// The delay before a failed request to a leader is retried.
@@ -57,7 +59,8 @@ pub struct StreamId {
     pub topic: TopicId,
 }
 
-/// Identifies a reader: a host task that fetches new records from one leader.
+/// Identifies a reader: a background task that fetches new records from one leader broker for the node's event
+/// streams.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ReaderId {
     pub leader: BrokerId,
@@ -79,7 +82,8 @@ pub struct PartitionSource {
     pub epoch: LeaderEpoch,
 }
 
-/// An action that the [`StreamHub`] requests from its host.
+/// An action that the [`StreamHub`], which multiplexes a node's event streams onto shared fetches, requests
+/// from the HTTP server that runs it.
 #[derive(Clone, Copy, Debug)]
 pub enum HubEffect {
     /// Wake the stream with this serial number, so that it calls [`StreamHub::next_step`].
@@ -102,8 +106,8 @@ pub struct StreamHub {
     serial: u64,
 }
 
-/// The hub state that all topics share: the page cache, the job queues, the pending effects and the current
-/// time.
+/// The state that the event streams of all topics share: the cache of fetched records, the queues of requests
+/// to leaders, the actions that the HTTP server has yet to execute, and the current time.
 #[derive(Debug)]
 struct HubContext {
     pages: PageCache,
@@ -142,7 +146,7 @@ impl StreamHub {
         std::mem::take(&mut self.context.effects)
     }
 
-    /// Returns the topics that the hub is fetching.
+    /// Returns the topics that are being fetched for event streams.
     pub fn topics(&self) -> Vec<TopicId> {
         self.feeds.keys().copied().collect()
     }
@@ -175,8 +179,8 @@ impl StreamHub {
         }
     }
 
-    /// Evicts old pages, removes unused topics and detects stalled partitions. The host must call this several
-    /// times per second.
+    /// Evicts expired records from the cache, stops fetching topics that have had no stream for `LINGER`, and
+    /// detects stalled partitions. Must be called several times per second.
     pub fn tick(&mut self) {
         let now = self.context.now;
         self.context.pages.evict(now);
@@ -195,8 +199,10 @@ impl StreamHub {
 
 /// Methods that the streams' tasks call.
 impl StreamHub {
-    /// Opens a stream on a topic that the hub is already fetching. Partitions that `cursor` lacks are treated
-    /// as new, and are read from offset 0.
+    /// Opens an event stream at the positions in `cursor`. Selected partitions that `cursor` lacks are treated
+    /// as new, and are read from offset 0. Fails if `topic` has not been added with
+    /// [`StreamHub::update_topic`], or if the subscription selects a nonexistent partition or too many
+    /// partitions.
     pub fn open(
         &mut self,
         topic: TopicId,
@@ -217,8 +223,9 @@ impl StreamHub {
         }
     }
 
-    /// Returns the stream's next action, with at most about `bytes_max` of records, and advances the stream
-    /// past those records. An error ends the stream.
+    /// Returns the stream's next action, such as records to send, and advances the stream past those records.
+    /// The records take at most `bytes_max`, except that the first is returned regardless of its size. Fails,
+    /// which ends the stream, if the topic was deleted or the stream now has too many partitions.
     pub fn next_step(&mut self, id: StreamId, bytes_max: usize) -> Result<StreamStep, RestApiError> {
         let feed = self.feeds.get_mut(&id.topic).ok_or_else(topic_deleted_error)?;
         let stream = feed.streams.get_mut(&id.serial).ok_or_else(topic_deleted_error)?;
@@ -234,15 +241,15 @@ impl StreamHub {
         }
     }
 
-    /// Returns and resets the number of bytes that were fetched to search for a stream's keys. These bytes
-    /// count against the user's quota.
+    /// Returns and resets the number of bytes that were fetched to search old records for a stream's keys.
+    /// These bytes count against the user's quota.
     pub fn take_searched_bytes(&mut self, id: StreamId) -> usize {
         let stream = self.feeds.get_mut(&id.topic).and_then(|feed| feed.streams.get_mut(&id.serial));
         stream.map_or(0, |stream| std::mem::take(&mut stream.searched_bytes))
     }
 
-    /// Returns the partition's head, which is the next position that its reader fetches, or `None` if it is not
-    /// known yet.
+    /// Returns the partition's head: the position from which the node fetches the next new records for its
+    /// event streams. Returns `None` if the head is not known yet, or if the partition is not being fetched.
     pub fn head(&self, topic: TopicId, partition: PartitionIndex) -> Option<StreamPosition> {
         self.feeds.get(&topic)?.partitions.get(partition.0 as usize)?.head_position()
     }
@@ -253,7 +260,8 @@ impl StreamHub {
         Some(feed.streams.get(&id.serial)?.cursor(&feed.partitions))
     }
 
-    /// Returns a stall that has blocked the stream for long enough to be reported to its client, if any.
+    /// Returns a partition in which the stream has been unable to progress for at least `STALL_REPORT_DELAY`,
+    /// with the cause, so that the client can be notified. Returns `None` if there is no such partition.
     pub fn stall(&self, id: StreamId) -> Option<StreamStall> {
         let feed = self.feeds.get(&id.topic)?;
         let stream = feed.streams.get(&id.serial)?;
@@ -263,10 +271,12 @@ impl StreamHub {
     }
 }
 
-/// Methods that reader tasks call. Results from an earlier leader epoch are ignored.
+/// Methods for the reader tasks, which fetch new records from leaders. Results from an earlier leader epoch are
+/// ignored.
 impl StreamHub {
-    /// Returns the partitions that a reader should fetch now, each with its head offset. If a head is unknown,
-    /// the reader must look it up and call [`StreamHub::init_head`]. `None` means that the reader must exit.
+    /// Returns the partitions that the fetch task `reader` should fetch now, each with its head, the offset to
+    /// fetch from. Partitions in retry backoff are omitted. If a head is unknown, the task must look it up and
+    /// call [`StreamHub::init_head`]. `None` means that the task has no partitions left and must exit.
     pub fn assignment(&mut self, reader: ReaderId) -> Option<Vec<(PartitionSource, Option<Offset>)>> {
         let mut assignment = None;
         for feed in self.feeds.values().filter(|feed| feed.reader_index == reader.reader_index) {
@@ -283,15 +293,17 @@ impl StreamHub {
         assignment
     }
 
-    /// Sets a partition's initial head, from which fetching starts. The reader passes the last stable offset.
+    /// Sets the offset from which a partition's new records are fetched (its head), unless that offset is
+    /// already known. The fetch task passes the last stable offset.
     pub fn init_head(&mut self, source: &PartitionSource, head: Offset) {
         if let Some(feed) = current_feed(&mut self.feeds, source) {
             feed.init_head(source.partition.partition, head, &mut self.context);
         }
     }
 
-    /// Handles a successful fetch from a partition's head. `page` may be empty. `is_blocked_by_transaction` is
-    /// `true` if an open transaction hides later records.
+    /// Caches the newly fetched records in `page`, advances the partition's fetch offset past them, and wakes
+    /// the streams that may need them. `page` may be empty. `is_blocked_by_transaction` is `true` if an open
+    /// transaction hides later records.
     pub fn on_fetched(
         &mut self,
         source: &PartitionSource,
@@ -314,8 +326,9 @@ impl StreamHub {
         }
     }
 
-    /// Handles deleted or corrupt records at a partition's head. The reader restarts at the end of the log, and
-    /// each stream discovers its own gap.
+    /// Discards a partition's fetch offset (its head) and cached records, because the records at that offset
+    /// are deleted or corrupt. After a backoff, fetching restarts at the end of the log. Each stream keeps its
+    /// position, and reports its own gap when it reaches the missing records.
     pub fn on_head_lost(&mut self, source: &PartitionSource) {
         if let Some(feed) = current_feed(&mut self.feeds, source) {
             feed.restart(source.partition.partition, &mut self.context);
@@ -324,8 +337,8 @@ impl StreamHub {
     }
 }
 
-/// Returns the feed of the source's topic, unless the topic was removed or the source's leader epoch is no
-/// longer current.
+/// Returns the state of the topic that a request to a leader, described by `source`, was sent for. Returns
+/// `None` if the response is stale, because the topic was removed or the partition's leader epoch has changed.
 fn current_feed<'a>(
     feeds: &'a mut SortedMap<TopicId, TopicFeed>,
     source: &PartitionSource,

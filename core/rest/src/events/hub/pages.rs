@@ -9,21 +9,22 @@ use highwater_core::sorted::SortedMap;
 use highwater_core::time::Instant;
 use std::time::Duration;
 
-/// How long a page that was fetched at a partition's head stays cached. This can be short, because streams that
-/// are caught up read it immediately.
+/// How long a page (a cached range of records) that holds newly produced records stays cached. This can be
+/// short, because streams that are caught up read it immediately.
 const LIVE_AGE_MAX: Duration = Duration::from_secs(2);
 
-/// How long a page that was fetched for a lagging stream stays cached. The streams of a failed node reconnect
-/// within seconds, and need the same pages.
+/// How long a page (a cached range of records) that was fetched for a lagging stream stays cached. The streams
+/// of a failed node reconnect within seconds, and need the same pages.
 const BACKLOG_AGE_MAX: Duration = Duration::from_secs(10);
 
-/// New records are appended to the latest live page until it reaches this age or `GROWTH_BYTES`. Otherwise each
-/// record could end up in its own page.
+/// Newly fetched records are appended to their partition's latest page (a cached range of records) until that
+/// page reaches this age or `GROWTH_BYTES`. Otherwise each record could end up in its own page.
 const GROWTH_TIME: Duration = Duration::from_millis(250);
 const GROWTH_BYTES: usize = 64 << 10;
 
-/// The memory limits of the page cache. Live and backlog pages have separate limits, so lagging streams cannot
-/// evict the records of streams that are caught up.
+/// The memory limits of the record cache that event streams share. Newly produced (live) records and older
+/// (backlog) records have separate limits, so lagging streams cannot evict the records of streams that are
+/// caught up.
 #[derive(Clone, Copy, Debug)]
 pub struct PageCacheLimits {
     pub live_bytes: usize,
@@ -36,7 +37,8 @@ pub struct RecordPage {
     pub(super) start: Offset,
     pub(super) end: Offset,
     pub(super) records: Vec<Record>,
-    /// The [`hash`] of each record's key name, in the same order as `records`.
+    /// The [`hash`] of each record's key without its JSON quotes or schema framing, or 0 for a null key, in the
+    /// same order as `records`.
     pub(super) hashes: Vec<u32>,
     pub(super) is_damaged: bool,
     pub(super) buffer_bytes: usize,
@@ -72,14 +74,14 @@ impl RecordPage {
     }
 }
 
-/// Hashes a key name. The hash only narrows the search: the names themselves are compared before a record is
-/// sent.
+/// Hashes a key name, which is a record key without its JSON quotes or schema framing. The hash only narrows
+/// the search: the names themselves are compared before a record is sent.
 pub(super) fn hash(name: &[u8]) -> u32 {
     crc32c(name)
 }
 
-/// Whether a page was fetched at the partition's head by a reader (live), or for a lagging stream by a worker
-/// (backlog).
+/// Whether a cached range of records was fetched at the end of the log for caught-up streams (live), or at an
+/// older offset for a lagging stream (backlog).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PageOrigin {
     Live,
@@ -88,14 +90,16 @@ pub(super) enum PageOrigin {
 
 type PageKey = (TopicPartition, Offset);
 
-/// The cache of record pages, ordered by partition and start offset.
+/// The cache of fetched record ranges (pages) that all event streams of a node share, ordered by partition and
+/// start offset.
 ///
 /// Invariant: no page's range contains another page's range. So if any page contains an offset, the last page
 /// that starts at or before that offset does.
 #[derive(Debug)]
 pub(super) struct PageCache {
     pages: SortedMap<PageKey, CachedPage>,
-    /// The memory accounting and eviction order of live and backlog pages, indexed by [`PageOrigin`].
+    /// The memory accounting and eviction order, kept separately for newly produced (live) and older (backlog)
+    /// records, and indexed by [`PageOrigin`].
     pools: [PagePool; 2],
     serial: u64,
 }
@@ -156,7 +160,8 @@ impl PageCache {
         self.evict(now);
     }
 
-    /// Returns the live page that ends at `end`, if it is still new and small enough to be extended.
+    /// Returns the cached range of newly produced records that ends at `end`, if it is still new and small
+    /// enough for further records to be appended.
     fn extendable_page(
         &mut self,
         partition: TopicPartition,

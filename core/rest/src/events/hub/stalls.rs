@@ -20,7 +20,7 @@ pub struct StreamStall {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StallCause {
     NoLeader,
-    /// This leader does not respond, or returns errors.
+    /// The partition's leader, this broker, does not respond or returns errors.
     LeaderUnavailable(BrokerId),
     OpenTransaction,
     /// The stream's position is this offset, which is beyond the end of the partition.

@@ -16,7 +16,8 @@ use highwater_core::time::Instant;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The maximum number of records that one step scans. A step holds the lock that all streams share.
+/// The maximum number of records that one call of `next_step` scans for an event stream. The call holds the
+/// lock that all streams share.
 const SCANNED_MAX: usize = 16_384;
 
 /// The maximum time that a node connected to its cluster needs to learn of a leader election.
@@ -28,18 +29,19 @@ const ID_BYTES: usize = 6;
 /// The parameters of an event stream: its key filter, its partitions, and its client.
 #[derive(Debug)]
 pub struct StreamSubscription {
-    /// The [names](key::name) of the keys to deliver. An empty list selects all records. Every selected
-    /// partition is searched, because producers hash keys to partitions in different ways.
+    /// The [names](key::name) of the record keys to deliver: the keys without JSON quotes or schema framing. An
+    /// empty list selects all records. Every selected partition is searched, because producers hash keys to
+    /// partitions in different ways.
     pub keys: Vec<Vec<u8>>,
     pub selection: PartitionSelection,
-    /// Identifies the client for fair scheduling: workers serve the jobs of different clients in round-robin
-    /// order.
+    /// Identifies the client for fair scheduling: the fetches for lagging streams of different clients are
+    /// served in round-robin order.
     pub client: Arc<str>,
     /// Whether the stream is replaying old records: it started in the past or was moved back, and has not
     /// caught up yet.
     pub is_replay: bool,
-    /// Whether fetched records of other keys also count against the client's quota. Cleared once the stream has
-    /// caught up.
+    /// Whether fetched records that the stream's key filter discards also count against the client's quota.
+    /// Cleared once the stream has caught up.
     pub is_charged_for_search: bool,
 }
 
@@ -49,20 +51,25 @@ pub enum StreamStep {
     /// Send these records. The event id of each record is `cursor`, [advanced](StreamCursor::advance) past that
     /// record.
     Records { partition: PartitionIndex, records: Vec<Record>, cursor: StreamCursor },
-    /// Send this gap event, with the event id for [`StreamHub::cursor`](super::StreamHub::cursor).
+    /// Send an event that reports this gap. Its event id encodes the stream's current positions, from
+    /// [`StreamHub::cursor`](super::StreamHub::cursor).
     Gap(OffsetGap),
-    /// The scanned records all had other keys. Yield to other tasks, then request the next step.
+    /// None of the scanned records matched the stream's key filter. Yield to other tasks, then call `next_step`
+    /// again.
     Scanned,
-    /// The stream cannot progress now. Request the next step when woken or after a short delay, because only a
-    /// new step retries a failed job or lets a new stall be reported.
+    /// The stream cannot progress now. Call `next_step` again when woken or after a short delay: no wake-up
+    /// announces that a failed request to a leader can be retried, or that a stall has lasted long enough to be
+    /// reported.
     Blocked,
-    /// The stream is lagging, and the hub will wake it when it can continue.
+    /// The stream has not caught up, and must wait. Its task is woken when it can continue, so no timer is
+    /// needed.
     Waiting,
-    /// The stream has read all available records, and the hub will wake it when more arrive.
+    /// The stream has read all available records. Its task is woken when more arrive.
     CaughtUp,
 }
 
-/// The hub's state for one event stream.
+/// The state of one open event stream: its subscription, its positions, its pending requests to leaders, and
+/// its stalls.
 #[derive(Debug)]
 pub(super) struct HubStream {
     pub(super) id: StreamId,
@@ -70,21 +77,23 @@ pub(super) struct HubStream {
     /// The sorted hashes of the subscribed keys.
     hashes: Vec<u32>,
     /// The partitions in which the stream has its own position. In all other selected partitions, the stream is
-    /// at the head (the reader's fetch position).
+    /// caught up, and shares the offset from which the node fetches new records (the head).
     pub(super) pinned: SortedMap<PartitionIndex, StreamPosition>,
-    /// The partition that the next step examines first, so that partitions are served in round-robin order.
+    /// The partition that `next_step` examines first, so that partitions are served in round-robin order.
     next_partition: PartitionIndex,
-    /// The stream's queued or in-flight jobs, at most one per leader.
+    /// The stream's queued or in-flight requests to partition leaders, at most one per leader.
     jobs: Vec<PendingJob>,
     stalls: SortedMap<PartitionIndex, PartitionStall>,
-    /// The truncations that the stream's jobs have detected. The next steps report each as a gap and move the
-    /// stream back.
+    /// The log truncations that were detected when leaders checked the stream's positions. `next_step` reports
+    /// each as a gap and moves the stream back.
     pub(super) pending_truncations: Vec<OffsetGap>,
-    /// The bytes that jobs have fetched to search for the stream's keys, and that have not moved to
-    /// `searched_bytes` yet.
+    /// The bytes of older records that were fetched to search for the stream's keys, and that are not yet due
+    /// to be charged to the quota. They move to `searched_bytes` once the stream has scanned the fetched
+    /// records.
     pub(super) fetched_bytes: usize,
-    /// The fetched bytes that are ready to be charged to the quota. They move here from `fetched_bytes` at the
-    /// end of a page; if the stream were throttled earlier, the page could be evicted before it is read.
+    /// The fetched bytes that are ready to be charged to the quota. They move here from `fetched_bytes` when
+    /// the stream reaches the end of a page (a cached range of records); if the stream were throttled earlier,
+    /// the page could be evicted before it is read.
     pub(super) searched_bytes: usize,
 }
 
@@ -104,12 +113,13 @@ struct PartitionStall {
     retry_at: Instant,
 }
 
-/// The action or event that a pinned stream needs in order to advance in a partition.
+/// The action or event that an event stream needs in order to advance from its own position in a partition.
 pub(super) enum ReadRequirement<'a> {
-    /// The stream is already at the partition's head.
+    /// The stream has caught up: its position is the offset from which the node fetches the partition's new
+    /// records.
     Nothing,
-    /// The stream must wait until the head is known or advances. The cause is set if the wait is specific to
-    /// this stream.
+    /// The stream must wait until the partition's head, the offset from which the node fetches new records, is
+    /// known or advances. The cause is set if the stream's position is beyond the head.
     Head(Option<StallCause>),
     Query(LeaderQuery),
     /// The position's leader epoch is newer than the local metadata. Wait for the metadata; after a timeout,
@@ -119,7 +129,8 @@ pub(super) enum ReadRequirement<'a> {
     Read(&'a RecordPage, Offset),
 }
 
-/// Determines what a stream at `position` needs in order to advance in `partition`.
+/// Determines how an event stream at `position` can advance in `partition`: by reading cached records, by
+/// jumping over a gap, by querying the leader, or by waiting.
 pub(super) fn next_requirement<'a>(
     position: StreamPosition,
     partition: &FeedPartition,
@@ -203,9 +214,9 @@ impl HubStream {
         self.hashes.iter().copied().map(Some).chain(self.hashes.is_empty().then_some(None))
     }
 
-    /// Gives the stream its own `position` in a selected partition where it has been advancing with the head.
-    /// Returns `false`, and changes nothing, if the stream is already pinned there or has not selected the
-    /// partition.
+    /// Gives the stream its own `position` in a selected partition where it has been sharing the node's fetch
+    /// offset. Returns `false`, and changes nothing, if the stream already has its own position there or has
+    /// not selected the partition.
     pub(super) fn pin(&mut self, partition: PartitionIndex, position: StreamPosition) -> bool {
         let is_at_head =
             self.subscription.selection.contains(partition) && !self.pinned.contains_key(&partition);
@@ -296,8 +307,9 @@ impl HubStream {
         }
     }
 
-    /// Scans `page` starting at `from`. Returns the records that match the stream's keys, and the offset at
-    /// which to continue.
+    /// Scans at most `SCANNED_MAX` records of `page`, starting at `from`. Returns the records that match the
+    /// stream's keys, and the offset at which to continue. The records, plus `id_bytes` for the event id of
+    /// each, take at most `bytes_max`, except that the first match is always returned.
     fn read(
         &self,
         page: &RecordPage,
