@@ -15,7 +15,8 @@ pub(crate) enum Error {
     Failed { program: String, output: String },
     /// An LLVM tool is not installed in the LLVM version that rustc uses.
     LlvmMissing { tool: &'static str, version: String },
-    /// `--only` names a mutant that does not exist in the source tree.
+    /// The `--only` flag of `cargo instruments mutants` names a mutant (an injected bug) that does not exist in
+    /// the source tree or does not compile.
     UnknownMutant(String),
     /// `--paths` names a path that contains no library sources.
     NoSources(String),

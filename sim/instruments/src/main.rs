@@ -15,7 +15,8 @@ use clap::{Parser, Subcommand};
 use std::path::Path;
 use std::process::{self, ExitCode};
 
-/// The modules of `core/src/` that contain the decision logic which the simulators are meant to test.
+/// The modules of `core/src/` that contain the decision logic which the simulators are meant to test. Mutants
+/// are drawn from them by default, and the coverage table has a combined row for them.
 const DECISION_MODULES: [&str; 9] =
     ["replica", "quorum", "cell", "coordinator", "share", "security", "metadata", "registration", "tier"];
 

@@ -1,5 +1,7 @@
 //! Builds the simulators and lists the jobs of a seed sweep, for both the coverage tool and the mutation tool.
-//! A sweep covers seeds of both drivers and the scenario files, each in a separate process.
+//! A sweep runs a range of seeds and the scenario files, each in a separate process. It covers the direct
+//! driver, which simulates only the core's state machines, and the full-node driver, which simulates whole
+//! brokers.
 
 use crate::cargo::{self, Executable};
 use crate::error::{Error, IoResultExt, Result};
@@ -9,7 +11,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The core crate and the crates that the simulators build on top of it. Each of them instantiates generic code
-/// of the core.
+/// of the core, so a coverage build must instrument them all.
 pub(crate) const PACKAGES: [&str; 6] = [
     "highwater-core",
     "highwater-tier",
@@ -36,10 +38,11 @@ pub(crate) struct SweepSize {
     no_scenarios: bool,
 }
 
-/// A process that runs one seed, scenario or test. A non-zero exit code means that the job failed.
+/// The description of a process that runs one simulator seed, scenario or test. A non-zero exit code means that
+/// the job failed.
 #[derive(Debug)]
 pub(crate) struct TestJob {
-    /// The job's name in reports.
+    /// The name of the seed, scenario or test in reports, such as `direct seed 7`.
     pub(crate) name: String,
     pub(crate) program: PathBuf,
     pub(crate) directory: PathBuf,
@@ -90,7 +93,8 @@ pub(crate) fn build_command(root: &Path) -> Command {
     cargo
 }
 
-/// The three simulator executables that [`build_command`] builds.
+/// The three simulator executables that [`build_command`] builds. `direct` simulates only the core's state
+/// machines, `cluster` a cluster of full brokers, and `single` one full broker.
 #[derive(Debug)]
 pub(crate) struct SimulatorBinaries {
     direct: Executable,
@@ -134,8 +138,9 @@ impl SimulatorBinaries {
         [&self.direct.path, &self.cluster.path, &self.single.path]
     }
 
-    /// Returns the jobs of a sweep over the source tree at `root`, grouped by driver and labelled with the
-    /// driver's name. The cheaper driver comes first.
+    /// Returns one job for each seed that `size` selects and, unless `size` excludes them, for the scenario
+    /// files below `root`. The jobs form two labelled groups: first those of the direct driver, which simulates
+    /// only the core's state machines and is cheaper, then those that simulate full brokers.
     pub(crate) fn jobs(
         &self,
         size: &SweepSize,
@@ -182,8 +187,9 @@ impl SimulatorBinaries {
         Ok([("the direct driver", direct), ("the full-node driver", full_node)])
     }
 
-    /// Returns a job that runs `scenario` in the direct driver. The job uses a copy in `work` without the
-    /// `removed` key, because the driver would otherwise disable the guard that the key names.
+    /// Returns a job that runs `scenario` in the direct driver, the simulator of the core's state machines. The
+    /// job uses a copy in `work` without the `removed` key, because the simulator would otherwise disable the
+    /// safety check (guard) that the key names.
     fn direct_scenario(&self, name: &str, mut scenario: toml::Table, work: &Path) -> Result<TestJob> {
         scenario.remove("removed");
         let copy = work.join(format!("{name}.toml"));

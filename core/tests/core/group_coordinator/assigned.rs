@@ -17,16 +17,18 @@ use std::time::Duration;
 
 const TOPIC_ID: Uuid = Uuid([b't'; 16]);
 
-/// A group coordinator shard with the metadata and config that its requests need. All helper methods address
-/// the group `g`.
+/// A test fixture for groups whose assignment the coordinator computes, such as consumer and streams groups.
+/// Holds a group coordinator, and the metadata and config that its requests need. The methods that build
+/// requests address the group `g`.
 pub(super) struct AssignedGroupFixture {
     pub(super) cell: ShardHarness,
     pub(super) environment: GroupEnvironment,
 }
 
 impl AssignedGroupFixture {
-    /// Creates a loaded coordinator without assignment delays. `topics` lists the topics and their partition
-    /// counts, as in `t:2,u:3`.
+    /// Creates a fixture with an active group coordinator that assigns partitions without delay. `topics` lists
+    /// the topics and their partition counts, as in `t:2,u:3`. `config` builds the default config of the group
+    /// type under test.
     pub(super) fn new(
         topics: &str,
         config: fn(&ConfigLayers<'_>, &ConfigMap) -> AssignedGroupConfig,
@@ -45,7 +47,8 @@ impl AssignedGroupFixture {
         Self { cell, environment: GroupEnvironment { image, config } }
     }
 
-    /// Sends `request` to the coordinator, advances the clock by 1 ms, and returns the reply.
+    /// Sends `request` to the coordinator, advances the clock by 1 ms, and returns the reply. Discards the
+    /// coordinator's other outputs, and panics if there is no reply.
     pub(super) fn call<Q: CoordinatorRequest<Coordinator = GroupCoordinator>>(
         &mut self,
         request: Q,
@@ -71,8 +74,9 @@ impl AssignedGroupFixture {
         self.cell.become_leader();
     }
 
-    /// Sends a consumer heartbeat, and returns the member epoch and the assigned partitions from the response.
-    /// Resolves a regex subscription if the coordinator requests that.
+    /// Sends a ConsumerGroupHeartbeat request, and returns the member epoch and the assigned partitions from
+    /// the response, or its error code. If the coordinator first needs the topics that match a regex
+    /// subscription, resolves the regex and resends the request.
     fn send(&mut self, request: &ConsumerGroupHeartbeatRequest) -> Result<(i32, Vec<i32>), ErrorCode> {
         let mut context = self.context();
         loop {
@@ -114,8 +118,8 @@ impl AssignedGroupFixture {
         self.call(OffsetCommit(9, request)).topics[0].partitions[0].error_code
     }
 
-    /// Returns the group's type and state as ListGroups reports them, or an empty string if the group does not
-    /// exist.
+    /// Returns the type and state of the test's only group as ListGroups reports them, such as
+    /// `consumer Stable`. Returns an empty string if the group does not exist.
     fn type_and_state(&mut self) -> String {
         self.call(ListGroups(Default::default()))
             .groups
@@ -124,8 +128,11 @@ impl AssignedGroupFixture {
             .collect()
     }
 
-    /// Sends JoinGroup and SyncGroup as a cooperative classic member, and returns the member id, generation and
-    /// assigned partitions. If the member is the group leader, it assigns both partitions to itself.
+    /// Sends JoinGroup and SyncGroup as a classic member that uses the cooperative protocol and owns the
+    /// partitions `owned`. An empty `member` joins as a new member. Returns the member id, generation and
+    /// assigned partitions.
+    ///
+    /// If the member is the group leader, it assigns partitions 0 and 1 of topic `t` to itself.
     fn rejoin(&mut self, member: &str, owned: &[i32]) -> (String, i32, Vec<i32>) {
         self.rejoin_as(member, None, owned)
     }
@@ -253,7 +260,8 @@ pub(crate) fn a_partition_is_not_reassigned_until_revoked_even_after_a_failover(
     assert_eq!((fixture.cell.log.len(), fixture.type_and_state()), (records, "consumer Stable".into()));
 }
 
-/// Regression test for kafka#15212 and kafka#20781.
+/// Checks that a partition which a member must revoke is not reassigned to that member until it has confirmed
+/// the revocation. Regression test for kafka#15212 and kafka#20781.
 #[test]
 fn a_partition_returns_to_its_owner_only_after_the_revocation_completes() {
     let (mut fixture, a, _) = fixture_with_pending_revocation();
@@ -399,8 +407,9 @@ fn an_active_group_upgrades_and_downgrades_across_compaction() {
     assert_eq!(fixture.type_and_state(), "classic Stable");
 }
 
-/// With `group.consumer.migration.policy=upgrade` the group remains a consumer group. It therefore has no group
-/// leader that would detect new partitions, and the coordinator must start the rebalance.
+/// Checks that the coordinator starts a rebalance for new partitions after the last member that uses the
+/// consumer protocol has left. With `group.consumer.migration.policy=upgrade` the group remains a consumer
+/// group, so it has no group leader that would detect them.
 #[test]
 fn classic_members_that_are_alone_in_a_consumer_group_get_new_partitions() {
     let mut fixture = fixture();

@@ -1,5 +1,6 @@
-//! A test shell for one group coordinator shard. It provides an in-memory log, a high watermark and a clock,
-//! and collects the shard's outputs for the test to inspect.
+//! A test harness for one group coordinator shard, the coordinator of one `__consumer_offsets` partition. It
+//! replaces the broker with an in-memory log, a high watermark and a clock, and collects the shard's outputs
+//! for the test to inspect.
 
 use highwater_core::coordinator::group::{
     GroupConfig, GroupCoordinator, GroupDurable, GroupReply, GroupRequest,
@@ -14,7 +15,8 @@ use highwater_core::time::{Instant, Now, Timestamp};
 use highwater_protocol::ErrorCode;
 use std::time::Duration;
 
-/// An observable output of the shard under test: an appended record, a logged event, a reply or a replay error.
+/// An observable output of the group coordinator under test: an appended record, a logged event, a reply or a
+/// replay error.
 #[derive(Debug)]
 pub(crate) enum ShardOutput {
     Appended(CoordinatorRecord),
@@ -23,12 +25,13 @@ pub(crate) enum ShardOutput {
     ReplayFailed(String),
 }
 
-/// A group coordinator shard together with the in-memory log of its partition and a simulated clock.
+/// A test harness that runs the group coordinator of one `__consumer_offsets` partition (a shard) on an
+/// in-memory log and a simulated clock.
 #[derive(Debug)]
 pub(crate) struct ShardHarness {
     pub(crate) shard: CoordinatorShard<GroupCoordinator>,
     pub(crate) log: Vec<CoordinatorRecord>,
-    /// The log end offset. After compaction it exceeds the number of records in `log`.
+    /// The end offset of the coordinator's log. After compaction it can exceed the number of records in `log`.
     log_end: i64,
     pub(crate) outputs: Vec<ShardOutput>,
     epoch: i32,
@@ -36,11 +39,12 @@ pub(crate) struct ShardHarness {
     wall_ms: i64,
     /// If true, the high watermark does not advance until `release_commits` is called.
     pub(crate) hold_commits: bool,
-    /// If true, appends are queued and do not complete until `release_appends` is called.
+    /// If true, the coordinator's appends to its log are queued and do not complete until `release_appends` is
+    /// called.
     pub(crate) hold_appends: bool,
-    /// If true, the shard's request to load the log stays pending until `release_load` is called.
+    /// If true, the coordinator's request to load its log stays pending until `release_load` is called.
     pub(crate) hold_load: bool,
-    /// If set, the next append fails with this error.
+    /// If set, the coordinator's next append to its log fails with this error. That append clears the field.
     pub(crate) fail_next_append: Option<ErrorCode>,
     pending_appends: Vec<(AppendId, Vec<CoordinatorRecord>)>,
     pending_load: Option<LoadId>,
@@ -73,7 +77,8 @@ impl ShardHarness {
         self.handle_input(ShardInput::Request { token, request });
     }
 
-    /// Makes the shard the partition leader in a new leader epoch, as if it had won an election.
+    /// Makes the coordinator under test the leader of its partition in a new leader epoch. The coordinator then
+    /// loads the log, unless `hold_load` is set.
     pub(crate) fn become_leader(&mut self) {
         self.epoch += 1;
         self.handle_input(ShardInput::Leadership(Some(LeaderEpoch(self.epoch))));
@@ -91,7 +96,8 @@ impl ShardHarness {
         self.wall_ms += ms;
     }
 
-    /// Advances both clocks by `ms`, and fires each of the shard's timeouts at its deadline.
+    /// Advances the monotonic clock and the wall clock by `ms`, and fires each of the coordinator's timeouts at
+    /// its deadline.
     pub(crate) fn advance_ms(&mut self, ms: u64) {
         let target = self.now + Duration::from_millis(ms);
         loop {
@@ -189,7 +195,7 @@ impl ShardHarness {
     }
 
     fn load(&mut self, load: LoadId) {
-        // Deliver the log in several chunks, as the real shell does.
+        // Deliver the log in several chunks, as the broker does.
         for chunk in self.log.chunks(2).map(<[CoordinatorRecord]>::to_vec).collect::<Vec<_>>() {
             self.handle_input(ShardInput::Load {
                 load,
@@ -217,8 +223,9 @@ impl ShardHarness {
         }
     }
 
-    /// Asserts the shard's own invariants and, when no append is pending, that its durable state equals a
-    /// replay of the log (O24). Runs after every step.
+    /// Asserts the coordinator's internal invariants. If the coordinator is active and has no append pending,
+    /// also asserts that its durable state equals a replay of the log (O24). Runs after every input and
+    /// timeout.
     fn check_invariants(&self) {
         self.shard.assert_invariants();
         if self.pending_appends.is_empty()

@@ -73,7 +73,7 @@ struct ClientMembership {
     members: Vec<String>,
 }
 
-/// The context of a request in flight, which the test needs to check the reply.
+/// The details of a request in flight that the test needs to check the coordinator's reply.
 enum PendingRequest {
     /// A JoinGroup, SyncGroup, Heartbeat or LeaveGroup request, with the generation that the client knew when
     /// it sent the request.
@@ -87,8 +87,9 @@ enum PendingRequest {
         offset: i64,
         deletions: u32,
     },
-    /// An OffsetFetch request. `min_offset` is the highest offset that had been acknowledged when the request
-    /// was sent.
+    /// An OffsetFetch request. `min_offset` is the group's highest acknowledged offset commit when the request
+    /// was sent, so the reply must not be lower. It is `None` if there was no such commit, or if it may have
+    /// been deleted.
     Fetch {
         min_offset: Option<i64>,
     },
@@ -104,11 +105,14 @@ struct PropertyHarness {
     last_token: u64,
     last_uuid: u8,
     last_offset: i64,
-    /// The highest acknowledged offset of each group. A request that may delete the offset removes the entry.
+    /// The highest offset whose commit the coordinator has acknowledged, by index into `GROUPS`. A request that
+    /// may delete the offset removes the entry.
     acknowledged: SortedMap<usize, i64>,
-    /// The number of requests sent so far that may delete offsets.
+    /// The number of requests sent so far that may delete offsets. If it changes while an offset commit is in
+    /// flight, later fetches need not see that commit.
     deletions: u32,
-    /// The first assignment returned for each group, generation and member id.
+    /// The first assignment that SyncGroup returned for each group index, generation and member id. Later
+    /// responses with the same key must repeat it (O22).
     assigned: SortedMap<(usize, i32, String), String>,
 }
 
@@ -344,8 +348,8 @@ impl PropertyHarness {
         }
     }
 
-    /// Removes all faults, lets every timeout expire, and asserts that no request or group is still waiting
-    /// (O43).
+    /// Removes all faults and lets every timeout expire. Then asserts liveness (O43): every request has
+    /// received a reply, every group is empty, and only the offset expiration timer remains.
     fn quiesce(&mut self) {
         self.cell.fail_next_append = None;
         self.cell.release_load();

@@ -22,7 +22,8 @@ use highwater_protocol::ErrorCode;
 use super::cell::{ShardHarness, ShardOutput};
 use super::text::{self, ScriptArgs};
 
-/// Executes script commands against one coordinator shard, and labels the replies.
+/// Executes the commands of a text script against a group coordinator, and prints each reply with the label
+/// that the script gave to its request.
 struct ScriptRunner {
     cell: ShardHarness,
     labels: SortedMap<Token, String>,
@@ -138,8 +139,8 @@ fn run(script: &str) -> String {
     transcript
 }
 
-/// Runs the script file `name`, and asserts that the output matches the file. With `REWRITE` set, overwrites
-/// the file instead.
+/// Runs the script file `name`, and asserts that the output matches the expected output in the file. If the
+/// environment variable `REWRITE` is set, overwrites the file instead, except in a simulation build.
 fn check(name: &str) {
     let path =
         Path::new(env!("CARGO_MANIFEST_DIR")).join("../core/tests/core/group_coordinator/scripts").join(name);

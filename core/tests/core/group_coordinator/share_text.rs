@@ -12,8 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Parses the arguments of a script line such as `share g m epoch=0 reads=t+u topics=t:3,u:1` into a share
-/// group heartbeat. `subscription` is the subscription, and `topics` lists the existing topics with their partition
-/// counts.
+/// group heartbeat of member `m` in group `g`. `reads=` lists the subscribed topics, and `topics=` lists the
+/// existing topics with their partition counts.
 pub(crate) fn parse_heartbeat(args: &ScriptArgs<'_>) -> GroupRequest {
     let topics = args.text("topics").unwrap_or_else(|| "t:2".to_owned());
     let context = ShareContext {
@@ -36,8 +36,9 @@ pub(crate) fn parse_heartbeat(args: &ScriptArgs<'_>) -> GroupRequest {
     GroupRequest::ShareHeartbeat(context, request)
 }
 
-/// Builds a metadata image from a list of topics and partition counts, such as `t:3,u:1`. The image's offset
-/// depends on the number of topics and partitions.
+/// Builds a metadata image from a list of topics and partition counts, such as `t:3,u:1`. Each topic id
+/// consists of the first byte of the topic's name, repeated. The image's offset depends on the number of topics
+/// and partitions.
 pub(crate) fn image(topics: &str) -> MetadataImage {
     let mut image = MetadataImage::default();
     for spec in topics.split(',').filter(|spec| !spec.is_empty()) {

@@ -40,8 +40,9 @@ impl StreamThread {
         })
     }
 
-    /// Sends the heartbeat, and copies the epoch and the assigned tasks from the response into the next
-    /// heartbeat.
+    /// Sends this member's next StreamsGroupHeartbeat request, and returns the reply. Copies the member epoch
+    /// and any assigned tasks from the response into the following request, as a client that accepts them at
+    /// once would.
     fn heartbeat(&mut self, fixture: &mut AssignedGroupFixture) -> StreamsHeartbeatReply {
         let reply = fixture.call(StreamsHeartbeat(fixture.context(), Box::new(self.0.clone())));
         let (response, next) = (reply.response.clone(), &mut self.0);
@@ -54,8 +55,9 @@ impl StreamThread {
     }
 }
 
-/// Sends five rounds of heartbeats, and returns each thread's task partitions as `active/standby/warm-up`, with
-/// spaces between threads.
+/// Sends five heartbeats from each thread in turn, so that the assignment converges. Returns each thread's task
+/// partitions as `active/standby/warm-up`, with spaces between threads: in `01// //1` the first thread runs
+/// tasks 0 and 1, and the second warms up task 1.
 fn settle(fixture: &mut AssignedGroupFixture, threads: &mut [StreamThread]) -> String {
     for index in 0..5 * threads.len() {
         assert_eq!(threads[index % threads.len()].heartbeat(fixture).response.error_code, ErrorCode::None);
@@ -134,7 +136,9 @@ fn a_member_that_missed_its_promotion_must_first_revoke_its_warm_up_task() {
     assert!(b.heartbeat(&mut fixture).response.member_epoch > lost.member_epoch);
 }
 
-/// All threads of one process share a task's state directory, so only one of them may own the task in any role.
+/// Checks that a static member which moves to another process gets no task while a thread of that process has a
+/// standby of the task. All threads of one process share a task's state directory, so only one of them may own
+/// the task in any role.
 #[test]
 fn a_static_member_that_rejoins_in_another_process_waits_for_standbys_in_that_process() {
     let mut fixture = AssignedGroupFixture::new("t:2,log:2", AssignedGroupConfig::for_streams_group);

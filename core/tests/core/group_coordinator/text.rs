@@ -51,7 +51,7 @@ impl<'a> ScriptArgs<'a> {
         number.map_or(default, |parsed| parsed.expect("a number"))
     }
 
-    /// Returns the positional arguments after the first, which is the group id.
+    /// Returns the positional arguments of the script line after the first, which is the group id.
     fn rest(&self) -> impl Iterator<Item = &'a str> {
         self.positional.iter().skip(1).copied()
     }

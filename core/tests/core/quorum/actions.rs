@@ -6,27 +6,30 @@ use highwater_core::ids::BrokerId;
 use proptest::prelude::*;
 use std::time::Duration;
 
-/// One step or fault that a property test applies to the quorum. Unless a variant says otherwise, each `u8`
-/// selects a node or an in-flight message, modulo their count.
+/// One step or fault that a property test applies to the metadata quorum. Each `u8` selects a node or an
+/// in-flight message, modulo their count, except in `DeliverMany`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum QuorumAction {
     Deliver(u8),
-    /// Delivers the `n % 8` oldest in-flight messages.
+    /// Delivers the oldest in-flight message repeatedly. The number of deliveries is at most the value modulo 8.
     DeliverMany(u8),
     Duplicate(u8),
     Drop(u8),
     TimeOut(u8),
     FinishFlush(u8),
     FinishVote(u8),
-    /// Crashes a node. The flag is true for a power loss, which discards unflushed records.
+    /// Crashes the node that the `u8` selects. The flag is true for a power loss, which discards unflushed
+    /// records.
     Crash(u8, bool),
     Restart(u8),
-    /// Proposes a record, usually at the leader and sometimes at an arbitrary node.
+    /// Proposes a record at the leader. If there is no leader or the value is a multiple of 4, the proposal
+    /// goes to the node that the value selects.
     Propose(u8),
     Snapshot(u8),
     LinkDown(u8, u8),
     LinkUp(u8, u8),
-    /// Drops all messages from the first node to the second until the next `Heal`.
+    /// Drops all messages from the first selected node to the second, until the next `Heal` action restores all
+    /// links.
     Disconnect(u8, u8),
     Heal,
     /// Requests that the second node becomes a voter. The request goes to the leader, or to the first node if

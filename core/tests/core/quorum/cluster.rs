@@ -90,8 +90,8 @@ impl QuorumDisk {
         self.log.retain(|stored| stored.batch.header.next_offset() <= flushed);
     }
 
-    /// Rebuilds the voter history from the snapshot and the log. The flag is true if either of them contains a
-    /// voter set.
+    /// Rebuilds the history of voter sets from this disk's snapshot and log, starting from `bootstrap` if there
+    /// is no snapshot. The flag is true if the snapshot or the log contains a voter set.
     fn voter_history(&self, bootstrap: &VoterSet) -> (VoterHistory, bool) {
         let base = self.snapshot.as_ref().map_or(bootstrap, |snapshot| &snapshot.voters);
         let mut history = VoterHistory::new(base.clone());
@@ -125,15 +125,16 @@ impl QuorumDisk {
     }
 }
 
-/// One quorum replica in the test cluster: its state machine, its disk, and the state of its simulated shell.
+/// One quorum replica in the test cluster: its Raft state machine, its simulated disk, its pending disk writes
+/// and its recorded outputs.
 #[derive(Debug)]
 pub(crate) struct QuorumNode {
     pub(crate) key: ReplicaKey,
     pub(crate) disk: QuorumDisk,
-    /// The state machine, or `None` while the node is down.
+    /// The node's Raft state machine, or `None` while the node is down.
     pub(crate) machine: Option<Quorum>,
-    /// The log end offset at the start of the flush in progress, or `None` if there is none. The flush covers
-    /// only records before this offset.
+    /// The log end offset at the start of the flush in progress, or `None` if no flush is in progress. The
+    /// flush covers only records before this offset.
     pub(crate) pending_flush: Option<Offset>,
     /// The vote record that is being written to disk, if any.
     pub(crate) pending_vote: Option<VoteRecord>,
@@ -155,8 +156,8 @@ pub(crate) struct InFlightMessage {
     pub(crate) payload: Bytes,
 }
 
-/// The history of leaders, votes and log contents across all nodes and restarts. The invariant checks compare
-/// each node with this history.
+/// The oracles' model of the cluster: the leaders, votes and log contents seen so far on all nodes, across
+/// restarts. The invariant checks compare each node with it.
 #[derive(Debug, Default)]
 struct GroundTruth {
     leaders: SortedMap<LeaderEpoch, ReplicaKey>,
@@ -270,7 +271,8 @@ impl QuorumCluster {
         self.step(id, |machine, out| machine.handle(now, input, out));
     }
 
-    /// Advances the cluster's clock to the next deadline of node `id`, and fires that timeout.
+    /// Advances the cluster's clock to the next deadline of node `id`, unless it has already passed, and fires
+    /// that timeout. Does nothing if the node is down or has no deadline.
     pub(crate) fn time_out(&mut self, id: BrokerId) {
         let deadline = self.nodes[&id].machine.as_ref().and_then(Machine::next_timeout);
         let Some(deadline) = deadline else { return };
@@ -305,7 +307,8 @@ impl QuorumCluster {
         self.check_invariants(id);
     }
 
-    /// Delivers the in-flight message at `index`, and removes it from the network.
+    /// Removes the in-flight message at `index` from the network, and delivers it. The message is lost if its
+    /// link is disconnected or its recipient is down.
     pub(crate) fn deliver(&mut self, index: usize) {
         let packet = self.network.remove(index);
         self.receive(packet);
@@ -390,14 +393,15 @@ impl QuorumCluster {
         Token(self.last_token)
     }
 
-    /// Requests that node `target` adds `key` as a voter, which must have caught up already. Returns the token
-    /// that identifies the result.
+    /// Sends node `target` a request to add `key` as a voter. The request fails unless `key` has already caught
+    /// up with the leader's log. Returns the token under which the result appears in `voter_change_results`.
     pub(crate) fn add_voter(&mut self, target: BrokerId, key: ReplicaKey) -> Token {
         self.add_voter_within(target, key, Duration::ZERO)
     }
 
-    /// Requests that node `target` adds `key` as a voter, and allows the new voter up to `catch_up_timeout` to catch up.
-    /// Returns the token that identifies the result.
+    /// Sends node `target` a request to add `key` as a voter, and allows `key` up to `catch_up_timeout` to
+    /// catch up with the leader's log. Returns the token under which the result appears in
+    /// `voter_change_results`.
     pub(crate) fn add_voter_within(
         &mut self,
         target: BrokerId,
@@ -416,8 +420,8 @@ impl QuorumCluster {
         token
     }
 
-    /// Replaces the committed part of the log of node `id` with a snapshot, as the shell does, and notifies the
-    /// state machine.
+    /// Replaces the committed part of the log of node `id` with a snapshot, and notifies the node's state
+    /// machine. Does nothing if the node is down or has committed nothing since its last snapshot.
     pub(crate) fn take_snapshot(&mut self, id: BrokerId) {
         let node = &self.nodes[&id];
         let Some(machine) = &node.machine else { return };
@@ -435,7 +439,9 @@ impl QuorumCluster {
         self.input(id, QuorumInput::SnapshotTaken(snapshot_id));
     }
 
-    /// Runs the cluster for `duration` of simulated time, without delays or new faults.
+    /// Runs the cluster for `duration` of simulated time. Messages and disk writes complete without delay, and
+    /// timeouts fire at their deadlines. Crashed nodes stay down, and disconnected links stay disconnected.
+    /// Panics if the nodes are in a busy loop.
     pub(crate) fn run(&mut self, duration: Duration) {
         let until = self.now + duration;
         for _ in 0..200_000 {
@@ -479,7 +485,8 @@ impl QuorumCluster {
         panic!("the nodes never stop sending messages");
     }
 
-    /// Like [`QuorumCluster::settle`], but does not complete log flushes.
+    /// Delivers messages and completes vote writes until none is pending. Unlike [`QuorumCluster::settle`],
+    /// leaves log flushes pending.
     pub(crate) fn settle_unsynced(&mut self) {
         let ids: Vec<BrokerId> = self.nodes.keys().copied().collect();
         for _ in 0..100_000 {
@@ -498,7 +505,8 @@ impl QuorumCluster {
         panic!("the nodes never stop sending messages");
     }
 
-    /// Records the vote in the ground truth if `message` grants one. Pre-votes are ignored.
+    /// If `message` grants a vote, records it in the oracles' model of the cluster, and asserts that `from` has
+    /// voted for no other candidate in that epoch. Ignores pre-votes.
     fn record_if_vote(&mut self, from: ReplicaKey, to: BrokerId, message: &QuorumMessage) {
         if let QuorumMessage::VoteReply(reply) = message
             && reply.is_granted
@@ -514,7 +522,9 @@ impl QuorumCluster {
         assert_eq!(first_vote, to, "{from} votes once in epoch {epoch}");
     }
 
-    /// Asserts the invariants of O39 that the last step of node `id` could have violated.
+    /// Asserts the Raft safety invariants (O39) that the last step of node `id` could have violated: log
+    /// matching, one leader per epoch, leader completeness, at most one uncommitted voter change, and that
+    /// committed records are flushed on a majority and never change. Does nothing if the node is down.
     fn check_invariants(&mut self, id: BrokerId) {
         let node = &self.nodes[&id];
         let Some(machine) = &node.machine else { return };
@@ -661,7 +671,9 @@ impl QuorumNode {
         }
     }
 
-    /// Installs the fetched snapshot without delay, and applies the resulting effects within the same step.
+    /// Passes the completely fetched snapshot `id` to the node's state machine, and replaces the log on disk
+    /// with it if the state machine accepts it. Applies the resulting effects immediately, and adds outgoing
+    /// messages to `sent`.
     fn install_snapshot(&mut self, id: SnapshotId, sent: &mut Vec<(BrokerId, QuorumMessage, Bytes)>) {
         let snapshot = decode_snapshot(&self.partial_snapshot);
         assert_eq!(snapshot.id, id, "the fetched snapshot is the requested one");

@@ -130,7 +130,7 @@ pub(crate) fn a_leader_without_fetches_stops_counting_as_followed_well_before_it
         assert!(cluster.machine(leader).has_leader_lease(cluster.now), "followers fetch continuously");
     }
     for other in (1..=3).filter(|id| *id != leader) {
-        assert!(!cluster.machine(other).has_leader_lease(cluster.now), "only a leader can be followed");
+        assert!(!cluster.machine(other).has_leader_lease(cluster.now), "only a leader has a lease");
         cluster.disconnected.insert((BrokerId(other), BrokerId(leader)));
     }
     cluster.run(SECOND);

@@ -18,7 +18,8 @@ struct FencingFixture {
     cluster: QuorumCluster,
     leader: i32,
     follower: i32,
-    /// The node id of the voter that is neither `leader` nor `follower`.
+    /// The node id of the second follower in the quorum of three voters: the voter that is neither `leader` nor
+    /// `follower`.
     other_follower: i32,
     epoch: LeaderEpoch,
     end: Offset,
@@ -44,8 +45,8 @@ impl FencingFixture {
             .input(BrokerId(to), QuorumInput::Received { from: key(from), message, payload: Bytes::new() });
     }
 
-    /// Builds a request for the follower's vote in the next epoch, from a candidate whose log equals the
-    /// follower's.
+    /// Builds a request for the vote of node `self.follower` in the next epoch, from a candidate whose log is
+    /// identical to that node's.
     fn vote_request(&self) -> VoteRequest {
         let to = key(self.follower).directory_id;
         VoteRequest {
@@ -57,7 +58,8 @@ impl FencingFixture {
         }
     }
 
-    /// Sends `request` from `candidate` to the follower, and returns whether the follower grants its vote.
+    /// Sends `request` from `candidate` to node `self.follower`, and returns whether that node grants its vote.
+    /// First drops all in-flight messages, so that no older reply is mistaken for the result.
     fn request_vote(&mut self, candidate: i32, request: VoteRequest) -> bool {
         self.cluster.network.clear();
         self.send(candidate, self.follower, QuorumMessage::Vote(request));
@@ -69,8 +71,8 @@ impl FencingFixture {
         self.cluster.network.iter().find_map(granted).expect("every vote request gets a reply")
     }
 
-    /// Appends a record at the leader, and returns the resulting fetch reply and its payload without delivering
-    /// them to the follower.
+    /// Appends a record at the leader, and returns the resulting fetch reply for node `self.follower` and its
+    /// payload without delivering them, so that a test can alter them.
     fn next_fetch_reply(&mut self) -> (FetchReply, Bytes) {
         assert!(self.cluster.propose(BrokerId(self.leader), 1));
         let reply_to_follower = |packet: &InFlightMessage| match &packet.message {
@@ -86,8 +88,8 @@ impl FencingFixture {
             .expect("the follower's fetch was pending at the leader")
     }
 
-    /// Passes a message from the leader to the follower, and returns the follower's effects without applying
-    /// them.
+    /// Passes a message from the leader to the state machine of node `self.follower`, and returns the actions
+    /// that the state machine requests, without carrying them out.
     fn effects_of(&mut self, message: QuorumMessage, payload: Bytes) -> Vec<QuorumEffect> {
         let now = self.cluster.now();
         let node = self.cluster.nodes.get_mut(&BrokerId(self.follower)).expect("the follower exists");

@@ -1,6 +1,6 @@
 //! Property tests that apply random interleavings of message deliveries, losses, duplicates, timeouts, crashes
-//! and lost flushes to a quorum. O39 must hold after each step, and once the faults stop the quorum must elect
-//! a leader and commit.
+//! and lost flushes to a quorum. Raft's safety invariants (O39) must hold after each step, and once the faults
+//! stop the quorum must elect a leader and commit.
 
 use super::actions::{QuorumAction, action_strategy, apply_action};
 use super::cluster::QuorumCluster;

@@ -56,10 +56,11 @@ fn a_leader_counts_itself_only_up_to_its_flushed_offset() {
     assert!(cluster.node(leader).committed > before);
 }
 
+/// Checks that each incarnation of a follower uses a distinct range of correlation ids for its fetches.
+///
 /// A fetch reply can arrive after the follower has restarted, because the leader parked the fetch or the
-/// network delayed the reply. The reply must not match the first fetch of the new incarnation, so each
-/// incarnation uses a distinct range of correlation ids. Such a stale reply once truncated a log below the
-/// commit offset (O39).
+/// network delayed the reply. It must not match the first fetch of the new incarnation: such a stale reply once
+/// truncated a log below the commit offset, which violates Raft safety (O39).
 #[test]
 pub(crate) fn a_fetch_reply_for_a_previous_incarnation_cannot_match_a_new_fetch() {
     let (mut cluster, leader) = cluster_with_leader(3, 0);
@@ -222,8 +223,8 @@ fn a_voter_searching_for_a_leader_acknowledges_only_flushed_records() {
     assert_eq!(cluster.node(leader).committed, before);
 }
 
-/// With `controller.quorum.bootstrap.servers`, the configuration contains only addresses of nodes, and no voter
-/// set.
+/// Checks that a node without a configured voter set learns the leader and the voters from a connected
+/// follower. This is the case with `controller.quorum.bootstrap.servers`, which lists only addresses of nodes.
 #[test]
 fn a_node_without_a_voter_set_discovers_the_leader_through_any_connected_peer() {
     let (mut cluster, leader) = cluster_with_leader(3, 0);

@@ -43,18 +43,18 @@ pub(crate) enum ReplicationOp {
     Duplicate(u8),
     /// The network drops an in-flight message.
     Lose(u8),
-    /// The selected broker receives the controller's current partition state.
+    /// The selected broker receives the controller's partition state, or retries its pending registration.
     UpdateMetadata(u8),
-    /// The controller fences a broker.
+    /// The controller fences the selected broker, which leaves the ISR and loses any leadership.
     Fence(u8),
     /// The controller unfences a broker.
     Unfence(u8),
-    /// The controller elects the selected candidate as partition leader.
+    /// The controller elects an unfenced ISR member (or else ELR member) as leader. The `u8` selects which.
     Elect(u8),
     Flush(u8),
-    /// The selected broker crashes and restarts. Its unflushed batches survive in the page cache.
+    /// The selected broker restarts with its unflushed batches intact, provided that another is electable.
     Kill(u8),
-    /// The selected broker loses power and restarts without its unflushed batches.
+    /// The selected broker restarts without its unflushed batches, unless that could lose acknowledged records.
     PowerLoss(u8),
     /// The clock advances by less than 40 ms, and expired timeouts fire.
     Tick(u8),
@@ -103,7 +103,7 @@ struct TestBroker {
     epoch: BrokerEpoch,
     disk: BrokerDisk,
     replica: Replica,
-    /// The partition epoch of the last partition state that this broker received from the controller.
+    /// The partition epoch of the last partition state that this broker received, or -1 before the first.
     known_partition_epoch: PartitionEpoch,
 }
 
@@ -174,8 +174,8 @@ impl EventCounts {
     }
 }
 
-/// Three replicas of one partition with a simulated controller, network and disks. See the [module](self)
-/// documentation.
+/// A test harness that runs three replicas of one partition with a simulated controller, network and disks. It
+/// checks the replication invariants after each [`ReplicationOp`].
 pub(crate) struct ReplicationHarness {
     pub(crate) counts: EventCounts,
     brokers: Vec<TestBroker>,
@@ -194,8 +194,8 @@ pub(crate) struct ReplicationHarness {
     acked: SortedMap<Offset, Bytes>,
     /// The offset after the last record that was acknowledged or was below any leader's high watermark.
     committed: Offset,
-    /// The broker that lost unflushed records and has not rejoined the ISR yet. `min.insync.replicas` tolerates
-    /// only one.
+    /// The index of the broker that lost unflushed records and has not rejoined the ISR yet. The test allows
+    /// only one such broker at a time, because `min.insync.replicas` is 2.
     broker_with_data_loss: Option<usize>,
     /// The latest high watermark of the leader of each epoch, used to check that it never decreases.
     high_watermarks: SortedMap<LeaderEpoch, Offset>,
@@ -492,7 +492,7 @@ impl ReplicationHarness {
     }
 
     /// Sends the controller's current partition state to broker `n`, which may thereby skip intermediate
-    /// states.
+    /// states. If the broker is not registered yet, requests its registration instead.
     fn update_metadata(&mut self, n: usize) {
         if !self.is_registered(n) {
             // An unregistered broker assumes no role, and retries its registration.
@@ -564,7 +564,8 @@ impl ReplicationHarness {
         self.check_completeness();
     }
 
-    /// Asserts O10: the current leader's maximal ISR includes every member of the controller's ISR.
+    /// Asserts O10: a leader in the current epoch counts every member of the controller's ISR in its maximal
+    /// ISR.
     fn check_maximal_isr(&self) {
         let ModelController { leader, leader_epoch, isr, .. } = &self.controller;
         let Some(ReplicaRole::Leader(state)) = leader.map(|n| self.brokers[n].replica.role()) else { return };
@@ -611,8 +612,8 @@ impl ReplicationHarness {
         }
     }
 
-    /// Asserts O7 and O1: every member of the ISR and ELR, and therefore every possible next leader, has all
-    /// committed records.
+    /// Asserts O7 and O1: every possible next leader has all committed records. These are the members of the
+    /// ISR and ELR, except for restarted brokers that have not registered again.
     fn check_completeness(&self) {
         let electable = self.controller.isr.iter().chain(&self.controller.elr);
         for n in electable.filter(|n| self.is_registered(**n)) {
@@ -699,8 +700,8 @@ impl ModelController {
         self.partition_epoch.0 += 1;
     }
 
-    /// Replaces the ISR. If the new ISR is smaller than `MIN_ISR`, the removed members join the ELR and stay
-    /// electable (KIP-966).
+    /// Replaces the ISR, and bumps the partition epoch. If the new ISR is smaller than `MIN_ISR`, the removed
+    /// members join the ELR and stay electable (KIP-966); otherwise the ELR is cleared.
     fn set_isr(&mut self, isr: Vec<usize>) {
         let removed: Vec<_> = self.isr.iter().copied().filter(|n| !isr.contains(n)).collect();
         if isr.len() >= MIN_ISR {

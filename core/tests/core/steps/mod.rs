@@ -3,8 +3,12 @@
 //!
 //! Each request of a broker or operator to the controller becomes a record, which the quorum either commits or
 //! loses. Committed decisions are applied in log order, and only then become visible to brokers. The test
-//! thereby combines quorum elections, lost flushes of voters, late replies and broker crashes. In every step,
-//! [`QuorumCluster`] checks O39, and [`ReplicationHarness`] checks O1, O5 to O7, O10, O11 and O15.
+//! thereby combines quorum elections, lost flushes of voters, late replies and broker crashes.
+//!
+//! In every step, [`QuorumCluster`] checks Raft's safety invariants (O39). [`ReplicationHarness`] checks that
+//! acknowledged records survive (O1), that high watermarks never decrease (O5), log matching (O6), that
+//! electable replicas are complete (O7), the maximal ISR (O10), and that leader epochs (O11) and producer state
+//! (O15) match the log.
 
 use crate::quorum::actions::{QuorumAction, action_strategy, apply_action};
 use crate::quorum::cluster::QuorumCluster;
@@ -27,14 +31,15 @@ const ACTIONS_PER_CASE: usize = 1000;
 /// The number of proptest cases, chosen so that the total number of steps slightly exceeds [`STEPS_MIN`].
 const CASES: u32 = 260;
 
-/// One random action on the quorum or on the partition.
+/// One random test action on the metadata quorum or on the replicated data partition.
 #[derive(Clone, Copy, Debug)]
 enum TestAction {
     Quorum(QuorumAction),
     /// Runs the given number of fault-free quorum steps. Each step delivers a message, completes disk writes,
     /// or fires the next timeout.
     Progress(u8),
-    /// Applies to the partition the operation that these two random bytes encode.
+    /// Applies one operation, such as a produce, a fetch or a crash, to the data partition's replicas.
+    /// `op_from_bytes` decodes it from the two random bytes.
     Partition(u8, u8),
 }
 
@@ -60,9 +65,11 @@ struct RunStats {
 struct QuorumAndPartition {
     quorum: QuorumCluster,
     partition: ReplicationHarness,
-    /// Every decision that was proposed to the quorum. A quorum record's value is an index into this list.
+    /// Every controller decision about the partition, such as an election or an ISR change, that was proposed
+    /// to the quorum. A quorum record's value is an index into this list.
     proposed: Vec<ControllerDecision>,
-    /// The offset in the quorum's log before which all decisions have been applied to the partition.
+    /// The offset in the quorum's log before which all controller decisions have been applied to the data
+    /// partition.
     applied_end: Offset,
     stats: RunStats,
 }

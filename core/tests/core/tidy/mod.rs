@@ -46,8 +46,8 @@ fn collect_rust_files(dir: &Path, paths: &mut Vec<PathBuf>) {
 }
 
 impl SourceFile {
-    /// Returns the file's lines with their numbers, except for items under `#[cfg(test)]`. Relies on rustfmt's
-    /// layout, in which an item ends at the indentation at which it starts.
+    /// Returns the file's lines with their numbers, which start at 1, except for items under `#[cfg(test)]`.
+    /// Relies on rustfmt's layout, in which an item ends at the indentation at which it starts.
     fn production_lines(&self) -> Vec<(usize, &str)> {
         let mut retained = Vec::new();
         let mut lines = (1..).zip(self.text.lines());
@@ -85,7 +85,8 @@ fn assert_none(rule: &str, violations: &[String]) {
     assert!(violations.is_empty(), "{rule}\n{}", violations.join("\n"));
 }
 
-/// Returns whether `source` is a non-test source file below one of the directories in `crates`.
+/// Returns whether `source` is production code below one of the directories in `crates`: it is in a `src/`
+/// directory and is not named `tests.rs`.
 fn is_production(source: &SourceFile, crates: &[&str]) -> bool {
     let path = &source.path;
     crates.iter().any(|c| path.starts_with(&format!("{c}/")))

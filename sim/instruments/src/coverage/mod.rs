@@ -66,7 +66,8 @@ pub(crate) fn run(root: &Path, options: &CoverageOptions) -> Result<()> {
     Err(Error::Failed { program: "a part of the sweep".to_owned(), output: failed.join("\n") })
 }
 
-/// Runs the jobs of the seed sweep one at a time, and returns the names of the jobs that failed.
+/// Runs the simulator seeds and scenarios in `jobs` one at a time, and returns the names of those that failed.
+/// Their raw coverage profiles are written to `work_dir`.
 fn run_sweep(jobs: &[TestJob], work_dir: &Path) -> Result<Vec<String>> {
     let mut failed = Vec::new();
     for (index, job) in jobs.iter().enumerate() {

@@ -14,8 +14,8 @@ pub(crate) fn is_called_by_cargo() -> bool {
     std::env::var_os(WRAPPER_ENV_VAR).is_some()
 }
 
-/// Runs the rustc command that cargo passed as arguments, adding coverage instrumentation for the measured
-/// packages.
+/// Runs the rustc command that cargo passed as arguments, and adds coverage instrumentation if the package
+/// being compiled is one of [`PACKAGES`].
 pub(crate) fn run_rustc() -> ExitCode {
     let mut arguments = std::env::args_os().skip(1);
     let mut rustc = Command::new(arguments.next().expect("cargo names the compiler first"));

@@ -12,12 +12,14 @@ use std::process::{Command, Stdio};
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-/// The timeout of a job that runs with no mutant active.
+/// The timeout of a simulator seed or test that runs with no mutant active.
 const UNMUTATED_TIME_MAX: Duration = Duration::from_secs(600);
-/// With a mutant active, a job's timeout is this multiple of its unmutated run time, plus [`TIME_MARGIN`].
+/// With a mutant active, the timeout of a seed or test is this multiple of its unmutated run time, plus
+/// [`TIME_MARGIN`].
 const SLOWDOWN_MAX: u32 = 5;
 const TIME_MARGIN: Duration = Duration::from_secs(30);
-/// The memory limit of a job, in KiB. It stops a mutant that allocates in an endless loop.
+/// The memory limit of the process that runs a seed or test, in KiB. It stops a mutant that allocates in an
+/// endless loop.
 const MEMORY_KIB_MAX: u64 = 4 << 20;
 
 /// The result of running a job (a simulator seed or a test) once.
@@ -31,10 +33,12 @@ pub(super) struct JobResult {
     pub(super) differences: BTreeMap<usize, u32>,
 }
 
-/// Identifies a run in the journal: the job's name, and the number of the active mutant, if any.
+/// Identifies a run in the result journal: the name of the seed or test, and the number of the active mutant,
+/// if any.
 type JournalKey = (String, Option<usize>);
 
-/// A file-backed cache of job results for one source tree with one set of mutants.
+/// A file-backed cache of the results of seeds and tests, for one source tree with one set of mutants. It lets
+/// an interrupted `mutants` command resume.
 #[derive(Debug)]
 pub(super) struct ResultJournal {
     path: PathBuf,
@@ -52,7 +56,8 @@ impl ResultJournal {
         Ok(Self { path: path.to_owned(), state: Mutex::new((file, results)) })
     }
 
-    /// Runs a job with no mutant active, and records which mutants would have changed its behaviour.
+    /// Runs `job` with no mutant active, and records which mutants would have changed its behaviour. Returns
+    /// the result from the journal if the job has already run.
     pub(super) fn run_unmutated(&self, job: &TestJob) -> Result<JobResult> {
         self.run_cached((job.name.clone(), None), || {
             let log = self.path.with_extension(format!("{:x}", super::sites::hash(job.name.bytes())));
@@ -69,8 +74,9 @@ impl ResultJournal {
         })
     }
 
-    /// Runs a job with `mutant` active. A failure other than a timeout counts only if a second run fails too,
-    /// because tests with real processes can be flaky.
+    /// Runs `job` with `mutant` active, or returns the result from the journal. The timeout is derived from the
+    /// run time in `unmutated`. A failure other than a timeout counts only if a second run fails too, because
+    /// tests with real processes can be flaky.
     pub(super) fn run_with_mutant(
         &self,
         job: &TestJob,
@@ -99,8 +105,8 @@ impl ResultJournal {
     }
 }
 
-/// Returns the command that runs `job` with a memory limit and under `timeout`. `timeout` also kills the job's
-/// child processes, even if this program is interrupted.
+/// Returns the command that runs `job` with a memory limit and a time limit of `time_max`. It uses the
+/// `timeout` program, which also kills the job's child processes, even if this program is interrupted.
 fn command_with_limits(job: &TestJob, time_max: Duration) -> Command {
     let script =
         format!("ulimit -c 0; ulimit -d {MEMORY_KIB_MAX}; exec timeout -k 5 {} \"$@\"", time_max.as_secs());

@@ -67,11 +67,13 @@ pub(crate) struct MutantsOptions {
 /// A copy of the source tree that contains a sample of mutants and has compiled successfully.
 struct MutatedBuild {
     copy_dir: PathBuf,
-    /// The mutants in the copy. A mutant's index in this list is the number of its switch.
+    /// The mutants (injected bugs) in the copy of the source tree. A mutant's index in this list is the number
+    /// that activates it at run time, through `HIGHWATER_MUTANT`.
     sample: Vec<Mutant>,
-    /// A hash of the files in the mutated copy, which identifies the journal of results.
+    /// A hash of the files in the mutated copy of the source tree. It is part of the result journal's file
+    /// name, so cached results are reused only for identical sources.
     fingerprint: u64,
-    /// The simulators built from the mutated copy, or `None` with `--no-simulators`.
+    /// The simulators built from the mutated copy of the source tree, or `None` with `--no-simulators`.
     simulators: Option<SimulatorBinaries>,
 }
 
@@ -85,7 +87,8 @@ impl MutantsOptions {
         }
     }
 
-    /// Returns the cargo command that builds the ordinary tests in the mutated copy.
+    /// Returns the cargo command that builds the `cargo test` binaries in `copy_dir`, the copy of the source
+    /// tree that contains the mutants. `--packages` restricts the packages.
     fn test_build_command(&self, copy_dir: &Path) -> Command {
         let mut cargo = cargo::command(copy_dir);
         cargo.args(["test", "--no-run"]).args(self.packages.iter().flat_map(|package| ["-p", package]));
@@ -220,11 +223,11 @@ fn test_binaries(copy_dir: &Path, options: &MutantsOptions) -> Result<Vec<Execut
     Ok(binaries)
 }
 
-/// Returns one job for each test in a test binary, except the `tidy` tests.
+/// Returns one job for each test in a test binary, except the `tidy` tests, which check the source text and
+/// would reject the inserted mutants.
 fn test_jobs(binary: &Executable) -> Result<Vec<TestJob>> {
     let list = capture_stdout(Command::new(&binary.path).args(["--list", "--format", "terse"]))?;
     let names = list.lines().filter_map(|line| line.strip_suffix(": test"));
-    // The `tidy` tests inspect the sources, and would reject the inserted switches.
     let names = names.filter(|name| !name.starts_with("tidy::"));
     Ok(names
         .map(|name| TestJob::new(format!("{} {name}", binary.name), binary, &["--exact", name]))

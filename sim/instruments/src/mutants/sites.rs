@@ -56,7 +56,8 @@ pub(super) fn find(file: &str, source: &str) -> syn::Result<Vec<Mutant>> {
     Ok(finder.mutants)
 }
 
-/// Returns `source` with the given mutants inserted, each guarded by the switch with the given number.
+/// Returns `source` with the given mutants inserted. Each is paired with a number, and is wrapped in a call to
+/// `switch.rs` so that it takes effect only when `HIGHWATER_MUTANT` holds that number.
 pub(super) fn insert_mutants(source: &str, mutants: &[(usize, &Mutant)]) -> String {
     // Mutants can be nested. At the same position, inner mutants close first and outer mutants open first.
     let mut edits: Vec<(Range<usize>, isize, String)> = Vec::new();
@@ -164,7 +165,8 @@ fn is_for_tests(attributes: &[Attribute]) -> bool {
     attributes.iter().any(|attribute| attribute.meta.require_list().is_ok_and(is_test))
 }
 
-/// Whether a statement that consists of this expression is a call or an assignment, which a mutant may skip.
+/// Whether a mutant may skip a statement that consists of this expression. This holds for calls and
+/// assignments, also with `?`, except for calls of methods whose name starts with `assert` or `audit`.
 fn can_be_skipped(expression: &Expr) -> bool {
     match expression {
         Expr::MethodCall(call) => !is_assertion(&call.method.to_string()),

@@ -8,17 +8,18 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-/// The minimum number of jobs that are tried for a mutant in one stage, even if they exceed the time budget.
+/// The minimum number of runs of a surviving mutant per simulator or test binary, even if they exceed the time
+/// budget. There are fewer only if the mutant affects fewer seeds or tests.
 const RUNS_MIN: usize = 2;
 
-/// The kind of jobs that a stage uses to detect mutants: simulator seeds or ordinary tests.
+/// The kind of jobs that are run to detect mutants: simulator seeds or ordinary tests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum MutantDetector {
     Simulators,
     Tests,
 }
 
-/// The results of one mutant over all stages so far.
+/// The results of one mutant in all simulator seeds and tests that have run so far.
 #[derive(Clone, Debug, Default)]
 pub(super) struct MutantResult {
     /// The kind and name of the job that failed with the mutant active, or `None` while the mutant survives.
@@ -27,21 +28,23 @@ pub(super) struct MutantResult {
     pub(super) tests: RunCounts,
 }
 
-/// The number of jobs whose behaviour a mutant would change (`affected`), and the number of those jobs that ran
-/// with the mutant active (`tried`).
+/// The number of seeds or tests whose behaviour a mutant would change (`affected`), and the number of those
+/// that ran with the mutant active (`tried`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct RunCounts {
     pub(super) affected: usize,
     pub(super) tried: usize,
 }
 
-/// The state of mutation testing across all stages.
+/// The state of one mutation testing run, which tries the surviving mutants against each simulator and test
+/// binary in turn.
 #[derive(Debug)]
 pub(super) struct MutationTrial {
     pub(super) journal: ResultJournal,
-    /// The results so far, keyed by mutant number.
+    /// The results so far of each mutant under test, keyed by the number that activates the mutant.
     pub(super) results: BTreeMap<usize, MutantResult>,
-    /// The run time that one mutant may use in one stage.
+    /// The run time after which a mutant gets no further runs in one simulator or test binary, provided that it
+    /// has had `RUNS_MIN` runs.
     pub(super) budget: Duration,
     pub(super) threads: usize,
 }
@@ -55,8 +58,12 @@ impl MutationTrial {
             .collect()
     }
 
-    /// Runs every job with no mutant active, and then runs each surviving mutant in the jobs whose behaviour it
-    /// would change.
+    /// Tries the surviving mutants against `jobs`, the seeds of one simulator or the tests of one binary, and
+    /// updates `results`.
+    ///
+    /// First runs every job with no mutant active, to learn which mutants affect it. Jobs that fail in that run
+    /// are left out, and it is an error if all fail. Then runs each mutant in the jobs that it affects, until
+    /// one fails or the time budget is spent.
     pub(super) fn run_stage(&mut self, name: &str, detector: MutantDetector, jobs: &[TestJob]) -> Result<()> {
         let alive = self.alive();
         if alive.is_empty() || jobs.is_empty() {
@@ -75,7 +82,7 @@ impl MutationTrial {
         }
         let stage_results = in_parallel(self.threads, &alive, |mutant| self.try_to_kill(*mutant, &passing))?;
         for (mutant, (runs, killed_by)) in alive.iter().zip(stage_results) {
-            let result = self.results.get_mut(mutant).expect("it was alive");
+            let result = self.results.get_mut(mutant).expect("every surviving mutant has a result");
             let counts =
                 if detector == MutantDetector::Simulators { &mut result.seeds } else { &mut result.tests };
             counts.affected += runs.affected;
@@ -85,8 +92,8 @@ impl MutationTrial {
         Ok(())
     }
 
-    /// Runs jobs with `mutant` active until one fails or the time budget is spent. Jobs that hit the mutant
-    /// most often relative to their run time go first.
+    /// Runs the jobs that `mutant` affects with it active, until one fails, or until the time budget is spent
+    /// and `RUNS_MIN` jobs have run. Jobs that hit the mutant most often relative to their run time go first.
     ///
     /// Returns the run counts, and the name of the job that failed, if any.
     fn try_to_kill(
