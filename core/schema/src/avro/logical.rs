@@ -12,7 +12,7 @@ pub(super) enum LogicalType {
         precision: u32,
         scale: u32,
     },
-    /// A decimal whose scale is stored in each value instead of in the schema.
+    /// The `big-decimal` logical type: a decimal whose scale is stored in each value instead of in the schema.
     BigDecimal,
     Uuid,
     Date,
@@ -32,7 +32,7 @@ pub(super) enum TimeUnit {
 
 impl LogicalType {
     /// Returns the logical type of `annotated`. Returns `None` if it is absent, unknown or invalid for the
-    /// underlying type; the specification says to ignore the last two cases.
+    /// underlying type; the Avro specification requires readers to ignore the annotation in the last two cases.
     pub(super) fn from_type(annotated: &AvroType) -> Option<LogicalType> {
         use Primitive::{Bytes, Int, Long, String};
         use TimeUnit::{Micros, Millis, Nanos};

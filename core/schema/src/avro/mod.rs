@@ -31,15 +31,16 @@ pub struct AvroSchema {
     /// The top-level types of the referenced schemas. The printed text uses these types by name without
     /// defining them.
     referenced_types: BTreeSet<TypeId>,
-    /// For each referenced schema, its name and the exclusive end of its range of type ids. Used to attribute
-    /// errors to a reference.
+    /// For each referenced schema, its reference name and the exclusive end of the range of ids that its types
+    /// have in `types`. Used to report which referenced schema contains an invalid type.
     reference_ends: Vec<(String, TypeId)>,
     text: String,
 }
 
 impl AvroSchema {
-    /// Parses a schema. Like Confluent, this accepts invalid defaults and names, because many registered
-    /// schemas contain them.
+    /// Parses a schema, which may use the types that `references` define. Like Confluent, this accepts most
+    /// invalid field defaults and names, because many registered schemas contain them. `validate` applies the
+    /// stricter rules for new schemas.
     pub fn parse(text: &str, references: &[ResolvedReference<'_>]) -> Result<AvroSchema, SchemaError> {
         let schema = AvroSchema::parse_once(text, references)?;
         // Printing moves a type's definition to its first use, where a name can resolve to a different type.
@@ -79,7 +80,7 @@ impl AvroSchema {
         Ok(AvroSchema { types, root, referenced_types, reference_ends, text })
     }
 
-    /// Returns the schema's text as Confluent stores it.
+    /// Returns the schema as compact JSON, in the form in which Confluent's registry stores it.
     pub fn text(&self) -> &str {
         &self.text
     }
@@ -93,7 +94,9 @@ impl AvroSchema {
         record.fields.iter().map(|field| field.name.clone()).collect()
     }
 
-    /// Returns the normalized schema, in which attributes and aliases are sorted.
+    /// Returns the schema in Confluent's normal form: attributes and aliases are sorted, float and double
+    /// defaults are written as floating-point numbers, an empty type `doc` is dropped, and `error` becomes
+    /// `record`.
     pub fn normalized(&self) -> Result<AvroSchema, SchemaError> {
         AvroSchema::new(
             normalize::normalized(&self.types),
@@ -108,7 +111,8 @@ impl AvroSchema {
         json::parse(&self.text).map_or_else(|_| self.text.clone(), |json| json.pretty())
     }
 
-    /// Returns the reasons why this schema cannot read records written with `writer`.
+    /// Returns the reasons why this schema cannot read records written with `writer`, or an empty list if it
+    /// can. `direction` affects only the wording, by indicating which of the two schemas is the new one.
     pub fn compare(
         &self,
         writer: &AvroSchema,
@@ -117,7 +121,8 @@ impl AvroSchema {
         compare::findings(self, writer, direction)
     }
 
-    /// Returns the changes from `earlier` that the compatibility rules allow but that can corrupt data.
+    /// Returns the changes from `earlier` to this schema that Avro's compatibility rules allow, but that can
+    /// make old records unreadable or change their meaning.
     pub fn warnings(&self, earlier: &AvroSchema) -> Vec<CompatibilityFinding> {
         warnings::findings(self, earlier)
     }
@@ -127,7 +132,8 @@ impl AvroSchema {
         record::decode(&self.types, self.root, payload, JsonDialect::Readable)
     }
 
-    /// Encodes JSON as a binary record. `branch` selects a branch of a top-level union by its type name.
+    /// Encodes JSON as a binary record. `branch` optionally names the type to write: a branch if the schema is
+    /// a union, or else the schema's own top-level type.
     pub fn encode(&self, json: &str, branch: Option<&str>) -> Result<Vec<u8>, RecordEncodeError> {
         record::encode(&self.types, self.root, json, branch, JsonDialect::Readable)
     }
@@ -145,7 +151,8 @@ impl AvroSchema {
     }
 }
 
-/// Formats names for an error message as "`A`, `B`". A long list is truncated and ends like "and 7 more".
+/// Formats names for an error message as "`A`, `B`", or as "none" if there are no names. A long list is
+/// truncated and ends like "and 7 more".
 fn format_names<'a>(names: impl ExactSizeIterator<Item = &'a str>) -> String {
     const LISTED_NAMES_MAX: usize = 10;
     let count = names.len();

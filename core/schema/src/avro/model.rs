@@ -7,7 +7,8 @@ use std::ops::Index;
 use crate::TextPosition;
 use crate::json::{Json, JsonObject};
 
-/// An index into [`AvroTypes`]. All uses of a named type share one id.
+/// The index of a type in [`AvroTypes`], the table of all types of a schema. All uses of a named type share one
+/// id.
 pub(super) type TypeId = usize;
 
 /// The table of all types in an Avro schema and its references, indexed by type id.
@@ -25,7 +26,7 @@ impl Index<TypeId> for AvroTypes {
 #[derive(Clone, Debug)]
 pub(super) struct AvroType {
     pub shape: TypeShape,
-    /// The name, doc and aliases. `Some` only for records, enums and fixed types.
+    /// The type's name, doc and aliases. `Some` only for records, enums and fixed types.
     pub named: Option<NamedTypeInfo>,
     /// The attributes that Avro does not reserve for this kind of type, including `logicalType`.
     pub attributes: JsonObject,
@@ -69,7 +70,8 @@ pub(super) struct FullName(String);
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct RecordType {
-    /// Whether the record is declared as `error` instead of `record`. Affects only the printed text.
+    /// Whether the Avro record type is declared as `error` instead of `record`. Affects only the printed schema
+    /// text.
     pub is_error: bool,
     pub fields: Vec<RecordField>,
     /// Maps each field name to its index in `fields`.
@@ -94,7 +96,7 @@ pub(super) struct EnumType {
     pub symbols: Vec<String>,
     /// Maps each symbol to its index in `symbols`.
     pub symbol_indexes: BTreeMap<String, usize>,
-    /// The symbol that a reader substitutes for a written symbol that this enum lacks.
+    /// The enum's default symbol, which a reader substitutes for a written symbol that this enum lacks.
     pub default: Option<String>,
 }
 

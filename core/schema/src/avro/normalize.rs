@@ -27,7 +27,8 @@ pub(super) fn normalized(types: &AvroTypes) -> AvroTypes {
     normalized_types
 }
 
-/// Returns a type's attributes sorted by key, except that the attributes of a valid logical type come first.
+/// Returns a type's attributes sorted by key, except that the attributes of a valid logical type come first:
+/// `logicalType`, and then a decimal's `precision` and its `scale` unless that is zero.
 fn sorted_attributes(annotated: &AvroType) -> JsonObject {
     let leading: &[&str] = match LogicalType::from_type(annotated) {
         Some(LogicalType::Decimal { scale: 0, .. }) => &["logicalType", "precision"],

@@ -14,7 +14,8 @@ use crate::json::{self, Json, JsonNumber, JsonObject, JsonValue, SyntaxExtension
 use crate::limits::WorkBudget;
 use crate::{SchemaError, TextPosition};
 
-/// The maximum length of a name. Names are copied and compared often, and every type repeats its namespace.
+/// The maximum length of a name in bytes, including the namespace of a type's name. The limit is needed because
+/// names are copied and compared often, and every type repeats its namespace.
 const NAME_BYTES_MAX: usize = 1_024;
 const TYPE_KEYS: [&str; 10] =
     ["type", "name", "namespace", "doc", "aliases", "fields", "items", "values", "size", "symbols"];
@@ -48,7 +49,7 @@ impl AvroParser {
         Ok(root)
     }
 
-    /// Returns the id that the next added type will receive.
+    /// Returns the id that the next parsed type will receive. All types parsed so far have smaller ids.
     pub(super) fn next_id(&self) -> TypeId {
         self.types.0.len()
     }
@@ -290,8 +291,8 @@ impl AvroParser {
         Ok(id)
     }
 
-    /// Whether two type definitions are equal by the Java library's rules, which ignore docs, aliases and an
-    /// enum's default.
+    /// Whether two type definitions are equal by the rules of Avro's Java library, which ignore docs, aliases
+    /// and an enum's default. Does not compare the names of `a` and `b` themselves.
     fn is_same_definition(&self, a: &AvroType, b: &AvroType) -> bool {
         let same_field = |(a, b): (&RecordField, &RecordField)| {
             let same_declaration = a.name == b.name && a.default == b.default && a.order == b.order;
@@ -327,7 +328,8 @@ impl AvroParser {
         self.types.0.len() - 1
     }
 
-    /// Rejects a name that is too long, and deducts the cost of handling the name from the work budget.
+    /// Rejects a name that is longer than `NAME_BYTES_MAX`, and charges the cost of handling the name to the
+    /// work budget, which bounds the parsing time. Also fails if that budget is exhausted.
     fn charge_for_name(&mut self, name: &str, position: TextPosition) -> Result<(), SchemaError> {
         if name.len() > NAME_BYTES_MAX {
             let message = format!("the name `{}` is longer than {NAME_BYTES_MAX} bytes", shortened(name));
@@ -346,8 +348,8 @@ fn check_name(name: &str, position: TextPosition) -> Result<(), SchemaError> {
     Ok(())
 }
 
-/// Returns a field's default, converting a string to a number if the field is a float or double, as the Java
-/// library does. This conversion is how a default can be NaN.
+/// Returns a field's default, converting a string to a number if the field is a float or double, as Avro's Java
+/// library does. This conversion is how a default can be NaN. Fails if such a string is not a number.
 fn field_default(default: &Json, field_type: &AvroType) -> Result<Json, SchemaError> {
     let is_floating = field_type.is(Primitive::Float) || field_type.is(Primitive::Double);
     let Some(text) = default.as_str().filter(|_| is_floating) else { return Ok(default.clone()) };

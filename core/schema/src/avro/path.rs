@@ -9,13 +9,17 @@ use crate::json::shortened;
 pub(super) enum FieldPath<'a> {
     Root,
     Field(&'a FieldPath<'a>, &'a str),
-    /// Every item of an array, in a path through a schema.
+    /// The path to the items of the array at the given parent path, printed as `[]`. Used for locations in a
+    /// schema.
     Items(&'a FieldPath<'a>),
-    /// Every value of a map, in a path through a schema.
+    /// The path to the values of the map at the given parent path, printed as `{}`. Used for locations in a
+    /// schema.
     Values(&'a FieldPath<'a>),
-    /// The array item at an index, in a path through a record.
+    /// The path to the item with the given index in the array at the parent path. Used for locations in a
+    /// record's data.
     Index(&'a FieldPath<'a>, usize),
-    /// The map value for a key, in a path through a record.
+    /// The path to the value with the given key in the map at the parent path. Used for locations in a record's
+    /// data.
     Key(&'a FieldPath<'a>, &'a str),
 }
 

@@ -8,8 +8,9 @@ use crate::SchemaError;
 use crate::json::{JsonObject, write_string};
 use crate::limits::{SCHEMA_BYTES_MAX, WorkBudget};
 
-/// Returns the schema's text as the registry stores it. Each named type is defined at its first use, unless it
-/// is in `referenced`.
+/// Returns the schema's text as the registry stores it. Each named type is defined at its first use, except
+/// that the types in `referenced` are printed by name only. Fails if the text exceeds `SCHEMA_BYTES_MAX`, or if
+/// the schema is too deeply nested or too complex.
 pub(super) fn print_schema(
     types: &AvroTypes,
     root: TypeId,

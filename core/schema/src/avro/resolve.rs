@@ -38,7 +38,8 @@ pub(super) struct SchemaResolver<'a> {
     pub reader_types: &'a AvroTypes,
     pub writer_types: &'a AvroTypes,
     pub budget: WorkBudget,
-    /// The cached compatibility verdicts, keyed by (reader type, writer type).
+    /// Caches whether the reader's type can read the writer's type, keyed by (reader type, writer type). A pair
+    /// that is still being compared is entered as `true`, so that recursive types terminate.
     verdicts: BTreeMap<(TypeId, TypeId), bool>,
 }
 
@@ -140,8 +141,8 @@ impl<'a> SchemaResolver<'a> {
         Ok(all_readable)
     }
 
-    /// Finds the writer's field that matches `field` of the reader's record `owner` by name or alias. Fails if
-    /// two fields match.
+    /// Finds the field of the `writer` record that has the name or an alias of `field`, which belongs to the
+    /// reader's record `owner`. Returns `None` if there is no match, and fails if there are two.
     pub(super) fn find_writer_field<'w>(
         &mut self,
         owner: &AvroType,
@@ -161,7 +162,9 @@ impl<'a> SchemaResolver<'a> {
         }
     }
 
-    /// Whether two named types have the same simple name, or the reader has the writer's full name as an alias.
+    /// Whether both types are named, and either their simple names are equal or the reader has the writer's
+    /// full name as an alias. As in Avro's Java library, an alias never matches if only the reader's type has a
+    /// namespace.
     pub(super) fn names_match(
         &mut self,
         reader: &AvroType,

@@ -18,8 +18,8 @@ impl AvroSchema {
         matches!((self.canonical_text(), other.canonical_text()), (Ok(this), Ok(other)) if this == other)
     }
 
-    /// Returns the text that equivalence checks compare: references are inlined, and everything that Java
-    /// stores in sets and maps is sorted.
+    /// Returns the text that `is_equivalent` compares. Referenced types are inlined, and attributes, aliases
+    /// and the keys of defaults are sorted, because Avro's Java library ignores their order.
     fn canonical_text(&self) -> Result<String, SchemaError> {
         let mut types = self.types.clone();
         for avro_type in &mut types.0 {

@@ -1,5 +1,5 @@
-//! The Avro rules that Confluent enforces only for new schemas: defaults must match their types, and all names
-//! must be ASCII identifiers.
+//! The Avro rules that Confluent enforces only for new schemas: defaults must match their types, and type
+//! names, namespaces, field names and enum symbols must be ASCII identifiers. Aliases are not checked.
 
 use super::model::{AvroType, AvroTypes, Primitive, RecordField, TypeId, TypeShape};
 use crate::json::{Json, JsonNumber, JsonValue};

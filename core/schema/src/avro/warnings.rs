@@ -47,8 +47,9 @@ impl WarningCollector<'_> {
         Ok(())
     }
 
-    /// Finds the union branch that a reader selects for the `old` type: the branch of the same type if present,
-    /// otherwise the first branch that can read the value.
+    /// Finds the branch of the new schema's union that a reader selects for the `old` type: the branch with the
+    /// same full name or keyword if present, otherwise the first branch to which `old` can be promoted or whose
+    /// simple name or alias matches. Returns `None` if there is no such branch.
     fn find_reader_branch(
         &mut self,
         branches: &[TypeId],
@@ -121,7 +122,9 @@ impl WarningCollector<'_> {
         self.check_renames(new, &added, old, &retained, path)
     }
 
-    /// Warns about each `added` field that looks like a removed field under a new name.
+    /// Warns about each `added` field that has a default and looks like a removed field under a new name,
+    /// because old records would silently read as that default. `retained` holds the names of the `old`
+    /// record's fields that were not removed.
     fn check_renames(
         &mut self,
         new: &RecordType,
@@ -149,7 +152,8 @@ impl WarningCollector<'_> {
         Ok(())
     }
 
-    /// Whether the two fields have the same type, ignoring a null branch.
+    /// Whether the two fields' types have the same simple name or keyword, branch by branch and ignoring a null
+    /// branch. Nested types are not compared, so any two arrays count as the same type.
     fn has_same_type(&self, new: &RecordField, old: &RecordField) -> bool {
         let (readers, writers) = (self.resolver.reader_types, self.resolver.writer_types);
         let new = readers.branches(&new.type_id).iter().map(|&id| readers[id].simple_name());
@@ -308,7 +312,7 @@ fn logical_type_name(annotated: &AvroType, logical: Option<LogicalType>) -> Opti
     }
 }
 
-/// Whether two defaults are equal. Treats `0` and `0.0` as the same value.
+/// Whether two field defaults are equal. If both defaults are numbers, `0` and `0.0` count as the same value.
 fn is_same_value(a: &Json, b: &Json) -> bool {
     match (a.as_number(), b.as_number()) {
         (Some(a), Some(b)) if a.is_integer() != b.is_integer() => a.as_f64() == b.as_f64(),

@@ -30,9 +30,9 @@ pub struct Json {
 /// A JSON value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JsonValue {
-    /// `null`.
+    /// The JSON literal `null`.
     Null,
-    /// `true` or `false`.
+    /// The JSON literal `true` or `false`.
     Bool(bool),
     Number(JsonNumber),
     String(String),
@@ -108,7 +108,7 @@ impl Json {
         }
     }
 
-    /// Replaces every number, at any depth, with the result of `replace`.
+    /// Replaces every number in this JSON value, at any depth, with the result of `replace`.
     pub fn replace_numbers(&mut self, replace: &dyn Fn(&JsonNumber) -> JsonValue) {
         match &mut self.value {
             JsonValue::Number(number) => self.value = replace(number),
@@ -120,7 +120,7 @@ impl Json {
         }
     }
 
-    /// Sorts the keys of every object, at any depth, in [`java_order`].
+    /// Sorts the keys of every object, at any depth, by UTF-16 code units as Java does ([`java_order`]).
     pub fn sort_keys(&mut self) {
         match &mut self.value {
             JsonValue::Array(items) => items.iter_mut().for_each(Json::sort_keys),
@@ -163,12 +163,13 @@ impl JsonObject {
         }
     }
 
-    /// Returns the value for `key`.
+    /// Returns the value of the object's member `key`, or `None` if there is no such member.
     pub fn get(&self, key: &str) -> Option<&Json> {
         self.index_of(key).map(|index| &self.members[index].1)
     }
 
-    /// Inserts a member. As in Jackson, a duplicate key retains its original position and replaces the value.
+    /// Inserts a member at the end of the object. If `key` is already present, replaces its value and keeps its
+    /// position, as Java's Jackson library does.
     pub fn insert(&mut self, key: impl Into<String>, value: Json) {
         let key = key.into();
         if let Some(index) = self.index_of(&key) {
@@ -183,17 +184,17 @@ impl JsonObject {
         }
     }
 
-    /// Iterates over the members in order.
+    /// Iterates over the object's keys and values in insertion order.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&str, &Json)> {
         self.members.iter().map(|(key, value)| (key.as_str(), value))
     }
 
-    /// Iterates over the members in order, with mutable values.
+    /// Iterates over the object's keys and mutable values in insertion order.
     pub fn iter_mut(&mut self) -> impl Iterator<Item = (&str, &mut Json)> {
         self.members.iter_mut().map(|(key, value)| (key.as_str(), value))
     }
 
-    /// Returns the number of members.
+    /// Returns the number of members (key-value pairs) in the object.
     pub fn len(&self) -> usize {
         self.members.len()
     }
@@ -203,7 +204,8 @@ impl JsonObject {
         self.members.is_empty()
     }
 
-    /// Sorts the keys of this object and of all nested objects in [`java_order`].
+    /// Sorts the keys of this object and of all nested objects by UTF-16 code units as Java does
+    /// ([`java_order`]).
     pub fn sort_keys(&mut self) {
         let mut members = std::mem::take(self).members;
         members.sort_by(|a, b| java_order(&a.0, &b.0));

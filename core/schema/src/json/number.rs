@@ -26,7 +26,7 @@ impl JsonNumber {
         !self.0.contains(['.', 'e', 'E'])
     }
 
-    /// Returns the value if the number is written as an integer and fits in an `i64`.
+    /// Returns the value if the number is written as an integer and fits in an `i64`, and `None` otherwise.
     pub fn as_i64(&self) -> Option<i64> {
         self.0.parse().ok()
     }
@@ -36,8 +36,9 @@ impl JsonNumber {
         self.0.parse().expect("every JSON number parses as an f64")
     }
 
-    /// Returns the value that Jackson would print after parsing this number with its default settings: an
-    /// arbitrary-size integer or a double.
+    /// Returns the value that Java's Jackson library would print after parsing this number with its default
+    /// settings: an arbitrary-size integer or a double. A double that overflows becomes the string `"Infinity"`
+    /// or `"-Infinity"`.
     pub fn to_jackson_value(&self) -> JsonValue {
         if self.0 == "-0" {
             JsonValue::Number(0.into())
@@ -95,8 +96,9 @@ pub fn java_float(value: f32) -> String {
     java_notation(&format!("{value:e}"), &format!("{value:.1e}"))
 }
 
-/// Converts Rust's scientific notation to Java's notation. Java prints the fewest digits that identify the
-/// number, but at least two.
+/// Converts a float from Rust's scientific notation to Java's notation. Java prints the fewest digits that
+/// identify the number, but at least two, so the caller formats the number both in its `shortest` form and
+/// rounded to `two_digits`.
 fn java_notation(shortest: &str, two_digits: &str) -> String {
     let scientific = if shortest.contains('.') { shortest } else { two_digits };
     let Some((mantissa, exponent)) = scientific.split_once('e') else {

@@ -4,8 +4,8 @@ use super::{Json, JsonNumber, JsonObject, JsonValue, number};
 use crate::limits::DEPTH_MAX;
 use crate::{SchemaError, TextPosition};
 
-/// The maximum length of a number's text, the same as in Jackson. Also bounds the cost of arithmetic on the
-/// digits.
+/// The maximum length of a number's text in bytes, the same as in Java's Jackson library. Also bounds the cost
+/// of arithmetic on the digits.
 const NUMBER_BYTES_MAX: usize = 1_000;
 
 /// The extensions to standard JSON that the parser accepts.

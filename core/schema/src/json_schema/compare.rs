@@ -14,16 +14,18 @@ use super::rules::{Incompatibility, PairChecker};
 use crate::CompatibilityPolicy;
 use crate::limits::{BudgetExhausted, WorkBudget};
 
-/// The work steps charged when a comparison first encounters a pair of nodes. Also bounds the comparison's
-/// memory.
+/// The steps charged to the work budget, which bounds the time of a schema comparison, when the comparison
+/// first encounters a pair of a writer's and a reader's node. The charge also bounds the comparison's memory.
 const STEPS_PER_PAIR: usize = 16;
 
-/// A writer's node and a reader's node to compare.
+/// Two schema nodes to check for compatibility: the `reader` node must accept the values that the `writer` node
+/// allows.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct NodePair {
     pub(super) writer: NodeId,
     pub(super) reader: NodeId,
-    /// Whether the two schemas have swapped the roles of reader and writer, as they do inside a `not`.
+    /// Whether the roles of the two schemas are reversed, as they are inside a `not`. If so, `writer` is a node
+    /// of the reader's schema, and `reader` is a node of the writer's schema.
     pub(super) is_swapped: bool,
 }
 
@@ -39,8 +41,8 @@ pub(super) enum RefChainMode {
 struct PairVerdict {
     pair: NodePair,
     is_compatible: bool,
-    /// The indexes of the verdicts that assumed this pair is compatible. They are re-evaluated if the pair
-    /// turns out to be incompatible.
+    /// The indexes in `SchemaComparison::verdicts` of the node pairs whose evaluation assumed that this pair is
+    /// compatible. They are re-evaluated if this pair turns out to be incompatible.
     dependents: Vec<usize>,
 }
 
@@ -54,12 +56,13 @@ pub(super) struct SchemaComparison<'a> {
     pub(super) budget: WorkBudget,
     verdict_indexes: BTreeMap<NodePair, usize>,
     verdicts: Vec<PairVerdict>,
-    /// The indexes of the verdicts that await evaluation or re-evaluation.
+    /// The indexes in `verdicts` of the node pairs whose compatibility must still be evaluated or re-evaluated.
     pending: BTreeSet<usize>,
-    /// The index of the verdict being evaluated.
+    /// The index in `verdicts` of the node pair whose compatibility is being evaluated, if any. That pair is
+    /// recorded as a dependent of each nested pair that it assumes to be compatible.
     current: Option<usize>,
-    /// The compiled patterns by source text, with `None` for an unsupported pattern. Cached per comparison
-    /// instead of per schema, because a registry retains schemas for a long time.
+    /// The compiled regular expressions by source text, with `None` for a pattern that cannot be compiled.
+    /// Cached per comparison instead of per schema, because a registry retains schemas for a long time.
     matchers: BTreeMap<&'a str, Option<PatternMatcher>>,
 }
 
@@ -91,12 +94,13 @@ impl<'a> SchemaComparison<'a> {
         NodePair { writer: self.writer.root, reader: self.reader.root, is_swapped: false }
     }
 
-    /// Returns the models that contain the pair's writer node and reader node, in that order.
+    /// Returns the schema graphs that contain the pair's writer node and reader node, in that order.
     pub(super) fn models(&self, pair: NodePair) -> (&'a SchemaGraph, &'a SchemaGraph) {
         if pair.is_swapped { (self.reader, self.writer) } else { (self.writer, self.reader) }
     }
 
-    /// Returns the pair with each `$ref` node replaced by its target.
+    /// Returns the pair with each `$ref` node replaced by its target. `ref_chain_mode` determines whether a
+    /// target that is itself a `$ref` is followed too.
     pub(super) fn follow_refs(&self, pair: NodePair) -> NodePair {
         let (writer, reader) = self.models(pair);
         let follow = if self.chains == RefChainMode::FirstLink {
@@ -107,8 +111,9 @@ impl<'a> SchemaComparison<'a> {
         NodePair { writer: follow(writer, pair.writer), reader: follow(reader, pair.reader), ..pair }
     }
 
-    /// Returns the incompatibilities of a pair whose `$ref`s were already followed, after evaluating all pairs
-    /// that it depends on. An empty list means that the pair is compatible.
+    /// Returns the reasons why the pair's reader node is incompatible with its writer node, after evaluating
+    /// all nested pairs that the result depends on. An empty list means that the pair is compatible. The caller
+    /// must already have applied `follow_refs` to `pair`.
     pub(super) fn faults(&mut self, pair: NodePair) -> Result<Vec<Incompatibility<'a>>, BudgetExhausted> {
         loop {
             let faults = PairChecker::run(self, pair)?;
@@ -136,8 +141,9 @@ impl<'a> SchemaComparison<'a> {
         Ok(())
     }
 
-    /// Returns the provisional verdict for a pair, and queues the pair for evaluation if it is new. `false` is
-    /// final, but `true` may be revised.
+    /// Whether the pair's reader node is compatible with its writer node, as far as is known. A new pair is
+    /// assumed compatible and queued for evaluation, so `false` is final, but `true` may be revised. If it is,
+    /// the pair currently being evaluated is evaluated again.
     pub(super) fn is_compatible(&mut self, pair: NodePair) -> Result<bool, BudgetExhausted> {
         self.budget.spend(1)?;
         let pair = self.follow_refs(pair);
@@ -154,8 +160,8 @@ impl<'a> SchemaComparison<'a> {
         Ok(verdict.is_compatible)
     }
 
-    /// Whether `pattern` matches anywhere in `text`. Returns `None` if the regex engine does not support the
-    /// pattern.
+    /// Whether `pattern` matches anywhere in `text`. Returns `None` if the pattern is too large or uses a
+    /// feature that the regex engine lacks.
     pub(super) fn is_match(
         &mut self,
         pattern: &'a RegexPattern,

@@ -77,8 +77,9 @@ impl ExactDecimal {
         if self.is_zero() { (i64::MIN, "") } else { (self.digits.len() as i64 + self.exponent, &self.digits) }
     }
 
-    /// Whether this number is an integer multiple of `divisor`. If the divisor has more than 37 significant
-    /// digits, only zero and the divisor times a power of ten count as multiples.
+    /// Whether this number is an integer multiple of `divisor`. Zero is a multiple of every divisor, and the
+    /// only multiple of zero. If the divisor has more than 37 significant digits, only zero and the divisor
+    /// times a power of ten count as multiples.
     pub(super) fn is_multiple_of(&self, divisor: &ExactDecimal) -> bool {
         /// The maximum number of trailing zeros to append to the dividend. The divisor fits in 128 bits, so it
         /// has fewer factors of 2 or 5 than this, and more zeros cannot change the result.

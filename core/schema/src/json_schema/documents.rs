@@ -17,7 +17,7 @@ pub(super) enum Draft {
     Four,
     Six,
     Seven,
-    /// Draft 2020-12. Confluent also reads draft 2019-09 as 2020-12.
+    /// JSON Schema draft 2020-12, or draft 2019-09, which Confluent reads as 2020-12.
     Modern,
 }
 
@@ -48,12 +48,13 @@ impl Draft {
 pub(super) struct LocatedJson<'j> {
     pub(super) json: &'j Json,
     pub(super) draft: Draft,
-    /// The name of the referenced schema that contains the value. `None` for the main schema.
+    /// The name of the referenced schema that contains `json`. `None` if `json` is in the main schema.
     reference: Option<&'j str>,
     document: &'j Json,
-    /// The nearest enclosing schema that has an `$id`, or else the document's root.
+    /// The schema resource of `json`: the nearest schema that has an `$id` and is or encloses `json`, or else
+    /// the document's root. Anchors are scoped to this resource.
     resource: &'j Json,
-    /// The base URI against which the value's `$ref`s are resolved.
+    /// The base URI against which the `$ref`s in `json` are resolved.
     pub(super) base: Rc<str>,
 }
 
@@ -68,7 +69,8 @@ impl<'j> LocatedJson<'j> {
             .descend(json)
     }
 
-    /// Returns the location of `json`, a value nested in this one. Updates the base URI if `json` has an `$id`.
+    /// Returns `json`, a value nested in this one, together with its document, draft and base URI. An `$id` in
+    /// `json` updates the base URI. Fails if that URI exceeds `URI_BYTES_MAX`.
     pub(super) fn descend(&self, json: &'j Json) -> Result<LocatedJson<'j>, SchemaError> {
         let mut inner = LocatedJson { json, ..self.clone() };
         let (id, _) = uri::split_fragment(inner.id().unwrap_or(""));
@@ -91,7 +93,8 @@ impl<'j> LocatedJson<'j> {
         self.json.get(self.draft.id_keyword())?.as_str()
     }
 
-    /// Creates an error at the position of `json`, which must be in the same document as this value.
+    /// Creates an error at the text position of `json`, which must be in the same document as `self`. If that
+    /// document is a referenced schema, the error names the reference.
     pub(super) fn error_at(&self, json: &Json, message: String) -> SchemaError {
         let error = SchemaError::at(json.position, message);
         match self.reference {
@@ -104,7 +107,8 @@ impl<'j> LocatedJson<'j> {
 #[derive(Debug)]
 pub(super) enum RefTarget<'j> {
     Schema(LocatedJson<'j>),
-    /// A meta-schema from json-schema.org. Confluent has these built in.
+    /// The `$ref` points to a meta-schema from json-schema.org, which needs no registered reference because
+    /// Confluent has the meta-schemas built in.
     MetaSchema,
 }
 
@@ -190,7 +194,8 @@ impl<'j> SchemaDocuments<'j> {
     }
 
     /// Resolves a `$ref` in the schema `from`. `reference` is the `$ref`'s text, and `ref_value` is its JSON
-    /// value, which provides the position for errors.
+    /// value, which provides the position for errors. Fails if the target is neither in the indexed documents
+    /// nor a standard meta-schema.
     pub(super) fn resolve(
         &self,
         from: &LocatedJson<'j>,

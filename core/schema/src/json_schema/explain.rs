@@ -12,8 +12,9 @@ use crate::json::shortened;
 use crate::limits::{BudgetExhausted, FINDINGS_MAX};
 use crate::{CompatibilityDirection, CompatibilityFinding};
 
-/// Runs the comparison, and returns the reasons why the reader's schema does not accept every document that the
-/// writer's schema allows.
+/// Runs the comparison, and returns the reasons, at most `FINDINGS_MAX`, why Confluent's rules consider the
+/// reader's schema incompatible with the writer's. An empty list means that the schemas are compatible.
+/// Exceeding the work limit also produces a finding.
 pub(super) fn findings(
     comparison: SchemaComparison<'_>,
     direction: CompatibilityDirection,
@@ -94,16 +95,17 @@ struct FindingFormatter {
     /// message.
     subject: String,
     is_item: bool,
-    /// A description of the values that the writer's node accepts, such as "a string or null".
+    /// A description of the values that the writer's schema accepts at the changed path, such as "a string or
+    /// null".
     writer_type: String,
-    /// A description of the values that the reader's node accepts.
+    /// A description of the values that the reader's schema accepts at the changed path, such as "a string".
     reader_type: String,
     has_combination: bool,
 }
 
 impl FindingFormatter {
-    /// Returns the problem and the remedy for `change`. Both are phrased as the user's change from the earlier
-    /// schema to the new one.
+    /// Returns two messages for the user: the problem that `change` causes, and a suggested remedy. Both
+    /// describe the edit from the earlier schema to the new one, whichever of the two is the reader.
     fn describe(&self, change: &BreakingChange<'_>) -> (String, String) {
         let subject = &self.subject;
         let (problem, remedy) = match change {
@@ -274,7 +276,8 @@ impl FindingFormatter {
         (problem, remedy)
     }
 
-    /// Returns the problem and the remedy for a property or tuple item that only one of the two schemas lists.
+    /// Returns two messages for the user, the problem and a suggested remedy, about a property or tuple item
+    /// that only one of the two compared schemas lists.
     fn describe_member_change(&self, change: &BreakingChange<'_>) -> (String, String) {
         let subject = &self.subject;
         let (container, keyword) =

@@ -38,14 +38,16 @@ impl FingerprintCache {
         fingerprint
     }
 
-    /// Returns the fingerprint that the object `json` would have if it contained only `keywords`.
+    /// Returns the hash that `hash_value` would compute for the object `json` if it contained only the keys in
+    /// `keywords`.
     pub(super) fn hash_keywords(&mut self, json: &Json, keywords: &[&str]) -> u64 {
         let members = keywords.iter().filter_map(|key| Some(mix(key, self.hash_value(json.get(key)?))));
         members.fold(0, u64::wrapping_add)
     }
 }
 
-/// Returns the fingerprint of `{"type": name}`.
+/// Returns the hash that `FingerprintCache::hash_value` would compute for `{"type": name}`, without building
+/// that object.
 pub(super) fn hash_type(name: &str) -> u64 {
     mix("type", mix(&Json::from(name).to_string(), 0))
 }

@@ -5,7 +5,8 @@ use std::collections::VecDeque;
 
 #[derive(Debug)]
 pub(super) struct BipartiteMatching {
-    /// For each of the writer's subschemas, the index of the reader's subschema that it is matched with.
+    /// For each subschema of the writer's `allOf`, `anyOf` or `oneOf`, the index of the reader's subschema that
+    /// it is matched with, or `None` if it is unmatched.
     pub(super) writer_partners: Vec<Option<usize>>,
     pub(super) reader_partners: Vec<Option<usize>>,
     pub(super) pair_count: usize,
@@ -20,7 +21,8 @@ impl BipartiteMatching {
         }
     }
 
-    /// Whether every subschema on the side with fewer subschemas is matched.
+    /// Whether the matching covers every subschema of the writer or every subschema of the reader, whichever
+    /// has fewer.
     pub(super) fn is_complete(&self) -> bool {
         self.pair_count == self.writer_partners.len().min(self.reader_partners.len())
     }
@@ -35,11 +37,13 @@ impl BipartiteMatching {
         self.pair_count += 1;
     }
 
-    /// Searches for an augmenting path from the writer's unmatched subschema `start`, and rematches other
-    /// subschemas if that frees a partner for it.
+    /// Tries to match the writer's unmatched subschema `start` with one of the reader's, by searching for an
+    /// augmenting path. Rematches other subschemas if that frees a partner, and changes nothing if there is no
+    /// such path.
     ///
-    /// `partners` returns all compatible reader subschemas of a writer subschema at once. Its results are
-    /// provisional, so querying one pair at a time would cost one round of the comparison per pair.
+    /// `partners` takes the index of a writer subschema, and returns the indexes of all compatible reader
+    /// subschemas at once. The comparison evaluates a newly queried pair only later and then repeats the
+    /// matching, so querying one pair at a time would repeat it once per pair.
     pub(super) fn augment<E>(
         &mut self,
         start: usize,

@@ -1,11 +1,13 @@
 //! Parses, compares and validates against JSON Schema, drafts 4 to 2020-12. Compatibility verdicts match
 //! Confluent's registry.
 //!
-//! ```text
-//! text -> documents -> load -> model -> compare, rules -> explain     may one schema follow another?
-//!                                    -> warnings                      what do the rules let through?
-//!                                    -> validate                      does a document fit?
-//! ```
+//! To parse a schema, `documents` indexes its JSON and that of its references, and `load` converts them into
+//! the graph that `model` defines. Three operations use that graph:
+//!
+//! - `compare` and `rules` decide whether two schemas are compatible, and `explain` describes each
+//!   incompatibility.
+//! - `warnings` finds harmful changes that the compatibility rules allow.
+//! - `validate` checks a JSON document against a schema.
 
 mod compare;
 mod decimal;
@@ -76,8 +78,9 @@ impl JsonSchema {
         parse_schema_text(&self.text).map_or_else(|_| self.text.clone(), |root| root.pretty())
     }
 
-    /// Returns the reasons why this schema does not accept every document that `writer` allows, under the
-    /// strict policy.
+    /// Returns the reasons why this schema cannot read the documents that `writer` allows, by Confluent's rules
+    /// under `CompatibilityPolicy::Strict`. An empty list means that the schemas are compatible. `direction`
+    /// affects only the wording, by indicating which of the two schemas is the new one.
     pub fn compare(
         &self,
         writer: &JsonSchema,
@@ -115,7 +118,7 @@ impl JsonSchema {
     }
 
     /// Returns the payload as single-line JSON. Does not validate it against the schema, because users need to
-    /// see invalid records too.
+    /// see invalid records too. Fails if the payload is not JSON or exceeds `RECORD_BYTES_MAX`.
     pub fn decode(&self, payload: &[u8]) -> Result<String, RecordDecodeError> {
         if payload.len() > RECORD_BYTES_MAX {
             return Err(RecordDecodeError::new(format!("the record has more than {RECORD_BYTES_MAX} bytes")));
@@ -132,8 +135,9 @@ impl JsonSchema {
         }
     }
 
-    /// Validates a document against the schema and returns it as compact JSON. Does not check `format`, because
-    /// validators disagree about it.
+    /// Validates a document against the schema and returns it as compact JSON. Does not check the `format`
+    /// keyword, because validators disagree about it. Fails if `message` is `Some`, because a JSON schema has
+    /// no named message types to select from.
     pub fn encode(&self, json: &str, message: Option<&str>) -> Result<Vec<u8>, RecordEncodeError> {
         if let Some(message) = message {
             let message = json::shortened(message);

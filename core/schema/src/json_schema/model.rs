@@ -64,12 +64,14 @@ pub(super) struct SchemaNode {
     pub(super) shape: NodeShape,
     /// A hash of the node's JSON, which is equal for schemas that differ only in the order of their keys.
     pub(super) fingerprint: u64,
-    /// Whether the node has a default that the compatibility rules take into account.
+    /// Whether the schema node has a `default` that the compatibility rules take into account. Such a default
+    /// lets a reader require a property that old records may lack.
     pub(super) has_default: bool,
-    /// Whether Kafka Connect marks the node as bytes. Connect's converter once changed the JSON type of bytes,
-    /// so the compatibility rules allow that change.
+    /// Whether the schema node has `"connect.type": "bytes"`. Kafka Connect's converter once changed the JSON
+    /// type of bytes, so the compatibility rules allow a type change between two such nodes.
     pub(super) is_connect_bytes: bool,
-    /// The node's keywords that the compatibility rules ignore and that the check for warnings compares.
+    /// The schema node's keywords that Confluent's compatibility rules ignore, such as `format`. The `warnings`
+    /// module compares them between versions instead.
     pub(super) unchecked_keywords: Vec<UncheckedKeyword>,
     /// The schema of `unevaluatedProperties`.
     pub(super) unevaluated_properties: Option<NodeId>,
@@ -95,7 +97,7 @@ impl SchemaNode {
 #[derive(Debug)]
 pub(super) struct UncheckedKeyword {
     pub(super) keyword: &'static str,
-    /// The keyword's value, formatted for a warning. `None` for an object or array.
+    /// The keyword's value, formatted for a warning message. `None` if the value is an object or array.
     pub(super) display_value: Option<String>,
     pub(super) fingerprint: u64,
 }
@@ -130,8 +132,9 @@ impl NodeShape {
         std::mem::discriminant(self) == std::mem::discriminant(other)
     }
 
-    /// Whether the node rejects values of other JSON types. Keywords without `type`, such as a lone
-    /// `maxLength`, do not.
+    /// Whether the node comes from a `type` keyword, and therefore rejects values of other JSON types. `false`
+    /// for type-specific keywords without `type`, such as a lone `maxLength`, and for shapes such as `enum`
+    /// that have no single type.
     pub(super) fn requires_type(&self) -> bool {
         match self {
             NodeShape::Null | NodeShape::Boolean => true,
@@ -191,7 +194,8 @@ pub(super) struct NumberRules {
     pub(super) maximum: Option<ExactDecimal>,
     pub(super) exclusive_minimum: Option<ExactDecimal>,
     pub(super) exclusive_maximum: Option<ExactDecimal>,
-    /// Whether `minimum` is exclusive. Only draft 4 has this flag; later drafts use a separate exclusive limit.
+    /// Whether `minimum` is exclusive, because `exclusiveMinimum` is `true`. Only draft 4 has this flag; in
+    /// later drafts, that keyword holds a separate limit.
     pub(super) excludes_minimum: bool,
     pub(super) excludes_maximum: bool,
     pub(super) multiple_of: Option<ExactDecimal>,
@@ -201,7 +205,8 @@ pub(super) struct NumberRules {
 /// `additionalProperties`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum AdditionalMembers {
-    /// The keyword is absent, so unlisted properties or items are allowed but do not count as evaluated.
+    /// The schema has no keyword for unlisted properties or items, such as `additionalProperties`. They are
+    /// allowed, but remain subject to `unevaluatedProperties` or `unevaluatedItems`.
     Unspecified,
     Allowed,
     Forbidden,
@@ -230,8 +235,9 @@ pub(super) struct ArrayRules {
     pub(super) every_item: Option<NodeId>,
     pub(super) tuple: Vec<NodeId>,
     pub(super) additional: AdditionalMembers,
-    /// Whether validation enforces `additional`. Before 2019-09, `additionalItems` has no effect without a
-    /// tuple, but it still affects compatibility verdicts.
+    /// Whether document validation enforces `additional`, the rule for array items beyond the tuple. Before
+    /// draft 2019-09, `additionalItems` has no effect without a tuple, but it still affects compatibility
+    /// verdicts.
     pub(super) is_additional_enforced: bool,
     pub(super) contains: Option<(NodeId, CountBounds)>,
 }
@@ -261,10 +267,11 @@ impl ObjectRules {
 /// The values of an `enum`, or the single value of a `const`.
 #[derive(Debug)]
 pub(super) struct AllowedValues {
-    /// The values as JSON with sorted keys and unchanged numbers. Used for compatibility verdicts, in which
-    /// Confluent distinguishes `1` from `1.0`.
+    /// The values of an `enum` or `const`, as JSON with sorted keys and unchanged numbers. Used for
+    /// compatibility verdicts, in which Confluent distinguishes `1` from `1.0`.
     pub(super) texts: BTreeSet<String>,
-    /// The values with numbers in canonical form. Used to validate documents, where `1` and `1.0` are equal.
+    /// The values of an `enum` or `const`, as JSON with sorted keys and numbers in canonical form. Used to
+    /// validate documents, where `1` and `1.0` are equal.
     pub(super) canonical_texts: BTreeSet<String>,
 }
 
@@ -280,14 +287,17 @@ pub(super) enum Combinator {
 #[derive(Debug)]
 pub(super) struct Combination {
     pub(super) rule: Combinator,
-    /// Whether the loader synthesized the combination, from a list of types or from sibling keywords of
-    /// different shapes.
+    /// Whether the loader synthesized this combination of subschemas: an `anyOf` for a list of types, or an
+    /// `allOf` for sibling keywords of different kinds, such as `type` and `enum`. `false` if the schema
+    /// contains the keyword explicitly.
     pub(super) is_implied: bool,
-    /// The subschemas against which a document is validated.
+    /// The subschemas of the `allOf`, `anyOf` or `oneOf`, against which a document is validated.
     pub(super) parts: Vec<NodeId>,
-    /// The subschemas that compatibility checks count and match. Subschemas with equal fingerprints appear only
-    /// once.
+    /// The subschemas of the `allOf`, `anyOf` or `oneOf` that compatibility checks count and match. Unlike in
+    /// `parts`, identical subschemas appear only once, and from draft 2019-09 on, an `allOf` that the loader
+    /// synthesized is replaced by its subschemas.
     pub(super) compared_parts: Vec<NodeId>,
-    /// Whether `compared_parts` had exactly one subschema before duplicates were removed.
+    /// Whether the `allOf`, `anyOf` or `oneOf` has exactly one subschema, counted in `compared_parts` before
+    /// duplicates were removed. The compatibility rules allow such a combination to change its keyword.
     pub(super) is_single: bool,
 }

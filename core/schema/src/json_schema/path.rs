@@ -5,10 +5,11 @@ use crate::json::shortened;
 /// One step of a path, from a JSON value to a value nested in it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum PathStep<'a> {
-    /// No movement: another schema applies to the same value, so the path is unchanged.
+    /// A path step that leaves the path unchanged, because a subschema (such as the target of a `$ref`) applies
+    /// to the same JSON value.
     SameValue,
     Property(&'a str),
-    /// Any property that the object's schema does not list.
+    /// A path step to any property that the object's schema does not list, printed as `*`.
     OtherProperties,
     Item(usize),
     EveryItem,

@@ -12,10 +12,10 @@ use std::sync::OnceLock;
 
 use regex_automata::meta::Regex;
 
-/// The maximum memory that one compiled pattern may use.
+/// The maximum memory, in bytes, that one compiled regular expression may use.
 const COMPILED_BYTES_MAX: usize = 4 << 20;
-/// The maximum length of a pattern that is compiled. Needed because the engine expands every character class
-/// before it checks `COMPILED_BYTES_MAX`.
+/// The maximum length, in bytes, of a pattern that `RegexPattern::compile` accepts. Needed because the regex
+/// engine expands every character class before it checks `COMPILED_BYTES_MAX`.
 const SOURCE_BYTES_MAX: usize = 8 << 10;
 
 #[derive(Debug)]
@@ -62,22 +62,23 @@ impl RegexPattern {
         Some(matcher)
     }
 
-    /// Returns the work steps to charge for compiling this pattern. `matcher` is the result of the compilation,
-    /// or `None` if it failed.
+    /// Returns the cost of compiling this pattern, in steps of a `WorkBudget`, which bounds the time spent on
+    /// untrusted input. `matcher` is the result of the compilation, or `None` if it failed.
     pub(super) fn steps_to_compile(&self, matcher: Option<&PatternMatcher>) -> usize {
         128 * self.source.len().min(SOURCE_BYTES_MAX)
             + matcher.map_or(COMPILED_BYTES_MAX, PatternMatcher::memory_usage) / 16
     }
 
     /// Returns the compiled pattern, which is cached because many documents are validated against one schema.
-    /// Returns `None` if the pattern is unsupported.
+    /// Returns `None` if the pattern is too large or uses a feature that the regex engine lacks.
     pub(super) fn matcher(&self) -> Option<&PatternMatcher> {
         self.compiled.get_or_init(|| self.compile()).as_ref()
     }
 }
 
-/// Returns the byte index of the first `target` outside any group in a translated pattern. The translation
-/// hex-escapes literal parentheses and bars, so they cannot interfere.
+/// Returns the byte index of the first `target` outside any group, or `None` if there is none. `translated` is
+/// a regular expression from `PatternTranslator`, which hex-escapes literal parentheses and bars, so that only
+/// operators are found.
 fn find_outside_groups(translated: &str, target: char) -> Option<usize> {
     let mut depth = 0;
     for (index, c) in translated.char_indices() {
@@ -113,7 +114,8 @@ impl PatternMatcher {
         self.expressions.iter().map(|(regex, _)| regex.memory_usage()).sum()
     }
 
-    /// Returns the worst-case number of work steps for matching `text`.
+    /// Returns the worst-case cost of matching `text`, in steps of a `WorkBudget`, which bounds the time spent
+    /// on untrusted input.
     pub(super) fn steps_to_match(&self, text: &str) -> usize {
         1 + text.len().saturating_mul(1 + self.memory_usage() / 512)
     }
@@ -127,14 +129,15 @@ impl PatternMatcher {
 struct PatternTranslator<'a> {
     rest: Peekable<Chars<'a>>,
     out: String,
-    /// Whether the `i` flag is in effect. The translator folds case itself: Java folds only ASCII letters,
-    /// whereas the regex engine would slowly visit every character of every class.
+    /// Whether the regular expression's `i` flag is in effect at the current position. The translator folds
+    /// case itself: Java folds only ASCII letters, whereas the regex engine would slowly visit every character
+    /// of every class.
     ignores_case: bool,
 }
 
 impl PatternTranslator<'_> {
     fn run(mut self) -> Result<String, PatternSyntaxError> {
-        // For each open group, the value of `ignores_case` to restore when the group closes.
+        // For each open group, the value of `is_case_insensitive` to restore when the group closes.
         let mut groups = Vec::new();
         let mut can_repeat = false;
         while let Some(c) = self.rest.next() {
@@ -169,8 +172,8 @@ impl PatternTranslator<'_> {
         if groups.is_empty() { Ok(self.out) } else { Err(PatternSyntaxError("a `(` is not closed")) }
     }
 
-    /// Translates the text after a `(`. Returns `true` if it opens a group, and `false` for inline flags such
-    /// as `(?i)`.
+    /// Translates the group prefix after a `(`, such as `?:` or `?<name>`, and applies its flags. Returns
+    /// `true` if the `(` opens a group, and `false` for inline flags such as `(?i)`.
     fn translate_group(&mut self) -> bool {
         if self.rest.next_if_eq(&'?').is_none() {
             self.out.push('(');
@@ -361,8 +364,8 @@ impl PatternTranslator<'_> {
         Ok(())
     }
 
-    /// Parses the digits of a numeric escape into a character. A surrogate, which no Rust string can contain,
-    /// becomes U+D7FF.
+    /// Parses `digits_min` to `digits_max` digits of a numeric escape into a character, and fails if there are
+    /// fewer. A surrogate or out-of-range code point, which no Rust string can contain, becomes U+D7FF.
     fn parse_code_point(
         &mut self,
         radix: u32,

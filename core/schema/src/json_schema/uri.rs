@@ -1,6 +1,7 @@
 //! The subset of RFC 3986 that `$id` and `$ref` need. URIs serve only as identifiers and are never fetched.
 
-/// Splits a URI into the part before the `#` and the fragment after it.
+/// Splits a URI into the part before the first `#` and the fragment after it. The fragment is empty if there is
+/// no `#`.
 pub(super) fn split_fragment(uri: &str) -> (&str, &str) {
     uri.split_once('#').unwrap_or((uri, ""))
 }

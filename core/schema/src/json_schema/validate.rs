@@ -15,7 +15,8 @@ use crate::RecordEncodeError;
 use crate::json::{Json, JsonObject, JsonValue, shortened};
 use crate::limits::{BudgetExhausted, STEPS_MAX, WorkBudget};
 
-/// The work steps that each byte of the document adds to the validation budget.
+/// The steps that each byte of a document adds to the work budget that bounds the time of its validation, so
+/// that large documents can pass.
 const STEPS_PER_BYTE: u64 = 16;
 
 pub(super) fn validate(model: &SchemaGraph, document: &Json, bytes: usize) -> Result<(), RecordEncodeError> {
@@ -42,11 +43,12 @@ struct ValidationError<'a> {
 enum ValidationErrorKind {
     Type,
     /// The value is not allowed by an `enum` or `const`. In a property, this often means that the document was
-    /// meant for another alternative.
+    /// meant for another alternative of an `anyOf` or `oneOf`.
     Value,
     Other,
-    /// The validator cannot decide whether the value is valid, because the budget is exhausted or a pattern is
-    /// unsupported. An enclosing `not` or `anyOf` must not turn this error into success.
+    /// The validator cannot decide whether the value is valid, because it exceeded its limit on work or nesting
+    /// depth, or cannot compile a regular expression. An enclosing `not` or `anyOf` must not turn this error
+    /// into success.
     Undecidable,
 }
 
@@ -83,8 +85,9 @@ impl From<BudgetExhausted> for Box<ValidationError<'_>> {
 struct DocumentValidator<'a> {
     model: &'a SchemaGraph,
     budget: WorkBudget,
-    /// The patterns whose compilation has been charged to this document's budget. Each document pays even for a
-    /// cached pattern, so that the result does not depend on earlier documents.
+    /// The addresses of the regular expressions whose compilation has already been charged to this document's
+    /// work budget. Each document is charged once even for a cached pattern, so that the result does not depend
+    /// on earlier documents.
     charged_patterns: BTreeSet<*const RegexPattern>,
 }
 
@@ -97,15 +100,16 @@ impl<'a> DocumentValidator<'a> {
         result
     }
 
-    /// Validates `json` against a subschema that is allowed to fail. The outer error aborts the entire
-    /// validation; the inner error means only that the value does not match this subschema.
+    /// Validates `json` against the subschema `id`, which is allowed to fail, as in an `anyOf` or `not`. An
+    /// outer error means that validity cannot be decided, and aborts the entire validation; an inner error
+    /// means only that the value does not match this subschema.
     fn try_check(
         &mut self,
         id: NodeId,
         json: &'a Json,
     ) -> ValidationResult<'a, ValidationResult<'a, EvaluatedIndexes>> {
-        /// The work steps charged for a failed subschema, because formatting an error costs as much as several
-        /// checks.
+        /// The base number of steps charged to the validation's work budget for each subschema that fails to
+        /// match, because formatting an error costs as much as several checks.
         const STEPS_PER_ERROR: usize = 4;
         match self.check(id, json) {
             Err(error) if error.kind == ValidationErrorKind::Undecidable => Err(error),
@@ -224,8 +228,9 @@ impl<'a> DocumentValidator<'a> {
         Ok(evaluated)
     }
 
-    /// Validates the same value against one more schema, and adds the members that the schema evaluated to
-    /// `evaluated`.
+    /// Validates `json` against the subschema `id`, and appends the indexes of the properties or items that the
+    /// subschema evaluated to `evaluated`. The `unevaluatedProperties` and `unevaluatedItems` keywords later
+    /// skip those.
     fn check_and_merge(
         &mut self,
         id: NodeId,
@@ -267,8 +272,10 @@ impl<'a> DocumentValidator<'a> {
         }
     }
 
-    /// Selects the error to report when no alternative matches. The alternative that failed deepest in the
-    /// value is probably the intended one.
+    /// Selects the error to report when no alternative of an `anyOf` or `oneOf` matches `json`. The alternative
+    /// that failed deepest in the value is probably the intended one, unless it failed on an `enum` or `const`
+    /// in a direct member, which usually discriminates between the alternatives. If every alternative expects
+    /// another JSON type, returns one error that describes the expected types.
     fn closest_failure(
         &self,
         id: NodeId,
@@ -346,8 +353,9 @@ impl<'a> DocumentValidator<'a> {
         Ok(())
     }
 
-    /// Validates a property or item against `rule`. Returns whether the schema evaluated the member, which is
-    /// `false` only if the rule is unspecified.
+    /// Validates the property or item `json` against `rule`, and adds `step` to the path of any error. Returns
+    /// whether the member counts as evaluated for `unevaluatedProperties` or `unevaluatedItems`, which is
+    /// `false` only if `rule` is `Unspecified`.
     fn check_member(
         &mut self,
         rule: AdditionalMembers,

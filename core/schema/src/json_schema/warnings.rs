@@ -14,11 +14,11 @@ use crate::{CompatibilityDirection, CompatibilityFinding};
 /// produces.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum KeywordRole {
-    /// The keyword determines how to interpret the value, as `format` does.
+    /// The schema keyword determines how to interpret a value, as `format` does.
     Meaning,
-    /// The keyword supplies a substitute for a missing value.
+    /// The schema keyword (`default`) supplies a substitute for a missing value.
     Default,
-    /// The keyword is a constraint that rejects some values.
+    /// The schema keyword is a constraint that rejects some values, as `propertyNames` does.
     Condition,
 }
 
@@ -65,7 +65,8 @@ pub(super) fn warnings(earlier: &SchemaGraph, new: &SchemaGraph) -> Vec<Compatib
     findings
 }
 
-/// Returns the breaking changes that Confluent's rules miss because they stop at the second `$ref` of a chain.
+/// Returns the backward-incompatible changes that Confluent's rules miss because they stop at the second `$ref`
+/// of a chain. Returns an empty list if `new` has no such chain, or if those rules already reject the change.
 fn findings_beyond_ref_chains(earlier: &SchemaGraph, new: &SchemaGraph) -> Vec<CompatibilityFinding> {
     let is_reference = |id| matches!(new.shape(id), NodeShape::Reference(_));
     let has_chain = (0..new.nodes.len()).any(|id| is_reference(id) && is_reference(new.follow_once(id)));
@@ -218,8 +219,9 @@ impl<'a> WarningCollector<'a> {
         }
     }
 
-    /// Pairs the subschemas of two combinations and queues the pairs: first those with equal fingerprints, then
-    /// the rest by kind where the match is unambiguous.
+    /// Pairs the `earlier` and `new` subschemas of an `allOf`, `anyOf` or `oneOf`, and queues each pair to be
+    /// checked for warnings. Identical subschemas are paired first. The rest are paired by kind, such as string
+    /// or object, where each side has exactly one of that kind.
     fn compare_parts(
         &mut self,
         earlier: &[NodeId],

@@ -46,7 +46,8 @@ impl AvroDecimal {
         Some(AvroDecimal { negative, digits: digits.trim_start_matches('0').to_owned(), scale })
     }
 
-    /// Parses a decimal such as `-12.30` or `1.5e3`.
+    /// Parses a decimal such as `-12.30` or `1.5e3`. Returns `None` if the text is malformed or has more than
+    /// `DIGITS_MAX` digits.
     pub(super) fn parse(text: &str) -> Option<AvroDecimal> {
         let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
         let exponent = i64::from(exponent.parse::<i32>().ok()?);
@@ -61,8 +62,8 @@ impl AvroDecimal {
         Some(AvroDecimal { negative, digits, scale: fraction.len() as i64 - exponent })
     }
 
-    /// Returns the same number with another scale. Returns `None` if that requires rounding or more than
-    /// `precision` digits.
+    /// Returns the same number with another scale. Returns `None` if that requires rounding, or more digits
+    /// than `precision` or `DIGITS_MAX` allows.
     pub(super) fn rescaled(mut self, precision: u32, scale: u32) -> Option<AvroDecimal> {
         let scale = i64::from(scale);
         if !self.digits.is_empty() {

@@ -9,8 +9,9 @@ use crate::avro::path::FieldPath;
 use crate::json::write_string;
 use crate::limits::{AVRO_VALUE_DEPTH_MAX, BudgetExhausted, RECORD_BYTES_MAX, WorkBudget};
 
-/// The base limit on a record's JSON output, to which an allowance per payload byte is added. Nulls and empty
-/// records occupy no bytes, so without a limit a tiny record could expand to any amount of JSON.
+/// The bytes of JSON that any record may decode to. Each payload byte adds `JSON_BYTES_PER_BYTE` to this limit,
+/// up to `RECORD_BYTES_MAX` in total. Nulls and empty records occupy no payload bytes, so without a limit a
+/// tiny record could expand to any amount of JSON.
 const JSON_BYTES_BASE: usize = 1 << 20;
 /// The JSON output allowed per payload byte. A single byte, such as a null in a union, can produce a long field
 /// name.

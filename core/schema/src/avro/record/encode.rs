@@ -10,8 +10,9 @@ use crate::avro::path::FieldPath;
 use crate::json::{self, Json, JsonObject, JsonValue, shortened};
 use crate::limits::{AVRO_VALUE_DEPTH_MAX, BudgetExhausted, RECORD_BYTES_MAX, STEPS_MAX, WorkBudget};
 
-/// The work steps charged for each union branch that fails to encode. Building an error costs roughly this
-/// much, and unions can produce many errors that are discarded.
+/// The steps charged to the encoder's work budget, which bounds its running time, for each union branch that
+/// fails to encode a value. Building an error costs roughly this much, and unions can produce many errors that
+/// are discarded.
 const STEPS_PER_FAILED_BRANCH: usize = 50;
 
 /// Encodes the JSON `text` as a binary record of type `root`. `branch` optionally names the type to write: the
@@ -63,8 +64,8 @@ struct RecordEncoder<'a> {
     /// Whether the JSON being encoded is a field default from the schema. A default specifies the underlying
     /// value, regardless of the logical type.
     in_default: bool,
-    /// Whether the size limit or the work budget was exceeded. Once set, the encoder tries no further union
-    /// branches.
+    /// Whether the output exceeded `RECORD_BYTES_MAX`, or the encoding exceeded its limit on work or nesting
+    /// depth. Once set, the encoder fails instead of trying further union branches.
     limit_reached: bool,
 }
 

@@ -33,11 +33,13 @@ use super::model::{AvroType, Primitive, TypeShape};
 /// Selects how Avro values are represented in JSON.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum JsonDialect {
-    /// The human-readable representation, with mostly untagged unions and formatted logical types. See the
-    /// [module](self) for details.
+    /// The human-readable JSON representation of Avro values: a union value names its branch only where it
+    /// would be ambiguous, and logical types appear as formatted strings such as dates. See the [module](self)
+    /// for details.
     Readable,
-    /// The JSON encoding of the Avro specification: a union value names its branch, and a logical type appears
-    /// as its underlying value. `encode` also accepts the readable forms where they are unambiguous.
+    /// The JSON encoding of the Avro specification: a non-null union value names its branch, and a logical type
+    /// appears as its underlying value. As in Confluent, `decode` omits the branch of a top-level union.
+    /// `encode` also accepts the human-readable forms of [`JsonDialect::Readable`] where they are unambiguous.
     Standard,
 }
 

@@ -9,7 +9,12 @@ use crate::avro::model::{AvroType, Primitive, TypeShape};
 use crate::json::{Json, JsonValue, java_double, write_string};
 use crate::{format_guid, parse_guid};
 
-/// Reads an int, long, float, double, string, bytes or fixed value, and appends it to `out` as JSON.
+/// Reads an int, long, float, double, string, bytes or fixed value, and appends it to `out` as JSON. Formats
+/// the value as the `logical` type, such as a date, where possible.
+///
+/// # Panics
+///
+/// Panics if `scalar` is any other type.
 pub(super) fn decode(
     scalar: &AvroType,
     logical: Option<LogicalType>,
@@ -137,8 +142,11 @@ pub(super) fn encode(
     Some(())
 }
 
-/// Like [`encode`], but a logical type also accepts its underlying value. For a decimal, a JSON string always
-/// means the underlying bytes.
+/// Encodes a value of a logical type from the JSON encoding of the Avro specification. Like [`encode`], but
+/// also accepts the underlying value, such as the raw bytes of a UUID.
+///
+/// For a decimal, a JSON string always means the underlying bytes. Returns `None` if that string looks like a
+/// number or is not a valid decimal, or if the JSON does not match the type.
 pub(super) fn encode_standard(
     scalar: &AvroType,
     logical: LogicalType,
@@ -159,7 +167,8 @@ pub(super) fn encode_standard(
 }
 
 /// Whether a string given as a decimal's raw bytes looks like a number instead. Read as bytes, "12.50" would be
-/// stored as over two billion, which the sender is unlikely to intend.
+/// stored as over two billion, which the sender is unlikely to intend. Returns `false` for a string of at most
+/// two bytes if the decimal has a positive scale.
 fn looks_like_number(text: &str, logical: LogicalType) -> bool {
     // The bytes of common amounts can look like one or two digits: 0.49 is "1". With a scale of zero, the
     // readable form looks the same, so the exception does not apply.
@@ -196,8 +205,9 @@ fn floating_text(json: &Json) -> Option<&str> {
     }
 }
 
-/// Converts JSON to the contents of a bytes or fixed value. `size` is the size of a fixed type, or zero for
-/// bytes.
+/// Converts JSON to the contents of a bytes or fixed value, or returns `None` if the JSON is invalid for the
+/// type. `size` is the size of a fixed type, or zero for bytes. A decimal is padded to `size`, but the caller
+/// must check the length of the result.
 fn parse_bytes(json: &Json, logical: Option<LogicalType>, size: usize) -> Option<Vec<u8>> {
     // Avro's standard JSON also uses raw bytes for a decimal. This function rejects them, because a typo such
     // as "12,50" would be accepted as raw bytes.

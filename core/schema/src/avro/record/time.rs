@@ -37,8 +37,8 @@ pub(super) fn describe_precision(logical: LogicalType) -> String {
     format!(" (seconds have at most {digits} digits after the point)")
 }
 
-/// Formats a stored date, time or timestamp as ISO 8601. Returns `None` if a time of day is out of range, or if
-/// the year is outside -9999 to 9999.
+/// Formats the `stored` int or long of a date, time or timestamp as ISO 8601. Returns `None` for other logical
+/// types, if a time of day is out of range, or if the year is outside -9999 to 9999.
 pub(super) fn format(logical: LogicalType, stored: i64) -> Option<String> {
     let (unit, digits) = resolution(logical)?;
     let nanos = i128::from(stored) * unit;
@@ -55,8 +55,9 @@ pub(super) fn format(logical: LogicalType, stored: i64) -> Option<String> {
     }
 }
 
-/// Parses an ISO 8601 date, time or timestamp into its stored number. Returns `None` if the text has the wrong
-/// format or is more precise than the type.
+/// Parses an ISO 8601 date, time or timestamp into the int or long that Avro stores. A UTC offset is required
+/// for a timestamp, and forbidden for a date, time or local timestamp. Returns `None` for other logical types,
+/// and if the text is malformed, is more precise than the type, or overflows an `i64`.
 pub(super) fn parse(logical: LogicalType, text: &str) -> Option<i64> {
     let (unit, _) = resolution(logical)?;
     let nanos = if let LogicalType::Time(_) = logical {
@@ -84,7 +85,8 @@ pub(super) fn format_duration(bytes: &[u8; 12]) -> String {
     format!("P{months}M{days}DT{}.{:03}S", millis / 1_000, millis % 1_000)
 }
 
-/// Parses a duration into its 12 bytes. The inverse of [`format_duration`].
+/// Parses a duration such as `P1M2DT3.004S` into Avro's 12 bytes. The inverse of [`format_duration`]. Returns
+/// `None` if the text has any other format, or if a part overflows 32 bits.
 pub(super) fn parse_duration(text: &str) -> Option<Vec<u8>> {
     let (months, rest) = text.strip_prefix('P')?.strip_suffix('S')?.split_once('M')?;
     let (days, seconds) = rest.split_once("DT")?;

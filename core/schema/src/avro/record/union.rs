@@ -14,21 +14,23 @@ use crate::limits::{BudgetExhausted, WorkBudget};
 /// ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum BranchMatch {
-    /// The value has exactly the form that the decoder prints for this branch.
+    /// The JSON value has exactly the form that the decoder prints for the union branch.
     Exact,
-    /// The value names the branch explicitly, as `{"Branch": ...}`.
+    /// The JSON value names the union branch explicitly, as `{"Branch": ...}`.
     Tagged,
-    /// The branch accepts a broad class of such values: it is a string, a map, or a time given as its
-    /// underlying number.
+    /// The union branch accepts the JSON value only as one of a broad class: any string for a string branch,
+    /// any object for a map, or any integer for a date, time or timestamp.
     General,
-    /// The value needs a conversion, or omits some of the record's fields.
+    /// The JSON value fits the union branch after a conversion (a number or string to a float or double, or a
+    /// string to a logical type), or is an object that omits some of the branch's record fields.
     Converted,
-    /// The value matches only by coercion: a number as a decimal or integer, or a string as raw bytes.
+    /// The JSON value fits the union branch only by coercion: a number as a decimal, a number with a fraction
+    /// or exponent as an integer, or a string as raw bytes.
     Loose,
-    /// The branch is a float, which would lose some of the number's digits.
+    /// The union branch is a float, which would lose some digits of the JSON number.
     Rounded,
-    /// The object has this many keys that are not fields of the record. The branch is tried only to produce its
-    /// error message.
+    /// The JSON object has this many keys that are not fields of the union branch's record. The encoder tries
+    /// such a branch only to produce its error message.
     UnknownKeys(usize),
 }
 
@@ -58,8 +60,8 @@ pub(super) fn candidates<'a>(
     Ok(ranked.into_iter().map(|(_, index, json)| (index, json)).collect())
 }
 
-/// Returns the JSON tag for a union branch: its full name, prefixed with a dot if `{"Name": value}` could be
-/// mistaken for a record in the union.
+/// Returns the key that identifies a union branch in tagged JSON, `{"Name": value}`. The key is the branch's
+/// full name, prefixed with a dot if the union has a record whose only field has that name.
 pub(super) fn branch_tag<'a>(types: &'a AvroTypes, branches: &[TypeId], branch: TypeId) -> Cow<'a, str> {
     let name = types[branch].full_name();
     let has_only_that_field = |&id: &TypeId| match &types[id].shape {
@@ -69,8 +71,9 @@ pub(super) fn branch_tag<'a>(types: &'a AvroTypes, branches: &[TypeId], branch: 
     if branches.iter().any(has_only_that_field) { format!(".{name}").into() } else { name.into() }
 }
 
-/// Whether `tag` identifies `branch`: it equals the [`branch_tag`] or the full name, or it equals the simple
-/// name and is no branch's full name.
+/// Whether `tag`, the key in `{"Name": value}`, identifies the union's `branch`. That is the case if it equals
+/// the [`branch_tag`] or the branch's full name, or if it equals the branch's simple name and no branch has it
+/// as its full name.
 pub(super) fn matches_tag(types: &AvroTypes, branches: &[TypeId], branch: TypeId, tag: &str) -> bool {
     if tag.strip_prefix('.') == Some(types[branch].full_name()) {
         return tag == branch_tag(types, branches, branch);
@@ -115,8 +118,8 @@ fn round_trips_as_float(number: &JsonNumber) -> bool {
     (double as f32).to_string().parse() == Ok(double)
 }
 
-/// Whether the next value in `lookahead`, of type `branch`, needs a tag because its untagged JSON could be
-/// mistaken for another branch.
+/// Whether the decoder must print the next value in `lookahead`, of type `branch`, with a tag
+/// (`{"Branch": value}`), because its plain JSON could be mistaken for another of the union's `branches`.
 ///
 /// This matters most in a union of event records that have the same fields and differ only in their names.
 pub(super) fn needs_tag(
@@ -185,7 +188,9 @@ fn peek_scalar(scalar: &AvroType, mut lookahead: WireReader<'_>) -> Option<Json>
     json::parse(&text).ok()
 }
 
-/// Returns the union branch that the encoder would select for an untagged JSON number or string.
+/// Returns the union branch that the encoder would select for an untagged JSON number or string, or `None` if
+/// no branch accepts it. The decoder uses this to check whether a value survives a round trip without naming
+/// its branch.
 fn branch_of_scalar(
     types: &AvroTypes,
     branches: &[TypeId],

@@ -19,7 +19,8 @@ use crate::SchemaError;
 use crate::json::{Json, JsonValue};
 use crate::limits::WorkBudget;
 
-/// The work steps charged for each node. Bounds the memory of a loaded schema.
+/// The steps charged to the loader's work budget for each node of the schema graph, and for each keyword
+/// recorded for warnings. The charge bounds the memory of a loaded schema.
 const STEPS_PER_NODE: usize = 8;
 
 pub(super) fn load(documents: &SchemaDocuments<'_>) -> Result<SchemaGraph, SchemaError> {
@@ -48,8 +49,9 @@ struct SchemaLoader<'d, 'j> {
     /// Maps the address of each schema's JSON to its node, so that all `$ref`s to one schema share a node.
     by_address: BTreeMap<*const Json, NodeId>,
     pending: VecDeque<(NodeId, LocatedJson<'j>)>,
-    /// The nodes of schemas in draft 2019-09 or later, whose implied `allOf`s are flattened by
-    /// `choose_compared_parts`.
+    /// The nodes of schemas in draft 2019-09 or later. If such a node is an `allOf` that the loader
+    /// synthesized, `choose_compared_parts` flattens it into an enclosing `allOf`, `anyOf` or `oneOf`, as
+    /// Confluent does.
     to_flatten: BTreeSet<NodeId>,
     fingerprints: FingerprintCache,
     budget: WorkBudget,
@@ -213,7 +215,8 @@ impl<'j> SchemaLoader<'_, 'j> {
         Ok(set)
     }
 
-    /// Creates a combination of `parts` that is implied by the schema's keywords instead of written explicitly.
+    /// Adds `parts` to the graph, and returns a node that combines them although the schema has no such
+    /// keyword: an `anyOf` for a list of types, or an `allOf` for sibling keywords of different kinds.
     fn implied_combination(
         &mut self,
         rule: Combinator,
@@ -226,8 +229,9 @@ impl<'j> SchemaLoader<'_, 'j> {
         Ok(SchemaNode { fingerprint, ..SchemaNode::new(NodeShape::Combined(combined)) })
     }
 
-    /// Validates the annotation keywords of `schema`, and records its default, its Kafka Connect type and its
-    /// unchecked keywords in `node`.
+    /// Validates the annotation keywords of `schema`, such as `title`. Records in `node` whether the schema has
+    /// a default, whether it represents Kafka Connect bytes, and the keywords that the compatibility rules
+    /// ignore but that can cause warnings.
     fn annotate(&mut self, node: &mut SchemaNode, schema: &LocatedJson<'j>) -> Result<(), SchemaError> {
         for keyword in ["title", "description"] {
             schema.text(keyword)?;
@@ -269,9 +273,12 @@ impl<'j> SchemaLoader<'_, 'j> {
         Ok(())
     }
 
-    /// Computes the subschemas of a combination that compatibility checks compare. In the modern drafts,
-    /// Confluent flattens an implied `allOf` into the enclosing combination, even into a `oneOf`. That changes
-    /// the schema's meaning, so document validation does not use the flattened list.
+    /// If node `id` is an `allOf`, `anyOf` or `oneOf`, sets `compared_parts`, the deduplicated subschemas that
+    /// compatibility checks compare.
+    ///
+    /// From draft 2019-09 on, Confluent flattens an `allOf` that the loader synthesized into the enclosing
+    /// combination, even into a `oneOf`. That changes the schema's meaning, so document validation does not use
+    /// the flattened list.
     fn choose_compared_parts(&mut self, id: NodeId) -> Result<(), SchemaError> {
         let NodeShape::Combined(combined) = &self.nodes[id].shape else { return Ok(()) };
         let mut compared = Vec::new();

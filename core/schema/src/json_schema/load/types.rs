@@ -56,8 +56,8 @@ fn type_keywords(name: &str, draft: Draft) -> &'static [&'static str] {
     }
 }
 
-/// Whether the schema has `keyword`. In the modern drafts, Confluent treats an empty `properties` or
-/// `patternProperties` as absent.
+/// Whether the schema has `keyword`. From draft 2019-09 on, an empty `properties` or `patternProperties` counts
+/// as absent, as in Confluent.
 fn has_effective_keyword(schema: &LocatedJson<'_>, keyword: &str) -> bool {
     let Some(json) = schema.json.get(keyword) else { return false };
     let is_empty = json.as_object().is_some_and(|object| object.is_empty());

@@ -9,9 +9,14 @@ use crate::json_schema::path::PathStep;
 use crate::limits::BudgetExhausted;
 
 impl<'a> PairChecker<'_, 'a> {
-    /// Checks two nodes of different shapes. They are compatible if one is a combination, one of its subschemas
-    /// is compatible with the other node, and that subschema alone is sufficient (as in a writer's `allOf` or a
-    /// reader's `anyOf`). Two nodes that both represent Kafka Connect bytes are compatible too.
+    /// Checks a writer's and a reader's schema node of different kinds, and records a `TYPE_CHANGED`
+    /// incompatibility unless one of these conditions holds:
+    ///
+    /// - The writer's node is an `allOf` or has a single subschema, and one of its subschemas is compatible
+    ///   with the reader's node.
+    /// - The reader's node is an `anyOf` or `oneOf` or has a single subschema, and one of its subschemas is
+    ///   compatible with the writer's node.
+    /// - Both nodes represent Kafka Connect bytes.
     pub(super) fn check_different_shapes(
         &mut self,
         writer: &'a NodeShape,
@@ -27,8 +32,8 @@ impl<'a> PairChecker<'_, 'a> {
             _ => Vec::new(),
         };
         let mut is_any_compatible = false;
-        // Query all candidates without short-circuiting: the results are provisional, and each candidate
-        // queried later would cost another round of checking.
+        // Query all candidates without short-circuiting. A new pair is assumed compatible and evaluated later,
+        // so each candidate that was skipped now could cause another evaluation of this pair.
         for &(writer_node, reader_node) in &candidates {
             is_any_compatible |= self.is_compatible(writer_node, reader_node)?;
         }
@@ -84,8 +89,9 @@ impl<'a> PairChecker<'_, 'a> {
         Ok(())
     }
 
-    /// Computes a matching between the subschemas of two combinations. The matching is complete if each
-    /// subschema of the smaller combination has its own compatible partner in the other.
+    /// Matches the subschemas of the writer's `allOf`, `anyOf` or `oneOf` one-to-one with compatible subschemas
+    /// of the reader's. The matching is complete if each subschema on the side with fewer subschemas has a
+    /// partner.
     fn match_subschemas(
         &mut self,
         writer: &[NodeId],
@@ -132,8 +138,9 @@ impl<'a> PairChecker<'_, 'a> {
         Ok(matching)
     }
 
-    /// Looks among `candidates`, which are all incompatible, for two subschemas of the same kind, and records
-    /// that pair as the cause. Returns whether such a pair exists.
+    /// Searches `candidates`, which are incompatible (writer, reader) pairs of subschemas, for a pair of the
+    /// same kind, such as two objects. Records the first such pair as the cause of an incompatibility with
+    /// `code`. Returns whether such a pair exists.
     ///
     /// The two are probably one subschema that was edited, and their incompatibilities help the user more than
     /// "the combination changed".

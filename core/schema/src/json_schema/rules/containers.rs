@@ -151,8 +151,11 @@ impl<'a> PairChecker<'_, 'a> {
         Ok(())
     }
 
-    /// Returns the rule that `object` applies to the unlisted property `name`. If a `patternProperties` pattern
-    /// cannot be evaluated, records an incompatibility with `code` and returns `None`.
+    /// Returns how the schema `object` treats the property `name`, which it does not list: by the first
+    /// matching `patternProperties` pattern, or else by `additionalProperties`. Like Confluent, forbids a name
+    /// that matches none of the object's patterns, if it has any, unless `additionalProperties` is a schema.
+    ///
+    /// If a pattern cannot be compiled, records an incompatibility with `code` and returns `None`.
     fn rule_for_unlisted(
         &mut self,
         object: &'a ObjectRules,

@@ -16,38 +16,43 @@ use super::model::{AllowedValues, CountBounds, NodeId, NodeShape, NumberRules, S
 use super::path::PathStep;
 use crate::limits::BudgetExhausted;
 
-/// One reason why the reader's node of a pair is incompatible with the writer's node.
+/// One reason why a node of the reader's schema is incompatible with the corresponding node of the writer's
+/// schema.
 #[derive(Debug)]
 pub(super) struct Incompatibility<'a> {
-    /// The path step from the pair's nodes to the property or item that is incompatible.
+    /// The path step from the two compared schema nodes to the property or item that is incompatible.
+    /// `SameValue` if the incompatibility concerns the value as a whole.
     pub(super) step: PathStep<'a>,
-    /// Confluent's code for the change, such as `TYPE_CHANGED`. `None` if the cause is a nested pair whose own
-    /// incompatibilities supply the code. For some nested pairs, Confluent reports the change at this level,
-    /// and the code is set.
+    /// Confluent's code for the incompatible change, such as `TYPE_CHANGED`. `None` if the cause is a pair of
+    /// subschemas whose own incompatibilities supply the code. If it is set for such a cause, it overrides
+    /// their codes, because Confluent reports the change at this level.
     pub(super) code: Option<&'static str>,
     pub(super) cause: IncompatibilityCause<'a>,
 }
 
-/// The origin of an incompatibility: either the pair's own nodes, or a pair of their subschemas.
+/// Where an incompatibility between a writer's and a reader's schema node originates: in the two nodes
+/// themselves, or in a pair of their subschemas.
 #[derive(Debug)]
 pub(super) enum IncompatibilityCause<'a> {
-    /// The given pair of subschemas is incompatible.
+    /// The two compared schema nodes are incompatible because the given pair of their subschemas is.
     NestedPair(NodePair),
-    /// The pair's own nodes differ in a way that the rules reject.
+    /// The two compared schema nodes themselves, not their subschemas, differ in a way that the compatibility
+    /// rules reject.
     Change(BreakingChange<'a>),
 }
 
 /// A constraint that the reader's schema imposes and the writer's schema does not.
 #[derive(Debug)]
 pub(super) enum BreakingChange<'a> {
-    /// The two nodes have different types, or use incompatible combination keywords (`allOf`, `anyOf`,
-    /// `oneOf`).
+    /// The writer's and the reader's schema nodes have different types, or use incompatible combination
+    /// keywords (`allOf`, `anyOf`, `oneOf`).
     TypeChanged,
     /// The reader has a keyword that the writer lacks, or gives the keyword a stricter or different value.
     KeywordTightened { keyword: &'static str, writer: Option<KeywordValue<'a>>, reader: KeywordValue<'a> },
     /// The reader's `enum` or `const` lacks values that the writer's allows.
     EnumValuesRemoved { writer: &'a AllowedValues, reader: &'a AllowedValues },
-    /// The reader requires a property that the writer does not require.
+    /// The reader's schema requires a property that the writer's schema does not require, and gives it no
+    /// default.
     PropertyRequired,
     /// Only the reader lists the property or tuple item, and the writer allows any value for it.
     AddedToOpenModel,
@@ -56,16 +61,20 @@ pub(super) enum BreakingChange<'a> {
     /// Only one schema lists the property or tuple item, and its subschema is incompatible with the other
     /// schema's subschema for unlisted properties or items.
     NotCovered { is_listed_by_reader: bool },
-    /// When the property is present, the reader requires further properties that the writer does not require.
+    /// When a certain property is present, the reader's schema requires the properties in `reader`, which
+    /// include some that the writer's schema does not require. `writer` is `None` if the writer's schema has no
+    /// such dependency.
     DependentRequired { writer: Option<&'a BTreeSet<String>>, reader: &'a BTreeSet<String> },
-    /// When the property is present, the reader applies a dependent schema that the writer lacks.
+    /// When a certain property is present, the reader's schema applies a dependent schema to the object, and
+    /// the writer's schema does not.
     DependentSchema,
-    /// The given `patternProperties` pattern cannot be evaluated, so it is unknown whether the pattern matches
-    /// the property.
+    /// The given `patternProperties` pattern cannot be compiled, so it is unknown whether the pattern covers a
+    /// property that only the other schema lists.
     UnsupportedPattern(&'a str),
-    /// The reader's combination has fewer subschemas than the writer's `anyOf` or `oneOf` has alternatives.
+    /// The reader's `allOf`, `anyOf` or `oneOf` has fewer subschemas than the writer's `anyOf` or `oneOf` has
+    /// alternatives.
     FewerAlternatives,
-    /// The reader's `allOf` has more subschemas than the writer's combination.
+    /// The reader's `allOf` has more subschemas than the writer's `allOf`, `anyOf` or `oneOf`.
     MoreConditions,
     /// A subschema of the writer's `allOf`, `anyOf` or `oneOf` has no compatible counterpart in the reader's.
     UnmatchedSubschema,
@@ -125,8 +134,9 @@ pub(super) struct PairChecker<'c, 'a> {
 }
 
 impl<'c, 'a> PairChecker<'c, 'a> {
-    /// Returns the incompatibilities of `pair`. An empty list means that the pair is compatible, assuming that
-    /// the nested pairs which `comparison` has not decided yet are compatible too.
+    /// Returns the reasons why the reader's node of `pair` is incompatible with its writer's node. An empty
+    /// list means that the pair is compatible, assuming that the pairs of subschemas which `comparison` has not
+    /// decided yet are compatible too.
     pub(super) fn run(
         comparison: &'c mut SchemaComparison<'a>,
         pair: NodePair,
@@ -235,8 +245,9 @@ impl<'c, 'a> PairChecker<'c, 'a> {
         Ok(())
     }
 
-    /// Rejects each lower or upper numeric limit that the reader adds or tightens. Like Confluent, compares the
-    /// limits as floating-point numbers.
+    /// Records an incompatibility for each numeric limit that the reader's schema adds or tightens. `writer`
+    /// and `reader` each hold the lower and then the upper limit. Like Confluent, compares the limits as
+    /// floating-point numbers.
     fn check_numeric_limits(
         &mut self,
         limits: &LimitKeywordPair,
@@ -321,7 +332,8 @@ impl<'c, 'a> PairChecker<'c, 'a> {
         Ok(())
     }
 
-    /// Charges the comparison's work budget for comparing or looking up `text`.
+    /// Charges the cost of comparing or looking up `text` to the work budget that bounds the time of the schema
+    /// comparison. Fails if the budget is exhausted.
     fn charge_for_text(&mut self, text: &str) -> Result<(), BudgetExhausted> {
         self.comparison.budget.spend(1 + text.len() / 64)
     }
