@@ -79,10 +79,10 @@ pub fn plan_retention(
     limits: RetentionLimits,
 ) -> Option<RetentionPlan> {
     let is_committed = |segment: &SegmentSummary| segment.next_offset <= high_watermark;
-    let inactive = segments.len().saturating_sub(1);
+    let inactive_count = segments.len().saturating_sub(1);
 
     let is_before_start = |s: &SegmentSummary| is_committed(s) && s.next_offset <= log_start;
-    let by_start = segments[..inactive].iter().take_while(|s| is_before_start(s)).count();
+    let by_start = segments[..inactive_count].iter().take_while(|s| is_before_start(s)).count();
 
     let is_expired = |s: &SegmentSummary| {
         let age_ms_max = limits.age_ms_max?;

@@ -128,7 +128,7 @@ pub(crate) struct ServerConnection<T, S: Service> {
     output: ResponseWriter,
     /// A scratch buffer for the replies collected from the connection's `ReplyQueue`, reused to avoid
     /// allocations.
-    finished: Vec<Reply>,
+    completed_replies: Vec<Reply>,
     lockstep: LockstepDetector,
     /// The number of bytes received during the current poll of this task.
     poll_bytes: usize,
@@ -171,7 +171,7 @@ impl<T: Stream, S: Service> ServerConnection<T, S> {
             queue,
             pending: VecDeque::new(),
             order: RequestSequencer::default(),
-            finished: Vec::new(),
+            completed_replies: Vec::new(),
             pending_permit,
             closing: None,
             muted_until: None,
@@ -197,7 +197,7 @@ impl<T: Stream, S: Service> ServerConnection<T, S> {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<CloseReason> {
         self.poll_bytes = 0;
         loop {
-            if self.is_evicted(cx) {
+            if self.check_eviction(cx) {
                 return Poll::Ready(EVICTED);
             }
             let now = Instant::now();
@@ -258,7 +258,7 @@ impl<T: Stream, S: Service> ServerConnection<T, S> {
     /// parking and waking would take.
     fn should_busy_poll(&mut self, now: Instant) -> bool {
         let is_between_requests = self.output.is_empty()
-            && !self.frames.is_partial()
+            && !self.frames.has_buffered_bytes()
             && self.closing.is_none()
             && self.muted_until.is_none()
             && self.queue.pending_count() == 0;
@@ -296,19 +296,19 @@ impl<T: Stream, S: Service> ServerConnection<T, S> {
     /// writes as many response bytes as the socket accepts. Returns `Err` if the connection must close
     /// immediately.
     fn send_responses(&mut self, cx: &mut Context<'_>, now: Instant) -> Result<(), CloseReason> {
-        let (signal, wake_guard) = self.queue.take_completed(&mut self.finished);
+        let (signal, wake_guard) = self.queue.take_completed(&mut self.completed_replies);
         self.wake_guard = self.wake_guard.take().or(wake_guard);
         match signal {
             Some(ConnectionSignal::Close(reason)) => return Err(reason),
             Some(ConnectionSignal::Drain(deadline)) => self.drain(deadline),
             None => {}
         }
-        let mut finished = std::mem::take(&mut self.finished);
-        self.shared.counters.replies.fetch_add(finished.len() as u64, Relaxed);
-        for reply in finished.drain(..) {
+        let mut completed_replies = std::mem::take(&mut self.completed_replies);
+        self.shared.counters.replies.fetch_add(completed_replies.len() as u64, Relaxed);
+        for reply in completed_replies.drain(..) {
             self.process_reply(reply, now)?;
         }
-        self.finished = finished;
+        self.completed_replies = completed_replies;
         self.write(cx, now)
     }
 
@@ -420,7 +420,7 @@ impl<T: Stream, S: Service> ServerConnection<T, S> {
     }
 
     fn parse(&mut self, now: Instant) {
-        if self.closing.is_some() || !self.frames.is_partial() {
+        if self.closing.is_some() || !self.frames.has_buffered_bytes() {
             return;
         }
         let free_slots = self.requests_in_flight_max().saturating_sub(self.queue.pending_count());
@@ -523,7 +523,7 @@ impl<T: Stream, S: Service> ServerConnection<T, S> {
     /// Returns whether this connection was evicted, while unauthenticated, to admit a newer one. If not,
     /// records whether the client has sent data, which makes its eviction less likely, or exempts the
     /// connection from eviction once the client has authenticated.
-    fn is_evicted(&mut self, cx: &Context<'_>) -> bool {
+    fn check_eviction(&mut self, cx: &Context<'_>) -> bool {
         let Some(pending_permit) = &self.pending_permit else { return false };
         if pending_permit.poll_evicted(cx).is_ready() {
             return true;
@@ -560,7 +560,7 @@ impl<T: Stream, S: Service> ServerConnection<T, S> {
             after(self.last_write_at, self.limits.write_stall_max, DeadlineKind::WriteStalled)
         } else if !self.can_read() {
             None
-        } else if self.frames.is_partial() {
+        } else if self.frames.has_buffered_bytes() {
             after(self.last_read_at, self.limits.idle_max, DeadlineKind::FrameStalled)
         } else if self.queue.pending_count() == 0 {
             after(active_at, self.limits.idle_max, DeadlineKind::Idle)

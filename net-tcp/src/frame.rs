@@ -10,7 +10,7 @@
 //! read once its memory is reserved ([`crate::memory`]).
 
 use crate::close::{CloseReason, OtherProtocol};
-use crate::memory::{FREE_BYTES, MemoryReservation, RequestMemory, WaitTicket};
+use crate::memory::{MemoryReservation, RequestMemory, UNRESERVED_BYTES_MAX, WaitTicket};
 use crate::service::RequestFilter;
 use bytes::{Buf, Bytes, BytesMut};
 use std::fmt;
@@ -25,7 +25,7 @@ use tokio::time::Instant;
 const READ_BYTES_MIN: usize = 4 << 10;
 /// The largest read buffer that is allocated for a frame before its bytes arrive. Such an allocation also
 /// requires that the connection has already sent a frame of that size.
-const TRUSTED_BYTES_MAX: usize = 4 << 20;
+const PREALLOCATED_BYTES_MAX: usize = 4 << 20;
 /// The read buffer size for a client whose requests are queuing up in the socket. It fits five produce requests
 /// with 64 KiB record batches, which the broker can then append to the log in one write.
 const BACKLOG_BUFFER_BYTES: usize = 384 << 10;
@@ -38,7 +38,7 @@ const HEAD_BYTES_MIN: usize = 8;
 pub(crate) const HEAD_BYTES_MAX: usize = 1 << 10;
 /// The memory to reserve for a request that is decoded in full, as a multiple of its encoded size. Includes the
 /// encoded bytes (see [`highwater_protocol::Reader::memory_max`]).
-const DECODED_WEIGHT: u64 = 5;
+const DECODED_SIZE_FACTOR: u64 = 5;
 /// How many times, within the time that a large request may take to arrive, the connection checks whether that
 /// request has stalled.
 const PROGRESS_CHECKS: u32 = 20;
@@ -71,7 +71,7 @@ pub(crate) struct FrameReader {
     /// The largest frame length for which the read buffer is allocated before the bytes arrive: the length of
     /// the longest frame received since the connection last released its buffer, capped at
     /// [`PREALLOCATED_BYTES_MAX`].
-    trusted_bytes: usize,
+    preallocation_limit: usize,
     /// Whether the last read filled a buffer of the maximum regular size, which suggests that more requests are
     /// queued in the socket.
     is_backlogged: bool,
@@ -133,7 +133,7 @@ impl FrameReader {
             long_frame_timeout: Duration::ZERO,
             read_bytes_max: read_bytes_max.max(READ_BYTES_MIN),
             read_bytes: READ_BYTES_MIN,
-            trusted_bytes: 0,
+            preallocation_limit: 0,
             is_backlogged: false,
             is_released: true,
         }
@@ -193,8 +193,8 @@ impl FrameReader {
         let Some(length) = self.length_prefix() else { return Ok(None) };
         let buffered = self.buf.len() - PREFIX_BYTES;
         // `next_frame` handles short frames, complete frames and invalid lengths.
-        let is_long =
-            usize::try_from(length).is_ok_and(|bytes| PREFIX_BYTES + bytes > FREE_BYTES && bytes > buffered);
+        let is_long = usize::try_from(length)
+            .is_ok_and(|bytes| PREFIX_BYTES + bytes > UNRESERVED_BYTES_MAX && bytes > buffered);
         if !is_long || self.long_frame.is_some() || buffered < HEAD_BYTES_MIN {
             return Ok(None);
         }
@@ -233,13 +233,13 @@ impl FrameReader {
         if self.buf.len() < PREFIX_BYTES + frame_bytes || self.is_discarding() {
             return Ok(None);
         }
-        self.trusted_bytes = self.trusted_bytes.max(frame_bytes.min(TRUSTED_BYTES_MAX));
+        self.preallocation_limit = self.preallocation_limit.max(frame_bytes.min(PREALLOCATED_BYTES_MAX));
         self.buf.advance(PREFIX_BYTES);
         let frame = self.buf.split_to(frame_bytes).freeze();
         self.long_frame = None;
         self.frame_reservation = None;
         let Some(reservation) = self.reservation.clone() else { return Ok(Some(frame)) };
-        if frame_bytes > TRUSTED_BYTES_MAX {
+        if frame_bytes > PREALLOCATED_BYTES_MAX {
             // Leave the buffer to this frame alone, because the next frame is unlikely to be as long.
             self.shrink();
         }
@@ -247,7 +247,7 @@ impl FrameReader {
     }
 
     /// Whether the buffer contains bytes that have not been returned as a frame yet.
-    pub(crate) fn is_partial(&self) -> bool {
+    pub(crate) fn has_buffered_bytes(&self) -> bool {
         !self.buf.is_empty()
     }
 
@@ -332,7 +332,7 @@ impl FrameReader {
     pub(crate) fn release(&mut self) {
         self.is_released = true;
         self.read_bytes = READ_BYTES_MIN;
-        self.trusted_bytes = 0;
+        self.preallocation_limit = 0;
         self.shrink();
     }
 
@@ -428,9 +428,10 @@ impl FrameReader {
         match self.frame_bytes() {
             Ok(Some(frame_bytes)) if !is_discarding && PREFIX_BYTES + frame_bytes > buffered + spare => {
                 let frame_size = PREFIX_BYTES + frame_bytes;
-                let trusted = frame_size.min(PREFIX_BYTES + self.trusted_bytes);
-                if spare < self.read_bytes / 2 || buffered + spare < trusted {
-                    let capacity = frame_size.min(trusted.max(2 * buffered).max(buffered + self.read_bytes));
+                let preallocated = frame_size.min(PREFIX_BYTES + self.preallocation_limit);
+                if spare < self.read_bytes / 2 || buffered + spare < preallocated {
+                    let capacity =
+                        frame_size.min(preallocated.max(2 * buffered).max(buffered + self.read_bytes));
                     return self.poll_grow(cx, capacity, frame_size);
                 }
             }
@@ -448,8 +449,8 @@ impl FrameReader {
     fn grow_for_backlog(&mut self) {
         let is_long = self
             .length_prefix()
-            .is_some_and(|length| PREFIX_BYTES + length.unsigned_abs() as usize > FREE_BYTES);
-        if self.reservation.is_some() || is_long || self.buf.len() > FREE_BYTES {
+            .is_some_and(|length| PREFIX_BYTES + length.unsigned_abs() as usize > UNRESERVED_BYTES_MAX);
+        if self.reservation.is_some() || is_long || self.buf.len() > UNRESERVED_BYTES_MAX {
             return;
         }
         if let Some(reservation) =
@@ -469,24 +470,24 @@ impl FrameReader {
         if self.buf.try_reclaim(capacity - buffered) {
             return Poll::Ready(());
         }
-        let Some(memory) = self.memory.clone().filter(|_| capacity > FREE_BYTES) else {
+        let Some(memory) = self.memory.clone().filter(|_| capacity > UNRESERVED_BYTES_MAX) else {
             self.reallocate(capacity, None);
             return Poll::Ready(());
         };
         let is_fully_decoded = self.long_frame.as_ref().is_some_and(|long_frame| long_frame.filter.is_none());
-        let weight = if is_fully_decoded { DECODED_WEIGHT } else { 1 };
+        let weight = if is_fully_decoded { DECODED_SIZE_FACTOR } else { 1 };
         let bytes = frame_size.min(PREFIX_BYTES + self.frame_bytes_max) as u64 * weight;
         // A client must send `UNRESERVED_BYTES_MAX` bytes before it can reserve, unless it has sent a frame of
         // this size before or half of this one.
-        let can_reserve = buffered >= FREE_BYTES || capacity == frame_size;
+        let can_reserve = buffered >= UNRESERVED_BYTES_MAX || capacity == frame_size;
         let reservation = match self.frame_reservation.take().filter(|reservation| reservation.covers(bytes))
         {
             Some(reservation) => reservation,
             None => match can_reserve.then(|| memory.try_reserve(bytes)).flatten() {
                 Some(reservation) => Arc::new(reservation),
-                None if buffered < FREE_BYTES => {
-                    if self.buf.capacity() < FREE_BYTES {
-                        self.reallocate(FREE_BYTES, None);
+                None if buffered < UNRESERVED_BYTES_MAX => {
+                    if self.buf.capacity() < UNRESERVED_BYTES_MAX {
+                        self.reallocate(UNRESERVED_BYTES_MAX, None);
                     }
                     return Poll::Ready(());
                 }
@@ -507,7 +508,7 @@ impl FrameReader {
     /// and otherwise allocates a new buffer.
     fn reserve(&mut self, additional: usize) {
         if !self.buf.try_reclaim(additional) {
-            let reservation = self.reservation.take().filter(|_| self.buf.len() > FREE_BYTES);
+            let reservation = self.reservation.take().filter(|_| self.buf.len() > UNRESERVED_BYTES_MAX);
             self.reallocate(self.buf.len() + additional, reservation);
         }
     }
@@ -515,7 +516,7 @@ impl FrameReader {
     /// Shrinks the read buffer to its contents. Releases its memory reservations if the contents fit in
     /// `UNRESERVED_BYTES_MAX`.
     fn shrink(&mut self) {
-        let reservation = self.reservation.take().filter(|_| self.buf.len() > FREE_BYTES);
+        let reservation = self.reservation.take().filter(|_| self.buf.len() > UNRESERVED_BYTES_MAX);
         if reservation.is_none() {
             self.frame_reservation = None;
         }

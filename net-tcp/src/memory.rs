@@ -18,7 +18,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The read buffer size that each connection may use without a memory reservation.
-pub(crate) const FREE_BYTES: usize = 128 << 10;
+pub(crate) const UNRESERVED_BYTES_MAX: usize = 128 << 10;
 /// Memory for an optional larger read buffer, which only improves throughput, is granted only while the total
 /// reserved memory stays within the request memory budget divided by this value.
 const SPARE_SHARE_DIVISOR: u64 = 8;
@@ -262,7 +262,7 @@ mod tests {
             }
         }
 
-        fn is_woken(&self) -> bool {
+        fn take_was_woken(&self) -> bool {
             self.woken.0.swap(0, Relaxed) > 0
         }
     }
@@ -277,11 +277,11 @@ mod tests {
         assert!(memory.try_reserve(10).is_none(), "nor does a non-waiting reservation");
         assert!(d.reserve(&memory, 10).is_none());
         drop(first);
-        assert!(b.is_woken() && !c.is_woken() && !d.is_woken());
+        assert!(b.take_was_woken() && !c.take_was_woken() && !d.take_was_woken());
         let second = b.reserve(&memory, 50).expect("the oldest waiter is served");
-        assert!(d.is_woken() && !c.is_woken(), "the newest waiter is next");
+        assert!(d.take_was_woken() && !c.take_was_woken(), "the newest waiter is next");
         d.wait_ticket = None;
-        assert!(c.is_woken(), "a cancelled waiter is skipped");
+        assert!(c.take_was_woken(), "a cancelled waiter is skipped");
         let third = c.reserve(&memory, 10).expect("the remaining waiter is served");
         assert!(!memory.has_waiters());
         drop((second, third));
@@ -297,7 +297,7 @@ mod tests {
         let mut grant_order = Vec::new();
         for _ in 0..6 {
             drop(reservation.take());
-            let next = waiting.iter().position(TestConnection::is_woken).expect("a waiter is woken");
+            let next = waiting.iter().position(TestConnection::take_was_woken).expect("a waiter is woken");
             reservation = waiting[next].reserve(&memory, 1);
             assert!(reservation.is_some());
             grant_order.push(next);
@@ -306,10 +306,10 @@ mod tests {
         let mut new = TestConnection::new();
         assert!(new.reserve(&memory, 1).is_none());
         drop(reservation.take());
-        assert!(waiting[3].is_woken());
+        assert!(waiting[3].take_was_woken());
         reservation = waiting[3].reserve(&memory, 1);
         drop(reservation);
-        assert!(new.is_woken(), "the newest waiter overtakes the long queue");
+        assert!(new.take_was_woken(), "the newest waiter overtakes the long queue");
     }
 
     #[test]
@@ -322,6 +322,6 @@ mod tests {
         let large = b.reserve(&memory, 1000).expect("nothing else is reserved");
         assert!(a.reserve(&memory, 1).is_none());
         drop(large);
-        assert!(a.is_woken() && a.reserve(&memory, 1).is_some());
+        assert!(a.take_was_woken() && a.reserve(&memory, 1).is_some());
     }
 }

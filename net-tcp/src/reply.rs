@@ -272,7 +272,7 @@ impl ReplyQueue {
     /// resume the connections that waited for it to write first.
     pub(crate) fn take_completed(
         &self,
-        finished: &mut Vec<Reply>,
+        completed: &mut Vec<Reply>,
     ) -> (Option<ConnectionSignal>, Option<WokenConnection>) {
         let mut state = self.lock();
         state.parked = None;
@@ -281,7 +281,7 @@ impl ReplyQueue {
             state.awaited = None;
         }
         while let Some(Some(_)) = state.slots.front() {
-            finished.extend(state.slots.pop_front().flatten());
+            completed.extend(state.slots.pop_front().flatten());
             state.first += 1;
         }
         (state.signal.take(), state.wake_guard.take())

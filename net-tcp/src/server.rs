@@ -44,7 +44,7 @@ struct ServerInner<S: Service> {
     admission: Arc<AdmissionControl>,
     conn_id_next: AtomicU64,
     /// The reply queue of every open connection, through which the server signals shutdown.
-    live: Mutex<SortedMap<ConnId, ReplyQueue>>,
+    open_connections: Mutex<SortedMap<ConnId, ReplyQueue>>,
     stopping: watch::Sender<bool>,
     /// Rate-limits the warnings about closed connections per IP address and reason, because clients reconnect
     /// immediately.
@@ -82,7 +82,7 @@ impl<S: Service> Server<S> {
                 limits: Mutex::new(Arc::new(limits)),
                 admission: Arc::default(),
                 conn_id_next: AtomicU64::new(1),
-                live: Mutex::default(),
+                open_connections: Mutex::default(),
                 stopping: watch::Sender::new(false),
                 close_log_limiter: Mutex::default(),
                 rejection_log_budget: Mutex::default(),
@@ -147,7 +147,7 @@ impl<S: Service> Server<S> {
     pub async fn shutdown(&self, grace: Duration) {
         let deadline = Instant::now() + grace;
         self.inner.stopping.send_replace(true);
-        for queue in self.inner.live.lock().values() {
+        for queue in self.inner.open_connections.lock().values() {
             queue.signal(ConnectionSignal::Drain(deadline));
         }
         // Connections close themselves at the deadline. The extra second is for tasks that are busy at that
@@ -242,7 +242,7 @@ impl<S: Service> Server<S> {
         let pending_permit =
             is_unauthenticated.then(|| self.inner.admission.register_unauthenticated(ctx.info.peer.ip()));
         let handshake = match first_poll {
-            Poll::Ready(handshake) => handshake.map_err(|error| self.handshake_failed(&error)),
+            Poll::Ready(handshake) => handshake.map_err(|error| self.record_handshake_failure(&error)),
             Poll::Pending => {
                 self.complete_handshake(
                     &mut stream,
@@ -280,10 +280,10 @@ impl<S: Service> Server<S> {
             handshake = pending_permit.run_until_evicted(std::future::poll_fn(|cx| stream.poll_handshake(cx))) => handshake,
             _ = stopping.wait_for(|stopping| *stopping) => return Err(CloseReason::Shutdown),
         };
-        handshake.ok_or(EVICTED)?.map_err(|error| self.handshake_failed(&error))
+        handshake.ok_or(EVICTED)?.map_err(|error| self.record_handshake_failure(&error))
     }
 
-    fn handshake_failed(&self, error: &std::io::Error) -> CloseReason {
+    fn record_handshake_failure(&self, error: &std::io::Error) -> CloseReason {
         match error.kind() {
             std::io::ErrorKind::InvalidData => {
                 self.counters().handshakes_failed.fetch_add(1, Relaxed);
@@ -321,7 +321,7 @@ struct ConnectionRegistration<S: Service> {
 impl<S: Service> ConnectionRegistration<S> {
     fn register(server: &Server<S>, id: ConnId, queue: ReplyQueue, permit: ConnectionPermit) -> Self {
         server.counters().connections_accepted.fetch_add(1, Relaxed);
-        server.inner.live.lock().insert(id, queue.clone());
+        server.inner.open_connections.lock().insert(id, queue.clone());
         if *server.inner.stopping.borrow() {
             // The server started to stop while this connection was being accepted, so `shutdown` may have
             // missed it.
@@ -342,7 +342,7 @@ impl<S: Service> ConnectionRegistration<S> {
 
 impl<S: Service> Drop for ConnectionRegistration<S> {
     fn drop(&mut self) {
-        self.server.inner.live.lock().remove(&self.id);
+        self.server.inner.open_connections.lock().remove(&self.id);
         if !self.is_deregistered {
             self.queue.mark_closed();
             let panicked = std::thread::panicking();

@@ -99,17 +99,18 @@ fn no_oracle_reports_a_violation() {
         ..base_plan.clone()
     };
     // Shrink a failure, unless a single seed was requested or the sweep continues after failures.
-    let skips_shrinking = std::env::var_os("HIGHWATER_CLUSTER_SEED").is_some() || sweep.should_keep_going;
+    let should_skip_shrinking =
+        std::env::var_os("HIGHWATER_CLUSTER_SEED").is_some() || sweep.should_keep_going;
     let summary = sweep.run(|seed| {
         let (plan, outcome) = (plan(seed), run(&plan(seed)));
-        if skips_shrinking { outcome } else { shrink(&plan, outcome) }
+        if should_skip_shrinking { outcome } else { shrink(&plan, outcome) }
     });
     // A guard that never rejected anything shows where the workload or the faults are too weak to exercise it.
     summary.print();
     summary.assert_no_violations();
     let totals = &summary.totals;
     assert!(totals.acked > 0 && totals.seen > 0, "the workload must write and read records");
-    let expects_compaction = !skips_shrinking
+    let expects_compaction = !should_skip_shrinking
         && base_plan.has_compacted_topic
         && base_plan.clients.is_none()
         && base_plan.excluded_parts.is_empty();

@@ -46,12 +46,12 @@ fn scenarios_for(simulator: Simulator) -> Vec<(String, Scenario)> {
     let mut files: Vec<_> = entries.flatten().map(|entry| entry.path()).collect();
     files.retain(|file| file.extension().is_some_and(|e| e == "toml"));
     files.sort();
-    let read = files.into_iter().map(|file| {
+    let all_scenarios = files.into_iter().map(|file| {
         let scenario = Scenario::read(&file).unwrap_or_else(|error| panic!("{error}"));
         (file.display().to_string(), scenario)
     });
     let mut scenarios: Vec<_> =
-        read.filter(|(_, scenario)| scenario.simulators.contains(&simulator)).collect();
+        all_scenarios.filter(|(_, scenario)| scenario.simulators.contains(&simulator)).collect();
     assert!(scenarios.len() >= 3, "too few scenario files were found");
     if let Some(name) = selected_scenario() {
         scenarios.retain(|(file, _)| Path::new(file).file_stem().is_some_and(|stem| *stem == *name));
@@ -73,10 +73,10 @@ fn scenarios_fail_only_without_their_guard() {
         let baseline =
             run(&SingleNodePlan { durable: scenario.durable, ..SingleNodePlan::for_seed(scenario.seed) });
         assert_eq!(baseline.violation, None, "{}", report(&file, &baseline));
-        let Some(removed) = &scenario.disabled_guard else { continue };
+        let Some(guard_name) = &scenario.disabled_guard else { continue };
         assert!(
-            is_detected_without(&scenario, guard(removed)),
-            "{file}: without {removed} no oracle reports a violation"
+            is_detected_without(&scenario, guard(guard_name)),
+            "{file}: without {guard_name} no oracle reports a violation"
         );
     }
 }
@@ -96,7 +96,7 @@ fn cluster_scenarios_pass() {
         }
         assert!(outcome.totals.acked > 0 || outcome.violation.is_some(), "{file}: nothing was written");
         if outcome.violation.is_none() {
-            assert_reshapes_happened(&file, &scenario, &outcome.totals);
+            assert_reconfigurations_happened(&file, &scenario, &outcome.totals);
         }
     }
     assert!(failures.is_empty(), "{}", failures.join("\n\n"));
@@ -104,7 +104,7 @@ fn cluster_scenarios_pass() {
 
 /// Asserts that the replica moves, unclean elections and voter changes that the scenario requests took place.
 /// Otherwise the scenario would test nothing.
-fn assert_reshapes_happened(file: &str, scenario: &Scenario, totals: &RunTotals) {
+fn assert_reconfigurations_happened(file: &str, scenario: &Scenario, totals: &RunTotals) {
     for kind in &scenario.reconfigurations {
         let count = match kind {
             ReconfigurationKind::Replicas => totals.reassignments,

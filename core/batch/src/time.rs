@@ -34,16 +34,16 @@ impl Add<Duration> for Instant {
     type Output = Self;
 
     /// Adds a duration with saturation, so that an infinite timeout does not overflow.
-    fn add(self, by: Duration) -> Self {
-        Self(self.0.saturating_add(u64::try_from(by.as_nanos()).unwrap_or(u64::MAX)))
+    fn add(self, duration: Duration) -> Self {
+        Self(self.0.saturating_add(u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)))
     }
 }
 
 impl Sub<Duration> for Instant {
     type Output = Self;
 
-    fn sub(self, by: Duration) -> Self {
-        Self(self.0.saturating_sub(u64::try_from(by.as_nanos()).unwrap_or(u64::MAX)))
+    fn sub(self, duration: Duration) -> Self {
+        Self(self.0.saturating_sub(u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)))
     }
 }
 
@@ -125,14 +125,14 @@ mod tests {
 
     #[test]
     fn a_timer_is_armed_only_for_an_earlier_deadline_or_after_firing() {
-        let (mut alarm, at) = (ArmedDeadline::default(), |nanos| Some(Instant(nanos)));
+        let (mut armed_deadline, at) = (ArmedDeadline::default(), |nanos| Some(Instant(nanos)));
         assert_eq!(
-            [at(5), at(5), at(9), None, at(3)].map(|next| alarm.arm(next)),
+            [at(5), at(5), at(9), None, at(3)].map(|next| armed_deadline.arm(next)),
             [at(5), None, None, None, at(3)]
         );
-        alarm.on_fired(Instant(3));
-        assert_eq!(alarm.arm(at(9)), at(9));
-        alarm.on_fired(Instant(5));
-        assert_eq!(alarm.arm(at(9)), None, "a stale deadline does not disarm it");
+        armed_deadline.on_fired(Instant(3));
+        assert_eq!(armed_deadline.arm(at(9)), at(9));
+        armed_deadline.on_fired(Instant(5));
+        assert_eq!(armed_deadline.arm(at(9)), None, "a stale deadline does not disarm it");
     }
 }

@@ -86,8 +86,11 @@ impl SourceCatalog {
     /// `cursor` is the index of the first topic, and this call advances it.
     pub fn topics_to_reread(&self, cursor: &mut usize, elapsed: Duration) -> SortedSet<String> {
         let topic_count = self.topics.len();
-        let share = topic_count as u128 * elapsed.as_millis() / REREAD_ALL_WITHIN.as_millis();
-        let count = usize::try_from(share).unwrap_or(topic_count).max(REREAD_TOPICS_MIN).min(topic_count);
+        let proportional_count = topic_count as u128 * elapsed.as_millis() / REREAD_ALL_WITHIN.as_millis();
+        let count = usize::try_from(proportional_count)
+            .unwrap_or(topic_count)
+            .max(REREAD_TOPICS_MIN)
+            .min(topic_count);
         let first = std::mem::replace(cursor, (*cursor + count) % topic_count.max(1));
         self.topics.iter().cycle().skip(first).take(count).map(|topic| topic.name.clone()).collect()
     }

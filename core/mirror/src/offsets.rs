@@ -191,15 +191,15 @@ pub struct OffsetComparison {
     /// The differences in group offsets that committing `changes` does not resolve, to report to the operator.
     pub findings: Vec<MirrorFinding>,
     /// The ids of the groups whose offsets the mirror copies from the source for at least one topic.
-    pub copied: SortedSet<String>,
+    pub copied_groups: SortedSet<String>,
     /// The ids of the groups whose offsets the mirror copies, and which still have members at the source or
     /// keep committing there.
-    pub active: SortedSet<String>,
+    pub active_groups: SortedSet<String>,
     /// The ids of the source's groups that keep their own offsets in the target: they have been active there on
     /// a mirror topic, or a group of another type has their id there.
-    pub moved: SortedSet<String>,
+    pub moved_groups: SortedSet<String>,
     /// The ids of the groups whose offsets in the target are wrong, or not known to be correct.
-    pub unsettled: SortedSet<String>,
+    pub unsettled_groups: SortedSet<String>,
     /// The (group, topic) pairs whose offsets in the target may make the group skip records, each with the
     /// reason. Covers the entire mirror after this comparison. The caller persists the map in the metadata.
     pub conflicts: OffsetConflicts,
@@ -259,7 +259,7 @@ impl<'a> TargetOffsets<'a> {
                     "The group {} is of another type here. `highwater group delete` makes room for it.",
                     group.id
                 );
-                comparison.moved.extend((!pairs.is_empty()).then(|| group.id.clone()));
+                comparison.moved_groups.extend((!pairs.is_empty()).then(|| group.id.clone()));
                 comparison.findings.extend((!pairs.is_empty()).then(|| {
                     MirrorFinding::new(FindingVerdict::Differs, sentence)
                         .with_topics(pairs.iter().map(|it| it.topic_name))
@@ -274,7 +274,7 @@ impl<'a> TargetOffsets<'a> {
                 } else {
                     changed.extend(self.follow_source(pair, &mut comparison));
                     comparison
-                        .active
+                        .active_groups
                         .extend(activity.is_committing_without_members.then(|| group.id.clone()));
                 }
             }
@@ -408,8 +408,8 @@ impl<'a> TargetOffsets<'a> {
     ) -> Vec<(TopicPartition, Offset, String)> {
         let group = pair.group;
         if !pair.source.is_empty() {
-            comparison.copied.insert(group.id.clone());
-            comparison.active.extend(group.has_members.then(|| group.id.clone()));
+            comparison.copied_groups.insert(group.id.clone());
+            comparison.active_groups.extend(group.has_members.then(|| group.id.clone()));
             comparison
                 .findings
                 .extend(group.redelivery_findings().filter(|finding| finding.topics == [pair.topic_name]));
@@ -437,7 +437,7 @@ impl<'a> TargetOffsets<'a> {
             } else {
                 (FindingVerdict::Pending, "not being copied")
             };
-            comparison.unsettled.insert(group.id.clone());
+            comparison.unsettled_groups.insert(group.id.clone());
             comparison.findings.push(pair.finding(
                 verdict,
                 partition.partition,
@@ -465,7 +465,7 @@ impl<'a> TargetOffsets<'a> {
         if pair.source.is_empty() && conflict.is_none() {
             return;
         }
-        comparison.moved.insert(group.id.clone());
+        comparison.moved_groups.insert(group.id.clone());
         let is_active = has_members
             || matches!(activity.target_change, TargetOffsetChange::Advanced | TargetOffsetChange::Rewound);
         let risk = match conflict {
@@ -509,7 +509,9 @@ impl<'a> TargetOffsets<'a> {
         } else {
             return;
         };
-        comparison.unsettled.extend((finding.verdict == FindingVerdict::Differs).then(|| group.id.clone()));
+        comparison
+            .unsettled_groups
+            .extend((finding.verdict == FindingVerdict::Differs).then(|| group.id.clone()));
         comparison.findings.push(finding);
     }
 

@@ -31,9 +31,9 @@ pub struct SourceEnd {
     /// The partition's leader epoch at the source.
     pub leader_epoch: LeaderEpoch,
     /// The partition's high watermark at the source.
-    pub end: Offset,
+    pub high_watermark: Offset,
     /// The partition's last stable offset at the source.
-    pub stable: Offset,
+    pub last_stable_offset: Offset,
 }
 
 /// Returns the reasons why a mirror topic cannot be promoted (made writable) yet, as messages for the operator.
@@ -115,14 +115,17 @@ fn check_partition(
         CopyState::Stopped(stop) => return Err(stop.to_string()),
     }
     let has_same_leader = report.source.is_some_and(|known| known.leader_epoch == source.leader_epoch);
-    if !has_same_leader || report.end > source.end {
+    if !has_same_leader || report.end > source.high_watermark {
         return still_comparing();
     }
-    if source.stable < source.end {
-        return Err(format!("a transaction is open at the source, from offset {} on", source.stable));
+    if source.last_stable_offset < source.high_watermark {
+        return Err(format!(
+            "a transaction is open at the source, from offset {} on",
+            source.last_stable_offset
+        ));
     }
-    if !guard!(PromotionHasAll, report.committed == Some(source.end)) {
-        return Err(match source.end.0 - report.end.0 {
+    if !guard!(PromotionHasAll, report.committed == Some(source.high_watermark)) {
+        return Err(match source.high_watermark.0 - report.end.0 {
             0 => "not all replicas in sync have its last records".to_owned(),
             lag => format!("the copy is {lag} offsets behind"),
         });

@@ -45,7 +45,7 @@ impl<'a> TopicRef<'a> {
     }
 }
 
-fn count_length(format: Format) -> Length {
+fn array_length_encoding(format: Format) -> Length {
     if format.flexible { Length::Compact } else { Length::Int }
 }
 
@@ -103,7 +103,8 @@ pub struct PartitionIter<'a, T> {
 
 impl<'a, T: Field> PartitionIter<'a, T> {
     fn start(mut reader: Reader<'a>, format: Format) -> Result<Self, DecodeError> {
-        let topics_remaining = reader.length(count_length(format))?.ok_or(DecodeError::NullNotAllowed)?;
+        let topics_remaining =
+            reader.length(array_length_encoding(format))?.ok_or(DecodeError::NullNotAllowed)?;
         Ok(Self {
             reader,
             format,
@@ -130,7 +131,7 @@ impl<'a, T: Field> PartitionIter<'a, T> {
             self.topics_started += 1;
             self.topic = TopicRef::read(&mut self.reader, self.format)?;
             self.partitions_remaining =
-                self.reader.length(count_length(self.format))?.ok_or(DecodeError::NullNotAllowed)?;
+                self.reader.length(array_length_encoding(self.format))?.ok_or(DecodeError::NullNotAllowed)?;
         }
         self.partitions_remaining -= 1;
         let partition = T::read(&mut self.reader, self.format)?;
@@ -159,7 +160,7 @@ pub(crate) struct TopicsWriter {
 
 impl TopicsWriter {
     pub(crate) fn start(w: &mut Writer, format: Format, topics: usize) -> Self {
-        w.put_length(count_length(format), Some(topics));
+        w.put_length(array_length_encoding(format), Some(topics));
         Self { format, topics_remaining: topics, partitions_remaining: 0, in_topic: false }
     }
 
@@ -169,7 +170,7 @@ impl TopicsWriter {
         self.topics_remaining -= 1;
         self.in_topic = true;
         topic.write(w, self.format);
-        w.put_length(count_length(self.format), Some(partitions));
+        w.put_length(array_length_encoding(self.format), Some(partitions));
         self.partitions_remaining = partitions;
     }
 

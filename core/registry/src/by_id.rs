@@ -139,18 +139,18 @@ impl RequestContext {
         preferred: Option<&Subject>,
         name: &str,
     ) -> Result<VisibleSchema<'_>, RegistryApiError> {
-        let mut hidden = None;
+        let mut unreadable_use = None;
         for id in ids {
             if let Some(readable_use) = self.visible_use(id, preferred) {
                 let schema =
                     self.catalog.schema(id).ok_or_else(|| RegistryApiError::schema_lost(id.number))?;
                 return Ok(VisibleSchema { id: id.clone(), schema, readable_use });
             }
-            hidden = hidden.or_else(|| self.catalog.uses(id).next());
+            unreadable_use = unreadable_use.or_else(|| self.catalog.uses(id).next());
         }
-        if let Some(hidden) = hidden {
+        if let Some(unreadable_use) = unreadable_use {
             // The broker's log names the topic, but the error message must not reveal the topic to the client.
-            self.authorize(Operation::Describe, Resource::topic(hidden.subject.topic()), &|| {
+            self.authorize(Operation::Describe, Resource::topic(unreadable_use.subject.topic()), &|| {
                 format!(
                     "The user lacks the describe permission on the topics whose subjects have schema {name}."
                 )

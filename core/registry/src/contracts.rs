@@ -41,7 +41,7 @@ pub(crate) fn has_version_property(schema: &StoredSchema) -> bool {
 /// Returns all rules of a rule set, each with the name of the list that contains it, such as `domainRules`.
 pub(crate) fn rules(rule_set: Option<&Json>) -> impl Iterator<Item = (&'static str, &Json)> {
     let rules_in_list =
-        move |list| items(rule_set.and_then(|set| set.get(list))).iter().map(move |rule| (list, rule));
+        move |list| array_items(rule_set.and_then(|set| set.get(list))).iter().map(move |rule| (list, rule));
     RULE_LISTS.into_iter().flat_map(rules_in_list)
 }
 
@@ -49,14 +49,14 @@ pub(crate) fn property<'a>(metadata: Option<&'a Json>, name: &str) -> Option<&'a
     metadata?.get("properties")?.get(name)?.as_str()
 }
 
-fn members(json: Option<&Json>) -> impl Iterator<Item = (&str, &Json)> {
+fn non_null_members(json: Option<&Json>) -> impl Iterator<Item = (&str, &Json)> {
     json.and_then(Json::as_object)
         .into_iter()
         .flat_map(JsonObject::iter)
         .filter(|(_, value)| !value.is_null())
 }
 
-fn items(json: Option<&Json>) -> &[Json] {
+fn array_items(json: Option<&Json>) -> &[Json] {
     json.and_then(Json::as_array).unwrap_or_default()
 }
 
@@ -92,7 +92,7 @@ pub(crate) fn parse_metadata(json: &Json) -> Result<Json, RegistryApiError> {
         }
     }
     for (name, value) in
-        members(json.get("tags")).chain(field(json, "sensitive").map(|list| ("sensitive", list)))
+        non_null_members(json.get("tags")).chain(field(json, "sensitive").map(|list| ("sensitive", list)))
     {
         if value.as_array().is_none() {
             return Err(wrong_type(&json::shortened(name), "an array", value));
@@ -106,13 +106,13 @@ pub(crate) fn parse_metadata(json: &Json) -> Result<Json, RegistryApiError> {
 pub(crate) fn merge_metadata(layers: &[Option<&Json>]) -> Option<Json> {
     let (mut tags, mut properties, mut sensitive) = (SortedMap::new(), SortedMap::new(), SortedSet::new());
     for layer in layers.iter().flatten() {
-        for (path, list) in members(layer.get("tags")) {
-            tags.insert(path, string_array(&items(Some(list)).iter().map(scalar_text).collect()));
+        for (path, list) in non_null_members(layer.get("tags")) {
+            tags.insert(path, string_array(&array_items(Some(list)).iter().map(scalar_text).collect()));
         }
-        for (name, value) in members(layer.get("properties")) {
+        for (name, value) in non_null_members(layer.get("properties")) {
             properties.insert(name, Json::from(scalar_text(value).as_str()));
         }
-        sensitive.extend(items(layer.get("sensitive")).iter().map(scalar_text));
+        sensitive.extend(array_items(layer.get("sensitive")).iter().map(scalar_text));
     }
     let merged = [
         ("tags", canonical_object(tags)),
@@ -133,9 +133,10 @@ pub(crate) fn with_version(metadata: Option<&Json>, version: i32) -> Option<Json
 
 /// Returns a copy of `metadata` without [`VERSION_PROPERTY`].
 pub(crate) fn without_version(metadata: &Json) -> Json {
-    let properties = members(metadata.get("properties")).filter(|(name, _)| *name != VERSION_PROPERTY);
+    let properties =
+        non_null_members(metadata.get("properties")).filter(|(name, _)| *name != VERSION_PROPERTY);
     let properties = canonical_object(properties.map(|(name, value)| (name, value.clone())));
-    let others = members(Some(metadata)).filter(|(name, _)| *name != "properties");
+    let others = non_null_members(Some(metadata)).filter(|(name, _)| *name != "properties");
     canonical_object(others.map(|(name, value)| (name, value.clone())).chain([("properties", properties)]))
 }
 
@@ -148,7 +149,7 @@ pub(crate) fn without_rules(rule_set: &Json, names: &SortedSet<String>) -> Json 
         }
         None => value.clone(),
     };
-    canonical_object(members(Some(rule_set)).map(|(name, value)| (name, remaining(value))))
+    canonical_object(non_null_members(Some(rule_set)).map(|(name, value)| (name, remaining(value))))
 }
 
 /// Validates the structure of a request's rule set and returns the rule set in canonical form.
@@ -164,7 +165,7 @@ pub(crate) fn parse_rule_set(json: &Json) -> Result<Json, RegistryApiError> {
             return Err(wrong_type(list, "an array", rules));
         }
         let mut names = SortedSet::new();
-        for rule in items(json.get(list)) {
+        for rule in array_items(json.get(list)) {
             match rule_name(rule) {
                 "" => return invalid(format!("a rule of {list} has no name")),
                 name if !names.insert(name) => {
@@ -187,14 +188,15 @@ pub(crate) fn rule_name(rule: &Json) -> &str {
 pub(crate) fn merge_rule_sets(layers: &[Option<&Json>]) -> Option<Json> {
     let mut merged = SortedMap::new();
     for layer in layers.iter().flatten() {
-        for (name, value) in members(Some(layer)) {
+        for (name, value) in non_null_members(Some(layer)) {
             if !RULE_LISTS.contains(&name) {
                 merged.insert(name, value.clone());
                 continue;
             }
-            let later = items(Some(value));
+            let later = array_items(Some(value));
             let replaced: SortedSet<&str> = later.iter().map(rule_name).collect();
-            let retained = items(merged.get(name)).iter().filter(|rule| !replaced.contains(rule_name(rule)));
+            let retained =
+                array_items(merged.get(name)).iter().filter(|rule| !replaced.contains(rule_name(rule)));
             let rules = retained.chain(later).map(canonical_rule).collect();
             merged.insert(name, JsonValue::Array(rules).into());
         }
@@ -213,6 +215,6 @@ fn canonical_rule(rule: &Json) -> Json {
         ("disabled", JsonValue::Bool(false).into()),
     ];
     let mut all = SortedMap::from(defaults);
-    all.extend(members(Some(rule)).map(|(name, value)| (name, value.clone())));
+    all.extend(non_null_members(Some(rule)).map(|(name, value)| (name, value.clone())));
     canonical_object(all)
 }

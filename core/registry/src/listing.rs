@@ -67,8 +67,8 @@ pub(crate) struct CatalogListing {
     aliases: BTreeMap<Subject, Vec<String>>,
     /// The subject ranges that remain to be scanned, as a stack: the last element is scanned next.
     ranges: Vec<SubjectRange>,
-    to_skip: usize,
-    to_take: usize,
+    rows_to_skip: usize,
+    rows_remaining: usize,
     json: String,
 }
 
@@ -129,7 +129,7 @@ impl CatalogListing {
         let any_context_prefix = prefix.strip_prefix(ANY_CONTEXT);
         let match_any_context = any_context_prefix.is_some();
         let prefix = request.parse_subject(any_context_prefix.unwrap_or(prefix));
-        let (to_skip, to_take) = request.offset_and_limit()?;
+        let (rows_to_skip, rows_remaining) = request.offset_and_limit()?;
         Ok(Self {
             kind,
             aliases: BTreeMap::new(),
@@ -140,8 +140,8 @@ impl CatalogListing {
             },
             prefix,
             match_any_context,
-            to_skip,
-            to_take,
+            rows_to_skip,
+            rows_remaining,
             json: "[".to_owned(),
         })
     }
@@ -158,7 +158,7 @@ impl CatalogListing {
     pub(crate) fn step(mut self, request_context: &RequestContext) -> Result<TaskStage, RegistryApiError> {
         while let Some(SubjectRange { next, end }) = self.ranges.pop() {
             for (count, (subject, versions)) in request_context.catalog.subjects_from(&next).enumerate() {
-                if end.as_ref().is_some_and(|end| subject >= end) || self.to_take == 0 {
+                if end.as_ref().is_some_and(|end| subject >= end) || self.rows_remaining == 0 {
                     break;
                 }
                 if count == SUBJECTS_PER_STEP {
@@ -168,7 +168,7 @@ impl CatalogListing {
                 if (self.has_prefix(subject) || self.aliases.contains_key(subject))
                     && request_context.can_read(subject)
                 {
-                    self.visit(request_context, subject, versions)?;
+                    self.add_subject_rows(request_context, subject, versions)?;
                 }
             }
         }
@@ -176,7 +176,7 @@ impl CatalogListing {
         Ok(RegistryResponse::ok(self.json).into())
     }
 
-    fn visit(
+    fn add_subject_rows(
         &mut self,
         request_context: &RequestContext,
         subject: &Subject,
@@ -237,10 +237,10 @@ impl CatalogListing {
     /// Appends a row to the response if the row is within the requested `offset` and `limit`. Fails if the
     /// response grows too large.
     fn add_row(&mut self, row: impl FnOnce() -> String) -> Result<(), RegistryApiError> {
-        if self.to_skip > 0 {
-            self.to_skip -= 1;
-        } else if self.to_take > 0 {
-            self.to_take -= 1;
+        if self.rows_to_skip > 0 {
+            self.rows_to_skip -= 1;
+        } else if self.rows_remaining > 0 {
+            self.rows_remaining -= 1;
             if self.json.len() > 1 {
                 self.json.push(',');
             }

@@ -98,9 +98,10 @@ impl SchemaSearch<'_> {
             .legacy_normalized_text
             .map(|text| self.contract.to_stored(self.parsed.schema_type(), text, &self.target.references));
         let mut exact_forms = legacy.iter().chain(std::iter::once(&self.target));
-        if let Some(equal) = exact_forms.find_map(|schema| catalog.find(subject, schema).filter(is_eligible))
+        if let Some(identical) =
+            exact_forms.find_map(|schema| catalog.find(subject, schema).filter(is_eligible))
         {
-            return Ok(Some(equal));
+            return Ok(Some(identical));
         }
         let version = |number| Some((number, catalog.version(subject, number)?)).filter(is_eligible);
         if let Some(number) = contracts::version_property(self.contract.metadata.as_ref()) {
@@ -114,9 +115,9 @@ impl SchemaSearch<'_> {
     /// that version differs, is soft-deleted or does not exist.
     pub(crate) fn match_version(
         mut self,
-        which: VersionSelector,
+        selector: VersionSelector,
     ) -> Result<Option<(i32, SubjectVersion)>, RegistryApiError> {
-        self.first_match(self.request_context.find_version(self.subject, which, false).ok())
+        self.first_match(self.request_context.find_version(self.subject, selector, false).ok())
     }
 
     fn first_match(

@@ -50,7 +50,7 @@ impl JsonObjectWriter {
     /// `deleted`. The caller adds the id and the schema.
     pub(crate) fn for_version(subject: &Subject, (number, version): (i32, SubjectVersion)) -> Self {
         let partial = Self::new().text("subject", &subject.to_string()).value("version", number);
-        partial.value("ts", version.registered.0).value("deleted", version.is_deleted)
+        partial.value("ts", version.registered_at.0).value("deleted", version.is_deleted)
     }
 
     fn write_key(&mut self, key: &str) {

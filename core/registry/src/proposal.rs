@@ -22,7 +22,7 @@ impl ChangeProposal {
         Self { change, response_text: String::new() }
     }
 
-    pub(crate) const fn clear(change: SchemaChange, response_text: String) -> Self {
+    pub(crate) const fn with_response_text(change: SchemaChange, response_text: String) -> Self {
         Self { change, response_text }
     }
 

@@ -27,14 +27,15 @@ impl RequestContext {
         submitted.tags.reject_if_present()?;
         let basis = self.catalog.basis(&subject, &[]);
         let earlier = match selector {
-            None => basis.earlier,
-            Some(VersionSelector::Latest) => Vec::from_iter(basis.earlier.last().copied()),
+            None => basis.earlier_versions,
+            Some(VersionSelector::Latest) => Vec::from_iter(basis.earlier_versions.last().copied()),
             Some(VersionSelector::Number(number)) => {
                 let version = self.catalog.version(&subject, number).filter(|version| !version.is_deleted);
                 vec![(number, version.ok_or_else(|| RegistryApiError::version_not_found(&subject, number))?)]
             }
         };
-        let validate = |candidate| self.validate(&subject, &candidate, &basis.settings).map(|()| candidate);
+        let validate =
+            |candidate| self.validate_candidate(&subject, &candidate, &basis.settings).map(|()| candidate);
         let candidate = match self.parse_candidate(&subject, &submitted).and_then(validate) {
             // Confluent's build plug-ins print the messages of a verbose check, and expect an invalid schema to
             // be reported there.
@@ -84,7 +85,7 @@ impl RequestContext {
         let basis = self.catalog.basis(&subject, &candidate.references);
         SchemaRegistration::check_mode(basis.mode, submitted.id.is_some()).map_err(rejection_error)?;
         validation::validate_rules(submitted.rule_set.as_ref())?;
-        self.validate(&subject, &candidate, &basis.settings)?;
+        self.validate_candidate(&subject, &candidate, &basis.settings)?;
         let inherits_numbering =
             submitted.metadata.is_none() && latest.is_some_and(contracts::has_version_property);
         let requests_version_number =
@@ -99,7 +100,7 @@ impl RequestContext {
             subject,
             candidate,
             &contract,
-            basis.earlier,
+            basis.earlier_versions,
             CheckPurpose::Register(proposal),
         )
     }
@@ -218,11 +219,11 @@ impl RequestContext {
             );
         }
         let earlier = self.filter_by_compatibility_group(&subject, earlier, &settings, metadata);
-        let comparison = CompatibilityCheck::new(subject, candidate.parsed, &settings, earlier, purpose);
+        let check = CompatibilityCheck::new(subject, candidate.parsed, &settings, earlier, purpose);
         if incompatibilities.is_empty() {
-            Ok(TaskStage::Comparing(Box::new(comparison)))
+            Ok(TaskStage::Comparing(Box::new(check)))
         } else {
-            comparison.reject(self, incompatibilities, Vec::new())
+            check.reject(self, incompatibilities, Vec::new())
         }
     }
 

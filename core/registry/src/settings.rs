@@ -103,7 +103,7 @@ impl RequestContext {
             return Err(RegistryApiError::subject_not_found(scope));
         }
         let subjects = self.recursively_cleared_subjects(scope, self.catalog.scopes_with_settings())?;
-        Ok(ChangeProposal::clear(
+        Ok(ChangeProposal::with_response_text(
             SchemaChange::DeleteSettings(scope.clone(), subjects),
             describe_settings(JsonObjectWriter::new(), &self.catalog.settings(scope)),
         ))
@@ -135,7 +135,7 @@ impl RequestContext {
         let body = JsonBody::parse(&self.request.body)?;
         // A non-empty body without `mode` is more likely a typo than a request to clear the mode.
         if body.is_null("mode") || body.is_empty() {
-            return Ok(ChangeProposal::clear(
+            return Ok(ChangeProposal::with_response_text(
                 SchemaChange::DeleteMode(scope.clone(), Vec::new()),
                 describe_mode(None),
             ));
@@ -172,7 +172,7 @@ impl RequestContext {
             return Err(RegistryApiError::subject_not_found(scope));
         }
         let subjects = self.recursively_cleared_subjects(scope, self.catalog.scopes_with_mode())?;
-        Ok(ChangeProposal::clear(
+        Ok(ChangeProposal::with_response_text(
             SchemaChange::DeleteMode(scope.clone(), subjects),
             describe_mode(previous_mode),
         ))

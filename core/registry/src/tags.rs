@@ -25,7 +25,7 @@ impl TagEdits {
     pub(crate) fn parse(body: &JsonBody, added: &str, removed: &str) -> Result<Self, RegistryApiError> {
         let list = |name: &str| -> Result<Vec<EntityTags>, RegistryApiError> {
             let Some(json) = body.get(name) else { return Ok(Vec::new()) };
-            let list = json.as_array().and_then(|items| items.iter().map(parse_tagged).collect());
+            let list = json.as_array().and_then(|items| items.iter().map(parse_entity_tags).collect());
             list.ok_or_else(|| {
                 wrong_type(name, "a list of {schemaEntity: {entityPath, entityType}, tags}", json)
             })
@@ -146,7 +146,7 @@ const fn entity_name(entity: EntityType) -> &'static str {
     }
 }
 
-fn parse_tagged(json: &Json) -> Option<EntityTags> {
+fn parse_entity_tags(json: &Json) -> Option<EntityTags> {
     let text = |key| json.get("schemaEntity")?.get(key)?.as_str();
     let name = text("entityType")?;
     let entity = [EntityType::Record, EntityType::Field]

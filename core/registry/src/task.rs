@@ -114,7 +114,7 @@ impl RegistryTask {
         let next = match std::mem::replace(&mut self.stage, TaskStage::NotStarted) {
             TaskStage::NotStarted => self.request_context.dispatch(),
             TaskStage::Listing(listing) => listing.step(&self.request_context),
-            TaskStage::Comparing(comparison) => comparison.step(&self.request_context),
+            TaskStage::Comparing(check) => check.step(&self.request_context),
             TaskStage::Done(_) => unreachable!("an outcome is returned, never stored"),
         };
         match next.unwrap_or_else(TaskStage::from) {

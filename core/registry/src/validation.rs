@@ -16,7 +16,7 @@ const RESERVED_PROPERTY: &str = "confluent:reserved";
 const RULE_NAME_CHARS_MAX: usize = 256;
 
 impl RequestContext {
-    pub(crate) fn validate(
+    pub(crate) fn validate_candidate(
         &self,
         subject: &Subject,
         candidate: &CandidateSchema,

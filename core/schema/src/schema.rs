@@ -158,7 +158,7 @@ impl Schema {
     /// the current normalized text.
     pub fn legacy_normalized_text(&self) -> Option<String> {
         match &self.0 {
-            ParsedSchema::Protobuf(schema) => schema.former_normal_text(),
+            ParsedSchema::Protobuf(schema) => schema.legacy_normalized_text(),
             ParsedSchema::Avro(_) | ParsedSchema::Json(_) => None,
         }
     }
@@ -298,7 +298,7 @@ impl Schema {
     /// `None` for the file's first message type and for other schema types.
     pub fn non_default_message(&self, payload: &[u8]) -> Option<&str> {
         match &self.0 {
-            ParsedSchema::Protobuf(schema) => schema.other_message(payload),
+            ParsedSchema::Protobuf(schema) => schema.non_default_message_name(payload),
             ParsedSchema::Avro(_) | ParsedSchema::Json(_) => None,
         }
     }

@@ -153,10 +153,13 @@ mod tests {
         let mut cell = FetcherCell::new(ReplicaFetcher::new(config, BrokerEpoch(1), 0));
         let follow = FetchPartitionChange::Follow { partition, position };
         cell.handle_input(now, FetcherInput::Changed(vec![follow]), &[]);
-        let mut is_first = false;
-        let tasks = cell.take_tasks(&mut is_first).expect("a fetch is queued");
+        let mut is_first_drainer = false;
+        let tasks = cell.take_tasks(&mut is_first_drainer).expect("a fetch is queued");
         let Some(FetcherTask::Send(fetch)) = tasks.front() else { panic!("a fetch is queued") };
-        assert!(cell.take_tasks(&mut is_first).is_none() && !is_first, "the queue is drained");
+        assert!(
+            cell.take_tasks(&mut is_first_drainer).is_none() && !is_first_drainer,
+            "the queue is drained"
+        );
 
         let outcome = FetchOutcome::Data { high_watermark: start, log_start: start, bytes: 5 };
         let result =
@@ -169,8 +172,8 @@ mod tests {
         };
         cell.handle_input(now, FetcherInput::Reply(reply), &["batch"]);
 
-        let (mut is_faster, mut is_other) = (false, false);
-        let tasks = cell.take_tasks(&mut is_faster).expect("there is a result to deliver");
+        let (mut is_fetcher_drainer, mut is_other_drainer) = (false, false);
+        let tasks = cell.take_tasks(&mut is_fetcher_drainer).expect("there is a result to deliver");
         assert!(matches!(&tasks[0], FetcherTask::Deliver(_, Some(Some("batch")))));
         cell.handle_input(
             now,
@@ -178,11 +181,11 @@ mod tests {
             &[],
         );
         assert!(
-            cell.take_tasks(&mut is_other).is_none(),
+            cell.take_tasks(&mut is_other_drainer).is_none(),
             "only one thread drains, so that fetches are sent in order"
         );
         assert_eq!(
-            cell.take_tasks(&mut is_faster).map(|tasks| tasks.len()),
+            cell.take_tasks(&mut is_fetcher_drainer).map(|tasks| tasks.len()),
             Some(1),
             "the draining thread takes tasks that were queued while it was draining"
         );

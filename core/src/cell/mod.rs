@@ -41,7 +41,7 @@ use std::collections::VecDeque;
 
 use crate::batch::StampedBatch;
 use crate::coordinator::transaction::{TransactionDecision, TxnMessage};
-use crate::coordinator::{CoordinatorAppend, CoordinatorEffects, Coordinators};
+use crate::coordinator::{CoordinatorAppend, CoordinatorEffect, Coordinators};
 use crate::ids::{BrokerId, Offset, PartitionEpoch, Token};
 use crate::machine::{Machine, Outbox};
 use crate::metadata::PartitionState;
@@ -385,8 +385,8 @@ impl<W, L: 'static> PartitionCell<W, L> {
                     Some(Some(false)) | None => {}
                 }
             }
-            ReplicaEffect::Truncate { to, rebuild_producers: rebuilds_producers, reason } => {
-                let outcome = log.truncate(now, to, rebuilds_producers, reason);
+            ReplicaEffect::Truncate { to, rebuild_producers: should_rebuild_producers, reason } => {
+                let outcome = log.truncate(now, to, should_rebuild_producers, reason);
                 self.handle_truncate_result(now, outcome);
             }
             ReplicaEffect::ResetLog { at, reason } => {
@@ -460,10 +460,10 @@ impl<W, L: 'static> PartitionCell<W, L> {
                 panic!("a coordinator's append must receive a produce reply")
             }
             (Some(CellWaiter::Marker(decision)), reply) => {
-                let marked = TxnMessage::MarkerWritten(*decision, self.replica.partition());
+                let message = TxnMessage::MarkerWritten(*decision, self.replica.partition());
                 deliveries
                     .ready
-                    .extend(is_marker_complete(&reply).then(|| CellDelivery::Transaction(Box::new(marked))));
+                    .extend(is_marker_complete(&reply).then(|| CellDelivery::Transaction(Box::new(message))));
             }
             (None, reply) => deliveries.immediate_replies.push((token, reply)),
         }
@@ -475,7 +475,7 @@ impl<W, L: 'static> PartitionCell<W, L> {
             return false;
         };
         match effect {
-            CoordinatorEffects::Append(append, epoch, batch) => {
+            CoordinatorEffect::Append(append, epoch, batch) => {
                 let token = self.next_token();
                 self.insert_waiter(token, CellWaiter::Coordinator(append));
                 self.handle_input(
@@ -483,18 +483,18 @@ impl<W, L: 'static> PartitionCell<W, L> {
                     ReplicaInput::Produce { token, batch, acks: Acks::All, leader_epoch: Some(epoch) },
                 );
             }
-            CoordinatorEffects::SendMarkers(decision, partitions) => {
-                let mark = |partition| {
+            CoordinatorEffect::SendMarkers(decision, partitions) => {
+                let to_delivery = |partition| {
                     CellDelivery::Transaction(Box::new(TxnMessage::WriteMarker(decision.clone(), partition)))
                 };
-                deliveries.ready.extend(partitions.into_iter().map(mark));
+                deliveries.ready.extend(partitions.into_iter().map(to_delivery));
             }
-            CoordinatorEffects::Send(message) => {
+            CoordinatorEffect::Send(message) => {
                 deliveries.ready.push(CellDelivery::Transaction(Box::new(message)));
             }
-            CoordinatorEffects::Reply(reply) => deliveries.ready.push(CellDelivery::CoordinatorReply(reply)),
-            CoordinatorEffects::Event(event) => deliveries.ready.push(CellDelivery::Event(event)),
-            CoordinatorEffects::ReplayFailed(error) => {
+            CoordinatorEffect::Reply(reply) => deliveries.ready.push(CellDelivery::CoordinatorReply(reply)),
+            CoordinatorEffect::Event(event) => deliveries.ready.push(CellDelivery::Event(event)),
+            CoordinatorEffect::ReplayFailed(error) => {
                 deliveries.ready.push(CellDelivery::ReplayFailed(error));
             }
         }

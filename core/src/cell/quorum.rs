@@ -192,7 +192,7 @@ pub struct QuorumCell<T, V> {
     loaded_snapshot: Option<(SnapshotId, MetadataImage)>,
     /// The peers whose connection was reset and has not been re-established.
     reset_peers: SortedSet<BrokerId>,
-    was_leading: bool,
+    was_leader: bool,
     was_active: bool,
 }
 
@@ -210,7 +210,7 @@ impl<T, V> QuorumCell<T, V> {
             last_token: INTERNAL_TOKEN,
             loaded_snapshot: None,
             reset_peers: SortedSet::new(),
-            was_leading: false,
+            was_leader: false,
             was_active: false,
         }
     }
@@ -238,7 +238,7 @@ impl<T, V> QuorumCell<T, V> {
     }
 
     /// Whether this node leads the quorum.
-    pub const fn is_leading(&self) -> bool {
+    pub const fn is_leader(&self) -> bool {
         matches!(self.quorum.role(), QuorumRole::Leader(_))
     }
 
@@ -426,20 +426,20 @@ impl<T, V> QuorumCell<T, V> {
 
     fn execute_effects<L: MetadataLog>(&mut self, now: Now, log: &mut L) -> QuorumStepOutput<T, V> {
         let mut output = QuorumStepOutput::default();
-        if self.is_leading() && !self.was_leading {
+        if self.is_leader() && !self.was_leader {
             output.halt_on_error(self.catch_up(log, log.end()));
         }
         let mut effects: Vec<QuorumEffect> = self.outbox.drain().collect();
         for effect in effects.drain(..) {
             self.execute_effect(now, log, effect, &mut output);
         }
-        if self.was_leading && !self.is_leading() {
+        if self.was_leader && !self.is_leader() {
             self.controller.discard_pending();
             output
                 .replies_after_apply
                 .extend(self.commit_waiters.drain(..).map(|(_, waiter)| (waiter, Err(NotController))));
         }
-        self.was_leading = self.is_leading();
+        self.was_leader = self.is_leader();
         let is_active = self.quorum.is_active();
         output.is_elected = is_active && !self.was_active;
         self.was_active = is_active;
@@ -517,7 +517,7 @@ impl<T, V> QuorumCell<T, V> {
     ) -> Result<(), L::Error> {
         match effect {
             QuorumEffect::Append(batch) => {
-                if self.is_leading() && batch.header.attributes.is_control() {
+                if self.is_leader() && batch.header.attributes.is_control() {
                     // The quorum's control records occupy offsets between the controller's records.
                     self.controller.on_control_batch_appended(offset_count(&batch));
                 }

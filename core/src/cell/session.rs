@@ -62,7 +62,7 @@ pub trait ReplicaSessionHost {
     /// Called before each scan of the session's partitions for updates. `is_rescan` is set when one `advance`
     /// call scans again. Return `false` to yield to other work, and call [`ReplicaSessionCell::advance`] again
     /// later.
-    fn start_scan(&mut self, is_second: bool) -> bool;
+    fn start_scan(&mut self, is_rescan: bool) -> bool;
 
     /// Returns the time until which the replication quota withholds this partition's records from the follower
     /// (KIP-73), or `None` if it is not throttled. Called before each [`ReplicaSessionHost::serve`].
@@ -179,15 +179,15 @@ impl<W> ReplicaSessionCell<W> {
         self.remove_released_watches(host);
         let (session, sequence) = self.session.pending_fetch()?;
         self.session.unthrottle_expired(now);
-        let mut is_second = false;
+        let mut is_rescan = false;
         let updates = loop {
-            if !host.start_scan(is_second) {
+            if !host.start_scan(is_rescan) {
                 return None;
             }
             let scan = self.scan(host);
             match self.session.finish_scan(now, scan) {
                 ScanDecision::Wait => return None,
-                ScanDecision::Rescan => is_second = true,
+                ScanDecision::Rescan => is_rescan = true,
                 ScanDecision::Reply(updates) => break updates,
             }
         };

@@ -260,12 +260,12 @@ impl<A, F> ShareCell<A, F> {
         if !matches!(self.state, ShareCellState::Claiming { .. }) {
             return;
         }
-        let settings = settings(&self.config);
+        let settings = to_share_settings(&self.config);
         let machine = match persisted.state() {
             Some(stored) => SharePartition::new(settings, &stored),
             None => SharePartition::starting_at(settings, start_offset),
         };
-        self.state = ShareCellState::Serving(Box::new(machine), persisted.owner);
+        self.state = ShareCellState::Serving(Box::new(machine), persisted.owner_epoch);
         self.handle_input(now, SharePartitionInput::LogStart(log_start));
         self.tasks.push_back(ShareTask::Wake);
     }
@@ -273,7 +273,7 @@ impl<A, F> ShareCell<A, F> {
     /// Applies changed settings of the share group.
     pub fn configure(&mut self, now: Now, config: &Arc<ShareGroupConfig>) {
         self.config = config.clone();
-        self.handle_input(now, SharePartitionInput::Configure(settings(config)));
+        self.handle_input(now, SharePartitionInput::Configure(to_share_settings(config)));
     }
 
     /// Returns whether the leader serves the share group on this partition, and from which offset a fetch can
@@ -306,10 +306,10 @@ impl<A, F> ShareCell<A, F> {
                     let Some(requester) = self.acknowledgement_waiters.remove(&token) else { continue };
                     ShareTask::Acknowledged(requester, result)
                 }
-                SharePartitionEffect::Store(store) => {
+                SharePartitionEffect::Store(update) => {
                     let ShareCellState::Serving(_, owner) = &self.state else { continue };
-                    let (revision, key) = (store.revision, self.key.clone());
-                    ShareTask::Store(revision, ShareStateRequest::Write { key, owner: *owner, store })
+                    let (revision, key) = (update.revision, self.key.clone());
+                    ShareTask::Store(revision, ShareStateRequest::Write { key, owner_epoch: *owner, update })
                 }
                 SharePartitionEffect::Wake => ShareTask::Wake,
                 SharePartitionEffect::WriteDeadLetters(requests) => ShareTask::WriteDeadLetters(requests),
@@ -582,7 +582,7 @@ impl<A, F> ShareCell<A, F> {
 }
 
 /// Converts a share group's configuration into the settings of its share partitions.
-fn settings(config: &ShareGroupConfig) -> ShareSettings {
+fn to_share_settings(config: &ShareGroupConfig) -> ShareSettings {
     ShareSettings {
         lock_duration: config.lock_duration,
         deliveries_max: config.deliveries_max,
@@ -605,11 +605,11 @@ mod tests {
         let partition = TopicPartition { topic_id: TopicId([1; 16]), partition: PartitionIndex(0) };
         let key = ShareKey { group_id: "workers".to_owned(), partition };
         let cell = || -> ShareCell<(), u8> { ShareCell::new(key.clone(), LeaderEpoch(1), Arc::default()) };
-        let (mut deposed, mut moved) = (cell(), cell());
+        let (mut deposed, mut closed) = (cell(), cell());
         assert!(!deposed.should_replace(LeaderEpoch(1)));
         deposed.depose();
-        moved.close(ErrorCode::NotLeaderOrFollower);
-        assert!(moved.should_replace(LeaderEpoch(1)), "an operator has reset the group's offsets");
+        closed.close(ErrorCode::NotLeaderOrFollower);
+        assert!(closed.should_replace(LeaderEpoch(1)), "an operator has reset the group's offsets");
         assert!(!deposed.should_replace(LeaderEpoch(1)) && deposed.should_replace(LeaderEpoch(3)));
     }
 

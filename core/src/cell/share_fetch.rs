@@ -320,7 +320,7 @@ impl ShareFetchParams {
             if acquired.is_empty() {
                 continue;
             }
-            let count = acquired.iter().map(|run| run.last.0 - run.first.0 + 1).sum::<i64>();
+            let count = acquired.iter().map(|range| range.last.0 - range.first.0 + 1).sum::<i64>();
             limits.records_max = limits.records_max.saturating_sub(usize::try_from(count).unwrap_or(0));
             results.insert(
                 *partition,
@@ -373,8 +373,8 @@ mod tests {
         }
 
         fn run_concurrent_action(&mut self) {
-            if let Some(other) = self.concurrent_action.take() {
-                other(self);
+            if let Some(action) = self.concurrent_action.take() {
+                action(self);
                 assert_eq!(self.advance(), None, "one thread reads at a time");
             }
         }
@@ -393,8 +393,13 @@ mod tests {
             Instant::ZERO + Duration::from_secs(self.is_past_deadline.into())
         }
 
-        fn peek(&mut self, at: TopicPartition, _: usize, _: ReadLimit) -> Result<(usize, usize), ErrorCode> {
-            let index = at.partition.0 as usize;
+        fn peek(
+            &mut self,
+            partition: TopicPartition,
+            _: usize,
+            _: ReadLimit,
+        ) -> Result<(usize, usize), ErrorCode> {
+            let index = partition.partition.0 as usize;
             Ok((index, self.available[index]))
         }
 
@@ -415,8 +420,8 @@ mod tests {
             true
         }
 
-        fn release_unsent(&mut self, at: TopicPartition, _: HolderId, acquired: Vec<AcquiredRange>) {
-            self.available[at.partition.0 as usize] += acquired.len();
+        fn release_unsent(&mut self, partition: TopicPartition, _: HolderId, acquired: Vec<AcquiredRange>) {
+            self.available[partition.partition.0 as usize] += acquired.len();
         }
     }
 

@@ -60,7 +60,7 @@ enum TransactionalWrite<L> {
 /// with the writes that wait for the result.
 struct PendingVerification<L> {
     key: AddPartitionOrigin,
-    id: String,
+    transactional_id: String,
     has_implicit_add: bool,
     writes: VecDeque<TransactionalWrite<L>>,
     retry_at: Instant,
@@ -70,8 +70,8 @@ struct PendingVerification<L> {
 impl<L> PendingVerification<L> {
     fn next_request(&mut self, now: Now) -> TxnMessage {
         self.retry_at = now.mono + VERIFY_RETRY_INTERVAL;
-        let kind = if self.has_implicit_add { AdditionKind::Implied } else { AdditionKind::Verified };
-        TxnMessage::AddPartition(AddPartition::new(self.key, self.id.clone(), kind))
+        let kind = if self.has_implicit_add { AdditionKind::AddByLeader } else { AdditionKind::VerifyOnly };
+        TxnMessage::AddPartition(AddPartition::new(self.key, self.transactional_id.clone(), kind))
     }
 }
 
@@ -164,7 +164,7 @@ impl<W, L: 'static> PartitionCell<W, L> {
         };
         let mut verification = PendingVerification {
             key,
-            id: transaction.id.to_owned(),
+            transactional_id: transaction.id.to_owned(),
             has_implicit_add: transaction.has_implicit_add,
             writes: VecDeque::from([write]),
             retry_at: now.mono,
@@ -316,7 +316,7 @@ impl<W, L: 'static> PartitionCell<W, L> {
         if !is_final || !is_awaited {
             return;
         }
-        let PendingVerification { id, has_implicit_add, mut writes, .. } =
+        let PendingVerification { transactional_id, has_implicit_add, mut writes, .. } =
             pending.remove(&producer).expect("the verification was just found");
         let Err(error) = result else {
             return writes
@@ -329,7 +329,12 @@ impl<W, L: 'static> PartitionCell<W, L> {
             self.reject_write(producer, first, error);
         }
         for write in writes {
-            self.verify_and_write(now, TransactionContext { id: &id, has_implicit_add }, producer, write);
+            self.verify_and_write(
+                now,
+                TransactionContext { id: &transactional_id, has_implicit_add },
+                producer,
+                write,
+            );
         }
     }
 

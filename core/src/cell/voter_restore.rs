@@ -47,12 +47,13 @@ pub(super) fn next_step(
     now: Instant,
 ) -> Option<VoterRestoreStep> {
     let QuorumRole::Leader(leader) = quorum.role() else { return None };
-    let is_owed = image.is_pending_voter(from.id);
+    let is_restore_pending = image.is_pending_voter(from.id);
     if quorum.voters().contains(from) {
-        return is_owed.then(|| VoterRestoreStep::AppendRecord(clear_pending_voter_record(from.id)));
+        return is_restore_pending
+            .then(|| VoterRestoreStep::AppendRecord(clear_pending_voter_record(from.id)));
     }
-    let listed = quorum.voters().get(from.id);
-    if listed.is_none() && !is_owed {
+    let listed_voter = quorum.voters().get(from.id);
+    if listed_voter.is_none() && !is_restore_pending {
         return None;
     }
     let registration = image.broker(from.id);
@@ -63,12 +64,12 @@ pub(super) fn next_step(
     if !may_vote || !is_caught_up {
         return None;
     }
-    let Some(listed) = listed else {
+    let Some(listed_voter) = listed_voter else {
         let endpoint = registration.and_then(|broker| broker.endpoint(PEER_LISTENER));
         let endpoints = endpoint.cloned().into_iter().collect();
         return Some(VoterRestoreStep::AddVoter(Voter { directory_id: from.directory_id, endpoints }));
     };
-    let old = ReplicaKey { id: from.id, directory_id: listed.directory_id };
+    let old = ReplicaKey { id: from.id, directory_id: listed_voter.directory_id };
     let old_fetched_at = quorum.replica_status(old, now).fetched_at.unwrap_or(leader.elected_at);
     let mut silence_min = OLD_DISK_SILENCE_MIN;
     if registration.is_some_and(|broker| broker.directory_id != from.directory_id.0) {
@@ -80,7 +81,7 @@ pub(super) fn next_step(
     if now < old_fetched_at + silence_min {
         return None;
     }
-    Some(if is_owed {
+    Some(if is_restore_pending {
         VoterRestoreStep::RemoveVoter(old)
     } else {
         VoterRestoreStep::AppendRecord(pending_voter_record(from.id))

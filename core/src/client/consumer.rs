@@ -44,11 +44,11 @@ pub fn assign_ranges(
         let extra = count as usize % members.len();
         let mut next = 0..count;
         for (index, member) in members.iter().enumerate() {
-            let run: Vec<_> =
+            let assigned: Vec<_> =
                 next.by_ref().take(per_member + usize::from(index < extra)).map(PartitionIndex).collect();
-            if !run.is_empty() {
+            if !assigned.is_empty() {
                 let assignment = assignments.get_mut(&member.member_id).expect("every member has an entry");
-                assignment.insert(topic.clone(), run);
+                assignment.insert(topic.clone(), assigned);
             }
         }
     }
@@ -103,16 +103,17 @@ pub fn read_committed_within(
     bytes_max: usize,
 ) -> Result<FetchedRecords, BatchError> {
     let mut bytes = 0;
-    let mut skipped = SortedSet::new();
+    let mut aborted_producers = SortedSet::new();
     let mut fetched = FetchedRecords { records: Vec::new(), position };
     for (header, batch) in batch::complete_batches(data) {
         while aborted.first().is_some_and(|(first, _)| *first <= header.last_offset()) {
-            skipped.extend(aborted.pop_first().map(|(_, producer)| producer));
+            aborted_producers.extend(aborted.pop_first().map(|(_, producer)| producer));
         }
         if header.attributes.is_control() {
-            skipped.remove(&header.producer_id);
+            aborted_producers.remove(&header.producer_id);
         }
-        let is_aborted = header.attributes.is_transactional() && skipped.contains(&header.producer_id);
+        let is_aborted =
+            header.attributes.is_transactional() && aborted_producers.contains(&header.producer_id);
 
         let last = header.base_offset.plus(i64::from(header.last_offset_delta));
         if last >= fetched.position.offset {

@@ -321,7 +321,7 @@ impl BrokerConfig {
             connections_per_ip_max: reader.int("max.connections.per.ip"),
             connections_per_ip_overrides: reader
                 .text("max.connections.per.ip.overrides")
-                .and_then(|text| per_ip_overrides(&text).ok())
+                .and_then(|text| parse_per_ip_overrides(&text).ok())
                 .unwrap_or_default(),
             connection_creation_rate_max: reader.int("max.connection.creation.rate"),
             listener_limits: listener_limits(layers),
@@ -390,7 +390,7 @@ impl BrokerConfig {
             definition.check_segment_bytes(&text, segment_bytes_min(layers))?;
         }
         if let Some(text) = reader.text("max.connections.per.ip.overrides") {
-            per_ip_overrides(&text)?;
+            parse_per_ip_overrides(&text)?;
         }
         let group = GroupLimits::resolve(&reader);
         if group.session_timeout_ms_min > group.session_timeout_ms_max {
@@ -557,7 +557,7 @@ fn listener_limits(layers: &ConfigLayers<'_>) -> SortedMap<String, ListenerLimit
 
 /// Parses the `address:count` pairs of `max.connections.per.ip.overrides`. The last colon is the separator, so
 /// IPv6 addresses need no brackets.
-fn per_ip_overrides(text: &str) -> Result<SortedMap<IpAddr, i32>, InvalidSettingValue> {
+fn parse_per_ip_overrides(text: &str) -> Result<SortedMap<IpAddr, i32>, InvalidSettingValue> {
     let parse_pair = |item: &str| {
         let (address, count) = item.rsplit_once(':')?;
         let address = address.trim_start_matches('[').trim_end_matches(']').parse().ok()?;

@@ -40,7 +40,7 @@ impl UnitConversion {
     }
 }
 
-const fn same(name: &'static str) -> BrokerSynonym {
+const fn same_unit(name: &'static str) -> BrokerSynonym {
     BrokerSynonym { name, conversion: UnitConversion::Identity }
 }
 
@@ -55,49 +55,49 @@ const fn minutes(name: &'static str) -> BrokerSynonym {
 /// The broker synonyms of each topic setting, highest precedence first. The table is sorted by topic setting
 /// for binary search.
 const TOPIC_SYNONYMS: &[(&str, &[BrokerSynonym])] = &[
-    ("cleanup.policy", &[same("log.cleanup.policy")]),
-    ("compression.gzip.level", &[same("compression.gzip.level")]),
-    ("compression.lz4.level", &[same("compression.lz4.level")]),
-    ("compression.type", &[same("compression.type")]),
-    ("compression.zstd.level", &[same("compression.zstd.level")]),
-    ("delete.retention.ms", &[same("log.cleaner.delete.retention.ms")]),
-    ("file.delete.delay.ms", &[same("log.segment.delete.delay.ms")]),
-    ("flush.messages", &[same("log.flush.interval.messages")]),
-    ("flush.ms", &[same("log.flush.interval.ms"), same("log.flush.scheduler.interval.ms")]),
-    ("highwater.acks.durable", &[same("highwater.acks.durable")]),
-    ("index.interval.bytes", &[same("log.index.interval.bytes")]),
-    ("local.retention.bytes", &[same("log.local.retention.bytes")]),
-    ("local.retention.ms", &[same("log.local.retention.ms")]),
-    ("max.compaction.lag.ms", &[same("log.cleaner.max.compaction.lag.ms")]),
-    ("max.message.bytes", &[same("message.max.bytes")]),
-    ("message.timestamp.after.max.ms", &[same("log.message.timestamp.after.max.ms")]),
-    ("message.timestamp.before.max.ms", &[same("log.message.timestamp.before.max.ms")]),
-    ("message.timestamp.type", &[same("log.message.timestamp.type")]),
-    ("min.cleanable.dirty.ratio", &[same("log.cleaner.min.cleanable.ratio")]),
-    ("min.compaction.lag.ms", &[same("log.cleaner.min.compaction.lag.ms")]),
-    ("min.insync.replicas", &[same("min.insync.replicas")]),
-    ("preallocate", &[same("log.preallocate")]),
-    ("remote.copy.lag.bytes", &[same("log.remote.copy.lag.bytes")]),
-    ("remote.copy.lag.ms", &[same("log.remote.copy.lag.ms")]),
-    ("retention.bytes", &[same("log.retention.bytes")]),
+    ("cleanup.policy", &[same_unit("log.cleanup.policy")]),
+    ("compression.gzip.level", &[same_unit("compression.gzip.level")]),
+    ("compression.lz4.level", &[same_unit("compression.lz4.level")]),
+    ("compression.type", &[same_unit("compression.type")]),
+    ("compression.zstd.level", &[same_unit("compression.zstd.level")]),
+    ("delete.retention.ms", &[same_unit("log.cleaner.delete.retention.ms")]),
+    ("file.delete.delay.ms", &[same_unit("log.segment.delete.delay.ms")]),
+    ("flush.messages", &[same_unit("log.flush.interval.messages")]),
+    ("flush.ms", &[same_unit("log.flush.interval.ms"), same_unit("log.flush.scheduler.interval.ms")]),
+    ("highwater.acks.durable", &[same_unit("highwater.acks.durable")]),
+    ("index.interval.bytes", &[same_unit("log.index.interval.bytes")]),
+    ("local.retention.bytes", &[same_unit("log.local.retention.bytes")]),
+    ("local.retention.ms", &[same_unit("log.local.retention.ms")]),
+    ("max.compaction.lag.ms", &[same_unit("log.cleaner.max.compaction.lag.ms")]),
+    ("max.message.bytes", &[same_unit("message.max.bytes")]),
+    ("message.timestamp.after.max.ms", &[same_unit("log.message.timestamp.after.max.ms")]),
+    ("message.timestamp.before.max.ms", &[same_unit("log.message.timestamp.before.max.ms")]),
+    ("message.timestamp.type", &[same_unit("log.message.timestamp.type")]),
+    ("min.cleanable.dirty.ratio", &[same_unit("log.cleaner.min.cleanable.ratio")]),
+    ("min.compaction.lag.ms", &[same_unit("log.cleaner.min.compaction.lag.ms")]),
+    ("min.insync.replicas", &[same_unit("min.insync.replicas")]),
+    ("preallocate", &[same_unit("log.preallocate")]),
+    ("remote.copy.lag.bytes", &[same_unit("log.remote.copy.lag.bytes")]),
+    ("remote.copy.lag.ms", &[same_unit("log.remote.copy.lag.ms")]),
+    ("retention.bytes", &[same_unit("log.retention.bytes")]),
     (
         "retention.ms",
-        &[same("log.retention.ms"), minutes("log.retention.minutes"), hours("log.retention.hours")],
+        &[same_unit("log.retention.ms"), minutes("log.retention.minutes"), hours("log.retention.hours")],
     ),
-    ("segment.bytes", &[same("log.segment.bytes")]),
-    ("segment.index.bytes", &[same("log.index.size.max.bytes")]),
-    ("segment.jitter.ms", &[same("log.roll.jitter.ms"), hours("log.roll.jitter.hours")]),
-    ("segment.ms", &[same("log.roll.ms"), hours("log.roll.hours")]),
-    ("unclean.leader.election.enable", &[same("unclean.leader.election.enable")]),
+    ("segment.bytes", &[same_unit("log.segment.bytes")]),
+    ("segment.index.bytes", &[same_unit("log.index.size.max.bytes")]),
+    ("segment.jitter.ms", &[same_unit("log.roll.jitter.ms"), hours("log.roll.jitter.hours")]),
+    ("segment.ms", &[same_unit("log.roll.ms"), hours("log.roll.hours")]),
+    ("unclean.leader.election.enable", &[same_unit("unclean.leader.election.enable")]),
 ];
 
 /// Families of broker settings that configure the same value. Within a family, the setting with the highest
 /// precedence comes first.
 const BROKER_SYNONYMS: &[&[BrokerSynonym]] = &[
-    &[same("log.flush.interval.ms"), same("log.flush.scheduler.interval.ms")],
-    &[same("log.retention.ms"), minutes("log.retention.minutes"), hours("log.retention.hours")],
-    &[same("log.roll.ms"), hours("log.roll.hours")],
-    &[same("log.roll.jitter.ms"), hours("log.roll.jitter.hours")],
+    &[same_unit("log.flush.interval.ms"), same_unit("log.flush.scheduler.interval.ms")],
+    &[same_unit("log.retention.ms"), minutes("log.retention.minutes"), hours("log.retention.hours")],
+    &[same_unit("log.roll.ms"), hours("log.roll.hours")],
+    &[same_unit("log.roll.jitter.ms"), hours("log.roll.jitter.hours")],
 ];
 
 /// Returns the broker settings that supply the value of the topic setting `name` for topics that do not

@@ -41,9 +41,9 @@ struct LimitSettingNames {
     lag: &'static str,
 }
 
-const AGE: LimitSettingNames =
+const AGE_SETTINGS: LimitSettingNames =
     LimitSettingNames { retention: "retention.ms", local: "local.retention.ms", lag: "remote.copy.lag.ms" };
-const SIZE: LimitSettingNames = LimitSettingNames {
+const SIZE_SETTINGS: LimitSettingNames = LimitSettingNames {
     retention: "retention.bytes",
     local: "local.retention.bytes",
     lag: "remote.copy.lag.bytes",
@@ -113,10 +113,12 @@ impl TopicTieringConfig {
         if split_list(&reader.text("cleanup.policy")).any(|policy| policy == "compact") {
             return tiering;
         }
-        tiering.local_retention =
-            retention_limits(AGE.local_retention_limit(reader), SIZE.local_retention_limit(reader));
-        let lag_ms = AGE.copy_lag_limit(reader);
-        let lag_bytes = SIZE.copy_lag_limit(reader);
+        tiering.local_retention = retention_limits(
+            AGE_SETTINGS.local_retention_limit(reader),
+            SIZE_SETTINGS.local_retention_limit(reader),
+        );
+        let lag_ms = AGE_SETTINGS.copy_lag_limit(reader);
+        let lag_bytes = SIZE_SETTINGS.copy_lag_limit(reader);
         if lag_ms != Some(0) && lag_bytes != Some(0) {
             tiering.copy_lag = Some(retention_limits(lag_ms, lag_bytes));
         }
@@ -154,7 +156,10 @@ pub(crate) fn validate_topic_tiering(
         let message = format!("remote.storage.enable=true needs an object store: {MISSING_STORE_HINT}");
         return Err(InvalidTopicConfig::Conflict(message));
     }
-    SIZE.validate(&reader).and_then(|()| AGE.validate(&reader)).map_err(InvalidTopicConfig::Conflict)
+    SIZE_SETTINGS
+        .validate(&reader)
+        .and_then(|()| AGE_SETTINGS.validate(&reader))
+        .map_err(InvalidTopicConfig::Conflict)
 }
 
 #[cfg(test)]

@@ -54,7 +54,7 @@ pub struct CoordinatorAppend {
 
 /// An action that the coordinators of a partition request, such as an append or a reply. `PartitionCell`, which
 /// owns the partition's replica and coordinators, carries it out or passes it on to the broker.
-pub enum CoordinatorEffects<H> {
+pub enum CoordinatorEffect<H> {
     /// Append the batch if the replica is still the leader in the given epoch, and report the result to
     /// [`Coordinators::handle_append_result`].
     Append(CoordinatorAppend, LeaderEpoch, ValidBatch),
@@ -72,7 +72,7 @@ pub enum CoordinatorEffects<H> {
     ReplayFailed(ReplayError),
 }
 
-impl<H> fmt::Debug for CoordinatorEffects<H> {
+impl<H> fmt::Debug for CoordinatorEffect<H> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Append(append, epoch, _) => f.debug_tuple("Append").field(append).field(epoch).finish(),
@@ -91,7 +91,7 @@ pub struct Coordinators<H> {
     shards: Vec<Box<dyn ErasedShard<H>>>,
     /// The effects that no hosted coordinator produced and that the caller has not collected yet: replies to
     /// rejected requests, and errors for records of a type that no hosted coordinator owns.
-    pending_effects: VecDeque<CoordinatorEffects<H>>,
+    pending_effects: VecDeque<CoordinatorEffect<H>>,
     last_log_load: LogLoadId,
 }
 
@@ -146,7 +146,7 @@ impl<H: 'static> Coordinators<H> {
         self.dispatch::<C>(
             now,
             request,
-            Box::new(|reply| CoordinatorEffects::Reply(Box::new(|host| on_reply(host, reply)))),
+            Box::new(|reply| CoordinatorEffect::Reply(Box::new(|host| on_reply(host, reply)))),
         );
     }
 
@@ -159,7 +159,7 @@ impl<H: 'static> Coordinators<H> {
         on_reply: impl FnOnce(&mut H, C::Reply) + Send + 'static,
     ) {
         let rejection = C::reject(request, error);
-        self.pending_effects.push_back(CoordinatorEffects::Reply(Box::new(|host| on_reply(host, rejection))));
+        self.pending_effects.push_back(CoordinatorEffect::Reply(Box::new(|host| on_reply(host, rejection))));
     }
 
     /// Submits the request of a data partition's leader to add that partition to a transaction. The transaction
@@ -169,7 +169,7 @@ impl<H: 'static> Coordinators<H> {
         self.dispatch::<TransactionCoordinator>(
             now,
             request,
-            Box::new(|reply| CoordinatorEffects::Send(to_message(reply))),
+            Box::new(|reply| CoordinatorEffect::Send(to_message(reply))),
         );
     }
 
@@ -204,7 +204,7 @@ impl<H: 'static> Coordinators<H> {
 
     /// Passes the partition's current high watermark to the coordinators, and returns their next effect. The
     /// caller must repeat the call until it returns `None`.
-    pub fn next_effect(&mut self, now: Now, high_watermark: Offset) -> Option<CoordinatorEffects<H>> {
+    pub fn next_effect(&mut self, now: Now, high_watermark: Offset) -> Option<CoordinatorEffect<H>> {
         if let Some(effect) = self.pending_effects.pop_front() {
             return Some(effect);
         }
@@ -238,7 +238,7 @@ impl<H: 'static> Coordinators<H> {
                 && !shards.iter().any(|shard| shard.owns_record_type(type_code))
             {
                 self.pending_effects
-                    .push_back(CoordinatorEffects::ReplayFailed(ReplayError::UnknownType(type_code)));
+                    .push_back(CoordinatorEffect::ReplayFailed(ReplayError::UnknownType(type_code)));
             }
         }
         for shard in &mut self.shards {
@@ -338,7 +338,7 @@ trait ErasedShard<H>: fmt::Debug + Send {
         now: Now,
         high_watermark: Offset,
         shard_index: usize,
-    ) -> Option<CoordinatorEffects<H>>;
+    ) -> Option<CoordinatorEffect<H>>;
     fn start_load(&mut self, log_load: LogLoadId) -> bool;
     fn load(&mut self, now: Now, log_load: LogLoadId, records: &[CoordinatorLogEntry]);
     fn load_finished(&mut self, now: Now, log_load: LogLoadId, end: Offset);
@@ -359,7 +359,7 @@ trait ErasedShard<H>: fmt::Debug + Send {
 }
 
 /// The requester's callback, which converts a coordinator's reply into the effect that delivers the reply.
-type ReplyCallback<C, H> = Box<dyn FnOnce(<C as Coordinator>::Reply) -> CoordinatorEffects<H> + Send>;
+type ReplyCallback<C, H> = Box<dyn FnOnce(<C as Coordinator>::Reply) -> CoordinatorEffect<H> + Send>;
 
 /// The state machine that runs one coordinator on a partition ([`CoordinatorShard`]), together with its
 /// undelivered effects and the callbacks of its pending requests.
@@ -451,7 +451,7 @@ impl<C: Coordinator, H: 'static> ErasedShard<H> for HostedShard<C, H> {
         now: Now,
         high_watermark: Offset,
         shard_index: usize,
-    ) -> Option<CoordinatorEffects<H>> {
+    ) -> Option<CoordinatorEffect<H>> {
         if self.high_watermark != high_watermark {
             self.high_watermark = high_watermark;
             self.handle_input(now, ShardInput::HighWatermark(high_watermark));
@@ -464,18 +464,18 @@ impl<C: Coordinator, H: 'static> ErasedShard<H> for HostedShard<C, H> {
                     let count = i64::try_from(records.len()).expect("a batch's record count fits in 32 bits");
                     let append = CoordinatorAppend { shard_index, id, record_count: count };
                     let batch = build_batch(&records, self.shard.transactional_producer(id), now.wall);
-                    return Some(CoordinatorEffects::Append(append, epoch, batch));
+                    return Some(CoordinatorEffect::Append(append, epoch, batch));
                 }
                 ShardEffect::SendMarkers(decision, partitions) => {
-                    return Some(CoordinatorEffects::SendMarkers(decision, partitions));
+                    return Some(CoordinatorEffect::SendMarkers(decision, partitions));
                 }
                 ShardEffect::Reply { token, reply } => {
                     if let Some(on_reply) = self.reply_callbacks.remove(&token) {
                         return Some(on_reply(reply));
                     }
                 }
-                ShardEffect::Event(event) => return Some(CoordinatorEffects::Event(Box::new(event))),
-                ShardEffect::ReplayFailed(error) => return Some(CoordinatorEffects::ReplayFailed(error)),
+                ShardEffect::Event(event) => return Some(CoordinatorEffect::Event(Box::new(event))),
+                ShardEffect::ReplayFailed(error) => return Some(CoordinatorEffect::ReplayFailed(error)),
             }
         }
     }

@@ -44,7 +44,7 @@ use crate::batch::varint;
 use crate::ids::{PartitionIndex, Token};
 use crate::time::Now;
 
-pub use hosted::{CoordinatorAppend, CoordinatorEffects, Coordinators, LogLoadId, PendingReply};
+pub use hosted::{CoordinatorAppend, CoordinatorEffect, Coordinators, LogLoadId, PendingReply};
 pub use internal_topics::{CoordinatorConfig, create_coordinators};
 pub use log_entry::{CoordinatorLogEntry, ProducerIdAndEpoch};
 pub use plan::CoordinatorPlan;

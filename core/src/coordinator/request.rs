@@ -30,7 +30,7 @@ pub trait CoordinatorRequest: Sized + 'static {
     }
 
     /// Builds the reply that rejects this request with `error`, without involving a running coordinator.
-    fn rejected(self, error: ErrorCode) -> Self::Reply {
+    fn into_error_reply(self, error: ErrorCode) -> Self::Reply {
         Self::from_reply(Self::Coordinator::reject(self.into_request(), error))
     }
 }

@@ -366,7 +366,7 @@ impl<C: Coordinator> CoordinatorShard<C> {
     ) {
         // OF-04: a reply from a partially loaded log could wrongly report that a consumer has no committed
         // offset.
-        let loaded = guard!(CoordinatorLoaded, matches!(self.state, ShardState::Active(_)));
+        let is_loaded = guard!(CoordinatorLoaded, matches!(self.state, ShardState::Active(_)));
         let mut plan = CoordinatorPlan {
             epoch: self.leader_epoch().unwrap_or(LeaderEpoch::NONE),
             ..CoordinatorPlan::default()
@@ -376,7 +376,7 @@ impl<C: Coordinator> CoordinatorShard<C> {
                 self.coordinator.plan(now, volatile, durable, token, request, &mut plan);
                 return self.execute_plan(now, plan, out);
             }
-            ShardState::Loading { durable, .. } if loaded => {
+            ShardState::Loading { durable, .. } if is_loaded => {
                 let mut volatile = self.coordinator.start(now, durable, &mut CoordinatorPlan::default());
                 self.coordinator.plan(now, &mut volatile, durable, token, request, &mut plan);
                 return plan.replies.into_iter().for_each(|planned| {

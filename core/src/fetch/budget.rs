@@ -17,14 +17,14 @@ pub struct ReadLimit {
 #[derive(Clone, Copy, Debug)]
 pub struct FetchBudget {
     remaining: usize,
-    is_untouched: bool,
+    is_response_empty: bool,
 }
 
 impl FetchBudget {
     /// Creates a budget of the request's `max_bytes` or the broker's `fetch.max.bytes`, whichever is smaller.
     pub fn new(request_bytes_max: i32, broker_bytes_max: usize) -> Self {
         let request_bytes_max = usize::try_from(request_bytes_max).unwrap_or(0);
-        Self { remaining: request_bytes_max.min(broker_bytes_max), is_untouched: true }
+        Self { remaining: request_bytes_max.min(broker_bytes_max), is_response_empty: true }
     }
 
     /// Returns the read limit for the next partition in a fetch: the smaller of its `partition_max_bytes` and
@@ -33,20 +33,20 @@ impl FetchBudget {
         let partition_bytes_max = usize::try_from(partition_bytes_max).unwrap_or(0);
         ReadLimit {
             bytes_max: partition_bytes_max.min(self.remaining),
-            at_least_one_batch: self.is_untouched,
+            at_least_one_batch: self.is_response_empty,
         }
     }
 
     /// Deducts the bytes that a partition returned from the remaining capacity of the fetch response.
     pub fn spend(&mut self, bytes: usize) {
         self.remaining = self.remaining.saturating_sub(bytes);
-        self.is_untouched &= bytes == 0;
+        self.is_response_empty &= bytes == 0;
     }
 
     /// Whether the fetch response already has records and no remaining capacity, so that no further partition
     /// can return records.
-    pub const fn is_spent(&self) -> bool {
-        self.remaining == 0 && !self.is_untouched
+    pub const fn is_exhausted(&self) -> bool {
+        self.remaining == 0 && !self.is_response_empty
     }
 }
 
@@ -67,7 +67,7 @@ mod tests {
         budget.spend(70);
         assert_eq!(budget.limit(50), ReadLimit { bytes_max: 30, at_least_one_batch: false });
         budget.spend(30);
-        assert!(budget.is_spent());
+        assert!(budget.is_exhausted());
         assert_eq!(budget.limit(50), ReadLimit { bytes_max: 0, at_least_one_batch: false });
     }
 
@@ -75,7 +75,7 @@ mod tests {
     fn a_large_first_batch_spends_everything() {
         let mut budget = FetchBudget::new(100, 1000);
         budget.spend(5000);
-        assert!(budget.is_spent());
+        assert!(budget.is_exhausted());
     }
 
     #[test]

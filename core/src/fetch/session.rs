@@ -392,7 +392,7 @@ mod tests {
         FetchSessionCache::new(FetchSessionLimits { sessions_max, ..FetchSessionLimits::default() }, 42)
     }
 
-    fn at(s: u64) -> Instant {
+    fn at_secs(s: u64) -> Instant {
         Instant::ZERO + Duration::from_secs(s)
     }
 
@@ -455,7 +455,7 @@ mod tests {
     #[test]
     fn a_session_reads_only_partitions_whose_watch_fired() {
         let mut s = sessions(10);
-        let (id, epoch) = create(&mut s, at(0), 3).unwrap();
+        let (id, epoch) = create(&mut s, at_secs(0), 3).unwrap();
         let set = s.set_mut(id, epoch).unwrap();
         let work = set.take_dirty();
         assert_eq!(partitions(&work), [0, 1, 2]);
@@ -464,7 +464,7 @@ mod tests {
             assert!(set.record_result(*slot, empty_result(5)), "the first response reports the offsets");
         }
         let Ok(StartedFetch::Session { epoch, is_full: false, .. }) =
-            start_fetch(&mut s, at(1), request(id.0, 1), [])
+            start_fetch(&mut s, at_secs(1), request(id.0, 1), [])
         else {
             panic!("an incremental fetch")
         };
@@ -545,17 +545,17 @@ mod tests {
     #[test]
     fn partitions_of_an_unfinished_fetch_are_read_again() {
         let mut s = sessions(10);
-        let (id, epoch) = create(&mut s, at(0), 2).unwrap();
+        let (id, epoch) = create(&mut s, at_secs(0), 2).unwrap();
         assert_eq!(s.set_mut(id, epoch).unwrap().take_dirty().len(), 2);
-        start_fetch(&mut s, at(0), request(id.0, 1), []).unwrap();
+        start_fetch(&mut s, at_secs(0), request(id.0, 1), []).unwrap();
         assert_eq!(partitions(&s.set_mut(id, 2).unwrap().take_dirty()), [0, 1]);
     }
 
     #[test]
     fn ids_and_epochs_are_checked() {
         let mut s = sessions(10);
-        let (id, _) = create(&mut s, at(0), 1).unwrap();
-        let outcome = |s: &mut FetchSessionCache, r| start_fetch(s, at(0), r, []).map(|_| ());
+        let (id, _) = create(&mut s, at_secs(0), 1).unwrap();
+        let outcome = |s: &mut FetchSessionCache, r| start_fetch(s, at_secs(0), r, []).map(|_| ());
         assert_eq!(outcome(&mut s, request(id.0, 9)), Err(ErrorCode::InvalidFetchSessionEpoch));
         assert_eq!(outcome(&mut s, request(id.0 ^ 1, 1)), Err(ErrorCode::FetchSessionIdNotFound));
         let by_id = SessionRequest { uses_topic_ids: true, ..request(id.0, 1) };
@@ -577,17 +577,18 @@ mod tests {
     #[test]
     fn forgetting_the_last_partition_ends_the_session() {
         let mut s = sessions(10);
-        let (id, epoch) = create(&mut s, at(0), 2).unwrap();
+        let (id, epoch) = create(&mut s, at_secs(0), 2).unwrap();
         let set = s.set_mut(id, epoch).unwrap();
         let work = set.take_dirty();
         assert!(set.arm(work[0].0));
         let mut released = Vec::new();
-        s.start_fetch(at(0), request(id.0, 1), vec![], &[(key(), PartitionIndex(0))], &mut released).unwrap();
+        s.start_fetch(at_secs(0), request(id.0, 1), vec![], &[(key(), PartitionIndex(0))], &mut released)
+            .unwrap();
         let expected =
             ReleasedWatch { topic: key(), partition: PartitionIndex(0), session: id, slot: work[0].0 };
         assert_eq!(released, [expected], "the forgotten partition's watch is released");
         let last = s
-            .start_fetch(at(0), request(id.0, 2), vec![], &[(key(), PartitionIndex(1))], &mut released)
+            .start_fetch(at_secs(0), request(id.0, 2), vec![], &[(key(), PartitionIndex(1))], &mut released)
             .unwrap();
         assert!(matches!(last, StartedFetch::Sessionless(set) if set.is_empty()));
         assert!(s.is_empty());
@@ -597,22 +598,22 @@ mod tests {
     #[test]
     fn a_full_cache_evicts_smaller_or_idle_sessions() {
         let mut s = sessions(2);
-        let (small, _) = create(&mut s, at(0), 1).unwrap();
-        let (large, _) = create(&mut s, at(1), 5).unwrap();
-        assert_eq!(create(&mut s, at(2), 1), None, "not larger than any: no session");
-        let (third, _) = create(&mut s, at(3), 2).unwrap();
+        let (small, _) = create(&mut s, at_secs(0), 1).unwrap();
+        let (large, _) = create(&mut s, at_secs(1), 5).unwrap();
+        assert_eq!(create(&mut s, at_secs(2), 1), None, "not larger than any: no session");
+        let (third, _) = create(&mut s, at_secs(3), 2).unwrap();
         assert!(s.set_mut(small, 1).is_err() && s.set_mut(large, 1).is_ok());
-        let (fourth, _) = create(&mut s, at(122), 1).unwrap();
+        let (fourth, _) = create(&mut s, at_secs(122), 1).unwrap();
         assert!(s.set_mut(large, 1).is_err(), "idle for more than 120 s, whatever its size");
         assert!(s.set_mut(third, 1).is_ok() && s.set_mut(fourth, 1).is_ok());
-        assert_eq!(create(&mut sessions(0), at(0), 9), None, "no slots, no sessions");
+        assert_eq!(create(&mut sessions(0), at_secs(0), 9), None, "no slots, no sessions");
     }
 
     #[test]
     fn closing_a_session_serves_the_last_fetch_without_one() {
         let mut s = sessions(2);
-        let (id, _) = create(&mut s, at(0), 1).unwrap();
-        let last = start_fetch(&mut s, at(0), request(id.0, -1), [fetch_partition(4, 0)]).unwrap();
+        let (id, _) = create(&mut s, at_secs(0), 1).unwrap();
+        let last = start_fetch(&mut s, at_secs(0), request(id.0, -1), [fetch_partition(4, 0)]).unwrap();
         assert!(matches!(last, StartedFetch::Sessionless(set) if set.len() == 1));
         assert!(s.is_empty());
     }

@@ -60,29 +60,32 @@ mod tests {
     use super::*;
     use std::time::Duration;
 
-    fn at(ms: u64) -> Instant {
+    fn at_millis(ms: u64) -> Instant {
         Instant::ZERO + Duration::from_millis(ms)
     }
 
     #[test]
     fn enough_bytes_over_all_partitions_end_the_wait() {
-        let mut wait = FetchWait::new(100, at(500));
+        let mut wait = FetchWait::new(100, at_millis(500));
         wait.record_bytes(FetchSlot(0), 60);
         wait.record_bytes(FetchSlot(0), 70);
         wait.record_bytes(FetchSlot(1), 29);
-        assert!(!wait.is_due(at(0)), "a partition read again counts once: {}", wait.bytes());
+        assert!(!wait.is_due(at_millis(0)), "a partition read again counts once: {}", wait.bytes());
         wait.record_bytes(FetchSlot(1), 30);
-        assert!(wait.is_due(at(0)));
+        assert!(wait.is_due(at_millis(0)));
         wait.record_bytes(FetchSlot(0), 0);
-        assert!(!wait.is_due(at(0)));
-        assert!(wait.is_due(at(500)), "the deadline also ends the wait");
+        assert!(!wait.is_due(at_millis(0)));
+        assert!(wait.is_due(at_millis(500)), "the deadline also ends the wait");
     }
 
     #[test]
     fn an_error_ends_the_wait_immediately() {
-        let mut wait = FetchWait::new(100, at(500));
+        let mut wait = FetchWait::new(100, at_millis(500));
         wait.mark_urgent();
-        assert!(wait.is_due(at(0)));
-        assert!(FetchWait::new(0, at(500)).is_due(at(0)), "a minimum of zero bytes also ends the wait");
+        assert!(wait.is_due(at_millis(0)));
+        assert!(
+            FetchWait::new(0, at_millis(500)).is_due(at_millis(0)),
+            "a minimum of zero bytes also ends the wait"
+        );
     }
 }

@@ -9,7 +9,7 @@ use crate::replica::Isolation;
 #[derive(Clone, Copy, Debug)]
 struct ConsumerWatch {
     token: Token,
-    beyond: Offset,
+    threshold: Offset,
     isolation: Isolation,
 }
 
@@ -18,8 +18,8 @@ struct ConsumerWatch {
 #[derive(Clone, Copy, Debug)]
 struct ReplicaWatch {
     token: Token,
-    end_beyond: Offset,
-    high_watermark_beyond: Offset,
+    log_end_threshold: Offset,
+    high_watermark_threshold: Offset,
 }
 
 /// The watches on one partition: registrations by waiting consumer and follower fetches to be woken once, when
@@ -36,24 +36,29 @@ pub struct PartitionWatches {
 impl PartitionWatches {
     /// Registers a consumer's fetch, identified by `token`, to be woken once the end offset readable at
     /// `isolation` exceeds `threshold`. That offset must not exceed `threshold` already.
-    pub fn add(&mut self, token: Token, beyond: Offset, isolation: Isolation) {
-        self.consumers.push(ConsumerWatch { token, beyond, isolation });
+    pub fn add(&mut self, token: Token, threshold: Offset, isolation: Isolation) {
+        self.consumers.push(ConsumerWatch { token, threshold, isolation });
     }
 
     /// Registers a follower's fetch, identified by `token`, to be woken once the log end offset or the high
     /// watermark exceeds its threshold. Neither may exceed its threshold already.
-    pub(crate) fn add_replica(&mut self, token: Token, end_beyond: Offset, high_watermark_beyond: Offset) {
-        self.replicas.push(ReplicaWatch { token, end_beyond, high_watermark_beyond });
+    pub(crate) fn add_replica(
+        &mut self,
+        token: Token,
+        log_end_threshold: Offset,
+        high_watermark_threshold: Offset,
+    ) {
+        self.replicas.push(ReplicaWatch { token, log_end_threshold, high_watermark_threshold });
     }
 
     /// Calls `wake` for each follower fetch that waits for the log end offset to pass a threshold below
     /// `log_end`, and removes its registration.
     pub(crate) fn advance_log_end(&mut self, log_end: Offset, mut wake: impl FnMut(Token)) {
         self.replicas.retain(|watch| {
-            if log_end > watch.end_beyond {
+            if log_end > watch.log_end_threshold {
                 wake(watch.token);
             }
-            log_end <= watch.end_beyond
+            log_end <= watch.log_end_threshold
         });
     }
 
@@ -77,13 +82,13 @@ impl PartitionWatches {
                 Isolation::ReadUncommitted => high_watermark,
                 Isolation::ReadCommitted => last_stable_offset,
             };
-            if end > watch.beyond {
+            if end > watch.threshold {
                 wake(watch.token);
             }
-            end <= watch.beyond
+            end <= watch.threshold
         });
         self.replicas.retain(|watch| {
-            let is_due = high_watermark > watch.high_watermark_beyond;
+            let is_due = high_watermark > watch.high_watermark_threshold;
             if is_due {
                 wake(watch.token);
             }
@@ -107,7 +112,7 @@ impl PartitionWatches {
     /// threshold.
     pub fn assert_invariants(&self, high_watermark: Offset) {
         let is_due = |watch: &ConsumerWatch| {
-            watch.isolation == Isolation::ReadUncommitted && watch.beyond < high_watermark
+            watch.isolation == Isolation::ReadUncommitted && watch.threshold < high_watermark
         };
         assert!(!self.consumers.iter().any(is_due), "a watch is due but has not fired");
     }

@@ -20,18 +20,18 @@ use std::borrow::Cow;
 use std::fmt;
 
 /// The prefix of the feature names through which brokers announce their settings.
-const PREFIX: &str = "highwater.set.";
+const SETTING_FEATURE_PREFIX: &str = "highwater.set.";
 
 /// Returns the features through which a broker's registration announces its static values of the settings on
 /// which all brokers must agree. A node without the controller role announces `unclean.leader.election.enable`
 /// only if it is set explicitly.
-pub fn announce_settings(fixed: &ConfigMap, has_controller_role: bool) -> Vec<FeatureRange> {
+pub fn announce_settings(static_config: &ConfigMap, has_controller_role: bool) -> Vec<FeatureRange> {
     // Clusters with dedicated controllers enable unclean elections on the controllers. A broker without the
     // setting must not veto that.
-    let abstains = !has_controller_role && !fixed.contains_key(UNCLEAN_ELECTION);
+    let abstains = !has_controller_role && !static_config.contains_key(UNCLEAN_ELECTION);
     let announced = AGREED_SETTINGS.iter().filter(|setting| !(abstains && setting.name == UNCLEAN_ELECTION));
     let feature = |setting: &AgreedSetting| FeatureRange {
-        name: format!("{PREFIX}{}={}", setting.name, setting.static_value(fixed)),
+        name: format!("{SETTING_FEATURE_PREFIX}{}={}", setting.name, setting.static_value(static_config)),
         min: 0,
         max: 0,
     };
@@ -41,14 +41,16 @@ pub fn announce_settings(fixed: &ConfigMap, has_controller_role: bool) -> Vec<Fe
 impl BrokerRegistration {
     /// Returns the value that this broker announced for `setting`, or `None` if it announced no valid value.
     fn announced_value(&self, setting: &AgreedSetting) -> Option<&str> {
-        let mut pairs =
-            self.features.iter().filter_map(|feature| feature.name.strip_prefix(PREFIX)?.split_once('='));
+        let mut pairs = self
+            .features
+            .iter()
+            .filter_map(|feature| feature.name.strip_prefix(SETTING_FEATURE_PREFIX)?.split_once('='));
         let (_, value) = pairs.find(|(name, _)| *name == setting.name)?;
         setting.is_valid_value(value).then_some(value)
     }
 
     pub(super) fn has_announced_settings(&self) -> bool {
-        self.features.iter().any(|feature| feature.name.starts_with(PREFIX))
+        self.features.iter().any(|feature| feature.name.starts_with(SETTING_FEATURE_PREFIX))
     }
 }
 
@@ -122,10 +124,10 @@ impl MetadataImage {
 
     /// Returns a node's static settings, in which each setting that must have one value across the cluster is
     /// replaced by the safest value that the brokers have announced, where that overrides the node's own.
-    pub(super) fn with_agreed_values<'a>(&self, fixed: &'a ConfigMap) -> Cow<'a, ConfigMap> {
-        let mut settings = Cow::Borrowed(fixed);
-        for setting in AGREED_SETTINGS.iter().filter(|setting| self.can_apply(setting, fixed)) {
-            if let Some(agreed) = self.override_for(setting, &setting.static_value(fixed)) {
+    pub(super) fn with_agreed_values<'a>(&self, static_config: &'a ConfigMap) -> Cow<'a, ConfigMap> {
+        let mut settings = Cow::Borrowed(static_config);
+        for setting in AGREED_SETTINGS.iter().filter(|setting| self.can_apply(setting, static_config)) {
+            if let Some(agreed) = self.override_for(setting, &setting.static_value(static_config)) {
                 settings.to_mut().insert(setting.name.to_owned(), agreed);
             }
         }
@@ -134,10 +136,10 @@ impl MetadataImage {
 
     /// Returns the settings for which a value announced by the brokers overrides this node's `static_config` or
     /// the default. Omits settings that have a dynamic cluster-wide default.
-    pub fn overridden_settings(&self, fixed: &ConfigMap) -> Vec<OverriddenSetting> {
+    pub fn overridden_settings(&self, static_config: &ConfigMap) -> Vec<OverriddenSetting> {
         let cluster_defaults = self.config(&ConfigResource::BrokerDefault);
         let to_override = |setting: &AgreedSetting| {
-            let local_value = setting.static_value(fixed);
+            let local_value = setting.static_value(static_config);
             let agreed = self.override_for(setting, &local_value)?;
             let is_safer = |value: &str| setting.safer_value(&local_value, value) != local_value;
             let announced_by =
@@ -146,7 +148,7 @@ impl MetadataImage {
             let is_default = local_value == setting.static_value(&ConfigMap::new());
             Some(OverriddenSetting { name: setting.name, local_value, is_default, agreed, announced_by })
         };
-        let applied = AGREED_SETTINGS.iter().filter(|setting| self.can_apply(setting, fixed));
+        let applied = AGREED_SETTINGS.iter().filter(|setting| self.can_apply(setting, static_config));
         applied
             .filter(|setting| !cluster_defaults.contains_key(setting.name))
             .filter_map(to_override)
@@ -156,11 +158,11 @@ impl MetadataImage {
     /// Whether the cluster-wide value of `setting` can apply to a node with this static configuration. `false`
     /// only for a tiering setting if neither that configuration nor the dynamic cluster defaults name an object
     /// store.
-    fn can_apply(&self, setting: &AgreedSetting, fixed: &ConfigMap) -> bool {
+    fn can_apply(&self, setting: &AgreedSetting, static_config: &ConfigMap) -> bool {
         const URLS: [&str; 2] = ["highwater.tiering.url", "rsm.config.storage.s3.bucket.name"];
         let has_store = |settings: &ConfigMap| URLS.iter().any(|name| settings.contains_key(*name));
         !setting.name.starts_with("highwater.tiering.")
-            || has_store(fixed)
+            || has_store(static_config)
             || has_store(self.config(&ConfigResource::BrokerDefault))
     }
 
@@ -187,8 +189,8 @@ impl MetadataImage {
     pub(super) fn effective_insync_replicas_min(&self, leader: BrokerId, topic: TopicId) -> i32 {
         const UNKNOWN: &ConfigMap = &ConfigMap::new();
         let follows_agreement = self.broker(leader).is_some_and(|broker| broker.has_announced_settings());
-        let fixed: &ConfigMap = if follows_agreement { &self.agreed } else { UNKNOWN };
-        let layers = self.layers(leader, fixed);
+        let static_config: &ConfigMap = if follows_agreement { &self.agreed } else { UNKNOWN };
+        let layers = self.layers(leader, static_config);
         let definition = TOPIC.definition(MIN_INSYNC_REPLICAS).expect("topics have this setting");
         let value = layers.topic(self.config(&ConfigResource::Topic(topic)), definition).text;
         value.and_then(|text| i32::try_from(parse_long(&text)?).ok()).unwrap_or(1)

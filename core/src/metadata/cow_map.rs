@@ -13,14 +13,14 @@ use std::sync::Arc;
 const CHUNK_ENTRIES_MAX: usize = 128;
 
 /// A sorted run of entries that clones of the map share.
-type Chunk<K, V> = Arc<Vec<(K, V)>>;
+type SharedChunk<K, V> = Arc<Vec<(K, V)>>;
 
 /// A copy-on-write sorted map. A clone costs one reference count.
 #[derive(Clone)]
 pub struct CowMap<K, V> {
     /// The map's entries in key order, split into reference-counted chunks so that a write copies only one of
     /// them. No chunk is empty.
-    chunks: Arc<Vec<Chunk<K, V>>>,
+    chunks: Arc<Vec<SharedChunk<K, V>>>,
     len: usize,
 }
 
@@ -185,7 +185,7 @@ mod tests {
         Clone,
     }
 
-    fn op() -> impl Strategy<Value = MapOperation> {
+    fn operation_strategy() -> impl Strategy<Value = MapOperation> {
         let key = 0u16..600;
         prop_oneof![
             6 => (key.clone(), any::<u8>()).prop_map(|(k, v)| MapOperation::Insert(k, v)),
@@ -198,12 +198,12 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(64))]
         #[test]
-        fn behaves_as_a_btree_map(ops in prop::collection::vec(op(), 0..1500)) {
+        fn behaves_as_a_btree_map(ops in prop::collection::vec(operation_strategy(), 0..1500)) {
             let mut map = CowMap::default();
             let mut model = BTreeMap::new();
             let mut clones = Vec::new();
-            for op in ops {
-                match op {
+            for operation_strategy in ops {
+                match operation_strategy {
                     MapOperation::Insert(k, v) => prop_assert_eq!(map.insert(k, v), model.insert(k, v)),
                     MapOperation::Remove(k) => prop_assert_eq!(map.remove(&k), model.remove(&k)),
                     MapOperation::Change(k, v) => {

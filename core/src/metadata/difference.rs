@@ -25,16 +25,16 @@ impl MetadataImage {
         let restored = before.topics().filter(|old| was_restored(old));
         let mut records: Vec<Record> = restored.map(|old| Record::RemoveTopic { id: old.id }).collect();
         if records.is_empty() {
-            return self.plain_changes_since(before);
+            return self.changes_since_ignoring_restores(before);
         }
-        let rest = self.plain_changes_since(&before.replayed(&records));
+        let rest = self.changes_since_ignoring_restores(&before.replayed(&records));
         records.extend(rest);
         records
     }
 
     /// Returns the records that transform `before` into this image, assuming that no topic was deleted and then
     /// restored from a backup under the same id.
-    fn plain_changes_since(&self, before: &Self) -> Vec<Record> {
+    fn changes_since_ignoring_restores(&self, before: &Self) -> Vec<Record> {
         let mut records = Vec::new();
         if let Some(id) = self.cluster_id().filter(|id| before.cluster_id() != Some(*id)) {
             records.push(Record::Cluster { id: id.to_owned() });
@@ -224,7 +224,7 @@ mod tests {
             "a failure of an older incarnation is ignored"
         );
         let image = image.replayed(&[failed(5)]);
-        assert!(image.is_failed(topic_partition(id, 0), one));
+        assert!(image.is_replica_failed(topic_partition(id, 0), one));
         assert_eq!(MetadataImage::restore(&image.snapshot(), image.offset()), image);
         let reassigned = PartitionState { replicas: vec![two], ..state.elect(two) };
         for clearing_record in [
@@ -240,7 +240,7 @@ mod tests {
         }
         let same = Record::RegisterBroker { id: one, registration: registration(5) };
         assert!(
-            image.replayed(&[same]).is_failed(topic_partition(id, 0), one),
+            image.replayed(&[same]).is_replica_failed(topic_partition(id, 0), one),
             "the same incarnation registers again"
         );
     }
@@ -355,8 +355,8 @@ mod tests {
             health(retained, two, true),
         ]);
         assert!(
-            after.is_failed(topic_partition(retained, 0), two)
-                && !after.is_failed(topic_partition(old, 0), one)
+            after.is_replica_failed(topic_partition(retained, 0), two)
+                && !after.is_replica_failed(topic_partition(old, 0), one)
         );
         let changes = after.changes_since(&before);
         let normalize = |image: MetadataImage| MetadataImage::restore(&image.snapshot(), after.offset());

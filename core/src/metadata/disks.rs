@@ -65,7 +65,7 @@ impl MetadataImage {
     /// Whether brokers may report disk faults, because the finalized [`FORMAT_FEATURE`] level guarantees that
     /// every node can read such records.
     pub fn supports_disk_health(&self) -> bool {
-        self.level(FORMAT_FEATURE) >= FORMAT_DISK_HEALTH
+        self.feature_level(FORMAT_FEATURE) >= FORMAT_DISK_HEALTH
     }
 
     /// Returns the disk fault that a broker last reported, or `None` if its disk is healthy.
@@ -77,7 +77,11 @@ impl MetadataImage {
     /// not marked as failed.
     pub fn reopened_report(&self, partition: TopicPartition, broker: BrokerId) -> Option<ReplicaHealth> {
         let sequence = self.failures.last_sequence(partition, broker).checked_add(1)?;
-        self.is_failed(partition, broker).then_some(ReplicaHealth { partition, is_failed: false, sequence })
+        self.is_replica_failed(partition, broker).then_some(ReplicaHealth {
+            partition,
+            is_failed: false,
+            sequence,
+        })
     }
 
     /// Whether a broker other than `broker` leads the partition, or could take over because it is in the ISR

@@ -13,18 +13,18 @@ use crate::tier::ManifestPointer;
 pub struct MetadataChanges {
     /// The topics that the metadata records delete. Their replicas are removed before other changes apply,
     /// because a new topic may reuse a name.
-    pub removed: Vec<TopicId>,
+    pub deleted_topics: Vec<TopicId>,
     /// The topics that have new partitions.
-    pub opened: SortedSet<TopicId>,
+    pub topics_with_new_partitions: SortedSet<TopicId>,
     /// The partitions whose leader, ISR or replicas changed, with their new state.
-    pub changed: SortedMap<TopicPartition, PartitionState>,
+    pub changed_partitions: SortedMap<TopicPartition, PartitionState>,
     /// The partitions whose data in tiered storage changed: the metadata has a new pointer to the manifest that
     /// lists that data.
-    pub uploaded: SortedSet<TopicPartition>,
+    pub uploaded_partitions: SortedSet<TopicPartition>,
     /// The topics whose settings or mirror state changed.
-    pub configured: SortedSet<TopicId>,
+    pub reconfigured_topics: SortedSet<TopicId>,
     /// The groups whose settings changed.
-    pub groups: SortedSet<String>,
+    pub reconfigured_groups: SortedSet<String>,
     /// Whether any dynamic broker setting changed.
     pub has_settings_change: bool,
     /// Whether any client quota changed.
@@ -43,21 +43,21 @@ impl MetadataChanges {
         for record in records {
             match record {
                 Record::Partition { partition, .. } => {
-                    changes.opened.insert(partition.topic_id);
+                    changes.topics_with_new_partitions.insert(partition.topic_id);
                 }
                 Record::PartitionChange { partition, state } => {
-                    changes.changed.insert(*partition, state.clone());
+                    changes.changed_partitions.insert(*partition, state.clone());
                 }
                 Record::Pointer { partition, .. } => {
-                    changes.uploaded.insert(*partition);
+                    changes.uploaded_partitions.insert(*partition);
                 }
-                Record::RemoveTopic { id } => changes.removed.push(*id),
+                Record::RemoveTopic { id } => changes.deleted_topics.push(*id),
                 Record::Config { resource, .. } => match resource {
                     ConfigResource::Topic(id) => {
-                        changes.configured.insert(*id);
+                        changes.reconfigured_topics.insert(*id);
                     }
                     ConfigResource::Group(group_id) => {
-                        changes.groups.insert(group_id.clone());
+                        changes.reconfigured_groups.insert(group_id.clone());
                     }
                     ConfigResource::Broker(_) | ConfigResource::BrokerDefault => {
                         changes.has_settings_change = true;
@@ -65,7 +65,7 @@ impl MetadataChanges {
                     ConfigResource::ClientMetrics(_) => {}
                 },
                 Record::Mirror(MirrorRecord::Topic(id, _)) => {
-                    changes.configured.insert(*id);
+                    changes.reconfigured_topics.insert(*id);
                 }
                 Record::ClientQuota { .. } => changes.has_quota_change = true,
                 Record::RegisterBroker { id, .. } | Record::BrokerChange { id, .. } => {
@@ -112,20 +112,20 @@ impl MetadataChanges {
     /// Applies the changes to the local replicas of `broker`. Deleted topics are removed first, because a new
     /// topic may reuse a name.
     pub fn apply(&self, image: &MetadataImage, broker: BrokerId, replicas: &mut impl ReplicaHost) {
-        if !self.removed.is_empty() {
-            replicas.remove_topics(&self.removed);
+        if !self.deleted_topics.is_empty() {
+            replicas.remove_topics(&self.deleted_topics);
         }
         // Apply manifest pointers before roles: a newly elected leader must know which records are in the
         // object store.
-        for id in &self.uploaded {
+        for id in &self.uploaded_partitions {
             if let Some(pointer) = image.pointer(*id) {
                 replicas.apply_pointer(*id, pointer);
             }
         }
-        for topic in self.opened.iter().filter_map(|id| image.topic_by_id(*id)) {
+        for topic in self.topics_with_new_partitions.iter().filter_map(|id| image.topic_by_id(*id)) {
             topic.reconcile_replicas(broker, replicas);
         }
-        for (id, state) in &self.changed {
+        for (id, state) in &self.changed_partitions {
             if let Some(topic) = image.topic_by_id(id.topic_id) {
                 reconcile_replica(topic, *id, state, broker, replicas);
             }
@@ -173,7 +173,7 @@ impl MetadataImage {
     pub fn inactive_replicas(&self, partition: TopicPartition, state: &PartitionState) -> Vec<BrokerId> {
         let is_active = |id: &BrokerId| {
             self.broker(*id).is_some_and(|broker| broker.state == BrokerState::Active)
-                && !self.is_failed(partition, *id)
+                && !self.is_replica_failed(partition, *id)
                 && !self.is_barred_by_disk_fault(state, *id)
         };
         state.replicas.iter().copied().filter(|id| !is_active(id)).collect()
@@ -184,8 +184,9 @@ impl MetadataImage {
     pub fn repair_source(&self, partition: TopicPartition, broker: BrokerId) -> Option<BrokerId> {
         let state = self.partition(partition)?;
         let is_in_isr_or_elr = state.isr.contains(&broker) || state.elr.contains(&broker);
-        let is_repairable =
-            self.is_failed(partition, broker) && state.replicas.contains(&broker) && !is_in_isr_or_elr;
+        let is_repairable = self.is_replica_failed(partition, broker)
+            && state.replicas.contains(&broker)
+            && !is_in_isr_or_elr;
         state.leader.filter(|leader| is_repairable && *leader != broker)
     }
 }

@@ -191,7 +191,7 @@ impl MetadataImage {
 
     /// Whether a broker's replica can neither lead nor be in the ISR, because its log failed during the
     /// broker's current registration.
-    pub fn is_failed(&self, partition: TopicPartition, broker: BrokerId) -> bool {
+    pub fn is_replica_failed(&self, partition: TopicPartition, broker: BrokerId) -> bool {
         self.failures.contains(partition, broker)
     }
 
@@ -238,32 +238,32 @@ impl MetadataImage {
     }
 
     /// Returns the finalized level of a feature, or 0 if the feature is not finalized.
-    pub fn level(&self, feature: &str) -> i16 {
+    pub fn feature_level(&self, feature: &str) -> i16 {
         self.features.get(feature).copied().unwrap_or_default()
     }
 
     /// Whether brokers may report failed replica logs, because the finalized [`FORMAT_FEATURE`] level
     /// guarantees that every node can read such records.
     pub fn supports_replica_health(&self) -> bool {
-        self.level(FORMAT_FEATURE) >= FORMAT_REPLICA_HEALTH
+        self.feature_level(FORMAT_FEATURE) >= FORMAT_REPLICA_HEALTH
     }
 
     /// Whether client metrics settings may be stored, because the finalized [`FORMAT_FEATURE`] level guarantees
     /// that every node can read them.
     pub(crate) fn supports_client_metrics(&self) -> bool {
-        self.level(FORMAT_FEATURE) >= FORMAT_CLIENT_METRICS
+        self.feature_level(FORMAT_FEATURE) >= FORMAT_CLIENT_METRICS
     }
 
     /// Whether the finalized [`FORMAT_FEATURE`] level guarantees that every node can run the schema registry,
     /// so that its topic may be created.
     pub fn supports_schemas(&self) -> bool {
-        self.level(FORMAT_FEATURE) >= FORMAT_SCHEMAS
+        self.feature_level(FORMAT_FEATURE) >= FORMAT_SCHEMAS
     }
 
     /// Whether the metadata may contain pointers to partitions' manifests in tiered storage, because the
     /// finalized [`FORMAT_FEATURE`] level guarantees that every node can read them.
     pub fn supports_pointers(&self) -> bool {
-        self.level(FORMAT_FEATURE) >= FORMAT_TIERING
+        self.feature_level(FORMAT_FEATURE) >= FORMAT_TIERING
     }
 
     /// Returns the first producer id that has not been allocated.
@@ -283,9 +283,10 @@ impl MetadataImage {
 
     /// Returns the effective settings of a topic on a broker that was started with `static_config`. They
     /// reflect the values on which all brokers must agree, and any mirror that writes to the topic.
-    pub fn topic_config(&self, broker: BrokerId, fixed: &ConfigMap, topic: TopicId) -> TopicConfig {
+    pub fn topic_config(&self, broker: BrokerId, static_config: &ConfigMap, topic: TopicId) -> TopicConfig {
         let settings = self.config(&ConfigResource::Topic(topic));
-        let config = TopicConfig::resolve(&self.layers(broker, &self.with_agreed_values(fixed)), settings);
+        let config =
+            TopicConfig::resolve(&self.layers(broker, &self.with_agreed_values(static_config)), settings);
         match self.mirrors.role_of(topic) {
             Some(role) => config.with_mirror_role(role),
             None => config,
@@ -296,17 +297,17 @@ impl MetadataImage {
     pub fn share_group_config(
         &self,
         broker: BrokerId,
-        fixed: &ConfigMap,
+        static_config: &ConfigMap,
         group_id: &str,
     ) -> ShareGroupConfig {
         let group_settings = self.config(&ConfigResource::Group(group_id.to_owned()));
-        ShareGroupConfig::resolve(&self.layers(broker, fixed), group_settings)
+        ShareGroupConfig::resolve(&self.layers(broker, static_config), group_settings)
     }
 
     /// Returns the effective settings of a broker that was started with `static_config`. They reflect the
     /// dynamic settings and the values on which all brokers must agree.
-    pub fn broker_config(&self, broker: BrokerId, fixed: &ConfigMap) -> BrokerConfig {
-        BrokerConfig::resolve(&self.layers(broker, &self.with_agreed_values(fixed)))
+    pub fn broker_config(&self, broker: BrokerId, static_config: &ConfigMap) -> BrokerConfig {
+        BrokerConfig::resolve(&self.layers(broker, &self.with_agreed_values(static_config)))
     }
 
     /// Applies one record to the image and advances its offset.
@@ -458,7 +459,7 @@ impl MetadataImage {
             );
             for (index, state) in topic.partitions.iter() {
                 let is_failed =
-                    |broker: &BrokerId| self.is_failed(topic_partition(topic.id, index.0), *broker);
+                    |broker: &BrokerId| self.is_replica_failed(topic_partition(topic.id, index.0), *broker);
                 assert!(!state.isr.iter().any(is_failed), "no failed replica is in the ISR");
                 assert!(
                     state.isr.iter().all(|broker| state.replicas.contains(broker)),

@@ -226,7 +226,7 @@ pub struct MirrorRole {
     /// The name of the mirror that writes to the topic.
     pub name: String,
     /// Whether a promotion or failover is in progress, so that producers will soon be able to write.
-    pub is_opening: bool,
+    pub is_becoming_writable: bool,
     /// Whether the target cluster applies its own retention to the mirrored topic, instead of deleting records
     /// when the source cluster does.
     pub has_local_retention: bool,
@@ -250,7 +250,7 @@ impl MetadataImage {
     /// that a source deleted before they were copied, and the comparison of groups' offsets between source and
     /// target.
     pub fn supports_mirror_options(&self) -> bool {
-        self.level(FORMAT_FEATURE) >= FORMAT_MIRROR_OPTIONS
+        self.feature_level(FORMAT_FEATURE) >= FORMAT_MIRROR_OPTIONS
     }
 }
 
@@ -371,13 +371,13 @@ impl MirrorsImage {
 
     /// Returns the offsets that the source deleted before they were copied into a mirror topic, sorted by
     /// partition.
-    pub fn missed(&self, id: TopicId) -> &[MissedOffsets] {
+    pub fn missed_offsets(&self, id: TopicId) -> &[MissedOffsets] {
         self.missed.get(&id).map_or(&[], |missed| missed)
     }
 
     /// Returns the partitions of a mirror topic that have stopped copying, with the reasons, sorted by
     /// partition.
-    pub fn stopped(&self, id: TopicId) -> &[(PartitionIndex, MirrorStop)] {
+    pub fn stopped_partitions(&self, id: TopicId) -> &[(PartitionIndex, MirrorStop)] {
         self.stopped.get(&id).map_or(&[], |stopped| stopped)
     }
 
@@ -411,7 +411,7 @@ impl MirrorsImage {
         let topic = self.topic(id).filter(|topic| !topic.phase.is_writable())?;
         Some(MirrorRole {
             name: topic.mirror.clone(),
-            is_opening: topic.phase != MirrorPhase::Copying,
+            is_becoming_writable: topic.phase != MirrorPhase::Copying,
             has_local_retention: self.get(&topic.mirror).is_some_and(|mirror| mirror.has_local_retention),
         })
     }
@@ -475,11 +475,11 @@ impl MirrorsImage {
             if before.topic(*id) != Some(topic) {
                 records.push(MirrorRecord::Topic(*id, Some(Box::new((**topic).clone()))));
             }
-            if before.missed(*id) != self.missed(*id) {
-                records.push(MirrorRecord::Missed(*id, self.missed(*id).to_vec()));
+            if before.missed_offsets(*id) != self.missed_offsets(*id) {
+                records.push(MirrorRecord::Missed(*id, self.missed_offsets(*id).to_vec()));
             }
-            if before.stopped(*id) != self.stopped(*id) {
-                records.push(MirrorRecord::Stopped(*id, self.stopped(*id).to_vec()));
+            if before.stopped_partitions(*id) != self.stopped_partitions(*id) {
+                records.push(MirrorRecord::Stopped(*id, self.stopped_partitions(*id).to_vec()));
             }
         }
         for (id, _) in before.topics.iter() {

@@ -506,8 +506,8 @@ mod tests {
         };
         let items = vec![item; BROKER_MESSAGE_ITEMS_MAX + 1];
         let body = BrokerRequestBody::AlterPartitions { broker_epoch: BrokerEpoch(1), items };
-        let long = BrokerRequest { incarnation: [0; 16], correlation: 0, body };
-        assert_eq!(BrokerRequest::decode(0, &long.encode()), Err(MessageError::TooLarge));
+        let oversized = BrokerRequest { incarnation: [0; 16], correlation: 0, body };
+        assert_eq!(BrokerRequest::decode(0, &oversized.encode()), Err(MessageError::TooLarge));
     }
 
     #[test]
@@ -521,13 +521,13 @@ mod tests {
     proptest! {
         #[test]
         fn arbitrary_bytes_are_decoded_or_rejected(
-            bytes in prop::collection::vec(any::<u8>(), 0..200), at in 0usize..200, with in any::<u8>(),
+            bytes in prop::collection::vec(any::<u8>(), 0..200), corrupt_index in 0usize..200, corrupt_byte in any::<u8>(),
         ) {
             let _ = BrokerRequest::decode(0, &bytes);
             let _ = BrokerReply::decode(0, &bytes);
             for mut bytes in requests().iter().map(BrokerRequest::encode) {
-                let at = at % bytes.len();
-                bytes[at] = with;
+                let corrupt_index = corrupt_index % bytes.len();
+                bytes[corrupt_index] = corrupt_byte;
                 if let Ok(request) = BrokerRequest::decode(0, &bytes) {
                     prop_assert_eq!(BrokerRequest::decode(0, &request.encode()), Ok(request));
                 }

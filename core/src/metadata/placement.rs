@@ -137,7 +137,7 @@ mod tests {
 
     /// Returns a `ReplicaPlacer` with one broker for each entry of `racks`, numbered from 1. An empty rack name
     /// makes the broker fenced.
-    fn placement(racks: &[&str], seed: u64) -> ReplicaPlacer {
+    fn placer_with_racks(racks: &[&str], seed: u64) -> ReplicaPlacer {
         let records: Vec<_> = racks
             .iter()
             .zip(1..)
@@ -159,11 +159,11 @@ mod tests {
 
     #[test]
     fn replicas_are_spread_over_brokers_and_racks() {
-        let placement = placement(&["a", "a", "b", "b", "c", "c"], 4);
+        let placer = placer_with_racks(&["a", "a", "b", "b", "c", "c"], 4);
         let mut leaders = SortedMap::<_, i32>::new();
         let mut pairs = SortedSet::new();
         for index in 0..60 {
-            let replicas = placement.replicas(index, 3).expect("there are six brokers");
+            let replicas = placer.replicas(index, 3).expect("there are six brokers");
             *leaders.entry(replicas[0]).or_default() += 1;
             pairs.insert((replicas[0], replicas[1]));
             let racks: SortedSet<_> = replicas.iter().map(|id| (id.0 - 1) / 2).collect();
@@ -176,18 +176,18 @@ mod tests {
     #[test]
     fn placement_fails_with_too_few_brokers() {
         assert_eq!(
-            placement(&["a"], 0).replicas(0, 2),
+            placer_with_racks(&["a"], 0).replicas(0, 2),
             Err("it needs 2 brokers, and the cluster has 1.".to_owned())
         );
-        assert_eq!(placement(&[""], 0).replicas(0, 1), Err("all brokers are fenced.".to_owned()));
-        assert_eq!(placement(&["a", ""], 7).replicas(9, 1), Ok(vec![BrokerId(1)]));
+        assert_eq!(placer_with_racks(&[""], 0).replicas(0, 1), Err("all brokers are fenced.".to_owned()));
+        assert_eq!(placer_with_racks(&["a", ""], 7).replicas(9, 1), Ok(vec![BrokerId(1)]));
     }
 
     #[test]
     fn fenced_brokers_fill_remaining_replicas_and_never_lead() {
         for index in 0..8 {
             let replicas =
-                placement(&["a", "", "b", ""], 3).replicas(index, 3).expect("there are four brokers");
+                placer_with_racks(&["a", "", "b", ""], 3).replicas(index, 3).expect("there are four brokers");
             assert_eq!(replicas[0].0 % 2, 1, "{replicas:?}");
             assert_eq!(replicas[1].0 % 2, 1, "{replicas:?}");
             assert_eq!(replicas[2].0 % 2, 0, "{replicas:?}");

@@ -552,7 +552,7 @@ mod tests {
     }
 
     fn unhex(text: &str) -> Vec<u8> {
-        let byte = |at| u8::from_str_radix(&text[at..at + 2], 16).expect("two digits");
+        let byte = |hex_index| u8::from_str_radix(&text[hex_index..hex_index + 2], 16).expect("two digits");
         (0..text.len()).step_by(2).map(byte).collect()
     }
 

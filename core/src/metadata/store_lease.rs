@@ -44,7 +44,7 @@ impl MetadataImage {
     /// Whether the metadata level is high enough that the cluster needs a lease to write to its object store.
     /// From the same level on, brokers also upload their logs on request, to bring a backup up to date.
     pub fn supports_store_lease(&self) -> bool {
-        self.level(FORMAT_FEATURE) >= FORMAT_STORE_LEASE
+        self.feature_level(FORMAT_FEATURE) >= FORMAT_STORE_LEASE
     }
 
     /// Returns the registered brokers that list `feature` in their registration if `is_announced` is true, or

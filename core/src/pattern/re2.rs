@@ -72,16 +72,16 @@ impl<'a> PatternCursor<'a> {
     /// Consumes `open`, a name and `close` from the input, and returns the name. The name consists of zero or
     /// more ASCII letters, digits, `_` and `^`. Returns `None` and consumes nothing if the input does not start
     /// with that sequence.
-    fn read_enclosed_word(&mut self, open: &str, close: &str) -> Option<&'a str> {
+    fn read_delimited_name(&mut self, open: &str, close: &str) -> Option<&'a str> {
         let inner = self.0.strip_prefix(open)?;
-        let is_word_char = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '^';
-        let after = inner.trim_start_matches(is_word_char);
+        let is_name_char = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '^';
+        let after = inner.trim_start_matches(is_name_char);
         self.0 = after.strip_prefix(close)?;
         Some(&inner[..inner.len() - after.len()])
     }
 
     fn skip_group_name(&mut self) -> bool {
-        self.read_enclosed_word("?P<", ">").or_else(|| self.read_enclosed_word("?<", ">")).is_some()
+        self.read_delimited_name("?P<", ">").or_else(|| self.read_delimited_name("?<", ">")).is_some()
     }
 
     /// Returns whether the input after a `{` completes a repetition: `n}`, `n,}` or `n,m}`.
@@ -104,7 +104,7 @@ impl<'a> PatternCursor<'a> {
             's' => class(r"[\t\n\f\r\x20]"),
             'S' => class(r"[^\t\n\f\r\x20]"),
             'p' | 'P' => self.read_unicode_class(escaped_char == 'P'),
-            'x' => match self.read_enclosed_word("{", "}") {
+            'x' => match self.read_delimited_name("{", "}") {
                 Some(digits) => PatternToken::Other(format!("\\x{{{digits}}}")),
                 None => PatternToken::Other(format!(
                     "\\x{}",
@@ -131,7 +131,7 @@ impl<'a> PatternCursor<'a> {
 
     /// Parses the name of a Unicode class after `\p` or `\P`: `L`, `{Greek}` or `{^Greek}`.
     fn read_unicode_class(&mut self, is_negated: bool) -> PatternToken {
-        let (name, is_negated) = match self.read_enclosed_word("{", "}") {
+        let (name, is_negated) = match self.read_delimited_name("{", "}") {
             Some(name) => (name.trim_start_matches('^').to_owned(), is_negated != name.starts_with('^')),
             None => (String::from_iter(self.next_char()), is_negated),
         };
@@ -148,7 +148,7 @@ impl<'a> PatternCursor<'a> {
                 return class + "]";
             }
             is_first = false;
-            if let Some(name) = self.read_enclosed_word("[:", ":]") {
+            if let Some(name) = self.read_delimited_name("[:", ":]") {
                 class.push_str(&format!("[:{name}:]"));
                 continue;
             }

@@ -143,7 +143,8 @@ impl Quorum {
         let others: Vec<ReplicaKey> =
             self.voters().keys().filter(|key| key.id != self.local_key.id).collect();
         for key in others {
-            let request = VoteRequest { epoch, is_pre_vote, to: key.directory_id, end, last_epoch };
+            let request =
+                VoteRequest { epoch, is_pre_vote, voter_directory_id: key.directory_id, end, last_epoch };
             self.send(key.id, QuorumMessage::Vote(request), out);
         }
     }
@@ -178,9 +179,12 @@ impl Quorum {
         request: &VoteRequest,
         out: &mut Outbox<QuorumEffect>,
     ) {
-        let is_bootstrap = request.to == DirectoryId::UNKNOWN;
-        let is_addressed_to_local =
-            if is_bootstrap { !self.is_replacement } else { request.to == self.local_key.directory_id };
+        let is_bootstrap = request.voter_directory_id == DirectoryId::UNKNOWN;
+        let is_addressed_to_local = if is_bootstrap {
+            !self.is_replacement
+        } else {
+            request.voter_directory_id == self.local_key.directory_id
+        };
         let mut is_granted = false;
         if guard!(QuorumDirectoryId, is_addressed_to_local) && request.epoch >= self.epoch() {
             if request.epoch > self.epoch() {
@@ -280,12 +284,12 @@ impl Quorum {
             // The leader is still active, or other voters still reach it: only this replica was disconnected.
             return self.learn_leader(now, reply.epoch, Some(leader), out);
         }
-        self.count_rejections(now);
+        self.shorten_round_if_lost(now);
     }
 
     /// Ends the current pre-vote or election early, after a short random delay, if so many voters have rejected
     /// this replica that it cannot win a majority.
-    fn count_rejections(&mut self, now: Now) {
+    fn shorten_round_if_lost(&mut self, now: Now) {
         let (len, majority) = (self.voters().len(), self.voters().majority());
         let (QuorumRole::Prospective(election) | QuorumRole::Candidate(election)) = &mut self.role else {
             return;
@@ -372,7 +376,9 @@ impl Quorum {
         if !guard!(QuorumEpochNotStale, begin.epoch >= self.epoch()) {
             return self.announce_recovery(from.id, begin.epoch, out);
         }
-        if begin.to != DirectoryId::UNKNOWN && begin.to != self.local_key.directory_id {
+        if begin.voter_directory_id != DirectoryId::UNKNOWN
+            && begin.voter_directory_id != self.local_key.directory_id
+        {
             // The message was addressed to the disk that this replica replaced. The sender is still a valid
             // leader.
             out.push(QuorumEffect::Log(QuorumEvent::ForeignDirectory(self.local_key)));

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 /// The delay of the next fetch while a downloaded snapshot is being installed. It is long enough to act as no
 /// deadline, because the result of the installation triggers the next fetch.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(86_400);
+const INSTALL_FETCH_DELAY: Duration = Duration::from_secs(86_400);
 
 /// The state of a voter that replicates the leader's log.
 #[derive(Clone, Debug)]
@@ -203,7 +203,7 @@ impl Quorum {
         let (epoch, correlation) = (request.epoch, request.correlation);
         let Some(fetcher) = self.fetcher_mut() else { return };
         if fetcher.is_installing {
-            fetcher.due_at = now.mono + IDLE_TIMEOUT;
+            fetcher.due_at = now.mono + INSTALL_FETCH_DELAY;
             return;
         }
         fetcher.in_flight = Some(correlation);
@@ -304,7 +304,7 @@ impl Quorum {
         let mut are_voters_changed = false;
         for batch in LogBatch::split(payload) {
             match batch.ok().and_then(|batch| self.append_fetched_batch(batch, out)) {
-                Some(is_change) => are_voters_changed |= is_change,
+                Some(has_voters_record) => are_voters_changed |= has_voters_record,
                 None => {
                     out.push(QuorumEffect::Log(QuorumEvent::BadRecords(from)));
                     self.back_off(now);

@@ -222,7 +222,11 @@ impl Quorum {
         };
         let silent_voters: Vec<ReplicaKey> = voters.into_iter().filter(is_silent).collect();
         for key in silent_voters {
-            self.send(key.id, QuorumMessage::BeginEpoch(BeginEpoch { epoch, to: key.directory_id }), out);
+            self.send(
+                key.id,
+                QuorumMessage::BeginEpoch(BeginEpoch { epoch, voter_directory_id: key.directory_id }),
+                out,
+            );
         }
     }
 
@@ -377,10 +381,11 @@ impl Quorum {
         }
         let is_shutdown = reason == SHUTDOWN_REASON;
         out.push(QuorumEffect::Log(QuorumEvent::Resigned { epoch: self.epoch(), reason, is_shutdown }));
-        let change_tokens = self.pending_voter_change.take().map(|(tokens, _)| tokens).unwrap_or_default();
+        let voter_change_tokens =
+            self.pending_voter_change.take().map(|(tokens, _)| tokens).unwrap_or_default();
         let joining = self.joining_voter.take().map(|joining| joining.tokens).unwrap_or_default();
         self.pending_voter_updates.clear();
-        for token in change_tokens.into_iter().chain(joining) {
+        for token in voter_change_tokens.into_iter().chain(joining) {
             out.push(QuorumEffect::VoterChange { token, result: Err(VoterChangeError::NotLeader) });
         }
     }

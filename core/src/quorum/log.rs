@@ -114,7 +114,7 @@ impl QuorumLogState {
     pub(super) fn append(&mut self, batch: &LogBatch) -> Result<bool, BadControlBatch> {
         let header = &batch.header;
         assert_eq!(header.base_offset, self.end, "the log has no gaps");
-        let controls = match header.attributes.is_control() {
+        let control_records_in_batch = match header.attributes.is_control() {
             true => control_records(&batch.bytes)?,
             false => Vec::new(),
         };
@@ -122,7 +122,7 @@ impl QuorumLogState {
         assert!(is_in_order, "epochs never decrease along the log");
         self.end = header.next_offset();
         let mut are_voters_changed = false;
-        for (offset, record) in controls {
+        for (offset, record) in control_records_in_batch {
             if let ControlRecord::Voters(voters) = record {
                 self.voters.push(offset, voters);
                 self.has_voters_record = true;

@@ -54,7 +54,7 @@ pub struct VoteRequest {
     pub is_pre_vote: bool,
     /// The directory id of the addressed voter, or `DirectoryId::UNKNOWN` while a new cluster has not recorded
     /// it. A node whose disk was replaced has another directory id, and must not vote in that voter's name.
-    pub to: DirectoryId,
+    pub voter_directory_id: DirectoryId,
     /// The log end offset of the candidate.
     pub end: Offset,
     /// The epoch of the last record in the candidate's log.
@@ -82,7 +82,7 @@ pub struct BeginEpoch {
     /// The epoch in which the sender is the leader.
     pub epoch: LeaderEpoch,
     /// The directory id of the addressed voter, according to the leader's voter set.
-    pub to: DirectoryId,
+    pub voter_directory_id: DirectoryId,
 }
 
 /// A leader's announcement that it resigns, sent as [`QuorumMessage::EndEpoch`].
@@ -210,8 +210,8 @@ mod tests {
     use super::*;
 
     fn samples() -> Vec<QuorumMessage> {
-        let (epoch, to) = (LeaderEpoch(3), DirectoryId([7; 16]));
-        let leader = Some(ReplicaKey { id: BrokerId(2), directory_id: to });
+        let (epoch, voter_directory_id) = (LeaderEpoch(3), DirectoryId([7; 16]));
+        let leader = Some(ReplicaKey { id: BrokerId(2), directory_id: voter_directory_id });
         let id = SnapshotId { end: Offset(9), epoch: LeaderEpoch(2) };
         let reply =
             |outcome| QuorumMessage::FetchReply(FetchReply { epoch, leader: None, correlation: 5, outcome });
@@ -219,7 +219,7 @@ mod tests {
             QuorumMessage::Vote(VoteRequest {
                 epoch,
                 is_pre_vote: true,
-                to,
+                voter_directory_id,
                 end: Offset(10),
                 last_epoch: LeaderEpoch(2),
             }),
@@ -230,7 +230,7 @@ mod tests {
                 is_pre_vote: false,
                 is_granted: true,
             }),
-            QuorumMessage::BeginEpoch(BeginEpoch { epoch, to }),
+            QuorumMessage::BeginEpoch(BeginEpoch { epoch, voter_directory_id }),
             QuorumMessage::EndEpoch(EndEpoch { epoch, successors: vec![BrokerId(1), BrokerId(3)] }),
             QuorumMessage::Fetch(FetchRequest {
                 epoch,

@@ -62,7 +62,7 @@ pub use message::{
     BeginEpoch, EndEpoch, FetchOutcome, FetchReply, FetchRequest, MESSAGE_VERSION, QuorumMessage,
     SnapshotChunk, SnapshotFetch, SnapshotId, VoteReply, VoteRequest,
 };
-pub use scan::{QuorumLogScan, ScanError};
+pub use scan::{QuorumLogScan, QuorumLogScanError};
 pub use superseding::{recovery_epoch, recovery_slot};
 pub use voters::{ReplicaKey, Voter, VoterHistory, VoterSet};
 
@@ -212,7 +212,8 @@ impl Quorum {
             discovered_peers: SortedSet::new(),
             is_replacement: false,
         };
-        let are_voters_flushed = quorum.log.voters.changed_at().is_none_or(|at| at < quorum.log.flushed);
+        let are_voters_flushed =
+            quorum.log.voters.last_change_offset().is_none_or(|at| at < quorum.log.flushed);
         quorum.can_skip_vote_file = quorum.is_sole_voter() && are_voters_flushed;
         let delay = if quorum.is_sole_voter() { Duration::ZERO } else { quorum.startup_delay() };
         let may_have_led = vote.voted_for == Some(local_key) && !quorum.can_skip_vote_file;
@@ -328,7 +329,7 @@ impl Quorum {
 
     /// Returns the voter set in effect just before offset `end`, for a snapshot that ends there.
     pub fn voters_at(&self, end: Offset) -> &VoterSet {
-        self.log.voters.at(end)
+        self.log.voters.in_effect_before(end)
     }
 
     /// Returns the epoch of the record just before offset `end`, for a snapshot that ends there.
@@ -349,10 +350,11 @@ impl Quorum {
     /// it may be the only replica with the log that the others need (Raft dissertation, section 4.2.2).
     fn can_campaign(&self) -> bool {
         let is_leaving = |changed_at: Offset| {
-            changed_at >= self.high_watermark && self.log.voters.at(changed_at).contains(self.local_key)
+            changed_at >= self.high_watermark
+                && self.log.voters.in_effect_before(changed_at).contains(self.local_key)
         };
-        let is_listed =
-            self.voters().contains(self.local_key) || self.log.voters.changed_at().is_some_and(is_leaving);
+        let is_listed = self.voters().contains(self.local_key)
+            || self.log.voters.last_change_offset().is_some_and(is_leaving);
         is_listed && !self.is_superseded()
     }
 
@@ -533,7 +535,9 @@ impl Machine for Quorum {
         }
         match &self.role {
             QuorumRole::Unattached(_) => self.handle_unattached_timeout(now, out),
-            QuorumRole::Prospective(poll) | QuorumRole::Candidate(poll) if poll.deadline <= now.mono => {
+            QuorumRole::Prospective(election) | QuorumRole::Candidate(election)
+                if election.deadline <= now.mono =>
+            {
                 self.handle_election_timeout(now);
             }
             QuorumRole::Prospective(_) | QuorumRole::Candidate(_) => {}
@@ -550,7 +554,7 @@ impl Machine for Quorum {
     fn next_timeout(&self) -> Option<Instant> {
         match &self.role {
             QuorumRole::Unattached(state) => Some(state.election_at.min(state.probe_at)),
-            QuorumRole::Prospective(poll) | QuorumRole::Candidate(poll) => Some(poll.deadline),
+            QuorumRole::Prospective(election) | QuorumRole::Candidate(election) => Some(election.deadline),
             QuorumRole::Leader(_) => self.leader_deadline(),
             QuorumRole::Follower(state) => Some(state.leader_expires_at.min(state.fetcher.due_at)),
             QuorumRole::Observer(state) => Some(state.fetcher.due_at),
@@ -566,8 +570,8 @@ impl Machine for Quorum {
             "the log start does not exceed the high watermark"
         );
         assert!(self.log.last_epoch() <= self.vote.epoch, "no record has a future epoch");
-        let is_leading = matches!(&self.role, QuorumRole::Leader(_));
-        assert!(is_leading || self.joining_voter.is_none(), "only a leader waits for a new voter");
+        let is_leader = matches!(&self.role, QuorumRole::Leader(_));
+        assert!(is_leader || self.joining_voter.is_none(), "only a leader waits for a new voter");
         match &self.role {
             QuorumRole::Leader(state) => {
                 assert!(state.epoch_start <= self.log.end, "the leader's epoch starts within the log");

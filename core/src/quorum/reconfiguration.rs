@@ -124,7 +124,7 @@ impl Quorum {
         if !guard!(QuorumVoterChangeOwnEpoch, self.is_active()) {
             return Err(VoterChangeError::Busy);
         }
-        let is_committed = self.log.voters.changed_at().is_none_or(|at| at < self.high_watermark);
+        let is_committed = self.log.voters.last_change_offset().is_none_or(|at| at < self.high_watermark);
         if !guard!(QuorumVoterChangeAlone, is_committed && self.pending_voter_change.is_none()) {
             return Err(VoterChangeError::Busy);
         }
@@ -142,8 +142,8 @@ impl Quorum {
     /// it as a voter would not stall commits.
     fn is_caught_up(&self, now: Now, key: ReplicaKey) -> bool {
         let QuorumRole::Leader(state) = &self.role else { return false };
-        let progress = state.replicas.get(&key).and_then(|progress| progress.caught_up_at);
-        progress.is_some_and(|at| at + self.config.fetch_timeout > now.mono)
+        let caught_up_at = state.replicas.get(&key).and_then(|caught_up_at| caught_up_at.caught_up_at);
+        caught_up_at.is_some_and(|at| at + self.config.fetch_timeout > now.mono)
     }
 
     /// Adds the replica that an `AddVoter` request is waiting for to the voter set, if that replica has caught
@@ -193,7 +193,7 @@ impl Quorum {
         if let Some((tokens, _)) = self.pending_voter_change.take_if(|(_, offset)| *offset < high_watermark) {
             reply_to_requesters(tokens, Ok(()), out);
         }
-        let is_committed = self.log.voters.changed_at().is_none_or(|at| at < self.high_watermark);
+        let is_committed = self.log.voters.last_change_offset().is_none_or(|at| at < self.high_watermark);
         if is_committed && !self.is_voter() {
             self.serve_parked_fetches(now, out);
             return self.resign(now, "the node is no longer a voter", out);

@@ -11,11 +11,11 @@ use bytes::Bytes;
 
 /// An inconsistency that the startup scan found in the metadata log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ScanError {
+pub enum QuorumLogScanError {
     /// The leader epoch decreases at this offset.
-    Epochs(Offset),
+    EpochDecreased(Offset),
     /// The control batch at this offset cannot be decoded.
-    Control(Offset),
+    UnreadableControlBatch(Offset),
 }
 
 /// A scan of the metadata log from its start, which collects the leader epochs and voter sets.
@@ -37,16 +37,21 @@ impl QuorumLogScan {
 
     /// Records the leader epoch of the next batch, and fails if the epoch decreases. Returns `true` for a
     /// control batch, which the caller must then pass in full to [`QuorumLogScan::observe_control_batch`].
-    pub fn observe(&mut self, header: &BatchHeader) -> Result<bool, ScanError> {
+    pub fn observe(&mut self, header: &BatchHeader) -> Result<bool, QuorumLogScanError> {
         match self.epochs.assign(header.leader_epoch, header.base_offset) {
             true => Ok(header.attributes.is_control()),
-            false => Err(ScanError::Epochs(header.base_offset)),
+            false => Err(QuorumLogScanError::EpochDecreased(header.base_offset)),
         }
     }
 
     /// Processes a control batch and records the voter sets that it contains.
-    pub fn observe_control_batch(&mut self, header: &BatchHeader, batch: &Bytes) -> Result<(), ScanError> {
-        let records = control_records(batch).map_err(|_| ScanError::Control(header.base_offset))?;
+    pub fn observe_control_batch(
+        &mut self,
+        header: &BatchHeader,
+        batch: &Bytes,
+    ) -> Result<(), QuorumLogScanError> {
+        let records = control_records(batch)
+            .map_err(|_| QuorumLogScanError::UnreadableControlBatch(header.base_offset))?;
         for (offset, record) in records {
             if let ControlRecord::Voters(set) = record {
                 self.voters.push(offset, set);

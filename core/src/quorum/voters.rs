@@ -144,19 +144,22 @@ impl VoterHistory {
     }
 
     /// Returns the voter set in effect just before offset `end`.
-    pub fn at(&self, end: Offset) -> &VoterSet {
+    pub fn in_effect_before(&self, end: Offset) -> &VoterSet {
         self.changes.iter().rev().find(|(offset, _)| *offset < end).map_or(&self.base, |(_, set)| set)
     }
 
     /// Returns the offset of the latest voters record, or `None` if the log contains none.
-    pub fn changed_at(&self) -> Option<Offset> {
+    pub fn last_change_offset(&self) -> Option<Offset> {
         self.changes.last().map(|(offset, _)| *offset)
     }
 
     /// Records that the voter set `set` was appended to the log at `offset`. Panics unless `offset` is higher
     /// than that of every recorded set.
     pub fn push(&mut self, offset: Offset, set: VoterSet) {
-        assert!(self.changed_at().is_none_or(|last| last < offset), "voters records have increasing offsets");
+        assert!(
+            self.last_change_offset().is_none_or(|last| last < offset),
+            "voters records have increasing offsets"
+        );
         self.changes.push((offset, set));
     }
 
@@ -204,7 +207,7 @@ mod tests {
         history.push(Offset(3), set(&[1, 2]));
         history.push(Offset(5), set(&[1, 2, 3]));
         history.push(Offset(7), set(&[2, 3]));
-        assert_eq!(history.at(Offset(6)), &set(&[1, 2, 3]));
+        assert_eq!(history.in_effect_before(Offset(6)), &set(&[1, 2, 3]));
         history.truncate(Offset(5));
         assert_eq!(history.latest(), &set(&[1, 2]), "one truncation removed two changes");
         history.truncate(Offset(3));
@@ -217,7 +220,10 @@ mod tests {
         history.push(Offset(3), set(&[1, 2]));
         history.push(Offset(5), set(&[1, 2, 3]));
         history.advance_start(Offset(5));
-        assert_eq!((history.at(Offset(5)), history.latest()), (&set(&[1, 2]), &set(&[1, 2, 3])));
-        assert_eq!(history.changed_at(), Some(Offset(5)));
+        assert_eq!(
+            (history.in_effect_before(Offset(5)), history.latest()),
+            (&set(&[1, 2]), &set(&[1, 2, 3]))
+        );
+        assert_eq!(history.last_change_offset(), Some(Offset(5)));
     }
 }

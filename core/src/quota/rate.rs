@@ -42,7 +42,7 @@ impl WindowedRate {
     }
 
     /// Creates an empty rate that averages over at least one window, as replication quotas require.
-    pub(crate) const fn strict(window: QuotaWindow) -> Self {
+    pub(crate) const fn for_replication(window: QuotaWindow) -> Self {
         Self { window, minimum_span: MinimumSpan::OneWindow, samples: VecDeque::new() }
     }
 
@@ -60,7 +60,7 @@ impl WindowedRate {
     pub(crate) fn per_second(&mut self, now: Instant) -> f64 {
         self.expire_samples(now);
         let sum: f64 = self.samples.iter().map(|(_, sum)| sum).sum();
-        sum / self.elapsed(now).as_secs_f64()
+        sum / self.averaging_span(now).as_secs_f64()
     }
 
     /// Returns how long the client must pause for the rate to fall to `limit`, or zero if the rate does not
@@ -70,7 +70,7 @@ impl WindowedRate {
         if rate <= limit {
             return Duration::ZERO;
         }
-        capped_duration((rate - limit) / limit * self.elapsed(now).as_secs_f64())
+        capped_duration((rate - limit) / limit * self.averaging_span(now).as_secs_f64())
     }
 
     /// Returns how long the caller must pause for the rate to fall to `limit` if `additional` were recorded
@@ -78,7 +78,7 @@ impl WindowedRate {
     pub(crate) fn throttle_time_after(&mut self, now: Instant, limit: f64, additional: f64) -> Duration {
         self.expire_samples(now);
         let sum: f64 = self.samples.iter().map(|(_, sum)| sum).sum::<f64>() + additional;
-        if sum <= limit * self.elapsed(now).as_secs_f64() {
+        if sum <= limit * self.averaging_span(now).as_secs_f64() {
             return Duration::ZERO;
         }
         let oldest_start = self.samples.front().map_or(now, |(start, _)| *start);
@@ -90,16 +90,16 @@ impl WindowedRate {
 
     /// Returns the time span over which the rate is averaged: the age of the oldest sample, extended according
     /// to `MinimumSpan` while few samples exist. Never zero.
-    fn elapsed(&self, now: Instant) -> Duration {
+    fn averaging_span(&self, now: Instant) -> Duration {
         let length = self.window.length();
         let oldest = self.samples.front().map_or(now, |(start, _)| *start);
         let elapsed = now.since(oldest);
         if self.minimum_span == MinimumSpan::OneWindow {
             return elapsed.max(length);
         }
-        let full = u32::try_from(elapsed.as_nanos() / length.as_nanos()).unwrap_or(u32::MAX);
-        let missing = (self.window.window_count() - 1).saturating_sub(full);
-        let elapsed = elapsed + length.saturating_mul(missing);
+        let full_windows = u32::try_from(elapsed.as_nanos() / length.as_nanos()).unwrap_or(u32::MAX);
+        let missing_windows = (self.window.window_count() - 1).saturating_sub(full_windows);
+        let elapsed = elapsed + length.saturating_mul(missing_windows);
         if elapsed.is_zero() { length } else { elapsed }
     }
 

@@ -21,7 +21,7 @@ pub struct ReplicationQuota {
 impl ReplicationQuota {
     /// Creates a quota without a limit.
     pub const fn new(window: QuotaWindow) -> Self {
-        Self { window, limit: None, rate: WindowedRate::strict(window) }
+        Self { window, limit: None, rate: WindowedRate::for_replication(window) }
     }
 
     /// Applies a new window and limit, and returns whether the limit changed. The measured rate is reset if the
@@ -32,7 +32,7 @@ impl ReplicationQuota {
         let limit = bytes_per_second.map(|bytes| bytes.max(0) as f64);
         if window != self.window || limit.is_none() {
             self.window = window;
-            self.rate = WindowedRate::strict(window);
+            self.rate = WindowedRate::for_replication(window);
         }
         std::mem::replace(&mut self.limit, limit) != limit
     }

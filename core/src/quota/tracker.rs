@@ -21,7 +21,7 @@ const GENERATION_DURATION: Duration = Duration::from_secs(1800);
 
 /// The number of clients' usage meters at which the tracker drops its idle meters early: those not used since
 /// the previous such cleanup. Clients choose their own ids, so memory use must not grow with the number of ids.
-const GENERATION_RATES_MAX: usize = 10_000;
+const GENERATION_METERS_MAX: usize = 10_000;
 
 /// The user and client id of a request, which together select its quota.
 #[derive(Clone, Copy, Debug)]
@@ -182,16 +182,16 @@ impl QuotaTracker {
         &mut self,
         now: Instant,
         kind: QuotaKind,
-        sharer: QuotaScope,
+        scope: QuotaScope,
         per_second: f64,
     ) -> &mut QuotaMeter {
         if now.since(self.generation_started_at) >= GENERATION_DURATION
-            || self.current_meters.len() >= GENERATION_RATES_MAX
+            || self.current_meters.len() >= GENERATION_METERS_MAX
         {
             self.previous_meters = std::mem::take(&mut self.current_meters);
             self.generation_started_at = now;
         }
-        let key = (kind, sharer);
+        let key = (kind, scope);
         let previous = self.previous_meters.remove(&key);
         let (window, controller_window) = (self.window, self.controller_window);
         self.current_meters.entry(key).or_insert_with(|| {
@@ -297,7 +297,7 @@ mod tests {
         for i in 0..30_000 {
             quotas.record(at(i), QuotaKind::Produce, client(&format!("c{i}")), 1.0);
         }
-        assert!(quotas.len() <= 2 * GENERATION_RATES_MAX);
+        assert!(quotas.len() <= 2 * GENERATION_METERS_MAX);
         // Two generations later, the remaining meters have been dropped too.
         quotas.record(at(4_000_000), QuotaKind::Produce, client("a"), 1.0);
         quotas.record(at(8_000_000), QuotaKind::Produce, client("b"), 1.0);

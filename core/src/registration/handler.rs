@@ -30,7 +30,7 @@ pub struct BrokerSessionTracker {
     /// The time of the next preferred leader election (`leader.imbalance.check.interval.seconds`).
     rebalance_at: Option<Instant>,
     /// The earliest deadline for which the caller has set a timer, tracked to avoid redundant timers.
-    alarm: ArmedDeadline,
+    armed_deadline: ArmedDeadline,
 }
 
 impl BrokerSessionTracker {
@@ -61,7 +61,7 @@ impl BrokerSessionTracker {
     }
 
     /// Returns mutable access to the broker sessions.
-    pub const fn sessions(&mut self) -> &mut BrokerSessions {
+    pub const fn sessions_mut(&mut self) -> &mut BrokerSessions {
         &mut self.sessions
     }
 
@@ -77,7 +77,7 @@ impl BrokerSessionTracker {
     /// Returns the next due task of the controller: fencing brokers whose sessions have expired, or rebalancing
     /// leaders. Call it repeatedly until it returns `None`. Returning a rebalance schedules the next one
     /// `interval` later; if `interval` is `None`, a due rebalance is dropped.
-    pub fn next_task(&mut self, now: Instant, interval: Option<Duration>) -> Option<ControllerTask> {
+    pub fn take_due_task(&mut self, now: Instant, interval: Option<Duration>) -> Option<ControllerTask> {
         let expired = self.sessions.take_expired(now);
         if !expired.is_empty() {
             return Some(ControllerTask::Fence(expired));
@@ -90,14 +90,14 @@ impl BrokerSessionTracker {
     /// Records that the timer which the caller set for `at` has fired, so that `deadline_to_arm` can request a
     /// new one.
     pub fn handle_deadline(&mut self, at: Instant) {
-        self.alarm.on_fired(at);
+        self.armed_deadline.on_fired(at);
     }
 
     /// Returns the time for which the caller must set a timer: the next session expiry or leader rebalance.
     /// Returns `None` if there is none, or if a timer is already set for that time or earlier.
     pub fn deadline_to_arm(&mut self) -> Option<Instant> {
         let next = self.sessions.next_timeout().into_iter().chain(self.rebalance_at).min();
-        self.alarm.arm(next)
+        self.armed_deadline.arm(next)
     }
 }
 
@@ -112,7 +112,7 @@ pub enum ControllerTask {
 
 /// A request to the controller, together with the broker that sent it.
 #[derive(Clone, Debug)]
-pub struct RequestingBroker {
+pub struct ReceivedBrokerRequest {
     /// The id of the broker that sent the request.
     pub from: BrokerId,
     pub request: Arc<BrokerRequest>,
@@ -133,9 +133,9 @@ pub enum PlannedBrokerReply {
 
 /// The controller's decision on a broker's request: the provisional reply, or the reason for rejecting the
 /// request.
-pub type RegistrationResult = Result<PlannedBrokerReply, BrokerRejection>;
+pub type PlannedBrokerResult = Result<PlannedBrokerReply, BrokerRejection>;
 
-impl RequestingBroker {
+impl ReceivedBrokerRequest {
     /// Renews the broker's session if the request is a heartbeat whose epoch matches the committed
     /// registration. Returns whether the broker has a live session.
     pub fn record_heartbeat(
@@ -159,7 +159,7 @@ impl RequestingBroker {
         controller: &Controller,
         context: PlanContext<'_>,
         is_alive: bool,
-    ) -> Plan<RegistrationResult> {
+    ) -> Plan<PlannedBrokerResult> {
         let id = self.from;
         match &self.request.body {
             BrokerRequestBody::Register(details) => {
@@ -208,7 +208,7 @@ impl RequestingBroker {
         now: Instant,
         sessions: &mut BrokerSessions,
         (image, has_leader_lease): (&MetadataImage, bool),
-        outcome: Result<RegistrationResult, NotController>,
+        outcome: Result<PlannedBrokerResult, NotController>,
     ) -> BrokerReply {
         let body = match outcome {
             Err(NotController) => BrokerReplyBody::NotController,
@@ -258,6 +258,6 @@ impl RequestingBroker {
 fn map_plan<T>(
     plan: Plan<Result<T, BrokerRejection>>,
     to_reply: impl FnOnce(T) -> PlannedBrokerReply,
-) -> Plan<RegistrationResult> {
+) -> Plan<PlannedBrokerResult> {
     Plan { records: plan.records, response: plan.response.map(to_reply) }
 }

@@ -70,9 +70,9 @@ impl BrokerLease {
         } else if let Some(sent) = sent {
             let until = sent + self.duration;
             self.expiry = match self.expiry {
-                LeaseExpiry::At(before) => {
-                    LeaseExpiry::At(planted!(LeaseNotAddedUp, before + self.duration, before).max(until))
-                }
+                LeaseExpiry::At(previous_expiry) => LeaseExpiry::At(
+                    planted!(LeaseNotAddedUp, previous_expiry + self.duration, previous_expiry).max(until),
+                ),
                 _ => LeaseExpiry::At(until),
             };
         }

@@ -39,7 +39,7 @@ use crate::metadata::peer::{
 use crate::tier::PointerProposal;
 use crate::time::{Instant, Now};
 use lease::BrokerLease;
-use requests::{HealthReports, PendingRequest, ProposalQueue};
+use requests::{HealthReports, ProducerIdRequestState, ProposalQueue};
 
 pub use incarnation::incarnation;
 pub(crate) use incarnation::persisted_epoch_of;
@@ -79,7 +79,7 @@ pub enum LifecycleInput {
     /// A reply from the controller arrived.
     Reply(BrokerReply),
     /// The broker has applied the metadata log up to this offset.
-    Applied(Offset),
+    MetadataApplied(Offset),
     /// The reply to [`LifecycleEffect::Registered`]: the broker epoch is on disk, where the broker will find it
     /// after a restart. The caller also sends this input if the write failed, and this process's shutdown then
     /// counts as unclean.
@@ -99,7 +99,7 @@ pub enum LifecycleInput {
     },
     /// A replica is no longer on this broker, so the broker stops reporting that replica's log failure or
     /// recovery to the controller.
-    Removed(TopicPartition),
+    ReplicaRemoved(TopicPartition),
     /// Sets whether the broker may report failed logs to the controller, which requires a cluster metadata
     /// format that can record them. The initial value is `false`, because a controller of an earlier release
     /// could not decode the reports.
@@ -192,7 +192,7 @@ pub struct BrokerLifecycle {
     isr_proposals: ProposalQueue<AlterPartition>,
     pointer_proposals: ProposalQueue<PointerProposal>,
     health: HealthReports,
-    producer_ids: PendingRequest,
+    producer_ids: ProducerIdRequestState,
 }
 
 impl BrokerLifecycle {
@@ -217,7 +217,7 @@ impl BrokerLifecycle {
             isr_proposals: ProposalQueue::default(),
             pointer_proposals: ProposalQueue::default(),
             health: HealthReports::default(),
-            producer_ids: PendingRequest::default(),
+            producer_ids: ProducerIdRequestState::default(),
         }
     }
 
@@ -572,11 +572,11 @@ impl BrokerLifecycle {
     ) {
         match body {
             BrokerReplyBody::ProducerIds { first, len } if len > 0 => {
-                self.producer_ids = PendingRequest::default();
+                self.producer_ids = ProducerIdRequestState::default();
                 out.push(LifecycleEffect::ProducerIds(Some(ProducerIdBlock { first, len })));
             }
             BrokerReplyBody::Rejected(BrokerRejection::NoProducerIds) => {
-                self.producer_ids = PendingRequest::default();
+                self.producer_ids = ProducerIdRequestState::default();
                 out.push(LifecycleEffect::ProducerIds(None));
             }
             body => {
@@ -648,7 +648,7 @@ impl Machine for BrokerLifecycle {
                 self.handle_controller_change(now, controller, out);
             }
             LifecycleInput::Reply(reply) => self.handle_reply(now, reply, out),
-            LifecycleInput::Applied(offset) => self.handle_applied(now, offset, out),
+            LifecycleInput::MetadataApplied(offset) => self.handle_applied(now, offset, out),
             LifecycleInput::EpochPersisted(epoch) => self.handle_epoch_persisted(now, epoch, out),
             LifecycleInput::ProposeIsr(item) => {
                 self.isr_proposals.enqueue(item);
@@ -662,7 +662,7 @@ impl Machine for BrokerLifecycle {
                 self.health.record(partition, is_failed);
                 self.send_pending_requests(now, out);
             }
-            LifecycleInput::Removed(partition) => self.health.remove(partition),
+            LifecycleInput::ReplicaRemoved(partition) => self.health.remove(partition),
             LifecycleInput::HealthReportsEnabled(is_enabled) => {
                 self.health.set_enabled(is_enabled);
                 self.send_pending_requests(now, out);

@@ -224,13 +224,13 @@ impl HealthReports {
 /// The state of a broker's request to the controller for a block of producer ids: whether it is needed, in
 /// flight or backing off. At most one such request is in flight.
 #[derive(Debug, Default)]
-pub(super) struct PendingRequest {
+pub(super) struct ProducerIdRequestState {
     is_needed: bool,
     in_flight: Option<InFlightControllerRequest>,
     not_before: Option<Instant>,
 }
 
-impl PendingRequest {
+impl ProducerIdRequestState {
     pub(super) fn request(&mut self) {
         self.is_needed = true;
     }

@@ -76,7 +76,7 @@ impl LostOffsets {
 impl Replica {
     /// Returns the offsets whose records are damaged in this log and have not been restored from another
     /// replica.
-    pub const fn lost(&self) -> &LostOffsets {
+    pub const fn lost_offsets(&self) -> &LostOffsets {
         &self.lost
     }
 

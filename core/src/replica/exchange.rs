@@ -177,7 +177,7 @@ pub enum ReplicaInput {
     },
     /// Compaction found no remaining records of the aborted transactions whose markers have these offsets, so
     /// they can leave the aborted transaction index.
-    Cleaned(SortedSet<Offset>),
+    AbortedTransactionsCompacted(SortedSet<Offset>),
     /// The topic's configuration changed.
     Configure(ReplicaSettings),
     /// The replicas whose brokers are currently fenced or shutting down, according to the committed metadata.

@@ -175,7 +175,7 @@ struct FollowedPartition {
     failures: u32,
     /// The leader's high watermark and log start in the last fetch reply that was delivered to the partition's
     /// replica.
-    delivered: LeaderOffsets,
+    delivered_offsets: LeaderOffsets,
 }
 
 /// The leader's high watermark and log start offset, which the leader sends only when they have changed.
@@ -221,7 +221,7 @@ pub struct ReplicaFetcher {
     /// For each partition, the leader's high watermark and log start that arrived only in a reply that was
     /// dropped as stale, and their arrival time. The leader does not resend them, so the fetcher opens a new
     /// session unless a later reply delivers them.
-    missed: SortedMap<TopicPartition, (LeaderOffsets, Instant)>,
+    missed_offsets: SortedMap<TopicPartition, (LeaderOffsets, Instant)>,
 }
 
 /// Returns the value above which the session ids for `broker_epoch` start. The ids exceed those of earlier
@@ -247,7 +247,7 @@ impl ReplicaFetcher {
             changed: SortedSet::new(),
             forgotten: SortedSet::new(),
             paused: SortedSet::new(),
-            missed: SortedMap::new(),
+            missed_offsets: SortedMap::new(),
         }
     }
 
@@ -257,7 +257,7 @@ impl ReplicaFetcher {
     }
 
     /// Iterates over the partitions that this fetcher follows.
-    pub fn followed(&self) -> impl Iterator<Item = TopicPartition> + '_ {
+    pub fn followed_partitions(&self) -> impl Iterator<Item = TopicPartition> + '_ {
         self.partitions.keys().copied()
     }
 
@@ -318,7 +318,7 @@ impl ReplicaFetcher {
             FetchPartitionChange::Unfollow { partition } => {
                 if let Some(entry) = self.partitions.remove(&partition) {
                     self.leave_phase(partition, entry.phase);
-                    self.missed.remove(&partition);
+                    self.missed_offsets.remove(&partition);
                     self.forgotten.insert(partition);
                 }
             }
@@ -346,7 +346,7 @@ impl ReplicaFetcher {
                     position,
                     phase: PartitionFetchPhase::Changed,
                     failures: 0,
-                    delivered: LeaderOffsets::NONE,
+                    delivered_offsets: LeaderOffsets::NONE,
                 },
             );
             self.changed.insert(partition);
@@ -432,7 +432,7 @@ impl ReplicaFetcher {
     /// Returns whether a partition in the session has waited `MISSED_OFFSETS_TIMEOUT` for a high watermark or
     /// log start that arrived only in a dropped reply, and that the leader therefore considers already sent.
     fn has_overdue_offsets(&self, now: Instant) -> bool {
-        self.missed.iter().any(|(partition, (_, since))| {
+        self.missed_offsets.iter().any(|(partition, (_, since))| {
             now.since(*since) >= MISSED_OFFSETS_TIMEOUT
                 && self.partitions[partition].phase == PartitionFetchPhase::InSession
         })
@@ -454,16 +454,19 @@ impl ReplicaFetcher {
                 && guard!(ReplicaAnswerOffset, partition_reply.offset == entry.position.offset)
                 && guard!(ReplicaAnswerLastEpoch, partition_reply.last_epoch == entry.position.last_epoch);
         if !matches_position || entry.phase != PartitionFetchPhase::InSession {
-            if let Some(offsets) = offsets.filter(|offsets| !entry.delivered.covers(*offsets)) {
-                self.missed.insert(partition_reply.partition, (offsets, now));
+            if let Some(offsets) = offsets.filter(|offsets| !entry.delivered_offsets.covers(*offsets)) {
+                self.missed_offsets.insert(partition_reply.partition, (offsets, now));
             }
             return false;
         }
         if let Some(offsets) = offsets {
-            entry.delivered = offsets;
-            if self.missed.get(&partition_reply.partition).is_some_and(|(missed, _)| offsets.covers(*missed))
+            entry.delivered_offsets = offsets;
+            if self
+                .missed_offsets
+                .get(&partition_reply.partition)
+                .is_some_and(|(missed, _)| offsets.covers(*missed))
             {
-                self.missed.remove(&partition_reply.partition);
+                self.missed_offsets.remove(&partition_reply.partition);
             }
         }
         if let FetchOutcome::Rejected(_) = partition_reply.outcome {
@@ -485,7 +488,7 @@ impl ReplicaFetcher {
         self.sequence = None;
         self.in_flight.clear();
         self.forgotten.clear();
-        self.missed.clear();
+        self.missed_offsets.clear();
         let in_session =
             self.partitions.iter().filter(|(_, entry)| entry.phase == PartitionFetchPhase::InSession);
         let busy = self.partitions.iter().filter(|(_, entry)| entry.phase == PartitionFetchPhase::Delivered);

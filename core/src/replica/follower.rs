@@ -210,11 +210,11 @@ impl Replica {
                     self.adopt_leader_offsets(out);
                 }
             }
-            LeaderFetchOutcome::Diverging(end) => self.reconcile(end, out),
+            LeaderFetchOutcome::Diverging(end) => self.truncate_diverged(end, out),
             LeaderFetchOutcome::OutOfRange { log_start, log_end } => {
                 self.handle_out_of_range(log_start, log_end, out);
             }
-            LeaderFetchOutcome::InStore => self.skip_ahead(now),
+            LeaderFetchOutcome::InStore => self.schedule_reset_to_store_end(now),
         }
     }
 
@@ -273,7 +273,7 @@ impl Replica {
     /// Truncates a log that diverges from the leader's to the lower of the two end offsets of the largest
     /// common epoch, or resets it if that offset precedes the local log. If the logs diverge even earlier, the
     /// next fetch detects that (KIP-279).
-    fn reconcile(&mut self, remote: EpochEnd, out: &mut Outbox<ReplicaEffect>) {
+    fn truncate_diverged(&mut self, remote: EpochEnd, out: &mut Outbox<ReplicaEffect>) {
         let local = self.epochs.end_offset_for(remote.epoch, self.log.end);
         let local = if local == EpochEnd::UNDEFINED { self.log.local_start } else { local.end };
         let to = planted!(DivergenceMinimum, remote.end.min(self.log.end), remote.end.min(local));
@@ -309,10 +309,7 @@ impl Replica {
     /// Panics if an append or truncation is in flight, or if `to` is outside the local log.
     pub(super) fn truncate(&mut self, to: Offset, reason: TruncationReason, out: &mut Outbox<ReplicaEffect>) {
         assert!(self.is_settled(), "a log is truncated only while no append or truncation is in flight");
-        assert!(
-            to >= self.log.local_start && to <= self.log.end,
-            "the truncation offset is within the log"
-        );
+        assert!(to >= self.log.local_start && to <= self.log.end, "the truncation offset is within the log");
         self.epochs.truncate_end(to);
         if to == self.log.end {
             return; // only an epoch without records had to be removed

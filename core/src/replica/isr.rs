@@ -30,7 +30,7 @@ const PROPOSAL_RETRY: Duration = Duration::from_millis(1000);
 /// The initial backoff after the controller rejects an ISR proposal because a member is ineligible. It is short
 /// because a broker that has just started soon becomes eligible. A joining follower's backoff doubles with each
 /// further rejection, up to eight times this value.
-const INELIGIBLE_PAUSE: Duration = Duration::from_millis(200);
+const INELIGIBLE_BACKOFF: Duration = Duration::from_millis(200);
 const INELIGIBLE_DOUBLINGS_MAX: u32 = 3;
 
 /// The leader's record of one follower's replication progress, from its fetches in the current leader epoch.
@@ -111,7 +111,7 @@ pub(super) struct IsrTracker {
     /// The replicas whose brokers are fenced or shutting down. They may be caught up and still fetching, but
     /// the controller would not admit them to the ISR (KIP-841).
     pub(super) inactive: Vec<BrokerId>,
-    led_since: Instant,
+    leader_since: Instant,
     /// The end of a backoff during which the leader makes no new ISR proposal, or `None` if there is no
     /// backoff.
     resume_at: Option<Instant>,
@@ -138,7 +138,7 @@ impl IsrTracker {
             proposal: None,
             followers: SortedMap::new(),
             inactive: Vec::new(),
-            led_since: now,
+            leader_since: now,
             resume_at: None,
         }
     }
@@ -209,7 +209,7 @@ impl IsrTracker {
             return;
         }
         let previous = previous.filter(|previous| previous.broker_epoch == broker_epoch);
-        let mut caught_up_at = previous.map_or(self.led_since, |previous| previous.caught_up_at);
+        let mut caught_up_at = previous.map_or(self.leader_since, |previous| previous.caught_up_at);
         if end >= leader_end {
             caught_up_at = now;
         } else if let Some(previous) = previous
@@ -266,7 +266,7 @@ impl IsrTracker {
             return None;
         }
         self.resume_at = None;
-        let joins: Vec<_> = self.joining(now, leader).collect();
+        let joins: Vec<_> = self.joining_followers(now, leader).collect();
         let is_retained = |member: &BrokerId| !self.is_lagging(*member, now, leader.end, lag_max);
         let mut next: Vec<_> = self.members.iter().copied().filter(is_retained).collect();
         if joins.is_empty() && next.len() == self.members.len() && !self.has_uncommitted_members() {
@@ -293,7 +293,7 @@ impl IsrTracker {
         IsrMember { broker, broker_epoch: self.followers.get(&broker).map(|progress| progress.broker_epoch) }
     }
 
-    fn joining<'a>(
+    fn joining_followers<'a>(
         &'a self,
         now: Instant,
         leader: &'a LeaderLogOffsets,
@@ -339,7 +339,7 @@ impl IsrTracker {
             Some(progress) if progress.end >= leader_end => None,
             Some(progress) => Some(progress.caught_up_at + lag_max),
             // The member has not fetched in this epoch, so its lag counts from the start of the epoch.
-            None => Some(self.led_since + lag_max),
+            None => Some(self.leader_since + lag_max),
         }
     }
 
@@ -350,7 +350,7 @@ impl IsrTracker {
             return Some(proposal.retry_at);
         }
         if self.has_uncommitted_members() {
-            return Some(self.resume_at.unwrap_or(self.led_since));
+            return Some(self.resume_at.unwrap_or(self.leader_since));
         }
         if self.replicas.len() == 1 {
             return None;
@@ -418,14 +418,14 @@ impl IsrTracker {
                     {
                         has_joining = true;
                         let doublings = progress.rejections.min(INELIGIBLE_DOUBLINGS_MAX);
-                        progress.candidate_from = now + INELIGIBLE_PAUSE * (1 << doublings);
+                        progress.candidate_from = now + INELIGIBLE_BACKOFF * (1 << doublings);
                         progress.rejections += 1;
                     }
                 }
                 // The controller may still accept a duplicate of the rejected proposal.
                 self.maximal =
                     planted!(IsrRefusedCounts, self.members.clone(), std::mem::take(&mut self.maximal));
-                self.resume_at = (!has_joining).then(|| now + INELIGIBLE_PAUSE);
+                self.resume_at = (!has_joining).then(|| now + INELIGIBLE_BACKOFF);
                 true
             }
         }

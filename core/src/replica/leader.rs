@@ -224,13 +224,13 @@ impl LeaderState {
     pub(super) fn advance_high_watermark(
         &mut self,
         before: Offset,
-        own_end: Offset,
+        local_end: Offset,
         settings: &ReplicaSettings,
     ) -> Offset {
         if !guard!(HighWatermarkMinIsr, self.can_commit(settings)) {
             return before;
         }
-        let mut end = own_end;
+        let mut end = local_end;
         for member in self.isr.maximal() {
             if *member != self.broker {
                 let Some(progress) = self.isr.followers.get(member) else { return before };

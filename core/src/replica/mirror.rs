@@ -213,7 +213,7 @@ impl Replica {
     /// their state, if `epoch` follows a mirror topic's promotion and this has not happened yet. These
     /// transactions have no coordinator in this cluster. If the leader fails partway, the next leader aborts
     /// the rest.
-    pub(super) fn end_copied_producers(
+    pub(super) fn abort_and_discard_copied_producers(
         &mut self,
         now: Now,
         epoch: LeaderEpoch,

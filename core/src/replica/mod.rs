@@ -66,7 +66,7 @@ pub use session::{ReplicaSession, ReplicaSessionConfig, SessionRejection};
 pub(crate) use session_scan::ScanDecision;
 pub use session_scan::{DirtyPartition, PartitionUpdate, SessionScan};
 pub use settings::{BackupRestorePolicy, ReplicaSettings};
-pub use tier::TierNeed;
+pub use tier::RequiredDownload;
 pub use transactions::{AbortedBatches, AbortedIndex, AbortedTxn};
 
 use crate::batch::{BatchContent, StampedBatch, TimestampType, ValidBatch, stamp};
@@ -278,7 +278,7 @@ impl Replica {
             self.high_watermark,
             self.log.start,
         ));
-        self.end_copied_producers(now, leader_epoch, out);
+        self.abort_and_discard_copied_producers(now, leader_epoch, out);
     }
 
     /// Schedules producer expiry and flushes, and advances the high watermark, after the replica became the
@@ -349,7 +349,7 @@ impl Replica {
             current.update_partition_state(&state);
             return;
         }
-        self.stop_leading(state, out);
+        self.become_follower(state, out);
         if self.log.persisted_start < self.log.start {
             // The log start that this replica set as leader is not persisted yet, and the new leader would not
             // report it as a change.
@@ -758,7 +758,9 @@ impl Machine for Replica {
             ReplicaInput::WatchStore { token } => self.watch_store(token, out),
             ReplicaInput::ColdReadReady => self.wake_cold_readers(out),
             ReplicaInput::CancelWaiter { token } => self.cancel_waiter(token),
-            ReplicaInput::Cleaned(markers) => self.producers.aborted_mut().remove(&markers),
+            ReplicaInput::AbortedTransactionsCompacted(markers) => {
+                self.producers.aborted_mut().remove(&markers)
+            }
             ReplicaInput::Inactive(brokers) => {
                 if let ReplicaRole::Leader(leader) = &mut self.role {
                     leader.isr.inactive = brokers;

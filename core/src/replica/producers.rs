@@ -131,8 +131,8 @@ impl ProducerBatches {
             return true;
         }
         let next = (batch.producer_epoch, batch.last_sequence().plus(1));
-        let precedes_remembered_batches = self.oldest_uncommitted.get(&batch.producer_id) == Some(&next);
-        precedes_remembered_batches && !batch.attributes.is_control()
+        let precedes_retained_batches = self.oldest_uncommitted.get(&batch.producer_id) == Some(&next);
+        precedes_retained_batches && !batch.attributes.is_control()
     }
 }
 

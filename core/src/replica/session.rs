@@ -73,7 +73,7 @@ pub struct ReplicaSession {
     broker_epoch: BrokerEpoch,
     session: u64,
     sequence: u64,
-    set: FetchSet,
+    fetch_set: FetchSet,
     /// The flushed end offset that the follower has acknowledged, for each partition where it is below the
     /// follower's log end (`highwater.acks.durable`).
     safe_ends: SortedMap<TopicPartition, Offset>,
@@ -104,7 +104,7 @@ impl ReplicaSession {
             broker_epoch,
             session: 0,
             sequence: 0,
-            set: FetchSet::default(),
+            fetch_set: FetchSet::default(),
             safe_ends: SortedMap::new(),
             new_positions: SortedSet::new(),
             pending: None,
@@ -128,7 +128,7 @@ impl ReplicaSession {
 
     /// Returns the number of partitions in the session.
     pub fn partition_count(&self) -> usize {
-        self.set.len()
+        self.fetch_set.len()
     }
 
     /// Returns the maximum bytes per partition in a reply.
@@ -162,8 +162,8 @@ impl ReplicaSession {
             if !guard!(ReplicaSessionSequence, incoming > current) {
                 return Err(SessionRejection::Stale);
             }
-            self.released.extend(self.set.armed().map(|(slot, _)| slot));
-            self.set = FetchSet::default();
+            self.released.extend(self.fetch_set.armed().map(|(slot, _)| slot));
+            self.fetch_set = FetchSet::default();
             self.safe_ends.clear();
             self.new_positions.clear();
             self.throttled.clear();
@@ -187,7 +187,7 @@ impl ReplicaSession {
                 self.safe_ends.remove(&changed.partition);
             }
             let entry = self.to_fetch_partition(changed.partition, position);
-            self.set.update(entry).map_err(|_| SessionRejection::TooLarge)?;
+            self.fetch_set.update(entry).map_err(|_| SessionRejection::TooLarge)?;
             self.new_positions.insert(changed.partition);
         }
         let offsets_since = self.pending.and_then(|pending| pending.offsets_since);
@@ -198,7 +198,7 @@ impl ReplicaSession {
     }
 
     fn remove_partition(&mut self, partition: TopicPartition) {
-        let slot = self.set.forget(&TopicKey::Id(partition.topic_id), partition.partition);
+        let slot = self.fetch_set.forget(&TopicKey::Id(partition.topic_id), partition.partition);
         self.safe_ends.remove(&partition);
         self.new_positions.remove(&partition);
         self.throttled.retain(|throttled| Some(*throttled) != slot);
@@ -227,7 +227,7 @@ impl ReplicaSession {
     /// (KIP-73). The session reads the partition again at that time, and still reports its offsets in the
     /// meantime.
     pub fn throttle(&mut self, slot: FetchSlot, until: Instant) {
-        if self.set.arm(slot) {
+        if self.fetch_set.arm(slot) {
             self.throttled.push(slot);
         }
         self.throttled_until = Some(self.throttled_until.map_or(until, |at| at.min(until)));
@@ -238,7 +238,7 @@ impl ReplicaSession {
     pub fn unthrottle(&mut self, slot: FetchSlot) {
         if let Some(index) = self.throttled.iter().position(|throttled| *throttled == slot) {
             self.throttled.swap_remove(index);
-            self.set.wake(slot);
+            self.fetch_set.wake(slot);
         }
     }
 
@@ -254,7 +254,7 @@ impl ReplicaSession {
         if self.throttled_until.is_some_and(|until| until <= now) {
             self.throttled_until = None;
             for slot in std::mem::take(&mut self.throttled) {
-                self.set.wake(slot);
+                self.fetch_set.wake(slot);
             }
         }
     }
@@ -262,7 +262,7 @@ impl ReplicaSession {
     /// Returns the partitions that may have updates and must be read, starting with those that received records
     /// least recently, and clears their dirty marks.
     pub fn take_dirty(&mut self) -> Vec<DirtyPartition> {
-        let dirty = self.set.take_dirty().into_iter();
+        let dirty = self.fetch_set.take_dirty().into_iter();
         let partitions = dirty.map(|(slot, entry)| {
             let (partition, mut position) = (partition_of(&entry), position_of(&entry));
             if let Some(safe_end) = self.safe_ends.get(&partition) {
@@ -322,25 +322,25 @@ impl ReplicaSession {
     /// Marks the partitions that were read but not included in a reply to be read again. Called before a second
     /// scan for the same reply, and when a reply was full.
     pub(crate) fn requeue_unreplied(&mut self) {
-        self.set.restart();
+        self.fetch_set.restart();
     }
 
     /// Whether the partition in `slot` needs no further watch for new data, because it already has one or is
     /// throttled.
     pub(crate) fn is_armed(&self, slot: FetchSlot) -> bool {
-        self.set.is_armed(slot)
+        self.fetch_set.is_armed(slot)
     }
 
     /// Records that the caller has registered a watch for new data on the partition in `slot`.
     pub fn arm(&mut self, slot: FetchSlot) {
-        self.set.arm(slot);
+        self.fetch_set.arm(slot);
     }
 
     /// Marks a partition to be read again after its watch for new data has fired or its disk read has
     /// completed. A throttled partition is also read again, and may be throttled again.
     pub fn wake(&mut self, slot: FetchSlot) {
         self.throttled.retain(|throttled| *throttled != slot);
-        self.set.wake(slot);
+        self.fetch_set.wake(slot);
     }
 
     /// Starts the period (`offsets_linger`) for which a new high watermark or log start waits for records to
@@ -379,7 +379,7 @@ impl ReplicaSession {
             return true;
         };
         let bytes = bytes as usize;
-        self.set.record_result(
+        self.fetch_set.record_result(
             slot,
             PartitionFetchResult {
                 bytes,
@@ -393,7 +393,7 @@ impl ReplicaSession {
 
     /// Whether the high watermark or log start differs from the values last sent to the follower for this slot.
     fn has_new_offsets(&self, slot: FetchSlot, high_watermark: Offset, log_start: Offset) -> bool {
-        self.set.last_sent_offsets(slot) != Some((high_watermark, log_start))
+        self.fetch_set.last_sent_offsets(slot) != Some((high_watermark, log_start))
     }
 
     /// Clears the pending fetch after its reply has been sent.
@@ -403,9 +403,9 @@ impl ReplicaSession {
 
     /// Panics if the session's state is inconsistent.
     pub fn assert_invariants(&self) {
-        self.set.assert_invariants();
+        self.fetch_set.assert_invariants();
         assert!(
-            self.new_positions.len() <= self.set.len(),
+            self.new_positions.len() <= self.fetch_set.len(),
             "only partitions in the session have new positions"
         );
     }

@@ -50,7 +50,7 @@ pub(super) struct ReplicaTierState {
     pub(super) pending_leadership: Option<LeaderAssignment>,
     /// Whether the follower must reset its log to the offset where the partition's records in the object store
     /// end.
-    should_skip_ahead: bool,
+    is_reset_to_store_end_pending: bool,
     /// The time until which the follower pauses fetching, because the leader no longer has the next offset on
     /// its disk.
     pub(super) refetch_at: Option<Instant>,
@@ -67,7 +67,7 @@ impl Default for ReplicaTierState {
             producer_snapshot: None,
             deleted_before: Offset::ZERO,
             pending_leadership: None,
-            should_skip_ahead: false,
+            is_reset_to_store_end_pending: false,
             refetch_at: None,
             is_downloaded: false,
             watches: SortedSet::new(),
@@ -78,7 +78,7 @@ impl Default for ReplicaTierState {
 /// The data that must be downloaded from the object store before a replica can lead, follow or serve its entire
 /// log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TierNeed {
+pub enum RequiredDownload {
     /// The producer state and leader epochs of the partition's records in the object store, to be delivered as
     /// [`super::ReplicaInput::ProducerSnapshot`].
     ProducerSnapshot,
@@ -125,20 +125,20 @@ impl Replica {
 
     /// Pauses fetching, and schedules a log reset to the offset where the object store's records end. Called
     /// when the leader replies that the follower's next offset is only in the store.
-    pub(super) fn skip_ahead(&mut self, now: Now) {
-        self.tier.should_skip_ahead = true;
+    pub(super) fn schedule_reset_to_store_end(&mut self, now: Now) {
+        self.tier.is_reset_to_store_end_pending = true;
         self.tier.refetch_at = Some(now.mono + REFETCH_BACKOFF);
     }
 
     /// Whether the local log contains the partition's uploaded records up to their end offset and in the same
     /// leader epoch, or starts at or after that offset.
-    pub fn agrees_with_pointer(&self) -> bool {
-        self.agrees_at(self.tier.pointer.end, self.tier.pointer.last_epoch)
+    pub fn matches_pointer(&self) -> bool {
+        self.matches_log_ending_at(self.tier.pointer.end, self.tier.pointer.last_epoch)
     }
 
     /// Whether the local log matches a log that ends at `end` in `last_epoch`. Two logs with the same epoch at
     /// an offset are equal up to that offset. A local log that starts at or after `end` always matches.
-    fn agrees_at(&self, end: Offset, last_epoch: LeaderEpoch) -> bool {
+    fn matches_log_ending_at(&self, end: Offset, last_epoch: LeaderEpoch) -> bool {
         if self.log.local_start >= end {
             return true;
         }
@@ -147,7 +147,7 @@ impl Replica {
 
     /// Returns the data that must be downloaded from the object store for this replica, or `None` if it needs
     /// nothing or is permanently offline.
-    pub fn tier_need(&self) -> Option<TierNeed> {
+    pub fn required_download(&self) -> Option<RequiredDownload> {
         let pointer = &self.tier.pointer;
         if self.is_terminated() || !pointer.has_records() {
             return None;
@@ -155,12 +155,14 @@ impl Replica {
         match pointer.kind {
             PointerKind::Saved | PointerKind::Restoring => {
                 let should_download = self.is_waiting_to_lead() && self.must_catch_up();
-                should_download.then_some(TierNeed::Batches(self.log.next))
+                should_download.then_some(RequiredDownload::Batches(self.log.next))
             }
-            PointerKind::Tiered if self.agrees_with_pointer() => {
-                self.is_missing_history().then_some(TierNeed::ProducerSnapshot)
+            PointerKind::Tiered if self.matches_pointer() => {
+                self.is_missing_history().then_some(RequiredDownload::ProducerSnapshot)
             }
-            PointerKind::Tiered => self.should_reset_to_store_end().then_some(TierNeed::ProducerSnapshot),
+            PointerKind::Tiered => {
+                self.should_reset_to_store_end().then_some(RequiredDownload::ProducerSnapshot)
+            }
         }
     }
 
@@ -176,7 +178,7 @@ impl Replica {
     }
 
     fn should_reset_to_store_end(&self) -> bool {
-        let has_reason = self.is_waiting_to_lead() || self.tier.should_skip_ahead;
+        let has_reason = self.is_waiting_to_lead() || self.tier.is_reset_to_store_end_pending;
         has_reason && matches!(self.role, ReplicaRole::Follower(_))
     }
 
@@ -187,7 +189,7 @@ impl Replica {
             PointerKind::Saved => self.is_missing_backup_records() && !self.tier.is_downloaded,
             PointerKind::Restoring => self.log.next < pointer.end && !self.tier.is_downloaded,
             PointerKind::Tiered if !pointer.has_records() => self.log.next < pointer.end,
-            PointerKind::Tiered => !guard!(StoreWins, self.agrees_with_pointer()),
+            PointerKind::Tiered => !guard!(StoreWins, self.matches_pointer()),
         }
     }
 
@@ -227,7 +229,7 @@ impl Replica {
         backup_epochs: &LeaderEpochIndex,
         out: &mut Outbox<ReplicaEffect>,
     ) {
-        if self.tier_need().is_none() || self.tier.pointer.is_tiered() || !self.is_settled() {
+        if self.required_download().is_none() || self.tier.pointer.is_tiered() || !self.is_settled() {
             return;
         }
         let end = self.common_end(backup_epochs);
@@ -271,7 +273,7 @@ impl Replica {
             // Another leader has uploaded records, so the same metadata update also ends this replica's
             // leadership.
             let leaderless = FollowerState::new(None, leader.leader_epoch, leader.partition_epoch());
-            self.stop_leading(leaderless, out);
+            self.become_follower(leaderless, out);
         }
         self.reconcile_with_pointer(now, out);
         self.advance_high_watermark(out);
@@ -288,8 +290,9 @@ impl Replica {
         }
         self.align_log_start(out);
         let is_empty = self.log.local_start == self.log.next;
-        let is_behind = self.tier.pointer.is_tiered() && !self.agrees_with_pointer();
-        self.tier.should_skip_ahead = is_behind && (is_empty || self.tier.should_skip_ahead);
+        let is_behind = self.tier.pointer.is_tiered() && !self.matches_pointer();
+        self.tier.is_reset_to_store_end_pending =
+            is_behind && (is_empty || self.tier.is_reset_to_store_end_pending);
         if !self.is_waiting_to_lead() || !self.is_settled() {
             return;
         }
@@ -345,7 +348,7 @@ impl Replica {
         {
             return;
         }
-        if self.agrees_at(snapshot.end, snapshot.last_epoch()) {
+        if self.matches_log_ending_at(snapshot.end, snapshot.last_epoch()) {
             if snapshot.end >= self.log.local_start {
                 let is_first = self.tier.producer_snapshot.replace(snapshot).is_none();
                 if is_first {
@@ -353,7 +356,7 @@ impl Replica {
                     self.reconcile_with_pointer(now, out);
                 }
             }
-        } else if self.should_reset_to_store_end() && !self.agrees_with_pointer() && self.is_settled() {
+        } else if self.should_reset_to_store_end() && !self.matches_pointer() && self.is_settled() {
             self.reset_log(snapshot.end, TruncationReason::BehindStore, out);
             self.align_log_start(out);
             // `handle_truncated` merges the snapshot once the reset has completed.
@@ -375,7 +378,7 @@ impl Replica {
     pub(super) fn clear_producer_snapshot(&mut self) {
         self.tier.producer_snapshot = None;
         self.tier.refetch_at = None;
-        self.tier.should_skip_ahead = false;
+        self.tier.is_reset_to_store_end_pending = false;
     }
 
     pub(super) fn delete_local(&mut self, to: Offset, out: &mut Outbox<ReplicaEffect>) {
@@ -387,7 +390,7 @@ impl Replica {
             return;
         }
         let pointer = &self.tier.pointer;
-        let is_uploaded = pointer.is_tiered() && to <= pointer.end && self.agrees_with_pointer();
+        let is_uploaded = pointer.is_tiered() && to <= pointer.end && self.matches_pointer();
         let is_in_snapshot = self.producer_snapshot_end().is_some_and(|end| to <= end);
         if guard!(LocalDeletionBelowPointer, is_uploaded && is_in_snapshot) {
             self.advance_local_start(to, out);
@@ -435,14 +438,17 @@ impl Replica {
         leadership: LeaderAssignment,
         out: &mut Outbox<ReplicaEffect>,
     ) {
-        self.stop_leading(FollowerState::new(None, leadership.leader_epoch, leadership.partition_epoch), out);
+        self.become_follower(
+            FollowerState::new(None, leadership.leader_epoch, leadership.partition_epoch),
+            out,
+        );
         self.tier.pending_leadership = Some(leadership);
         self.reconcile_with_pointer(now, out);
     }
 
     /// Changes the replica to the follower role, from any role. Fails pending requests with
     /// `NotLeaderOrFollower`, and abandons a postponed leadership.
-    pub(super) fn stop_leading(&mut self, follower: FollowerState, out: &mut Outbox<ReplicaEffect>) {
+    pub(super) fn become_follower(&mut self, follower: FollowerState, out: &mut Outbox<ReplicaEffect>) {
         self.fail_waiters(ErrorCode::NotLeaderOrFollower, out);
         self.role = ReplicaRole::Follower(follower);
         self.tier.pending_leadership = None;

@@ -8,11 +8,11 @@ use crate::sorted::SortedMap;
 use std::fmt;
 use std::net::IpAddr;
 
-type ByName = CowMap<String, CowMap<Acl, ()>>;
+type AclsByName = CowMap<String, CowMap<Acl, ()>>;
 
 /// All ACLs of a cluster, indexed by resource type, pattern type and resource name.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Acls(SortedMap<(ResourceType, PatternType), ByName>);
+pub struct Acls(SortedMap<(ResourceType, PatternType), AclsByName>);
 
 impl Acls {
     /// Iterates over all ACLs in the sort order of [`Acl`].

@@ -13,7 +13,7 @@ pub const SETTING: &str = "highwater.sasl.first.users";
 /// The maximum number of initial users. It is limited because the controller hashes each password when it is
 /// elected.
 const USERS_MAX: usize = 200;
-const FORM: &str = "the form is SCRAM-SHA-512=[name=NAME,password=PASSWORD]";
+const SYNTAX_HINT: &str = "the form is SCRAM-SHA-512=[name=NAME,password=PASSWORD]";
 
 /// An initial SCRAM user of a cluster, with the credential for one mechanism.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,7 +71,7 @@ pub fn parse(text: &str, random: &str) -> Result<Vec<FirstUser>, FirstUserError>
                 "a cluster begins with at most {USERS_MAX}; add others when it runs"
             )));
         }
-        let (hash, fields, after) = split_entry(rest).ok_or_else(|| to_error(FORM.to_owned()))?;
+        let (hash, fields, after) = split_entry(rest).ok_or_else(|| to_error(SYNTAX_HINT.to_owned()))?;
         let user = parse_user(hash, &fields, random).map_err(to_error)?;
         users.push(user);
         rest = after;
@@ -105,10 +105,10 @@ fn parse_user(hash: Hash, fields: &ConfigMap, random: &str) -> Result<FirstUser,
     const FIELDS: [&str; 6] = ["name", "password", "salt", "saltedpassword", "iterations", "credential"];
     if fields.keys().any(|field| !FIELDS.contains(&field.as_str())) {
         return Err(format!(
-            "it has an unknown field; {FORM}, with quotes around a password that has a comma"
+            "it has an unknown field; {SYNTAX_HINT}, with quotes around a password that has a comma"
         ));
     }
-    let name = fields.get("name").ok_or(FORM)?.clone();
+    let name = fields.get("name").ok_or(SYNTAX_HINT)?.clone();
     scram::check_user_name(&name)?;
     let bytes = |field: &str| {
         let decoded = fields.get(field).map(|text| BASE64.decode(text));

@@ -10,7 +10,7 @@ enum JaasToken {
 }
 
 const PUNCTUATION: [char; 4] = ['=', ';', '{', '}'];
-const FORM: &str = "the form is MODULE required NAME=\"VALUE\" ...;";
+const SYNTAX_HINT: &str = "the form is MODULE required NAME=\"VALUE\" ...;";
 
 /// Splits JAAS text into tokens, each paired with the byte position just after it.
 fn tokenize(text: &str) -> Result<Vec<(JaasToken, usize)>, String> {
@@ -72,11 +72,11 @@ pub fn options(text: &str) -> Result<ConfigMap, String> {
             |word: &str| ["required", "requisite", "sufficient", "optional"].contains(&&*word.to_lowercase());
         let pairs = match entry {
             [JaasToken::Word(_), JaasToken::Word(flag), pairs @ ..] if is_flag(flag) => pairs,
-            _ => return Err(format!("the login module or the word 'required' is missing: {FORM}")),
+            _ => return Err(format!("the login module or the word 'required' is missing: {SYNTAX_HINT}")),
         };
         for (number, pair) in (1..).zip(pairs.chunks(3)) {
             let [JaasToken::Word(name), JaasToken::Punctuation('='), JaasToken::Word(value)] = pair else {
-                return Err(format!("option {number} cannot be read: {FORM}"));
+                return Err(format!("option {number} cannot be read: {SYNTAX_HINT}"));
             };
             options.insert(name.clone(), value.clone());
         }
@@ -91,13 +91,13 @@ pub fn expand(entries: &str, properties: &ConfigMap) -> Result<String, String> {
     for (token, _) in tokenize(entries)? {
         expanded.push(match token {
             JaasToken::Punctuation(punctuation) => punctuation.to_string(),
-            JaasToken::Word(word) => quote(&expand_word(&word, properties)?),
+            JaasToken::Word(word) => quote(&expand_placeholders(&word, properties)?),
         });
     }
     Ok(expanded.join(" "))
 }
 
-fn expand_word(mut word: &str, properties: &ConfigMap) -> Result<String, String> {
+fn expand_placeholders(mut word: &str, properties: &ConfigMap) -> Result<String, String> {
     let mut expanded = String::new();
     while let Some((before, opened)) = word.split_once("${")
         && let Some((name, after)) = opened.split_once('}')

@@ -3,7 +3,7 @@
 //! The caller creates a [`SaslExchange`] and passes each client message to [`SaslExchange::step`] until
 //! authentication succeeds or fails.
 
-use super::scram::{ClientFirst, Hash, split_header};
+use super::scram::{ClientFirstMessage, Hash, split_header};
 use super::{ListenerSettings, SecurityMetadata, TokenSettings, is_placeholder, jaas};
 use crate::guard;
 use crate::time::Timestamp;
@@ -173,7 +173,7 @@ pub struct SaslExchange {
     pub user: String,
     /// The SCRAM client-first message and the challenge sent in response, while the broker waits for the
     /// client-final message.
-    scram_challenge: Option<(ClientFirst, String)>,
+    scram_challenge: Option<(ClientFirstMessage, String)>,
 }
 
 impl SaslExchange {
@@ -232,7 +232,7 @@ impl SaslExchange {
         let (first, challenge) = match self.scram_challenge.take() {
             Some((first, challenge)) => (first, Some(challenge)),
             None if message.len() > SCRAM_BYTES_MAX => return Err(self.malformed()),
-            None => (ClientFirst::parse(message).ok_or_else(|| self.malformed())?, None),
+            None => (ClientFirstMessage::parse(message).ok_or_else(|| self.malformed())?, None),
         };
         self.user.clone_from(&first.user);
         // Look up the credential for each message, so that authentication fails if the user is removed during

@@ -163,7 +163,7 @@ fn unescape_name(name: &str) -> Option<String> {
 
 /// The SCRAM client-first message, from which both client and broker compute the rest of the exchange.
 #[derive(Clone, Debug)]
-pub struct ClientFirst {
+pub struct ClientFirstMessage {
     /// The user name, or the id of a delegation token.
     pub user: String,
     /// Whether `user` is the id of a delegation token rather than a user name.
@@ -173,7 +173,7 @@ pub struct ClientFirst {
     nonce: String,
 }
 
-impl ClientFirst {
+impl ClientFirstMessage {
     /// Creates the message with which a client starts a SCRAM exchange.
     pub fn new(user: &str, is_token: bool, nonce: String) -> Self {
         let extension = if is_token { format!(",{TOKEN_EXTENSION}") } else { String::new() };

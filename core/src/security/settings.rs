@@ -92,7 +92,7 @@ impl<'a> ListenerSettings<'a> {
 
     /// Creates a lookup of one listener's settings in the static configuration only. Used at broker startup,
     /// and by clients, which pass an empty listener name.
-    pub const fn fixed(static_config: &'a ConfigMap, listener: &'a str) -> Self {
+    pub const fn from_static_config(static_config: &'a ConfigMap, listener: &'a str) -> Self {
         const NONE: &ConfigMap = &ConfigMap::new();
         Self::new(ConfigLayers { dynamic: NONE, dynamic_default: NONE, static_config }, listener)
     }

@@ -106,16 +106,16 @@ impl SharePartition {
             Ok(ranges) => ranges,
             Err(error) => return out.push(SharePartitionEffect::Acknowledged { token, result: Err(error) }),
         };
-        let mut is_stored = true;
+        let mut can_reply_now = true;
         for AcknowledgedRange { first, last, kind, reason } in ranges {
             for (first, run) in self.runs.within(first, last).collect::<Vec<_>>() {
-                is_stored &= kind == AcknowledgementKind::Renew;
+                can_reply_now &= kind == AcknowledgementKind::Renew;
                 self.acknowledge_run(now, (first, run), kind, reason.as_ref());
             }
         }
         // SH-02: reply only after the new state is persisted, or the next leader could undo a confirmed
         // acknowledgement.
-        if guard!(ShareAcknowledgedStored, is_stored) {
+        if guard!(ShareAcknowledgedStored, can_reply_now) {
             return out.push(SharePartitionEffect::Acknowledged { token, result: Ok(()) });
         }
         self.pending_acks.push_back((self.next_revision(), now.mono + self.settings.store_timeout, token));

@@ -39,10 +39,10 @@ impl LinkMessage {
     /// Decodes the message in a [`FrameKind::Link`] frame. Returns `None` for a variant or version that only a
     /// later build knows.
     pub fn decode(frame: &Frame) -> Result<Option<Self>, FrameError> {
-        const KINDS: u8 = 4;
+        const KNOWN_VARIANTS: u8 = 4;
         match frame.header.first() {
             None => Err(FrameError::MalformedLinkMessage),
-            Some(kind) if *kind >= KINDS || frame.version > VERSION => Ok(None),
+            Some(kind) if *kind >= KNOWN_VARIANTS || frame.version > VERSION => Ok(None),
             Some(_) => match postcard::from_bytes(&frame.header) {
                 Ok(Self::Moved { to, .. }) if to.host.len() > HOST_BYTES_MAX => {
                     Err(FrameError::MalformedLinkMessage)

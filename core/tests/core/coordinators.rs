@@ -5,7 +5,7 @@ use highwater_core::batch::{BatchBuilder, Codec, TransactionMarker};
 use highwater_core::coordinator::group::{GroupConfig, GroupCoordinator, GroupReply, GroupRequest};
 use highwater_core::coordinator::hosted::decode_log_entries;
 use highwater_core::coordinator::{
-    Coordinator, CoordinatorEffects, CoordinatorLogEntry, CoordinatorPlan, CoordinatorRecord, Coordinators,
+    Coordinator, CoordinatorEffect, CoordinatorLogEntry, CoordinatorPlan, CoordinatorRecord, Coordinators,
     ReplayError, ShardConfig,
 };
 use highwater_core::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, Token};
@@ -119,7 +119,7 @@ impl CoordinatorHost {
     fn run(&mut self) {
         while let Some(effect) = self.coordinators.next_effect(NOW, self.end()) {
             match effect {
-                CoordinatorEffects::Append(append, epoch, batch) => {
+                CoordinatorEffect::Append(append, epoch, batch) => {
                     assert_eq!(epoch, LeaderEpoch(1));
                     let base_offset = self.end();
                     let stamped = highwater_core::batch::stamp(&batch, base_offset, epoch, None);
@@ -137,12 +137,12 @@ impl CoordinatorHost {
                     };
                     self.coordinators.handle_append_result(NOW, append, Ok(produced));
                 }
-                CoordinatorEffects::SendMarkers(..) | CoordinatorEffects::Send(_) => {
+                CoordinatorEffect::SendMarkers(..) | CoordinatorEffect::Send(_) => {
                     panic!("these coordinators have no transactions")
                 }
-                CoordinatorEffects::Reply(deliver_reply) => deliver_reply(&mut self.replies),
-                CoordinatorEffects::Event(_) => {}
-                CoordinatorEffects::ReplayFailed(error) => self.failures.push(error),
+                CoordinatorEffect::Reply(deliver_reply) => deliver_reply(&mut self.replies),
+                CoordinatorEffect::Event(_) => {}
+                CoordinatorEffect::ReplayFailed(error) => self.failures.push(error),
             }
         }
     }

@@ -86,7 +86,7 @@ impl LifecycleHarness {
         let register = sent_requests(&broker.handle(LifecycleInput::ControllerChanged(Some(CONTROLLER))));
         broker.reply_to(&register[0], registered_reply(5));
         broker.handle(LifecycleInput::EpochPersisted(BrokerEpoch(5)));
-        let heartbeat = sent_requests(&broker.handle(LifecycleInput::Applied(Offset(5))));
+        let heartbeat = sent_requests(&broker.handle(LifecycleInput::MetadataApplied(Offset(5))));
         broker.reply_to(&heartbeat[0], heartbeat_reply(false, false));
         assert_eq!(broker.machine.state(), RegistrationState::Active);
         broker
@@ -185,9 +185,9 @@ fn a_broker_registers_catches_up_and_is_unfenced() {
     assert!(effects.contains(&LifecycleEffect::Registered(BrokerEpoch(50))));
     assert!(effects.contains(&LifecycleEffect::StateChanged(RegistrationState::Fenced)));
     assert_eq!(heartbeats(&effects)[0].metadata_offset, Offset(0));
-    assert_eq!(heartbeats(&broker.handle(LifecycleInput::Applied(Offset(49)))), []);
+    assert_eq!(heartbeats(&broker.handle(LifecycleInput::MetadataApplied(Offset(49)))), []);
     assert_eq!(heartbeats(&broker.handle(LifecycleInput::EpochPersisted(BrokerEpoch(50)))), []);
-    let effects = broker.handle(LifecycleInput::Applied(Offset(50)));
+    let effects = broker.handle(LifecycleInput::MetadataApplied(Offset(50)));
     assert_eq!(heartbeats(&effects)[0].metadata_offset, Offset(50), "at once, not at the next interval");
     let heartbeat = sent_requests(&effects).remove(0);
     assert_eq!(
@@ -208,7 +208,7 @@ fn a_broker_requests_unfencing_only_after_persisting_its_registration() {
     let register =
         sent_requests(&broker.handle(LifecycleInput::ControllerChanged(Some(CONTROLLER)))).remove(0);
     assert_eq!(unfence_flags(&broker.reply_to(&register, registered_reply(50))), [false]);
-    assert_eq!(unfence_flags(&broker.handle(LifecycleInput::Applied(Offset(50)))), [false]);
+    assert_eq!(unfence_flags(&broker.handle(LifecycleInput::MetadataApplied(Offset(50)))), [false]);
     assert_eq!(unfence_flags(&broker.advance_ms(600)), [false, false], "the disk is slow");
     assert!(
         unfence_flags(&broker.handle(LifecycleInput::EpochPersisted(BrokerEpoch(49)))).is_empty(),
@@ -236,7 +236,7 @@ fn a_broker_requests_unfencing_only_after_persisting_its_registration() {
         [false],
         "each registration must be persisted"
     );
-    broker.handle(LifecycleInput::Applied(Offset(60)));
+    broker.handle(LifecycleInput::MetadataApplied(Offset(60)));
     assert_eq!(unfence_flags(&broker.handle(LifecycleInput::EpochPersisted(BrokerEpoch(60)))), [true]);
 }
 
@@ -484,7 +484,7 @@ proptest! {
                 LifecycleTestStep::Alter(p, e) => broker.handle(LifecycleInput::ProposeIsr(isr_proposal(p, e))),
                 LifecycleTestStep::Health(p, is_failed) => broker.handle(health_input(p, is_failed)),
                 LifecycleTestStep::RequestProducerIds => broker.handle(LifecycleInput::RequestProducerIds),
-                LifecycleTestStep::Applied(offset) => broker.handle(LifecycleInput::Applied(Offset(offset))),
+                LifecycleTestStep::Applied(offset) => broker.handle(LifecycleInput::MetadataApplied(Offset(offset))),
                 LifecycleTestStep::EpochPersisted(epoch) => broker.handle(LifecycleInput::EpochPersisted(BrokerEpoch(epoch))),
                 LifecycleTestStep::Shutdown => broker.handle(LifecycleInput::Shutdown),
                 LifecycleTestStep::Reply(back, kind) => {
@@ -580,7 +580,7 @@ fn a_health_change_during_an_in_flight_report_is_reported_afterwards() {
         [[(0, true)]],
         "the log may fail again"
     );
-    broker.handle(LifecycleInput::Removed(topic_partition(0)));
+    broker.handle(LifecycleInput::ReplicaRemoved(topic_partition(0)));
     assert!(health_reports(&broker.advance_ms(5000)).is_empty(), "a removed log is no longer reported");
 }
 
@@ -594,7 +594,7 @@ fn after_a_new_registration_failed_logs_are_reported_before_the_first_heartbeat(
     let heartbeat = sent_requests(&broker.advance_ms(300));
     let stale = BrokerReplyBody::Rejected(BrokerRejection::StaleBrokerEpoch);
     broker.reply_to(heartbeat.last().expect("the broker sends heartbeats"), stale);
-    broker.handle(LifecycleInput::Applied(Offset(20)));
+    broker.handle(LifecycleInput::MetadataApplied(Offset(20)));
     let register = sent_requests(&broker.advance_ms(200))
         .into_iter()
         .find(is_register)
@@ -645,6 +645,6 @@ fn a_former_controller_rebalances_no_leaders() {
         if has_resigned {
             sessions.deactivate();
         }
-        assert_eq!(sessions.next_task(Instant::ZERO + interval, Some(interval)).is_none(), has_resigned);
+        assert_eq!(sessions.take_due_task(Instant::ZERO + interval, Some(interval)).is_none(), has_resigned);
     }
 }

@@ -8,7 +8,7 @@ use highwater_core::security::Operation::{All, Describe, Read, Write};
 use highwater_core::security::PatternType::{Literal, Prefixed};
 use highwater_core::security::Permission::{Allow, Deny};
 use highwater_core::security::sasl::{AuthenticationContext, Mechanism, SaslExchange, SaslFailure, SaslStep};
-use highwater_core::security::scram::{ClientFirst, Hash};
+use highwater_core::security::scram::{ClientFirstMessage, Hash};
 use highwater_core::security::*;
 use highwater_core::time::Timestamp;
 use highwater_protocol::ErrorCode;
@@ -71,9 +71,9 @@ fn add_user(controller: &mut Controller, name: &str, iterations: u32) -> ErrorCo
         .error_code
 }
 
-fn realm(controller: &Controller) -> AuthenticationContext<'_> {
+fn authentication_context(controller: &Controller) -> AuthenticationContext<'_> {
     AuthenticationContext {
-        settings: ListenerSettings::fixed(const { &ConfigMap::new() }, ""),
+        settings: ListenerSettings::from_static_config(const { &ConfigMap::new() }, ""),
         security: controller.latest().security(),
         bearer_validator: None,
         now: Timestamp(0),
@@ -83,12 +83,14 @@ fn realm(controller: &Controller) -> AuthenticationContext<'_> {
 
 fn scram(controller: &Controller, first: &str, password: &str) -> (String, Result<SaslStep, SaslFailure>) {
     let mut exchange = SaslExchange::new(Mechanism::Scram(Hash::Sha256));
-    let Ok(SaslStep::Challenge(challenge)) = exchange.step(realm(controller), first.as_bytes()) else {
+    let Ok(SaslStep::Challenge(challenge)) =
+        exchange.step(authentication_context(controller), first.as_bytes())
+    else {
         panic!("{first} is rejected")
     };
     let (last, _) =
-        ClientFirst::parse(first).unwrap().prove(Hash::Sha256, &password.into(), &challenge).unwrap();
-    (challenge, exchange.step(realm(controller), last.as_bytes()))
+        ClientFirstMessage::parse(first).unwrap().prove(Hash::Sha256, &password.into(), &challenge).unwrap();
+    (challenge, exchange.step(authentication_context(controller), last.as_bytes()))
 }
 
 #[test]
@@ -163,7 +165,7 @@ fn acls_need_their_format_level_have_a_stable_encoding_and_are_deleted_by_filter
 #[test]
 fn scram_matches_the_rfc_example() {
     let challenge = "r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096";
-    let (last, server_final) = ClientFirst::new("user", false, "rOprNGfwEbeRWgbNEkqO".to_owned())
+    let (last, server_final) = ClientFirstMessage::new("user", false, "rOprNGfwEbeRWgbNEkqO".to_owned())
         .prove(Hash::Sha256, &"pencil".into(), challenge)
         .unwrap();
     assert!(last.ends_with(",p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ="));
@@ -208,7 +210,7 @@ fn a_malformed_message_is_rejected() {
             b"p=tls-unique,,n=a,r=C",
             b"n,,m=x,n=a,r=C",
         ] {
-            SaslExchange::new(mechanism).step(realm(controller), message).unwrap_err();
+            SaslExchange::new(mechanism).step(authentication_context(controller), message).unwrap_err();
         }
     }
 }
@@ -231,7 +233,7 @@ fn a_user_that_could_not_authenticate_safely_is_not_created() {
 #[test]
 fn the_owner_and_renewers_can_renew_a_token_up_to_its_maximum_lifetime() {
     let fixed = ConfigMap::from([("delegation.token.secret.key".to_owned(), "key".to_owned())]);
-    let settings = &TokenSettings::from_settings(ListenerSettings::fixed(&fixed, "")).unwrap();
+    let settings = &TokenSettings::from_settings(ListenerSettings::from_static_config(&fixed, "")).unwrap();
     let context = |requester, ms| TokenContext { settings, requester, now: Timestamp(ms) };
     let controller = &mut controller(FORMAT_SECURITY);
     apply(controller, |controller| {
@@ -298,9 +300,11 @@ fn a_bearer_token_authenticates_only_its_own_user() {
     let controller = controller(FORMAT_SECURITY);
     let authenticate = |authzid: &str| {
         let message = format!("n,{authzid},\x01auth=Bearer ada\x01\x01");
-        let realm =
-            AuthenticationContext { bearer_validator: Some(&AcceptAllValidator), ..realm(&controller) };
-        SaslExchange::new(Mechanism::OAuthBearer).step(realm, message.as_bytes())
+        let context = AuthenticationContext {
+            bearer_validator: Some(&AcceptAllValidator),
+            ..authentication_context(&controller)
+        };
+        SaslExchange::new(Mechanism::OAuthBearer).step(context, message.as_bytes())
     };
     for authzid in ["", "a=ada"] {
         let Ok(SaslStep::Authenticated(proven)) = authenticate(authzid) else {
@@ -318,7 +322,7 @@ fn a_sasl_listener_requires_certificates_only_through_its_own_setting() {
     let client_auth = |protocol: &str, setting: &str| {
         let map = ("listener.security.protocol.map".to_owned(), format!("OUT:{protocol}"));
         let fixed = ConfigMap::from([map, (setting.to_owned(), "required".to_owned())]);
-        ListenerSettings::fixed(&fixed, "OUT").client_auth()
+        ListenerSettings::from_static_config(&fixed, "OUT").client_auth()
     };
     assert_eq!(client_auth("SSL", "ssl.client.auth"), ClientAuth::Required);
     assert_eq!(client_auth("SASL_SSL", "ssl.client.auth"), ClientAuth::None);
@@ -328,7 +332,7 @@ fn a_sasl_listener_requires_certificates_only_through_its_own_setting() {
 #[test]
 fn a_cluster_stores_at_most_ten_thousand_unexpired_tokens() {
     let fixed = ConfigMap::from([("delegation.token.secret.key".to_owned(), "key".to_owned())]);
-    let settings = &TokenSettings::from_settings(ListenerSettings::fixed(&fixed, "")).unwrap();
+    let settings = &TokenSettings::from_settings(ListenerSettings::from_static_config(&fixed, "")).unwrap();
     let create = |controller: &Controller, ms| {
         let context = TokenContext { settings, requester: "User:a", now: Timestamp(ms) };
         controller.plan_create_token(context, "last", "User:a".into(), Vec::new(), 1000)

@@ -125,20 +125,20 @@ impl ShareStateHarness {
 
     fn write(
         &mut self,
-        owner: OwnerEpoch,
+        owner_epoch: OwnerEpoch,
         revision: u64,
         windows: &[i64],
         removed: &[i64],
     ) -> Result<StateRevision, ErrorCode> {
         let run = StoredRun { records: 5, state: StoredRecordState::Done, deliveries: revision as u16 };
         let window = |index: &i64| StateWindow { index: *index, skipped: 0, runs: vec![run] };
-        let store = ShareStateWrite {
+        let update = ShareStateWrite {
             revision: StateRevision(revision),
             start: Offset(revision as i64),
             windows: windows.iter().map(window).collect(),
             removed: removed.to_vec(),
         };
-        match self.send_request(ShareStateRequest::Write { key: key("g"), owner, store }) {
+        match self.send_request(ShareStateRequest::Write { key: key("g"), owner_epoch, update }) {
             ShareStateReply::Written(result) => result,
             other => panic!("{other:?}"),
         }
@@ -159,13 +159,16 @@ fn key_of(topic: u8, partition: i32) -> ShareKey {
 fn a_new_leader_loads_the_state_of_its_predecessor() {
     let mut harness = ShareStateHarness::new();
     let first = harness.claim(4).expect("the partition has no owner");
-    assert_eq!((first.owner, first.state()), (OwnerEpoch(1), None));
-    assert_eq!(harness.write(first.owner, 1, &[0, 1], &[]), Ok(StateRevision(1)));
-    assert_eq!(harness.write(first.owner, 2, &[1, 2], &[0]), Ok(StateRevision(2)));
+    assert_eq!((first.owner_epoch, first.state()), (OwnerEpoch(1), None));
+    assert_eq!(harness.write(first.owner_epoch, 1, &[0, 1], &[]), Ok(StateRevision(1)));
+    assert_eq!(harness.write(first.owner_epoch, 2, &[1, 2], &[0]), Ok(StateRevision(2)));
     let mut harness = harness.elected(2);
     let second = harness.claim(5).expect("the leader epoch is newer");
     let state = second.state().expect("the state was written");
-    assert_eq!((second.owner, state.revision, state.start), (OwnerEpoch(2), StateRevision(2), Offset(2)));
+    assert_eq!(
+        (second.owner_epoch, state.revision, state.start),
+        (OwnerEpoch(2), StateRevision(2), Offset(2))
+    );
     let windows = state.windows.iter().map(|window| (window.index, window.runs[0].deliveries));
     assert_eq!(windows.collect::<Vec<_>>(), [(1, 2), (2, 2)]);
 }
@@ -173,9 +176,9 @@ fn a_new_leader_loads_the_state_of_its_predecessor() {
 #[test]
 fn only_the_latest_owner_can_write() {
     let mut harness = ShareStateHarness::new();
-    let first = harness.claim(4).expect("the partition has no owner").owner;
+    let first = harness.claim(4).expect("the partition has no owner").owner_epoch;
     assert_eq!(harness.write(first, 1, &[0], &[]), Ok(StateRevision(1)));
-    let second = harness.claim(4).expect("the same leader can claim again").owner;
+    let second = harness.claim(4).expect("the same leader can claim again").owner_epoch;
     assert_eq!(harness.write(first, 2, &[0], &[]), Err(ErrorCode::FencedStateEpoch));
     assert_eq!(harness.claim(3), Err(ErrorCode::FencedLeaderEpoch));
     assert_eq!(harness.write(second, 2, &[0], &[]), Ok(StateRevision(2)));
@@ -192,7 +195,7 @@ fn only_the_latest_owner_can_write() {
 #[test]
 fn resetting_or_deleting_a_group_fences_the_owner() {
     let mut harness = ShareStateHarness::new();
-    let owner = harness.claim(4).expect("the partition has no owner").owner;
+    let owner = harness.claim(4).expect("the partition has no owner").owner_epoch;
     assert_eq!(harness.write(owner, 1, &[0, 1], &[]), Ok(StateRevision(1)));
     let reset = ShareStateRequest::Reset { key: key("g"), start: Offset(100) };
     assert_eq!(harness.send_request(reset), ShareStateReply::Done(Ok(())));
@@ -202,7 +205,7 @@ fn resetting_or_deleting_a_group_fences_the_owner() {
     assert_eq!((state.start, state.windows.len()), (Offset(100), 0));
     let deleted = ShareStateRequest::Delete { group_id: "g".to_owned(), topics: None };
     assert_eq!(harness.send_request(deleted), ShareStateReply::Done(Ok(())));
-    assert_eq!(harness.write(persisted.owner, 3, &[0], &[]), Err(ErrorCode::FencedStateEpoch));
+    assert_eq!(harness.write(persisted.owner_epoch, 3, &[0], &[]), Err(ErrorCode::FencedStateEpoch));
     assert_eq!(harness.claim(4).expect("a new group of that name").state(), None);
     let topics_deleted = ShareStateRequest::TopicsDeleted(vec![TopicId([7; 16])]);
     assert_eq!(harness.send_request(topics_deleted), ShareStateReply::Done(Ok(())));
@@ -267,7 +270,7 @@ fn a_group_stored_by_the_first_release_counts_as_a_consumer_of_its_topics() {
     let persisted =
         harness.claim_partition(key_of(7, 0), LeaderEpoch(4), 2).expect("the leader epoch is unchanged");
     assert_eq!(
-        (persisted.owner, persisted.state().map(|state| state.start)),
+        (persisted.owner_epoch, persisted.state().map(|state| state.start)),
         (OwnerEpoch(2), Some(Offset(100)))
     );
 }

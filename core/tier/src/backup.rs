@@ -182,7 +182,7 @@ pub fn decode(name: BackupName, bytes: &[u8]) -> Result<MetadataBackup, BackupEr
         }
         image.replay(&record);
         // In a snapshot, feature records precede all records that depend on their levels.
-        let level = image.level(FORMAT_FEATURE);
+        let level = image.feature_level(FORMAT_FEATURE);
         if level > FORMAT_NEWEST {
             return Err(BackupError::NewerLevel(name, level));
         }

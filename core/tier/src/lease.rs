@@ -163,8 +163,8 @@ async fn last_listed_term(store: &dyn Store, generation: u32) -> Result<u64, Sto
         page.retain(|listed| listed.name.starts_with(&prefix));
         let terms = page.iter().filter_map(|listed| listed.name[prefix.len()..].parse::<u32>().ok());
         last = terms.map(u64::from).fold(last, u64::max);
-        let Some(end) = page.pop() else { return Ok(last) };
-        after = end.name;
+        let Some(last_listed) = page.pop() else { return Ok(last) };
+        after = last_listed.name;
     }
 }
 
@@ -271,8 +271,8 @@ mod tests {
             [0, 1].map(|generation| run_ready(is_contested(&store, generation))),
             [Ok(false), Ok(true)]
         );
-        for seen in [None, Some(0)] {
-            assert_eq!(run_ready(newest(&store, 1, seen)), Ok(Some(Ok(next))));
+        for known_term in [None, Some(0)] {
+            assert_eq!(run_ready(newest(&store, 1, known_term)), Ok(Some(Ok(next))));
         }
         assert_eq!(run_ready(newest(&store, 0, None)), Ok(None));
     }

@@ -73,13 +73,13 @@ impl ManifestEntry {
     /// page's `entries`. Panics if `entries` is empty.
     fn from_children(id: ObjectId, entries: &[Self]) -> Self {
         let first = Self { id, height: entries[0].height.saturating_add(1), footer_bytes: 0, ..entries[0] };
-        entries[1..].iter().fold(first, |sum, entry| Self {
+        entries[1..].iter().fold(first, |total, entry| Self {
             end: entry.end,
-            bytes: sum.bytes.saturating_add(entry.bytes),
-            chunks: sum.chunks.saturating_add(entry.chunks),
-            max_timestamp: sum.max_timestamp.max(entry.max_timestamp),
-            retention_timestamp: sum.retention_timestamp.max(entry.retention_timestamp),
-            ..sum
+            bytes: total.bytes.saturating_add(entry.bytes),
+            chunks: total.chunks.saturating_add(entry.chunks),
+            max_timestamp: total.max_timestamp.max(entry.max_timestamp),
+            retention_timestamp: total.retention_timestamp.max(entry.retention_timestamp),
+            ..total
         })
     }
 }
@@ -209,20 +209,20 @@ impl Manifest {
         start: Offset,
         uploaded_at: Timestamp,
     ) -> ManifestPointer {
-        let (first, sum) = (self.entries[0], ManifestEntry::from_children(id, &self.entries));
+        let (first, total) = (self.entries[0], ManifestEntry::from_children(id, &self.entries));
         assert!(
-            first.is_chunk() && start < sum.end,
+            first.is_chunk() && start < total.end,
             "a manifest must start with a chunk and end after the start offset"
         );
         ManifestPointer {
             version: id.version,
             kind,
             start: start.max(first.start),
-            end: sum.end,
+            end: total.end,
             last_epoch: self.producer_snapshot.last_epoch(),
-            bytes: sum.bytes,
-            chunks: sum.chunks,
-            max_timestamp: sum.max_timestamp,
+            bytes: total.bytes,
+            chunks: total.chunks,
+            max_timestamp: total.max_timestamp,
             oldest: OldestChunk {
                 end: first.end,
                 bytes: first.bytes,

@@ -262,8 +262,8 @@ pub async fn can_reclaim(
         _ => {}
     }
     let Some(newest) = backup::list(store).await?.pop() else { return Ok(true) };
-    let writer = backup::load(store, newest).await.map_err(OwnershipError::Backup)?.image;
-    Ok(StoreOwner::from_image(&writer).as_ref() == Some(owner))
+    let backup_image = backup::load(store, newest).await.map_err(OwnershipError::Backup)?.image;
+    Ok(StoreOwner::from_image(&backup_image).as_ref() == Some(owner))
 }
 
 /// Whether a store that the cluster switches to must already contain a partition's uploaded objects, which
@@ -298,12 +298,14 @@ pub async fn establish(
     let newest_backup = backup::list(store).await?.pop();
     // Only the owner of a generation's marker writes backups of that generation.
     if let Some(orphan) = newest_backup.filter(|name| name.generation >= status.next_generation()) {
-        let writer = backup::load(store, orphan).await.map_err(OwnershipError::Backup)?.image;
-        if StoreOwner::from_image(&writer).as_ref() == Some(&owner) {
+        let backup_image = backup::load(store, orphan).await.map_err(OwnershipError::Backup)?.image;
+        if StoreOwner::from_image(&backup_image).as_ref() == Some(&owner) {
             return acquire(store, orphan.generation, &owner, now).await;
         }
         if status == OwnershipStatus::Unowned {
-            return Err(OwnershipError::ForeignBackup(writer.cluster_id().unwrap_or_default().to_owned()));
+            return Err(OwnershipError::ForeignBackup(
+                backup_image.cluster_id().unwrap_or_default().to_owned(),
+            ));
         }
     }
     if status != OwnershipStatus::Unowned {

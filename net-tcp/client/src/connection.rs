@@ -166,9 +166,9 @@ impl Connection {
             self.shared.lock_requests().deferred = Some(Vec::new());
             let lifetime =
                 login.authenticate(self).await.inspect_err(|error| self.shared.close(error.clone()))?;
-            let mut calls = self.shared.lock_requests();
-            for (frame, request) in calls.deferred.take().into_iter().flatten() {
-                self.enqueue(&mut calls, frame, request)?;
+            let mut queue = self.shared.lock_requests();
+            for (frame, request) in queue.deferred.take().into_iter().flatten() {
+                self.enqueue(&mut queue, frame, request)?;
             }
             if let Some(lifetime) = lifetime {
                 self.schedule_reauthentication(lifetime / 4 * 3, login.clone());
@@ -194,17 +194,17 @@ impl Connection {
     /// queue, so that frames and in-flight requests have the same order.
     fn enqueue(
         &self,
-        calls: &mut RequestQueue,
+        queue: &mut RequestQueue,
         frame: Bytes,
         request: Option<InFlightRequest>,
     ) -> Result<(), ClientError> {
-        if let Some(deferred) = &mut calls.deferred
+        if let Some(deferred) = &mut queue.deferred
             && !request.as_ref().is_some_and(|request| request.key.is_some_and(is_sasl_request))
         {
             deferred.push((frame, request));
             return Ok(());
         }
-        calls.in_flight.extend(request);
+        queue.in_flight.extend(request);
         self.frames.send(frame).map_err(|_| ClientError::Closed)
     }
 
@@ -337,19 +337,19 @@ impl Connection {
         permit: OwnedSemaphorePermit,
         encode: &dyn Fn(i32, &str) -> Result<Bytes, EncodeError>,
     ) -> Result<ResponseReceiver, ClientError> {
-        let (waiter, receiver) = oneshot::channel();
+        let (response_sender, receiver) = oneshot::channel();
         {
-            let mut calls = self.shared.lock_requests();
-            if let Some(error) = &calls.close_reason {
+            let mut queue = self.shared.lock_requests();
+            if let Some(error) = &queue.close_reason {
                 return Err(error.clone());
             }
-            let correlation_id = calls.next_correlation_id;
+            let correlation_id = queue.next_correlation_id;
             let frame = encode(correlation_id, &self.shared.options.client_id)?;
-            calls.next_correlation_id = correlation_id.wrapping_add(1);
+            queue.next_correlation_id = correlation_id.wrapping_add(1);
             let sent_at = Instant::now();
-            let waiter =
-                InFlightRequest { correlation_id, key, sent_at, response_sender: waiter, _permit: permit };
-            self.enqueue(&mut calls, frame, Some(waiter))?;
+            let response_sender =
+                InFlightRequest { correlation_id, key, sent_at, response_sender, _permit: permit };
+            self.enqueue(&mut queue, frame, Some(response_sender))?;
         }
         let deadline = Instant::now() + self.shared.options.request_max;
         Ok(ResponseReceiver { frame: receiver, deadline, shared: self.shared.clone() })
@@ -358,14 +358,14 @@ impl Connection {
     /// Sends a request to which the broker does not respond, namely a Produce request with `acks=0`.
     pub fn send_unanswered<R: Request>(&self, request: &R) -> Result<(), ClientError> {
         let version = self.version::<R>()?;
-        let mut calls = self.shared.lock_requests();
-        if let Some(error) = &calls.close_reason {
+        let mut queue = self.shared.lock_requests();
+        if let Some(error) = &queue.close_reason {
             return Err(error.clone());
         }
-        let correlation_id = calls.next_correlation_id;
-        calls.next_correlation_id = correlation_id.wrapping_add(1);
+        let correlation_id = queue.next_correlation_id;
+        queue.next_correlation_id = correlation_id.wrapping_add(1);
         let frame = request_frame(request, version, correlation_id, Some(&self.shared.options.client_id))?;
-        self.enqueue(&mut calls, frame, None)
+        self.enqueue(&mut queue, frame, None)
     }
 
     /// Whether the connection has closed.
@@ -399,8 +399,8 @@ impl ConnectionMonitor {
     /// if it is Highwater-specific.
     pub(super) fn oldest_in_flight(&self) -> Option<(ApiKey, Instant)> {
         let shared = self.0.upgrade()?;
-        let calls = shared.lock_requests();
-        let oldest = calls.in_flight.front()?;
+        let queue = shared.lock_requests();
+        let oldest = queue.in_flight.front()?;
         Some((oldest.key?, oldest.sent_at))
     }
 }
@@ -447,16 +447,16 @@ impl ConnectionState {
     /// Marks the connection as closed, and fails all in-flight, deferred and future requests.
     fn close(&self, error: ClientError) {
         let requests = {
-            let mut calls = self.lock_requests();
-            calls.close_reason.get_or_insert_with(|| error.clone());
-            let deferred = calls.deferred.take().into_iter().flatten().filter_map(|(_, requests)| requests);
-            std::mem::take(&mut calls.in_flight).into_iter().chain(deferred)
+            let mut queue = self.lock_requests();
+            queue.close_reason.get_or_insert_with(|| error.clone());
+            let deferred = queue.deferred.take().into_iter().flatten().filter_map(|(_, requests)| requests);
+            std::mem::take(&mut queue.in_flight).into_iter().chain(deferred)
         };
         self.closed.notify_one();
         self.in_flight_permits.close();
-        for call in requests {
+        for request in requests {
             // The caller may have stopped waiting.
-            let _ = call.response_sender.send(Err(error.clone()));
+            let _ = request.response_sender.send(Err(error.clone()));
         }
     }
 }
@@ -503,23 +503,23 @@ async fn write<S: Stream>(
 async fn read<S: Stream>(reader: ReadHalf<S>, shared: &ConnectionState) -> ClientError {
     let mut frames = FrameReader::new(reader, shared.options.response_bytes_max);
     loop {
-        if let Err(error) = frames.next().await.and_then(|frame| deliver(frame, shared)) {
+        if let Err(error) = frames.next().await.and_then(|frame| deliver_response(frame, shared)) {
             return error;
         }
     }
 }
 
-fn deliver(frame: Bytes, shared: &ConnectionState) -> Result<(), ClientError> {
+fn deliver_response(frame: Bytes, shared: &ConnectionState) -> Result<(), ClientError> {
     let correlation_id = frame.first_chunk().map(|id| i32::from_be_bytes(*id));
-    let call = {
-        let mut calls = shared.lock_requests();
-        match calls.in_flight.front() {
-            Some(call) if Some(call.correlation_id) == correlation_id => calls.in_flight.pop_front(),
+    let request = {
+        let mut queue = shared.lock_requests();
+        match queue.in_flight.front() {
+            Some(request) if Some(request.correlation_id) == correlation_id => queue.in_flight.pop_front(),
             _ => None,
         }
     };
     // The caller may have stopped waiting. That is no error: the response still arrived in order.
-    let _ = call.ok_or(ClientError::Correlation)?.response_sender.send(Ok(frame));
+    let _ = request.ok_or(ClientError::Correlation)?.response_sender.send(Ok(frame));
     Ok(())
 }
 

@@ -354,7 +354,7 @@ impl ConsumerCore {
             self.paused.clear();
             self.out_of_range.clear();
             let partitions = group.membership.join().await?;
-            self.positions = partitions.into_iter().map(|lane| (lane, None)).collect();
+            self.positions = partitions.into_iter().map(|topic_partition| (topic_partition, None)).collect();
         }
         Ok(())
     }
@@ -399,10 +399,10 @@ impl ConsumerCore {
         let found =
             offsets::list_boxed(&self.cluster, partitions.iter().collect(), timestamp, self.isolation)
                 .await?;
-        for (lane, found) in found.offsets {
+        for (topic_partition, found) in found.offsets {
             let position = Position { offset: found.offset, leader_epoch: LeaderEpoch::NONE };
-            self.out_of_range.remove(&lane);
-            self.positions.insert(lane, Some(position));
+            self.out_of_range.remove(&topic_partition);
+            self.positions.insert(topic_partition, Some(position));
         }
         match found.failed {
             // The partitions that already have a position can still be fetched.

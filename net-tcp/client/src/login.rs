@@ -3,7 +3,7 @@
 use crate::{ClientError, Connection};
 use highwater_core::security::Secret;
 use highwater_core::security::sasl::Mechanism;
-use highwater_core::security::scram::{ClientFirst, Hash, SALT_BYTES, to_alphanumeric};
+use highwater_core::security::scram::{ClientFirstMessage, Hash, SALT_BYTES, to_alphanumeric};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest};
 use ring::rand::SystemRandom;
@@ -58,7 +58,7 @@ impl Login {
             }
             Self::Scram(hash, user, password) | Self::DelegationToken(hash, user, password) => {
                 let client_first =
-                    ClientFirst::new(user, matches!(self, Self::DelegationToken(..)), random_text());
+                    ClientFirstMessage::new(user, matches!(self, Self::DelegationToken(..)), random_text());
                 scram(connection, *hash, &client_first, password).await?
             }
             Self::Bearer(source) => {
@@ -109,7 +109,7 @@ async fn send_auth_bytes(
 async fn scram(
     connection: &Connection,
     hash: Hash,
-    client_first: &ClientFirst,
+    client_first: &ClientFirstMessage,
     password: &Secret,
 ) -> Result<SaslAuthenticateResponse, ClientError> {
     let unverified_broker =

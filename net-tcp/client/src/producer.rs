@@ -566,7 +566,7 @@ async fn await_response(
             return report_outcomes(outcome_sender, without_ids(batches), SendResult::Unknown);
         }
     };
-    let outcomes = outcomes(&response);
+    let outcomes = index_outcomes(&response);
     let outcome =
         |(OutgoingBatch { partition: topic_partition, id, .. }, topic_id): (OutgoingBatch, Uuid)| {
             // From version 13 on, responses identify topics by id instead of name (KIP-516).
@@ -585,7 +585,7 @@ async fn await_response(
 
 /// Indexes the partition results of a Produce response by topic name, or by topic id if the response has no
 /// names.
-fn outcomes(response: &ProduceResponse) -> SortedMap<(&str, Uuid, PartitionIndex), SendResult> {
+fn index_outcomes(response: &ProduceResponse) -> SortedMap<(&str, Uuid, PartitionIndex), SendResult> {
     let mut outcomes = SortedMap::new();
     for topic in &response.responses {
         let id = if topic.name.is_empty() { topic.topic_id } else { Uuid::default() };

@@ -63,7 +63,7 @@ impl SecureDial {
 
     /// Creates a connector from client settings, and reads the key store and trust store that they specify.
     pub fn of(settings: &ConfigMap) -> Result<Self, String> {
-        let settings = ListenerSettings::fixed(settings, "");
+        let settings = ListenerSettings::from_static_config(settings, "");
         let protocol = SecurityProtocol::of(settings.text("security.protocol").unwrap_or("PLAINTEXT"));
         let protocol = protocol.map_err(|reason| format!("security.protocol: {reason}"))?;
         Ok(Self {

@@ -15,7 +15,7 @@ const BODY_BYTES_MAX: u64 = 64 << 20;
 /// Builds a TLS configuration that trusts the trust store in `settings`, or the system's certificate
 /// authorities if none is set.
 pub(crate) fn tls_config(settings: &ConfigMap) -> Result<TlsConfig, String> {
-    let store = CertificateStore::load(ListenerSettings::fixed(settings, ""), &TRUST_STORE)?;
+    let store = CertificateStore::load(ListenerSettings::from_static_config(settings, ""), &TRUST_STORE)?;
     let trusted =
         store.map_or_else(|| rustls_native_certs::load_native_certs().certs, |store| store.certificates);
     let roots = RootCerts::from(trusted.iter().map(|der| Certificate::from_der(der).to_owned()));

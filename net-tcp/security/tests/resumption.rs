@@ -62,7 +62,9 @@ async fn resumed_session_retains_its_user_until_the_listener_reloads() {
     ];
     let settings: ConfigMap =
         settings.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-    let load = || TlsContext::load(ListenerSettings::fixed(&settings, "SSL"), TlsRole::Listener).unwrap();
+    let load = || {
+        TlsContext::load(ListenerSettings::from_static_config(&settings, "SSL"), TlsRole::Listener).unwrap()
+    };
     for version in rustls::ALL_VERSIONS {
         let (server, client, user) = (load(), client(&authority, &ada, version), Some("CN=ada".to_owned()));
         assert_eq!(handshake(&server, &client).await, (false, user.clone()));

@@ -31,7 +31,7 @@ fn load(store: &str, role: TlsRole, overrides: &[(&str, &str)]) -> Result<Arc<Tl
         ("ssl.client.auth", "required"),
     ]);
     all.extend(settings(overrides));
-    TlsContext::load(ListenerSettings::fixed(&all, "SSL"), role)
+    TlsContext::load(ListenerSettings::from_static_config(&all, "SSL"), role)
 }
 
 /// Connects `client` to `server` over TLS and transfers a payload. Returns the user that the server
@@ -97,7 +97,8 @@ async fn every_store_format_can_be_inlined_without_files_or_passwords() {
             names,
             ["ssl.keystore.certificate.chain", "ssl.keystore.key", "ssl.truststore.certificates"]
         );
-        let client = TlsContext::load(ListenerSettings::fixed(&client, ""), TlsRole::Client).unwrap();
+        let client =
+            TlsContext::load(ListenerSettings::from_static_config(&client, ""), TlsRole::Client).unwrap();
         assert_eq!(
             handshake(&server, &client, "localhost").await,
             (ADA.to_owned(), "served".to_owned()),
@@ -208,12 +209,17 @@ async fn validity_period_is_enforced_and_a_client_is_not_accepted_as_a_node() {
     }
 }
 
-const USUAL_TRUST: (&str, &str) = ("ssl.truststore.location", "tests/files/usual/trust.pem");
+const OPENSSL_FIXTURE_TRUST_STORE: (&str, &str) = ("ssl.truststore.location", "tests/files/usual/trust.pem");
 
 /// Loads the key store `usual/{name}.pem`, one of the fixtures that mimic common OpenSSL setups, with only the
 /// TLS `version` enabled (all if empty).
-fn load_usual(name: &str, role: TlsRole, version: &str) -> Arc<TlsContext> {
-    load(&format!("usual/{name}.pem"), role, &[USUAL_TRUST, ("ssl.enabled.protocols", version)]).unwrap()
+fn load_openssl_fixture(name: &str, role: TlsRole, version: &str) -> Arc<TlsContext> {
+    load(
+        &format!("usual/{name}.pem"),
+        role,
+        &[OPENSSL_FIXTURE_TRUST_STORE, ("ssl.enabled.protocols", version)],
+    )
+    .unwrap()
 }
 
 /// Checks that a TLS peer's certificate is rejected if its issuer is not a CA, including for X.509 version 1
@@ -221,10 +227,11 @@ fn load_usual(name: &str, role: TlsRole, version: &str) -> Arc<TlsContext> {
 #[tokio::test]
 async fn only_authorities_can_issue_version_1_certificates() {
     for version in ["TLSv1.2", "TLSv1.3"] {
-        let server = load_usual("localhost", TlsRole::Listener, version);
+        let server = load_openssl_fixture("localhost", TlsRole::Listener, version);
         for client in ["localhost", "below-middle", "pinned"] {
             let results =
-                handshake(&server, &load_usual(client, TlsRole::Client, version), "localhost").await;
+                handshake(&server, &load_openssl_fixture(client, TlsRole::Client, version), "localhost")
+                    .await;
             assert_eq!(results, (format!("CN={client}"), "served".to_owned()));
         }
         for (client, reason) in [
@@ -237,7 +244,9 @@ async fn only_authorities_can_issue_version_1_certificates() {
             ("server-only", "client authentication"),
         ] {
             assert_contains(
-                &handshake(&server, &load_usual(client, TlsRole::Client, version), "localhost").await.0,
+                &handshake(&server, &load_openssl_fixture(client, TlsRole::Client, version), "localhost")
+                    .await
+                    .0,
                 &["is refused", reason],
             );
         }
@@ -246,7 +255,9 @@ async fn only_authorities_can_issue_version_1_certificates() {
             &["not valid for the host elsewhere"],
         );
         assert_contains(
-            &handshake(&load_usual("by-pinned", TlsRole::Listener, version), &server, "by-pinned").await.1,
+            &handshake(&load_openssl_fixture("by-pinned", TlsRole::Listener, version), &server, "by-pinned")
+                .await
+                .1,
             &["is no authority"],
         );
     }
@@ -254,7 +265,7 @@ async fn only_authorities_can_issue_version_1_certificates() {
 
 #[tokio::test]
 async fn node_can_use_a_server_only_certificate_as_a_client() {
-    let node = load_usual("server-only", TlsRole::Node(NodeTrustPolicy::default()), "");
+    let node = load_openssl_fixture("server-only", TlsRole::Node(NodeTrustPolicy::default()), "");
     assert_eq!(handshake(&node, &node, "localhost").await.1, "served");
     let without_trust_store =
         [("ssl.truststore.location", ""), ("ssl.principal.mapping.rules", "RULE:.*/admin/")];
@@ -299,7 +310,7 @@ async fn listener_sends_the_names_of_its_trusted_issuers() {
     let (mut from_client, _) = listener.accept().await.unwrap();
     let mut to_server = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
     let mut server = MaybeTlsStream::accept(
-        load_usual("localhost", TlsRole::Listener, "TLSv1.2"),
+        load_openssl_fixture("localhost", TlsRole::Listener, "TLSv1.2"),
         listener.accept().await.unwrap().0,
     );
     // In TLS 1.2 the server's first flight is unencrypted, so the relay can inspect it.
@@ -310,7 +321,7 @@ async fn listener_sends_the_names_of_its_trusted_issuers() {
         let response = to_server.read(&mut bytes).await.unwrap();
         String::from_utf8_lossy(&bytes[..response]).into_owned()
     };
-    let client = load_usual("pinned", TlsRole::Client, "TLSv1.2");
+    let client = load_openssl_fixture("pinned", TlsRole::Client, "TLSv1.2");
     tokio::select! {
         biased;
         response = relay => assert_contains(&response, &["pinned", "p521"]),
@@ -327,7 +338,7 @@ fn token_needs_valid_signature_issuer_audience_and_lifetime() {
             ("sasl.oauthbearer.expected.issuer", issuer),
             ("sasl.oauthbearer.expected.audience", audience),
         ]);
-        JwksValidator::load(ListenerSettings::fixed(&all, ""))
+        JwksValidator::load(ListenerSettings::from_static_config(&all, ""))
             .unwrap()
             .validate(token, Timestamp(seconds * 1000))
     };

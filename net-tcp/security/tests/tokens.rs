@@ -19,7 +19,7 @@ fn provider(url: &str) -> JwksValidator {
     let settings =
         [("sasl.oauthbearer.jwks.endpoint.url", url), ("sasl.oauthbearer.expected.audience", "kafka")];
     let settings = ConfigMap::from(settings.map(|(name, value)| (name.to_owned(), value.to_owned())));
-    JwksValidator::load(ListenerSettings::fixed(&settings, "")).unwrap()
+    JwksValidator::load(ListenerSettings::from_static_config(&settings, "")).unwrap()
 }
 
 fn validate_user(keys: &Value, token: &str) -> Result<String, String> {

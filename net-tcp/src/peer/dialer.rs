@@ -114,14 +114,14 @@ impl<D: Dial> TransportContext<D> {
         loop {
             let limits = self.options.queue_limits(class);
             let excluded = retry.excluded_addresses();
-            let attempt = self.roster.lock().start_dial(&target, class, limits, &excluded);
+            let attempt = self.peer_table.lock().start_dial(&target, class, limits, &excluded);
             let Some(attempt) = attempt else { return };
             let started_at = Instant::now();
             let result = self.dial(&target, class, &attempt).await;
-            let is_up = result.is_ok();
+            let has_connected = result.is_ok();
             let is_handshake_aborted =
                 matches!(result, Err(DialError::Connect(ConnectError::Handshake(HandshakeError::Io(_)))));
-            self.roster.lock().record_attempt(&target, class, is_handshake_aborted);
+            self.peer_table.lock().record_attempt(&target, class, is_handshake_aborted);
             let next_backoff = match result {
                 Ok((stream, accepted)) => {
                     retry.tried.clear();
@@ -130,9 +130,9 @@ impl<D: Dial> TransportContext<D> {
                     self.counters.links_dialed.fetch_add(1, Relaxed);
                     self.report_connected(&target, &attempt.address, class);
                     let link = PeerLink::new(&self, stream, accepted, class, attempt.queue.clone());
-                    let end = link.run().await;
-                    self.handle_link_end(&accepted, class, &attempt.queue, &end);
-                    self.backoff_after_disconnect(&retry, started_at, &end)
+                    let close_reason = link.run().await;
+                    self.handle_link_end(&accepted, class, &attempt.queue, &close_reason);
+                    self.backoff_after_disconnect(&retry, started_at, &close_reason)
                 }
                 Err(error) => {
                     self.discard_queue(&attempt.queue);
@@ -145,8 +145,8 @@ impl<D: Dial> TransportContext<D> {
                     backoff
                 }
             };
-            self.roster.lock().end_dial(&target, class);
-            if attempt.is_last_in_round || is_up {
+            self.peer_table.lock().end_dial(&target, class);
+            if attempt.is_last_in_round || has_connected {
                 retry.backoff = next_backoff;
             }
             let backoff = self.jittered(next_backoff);
@@ -161,7 +161,7 @@ impl<D: Dial> TransportContext<D> {
                 biased;
                 // No value is ever sent: the channel closes to cancel this dialer.
                 _ = target.cancelled.changed() => return,
-                () = target.retry_now.notified(), if !is_up => {}
+                () = target.retry_now.notified(), if !has_connected => {}
                 () = sleep => {}
             }
         }
@@ -193,7 +193,7 @@ impl<D: Dial> TransportContext<D> {
         let hello = local.hello(target.peer, class);
         let HandshakeResult { mut stream, reply, .. } =
             self.connect_and_handshake(&attempt.address, &hello).await.map_err(DialError::Connect)?;
-        let validated = self.roster.lock().accept_reply(&local, target, class, &reply, attempt);
+        let validated = self.peer_table.lock().accept_reply(&local, target, class, &reply, attempt);
         match validated {
             Ok(accepted) => Ok((stream, accepted)),
             Err((rejection, by_peer)) => {
@@ -201,12 +201,13 @@ impl<D: Dial> TransportContext<D> {
                 if !by_peer {
                     self.send_rejection(&mut stream, &rejection).await;
                 }
-                let HandshakeRejection::ForeignCluster { cluster_id: ours } = &rejection else {
+                let HandshakeRejection::ForeignCluster { cluster_id: rejecting_cluster_id } = &rejection
+                else {
                     return Err(DialError::Rejected { rejection, by_peer });
                 };
                 let remote_cluster_id = match reply {
                     HelloReply::Accepted { cluster_id, .. } => cluster_id.unwrap_or_default(),
-                    HelloReply::Rejected(_) => ours.clone(),
+                    HelloReply::Rejected(_) => rejecting_cluster_id.clone(),
                 };
                 if let Some(handler) = self.handler.upgrade() {
                     handler.on_foreign_cluster(target.peer, &remote_cluster_id);
@@ -252,9 +253,9 @@ impl<D: Dial> TransportContext<D> {
         &self,
         retry: &RetryState,
         started_at: Instant,
-        end: &LinkCloseReason,
+        close_reason: &LinkCloseReason,
     ) -> Duration {
-        if matches!(end, LinkCloseReason::RejectedByPeer(rejection) if *rejection != HandshakeRejection::Malformed)
+        if matches!(close_reason, LinkCloseReason::RejectedByPeer(rejection) if *rejection != HandshakeRejection::Malformed)
         {
             self.options.rejection_backoff
         } else if started_at.elapsed() >= self.options.stable_after {
@@ -330,30 +331,30 @@ impl<D: Dial> TransportContext<D> {
         accepted: &AcceptedHandshake,
         class: TrafficClass,
         queue: &Arc<SendQueue>,
-        end: &LinkCloseReason,
+        close_reason: &LinkCloseReason,
     ) {
         let id = accepted.peer.id;
         let is_last = {
-            let mut roster = self.roster.lock();
-            roster.remove_link(id, queue);
-            !roster.is_connected(id)
+            let mut peer_table = self.peer_table.lock();
+            peer_table.remove_link(id, queue);
+            !peer_table.is_connected(id)
         };
         self.counters.links_ended.fetch_add(1, Relaxed);
-        match end {
+        match close_reason {
             LinkCloseReason::Frame(_)
             | LinkCloseReason::FrameLength(_)
             | LinkCloseReason::RejectedByPeer(_) => {
                 self.warn_rate_limited(format_args!(
-                    "the {class} connection with node {id} is closed: {end}"
+                    "the {class} connection with node {id} is closed: {close_reason}"
                 ));
             }
             LinkCloseReason::Stopped | LinkCloseReason::Superseded | LinkCloseReason::AddressChanged => {
-                tracing::debug!("the {class} connection with node {id} is closed: {end}");
+                tracing::debug!("the {class} connection with node {id} is closed: {close_reason}");
             }
-            _ if is_last => tracing::info!("the last connection with node {id} ended: {end}"),
-            _ => tracing::debug!("a {class} connection with node {id} ended: {end}"),
+            _ if is_last => tracing::info!("the last connection with node {id} ended: {close_reason}"),
+            _ => tracing::debug!("a {class} connection with node {id} ended: {close_reason}"),
         }
-        if end.is_reset() {
+        if close_reason.is_reset() {
             self.notify_link_event(id, LinkEvent::Reset);
         }
     }

@@ -86,7 +86,7 @@ impl<D: Dial> TransportContext<D> {
 
     /// Adds a fallback address for a peer, and starts dialing the peer if it had no address before.
     fn add_candidate_address(self: &Arc<Self>, id: BrokerId, address: PeerAddress) {
-        let target = self.roster.lock().add_candidate_address(id, address);
+        let target = self.peer_table.lock().add_candidate_address(id, address);
         if let Some(target) = target {
             self.spawn_dialers(&target);
         }

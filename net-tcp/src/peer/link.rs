@@ -127,7 +127,7 @@ enum LinkTimeout {
 /// The state of a peer connection that is closing: it sends its close message, if it has one, and waits until
 /// `deadline` for the peer to close.
 struct ClosingState {
-    end: LinkCloseReason,
+    close_reason: LinkCloseReason,
     deadline: Instant,
     has_shut_down: bool,
 }
@@ -195,15 +195,15 @@ impl<T: Stream> PeerLink<T> {
 
     /// Sends and receives frames until the connection ends, and returns the reason.
     pub(super) async fn run(mut self) -> LinkCloseReason {
-        let end = poll_fn(|cx| self.poll(cx)).await;
+        let close_reason = poll_fn(|cx| self.poll(cx)).await;
         // Close the queue, so that senders can no longer enqueue frames for this connection.
-        self.queue.close(end.clone());
+        self.queue.close(close_reason.clone());
         let lost = self.queue.clear() as u64;
         self.counters.frames_lost.fetch_add(lost, Relaxed);
-        if end.is_corrupt() {
+        if close_reason.is_corrupt() {
             self.counters.frames_corrupt.fetch_add(1, Relaxed);
         }
-        end
+        close_reason
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<LinkCloseReason> {
@@ -212,7 +212,7 @@ impl<T: Stream> PeerLink<T> {
                 Ok(Poll::Ready(())) => {}
                 Ok(Poll::Pending) if self.try_park(cx) => return Poll::Pending,
                 Ok(Poll::Pending) => {}
-                Err(end) => return Poll::Ready(end),
+                Err(close_reason) => return Poll::Ready(close_reason),
             }
         }
         cx.waker().wake_by_ref();
@@ -249,19 +249,19 @@ impl<T: Stream> PeerLink<T> {
         }
         let capacity = self.options.write_bytes_max.saturating_sub(self.unwritten_bytes);
         let mut batch = std::mem::take(&mut self.batch);
-        let end = self.queue.take(capacity, &mut batch);
+        let close_reason = self.queue.take(capacity, &mut batch);
         self.counters.frames_out.fetch_add(batch.len() as u64, Relaxed);
         for frame in batch.drain(..) {
-            self.push(frame, now);
+            self.buffer_frame(frame, now);
         }
         self.batch = batch;
-        if let Some(end) = end {
-            self.close(end, now);
+        if let Some(close_reason) = close_reason {
+            self.close(close_reason, now);
         }
     }
 
     /// Encodes a frame and appends it to the write buffer.
-    fn push(&mut self, OutgoingFrame { frame, parts }: OutgoingFrame, now: Instant) {
+    fn buffer_frame(&mut self, OutgoingFrame { frame, parts }: OutgoingFrame, now: Instant) {
         if self.output.is_empty() {
             self.last_write_at = now;
         }
@@ -274,7 +274,7 @@ impl<T: Stream> PeerLink<T> {
 
     fn write(&mut self, cx: &mut Context<'_>, now: Instant) -> Result<(), LinkCloseReason> {
         if self.output.is_empty() {
-            return self.shut_down(cx);
+            return self.shut_down_if_closing(cx);
         }
         let mut written = 0;
         let polled = self.output.poll_write(cx, &mut self.stream, &mut written);
@@ -287,7 +287,7 @@ impl<T: Stream> PeerLink<T> {
             Poll::Ready(Ok(())) => {
                 self.counters.flushes.fetch_add(1, Relaxed);
                 self.last_write_at = now;
-                self.shut_down(cx)
+                self.shut_down_if_closing(cx)
             }
             Poll::Ready(Err(reason)) => Err(self.close_reason_for(&reason)),
             Poll::Pending => Ok(()),
@@ -296,13 +296,13 @@ impl<T: Stream> PeerLink<T> {
 
     /// Shuts down the stream's write side if the connection is closing, and otherwise does nothing. Called once
     /// the write buffer, including the close message, is flushed.
-    fn shut_down(&mut self, cx: &mut Context<'_>) -> Result<(), LinkCloseReason> {
+    fn shut_down_if_closing(&mut self, cx: &mut Context<'_>) -> Result<(), LinkCloseReason> {
         let Some(closing) = self.closing.as_mut().filter(|closing| !closing.has_shut_down) else {
             return Ok(());
         };
         match Pin::new(&mut self.stream).poll_shutdown(cx) {
             Poll::Ready(Ok(())) => closing.has_shut_down = true,
-            Poll::Ready(Err(_)) => return Err(closing.end.clone()),
+            Poll::Ready(Err(_)) => return Err(closing.close_reason.clone()),
             Poll::Pending => {}
         }
         Ok(())
@@ -312,7 +312,7 @@ impl<T: Stream> PeerLink<T> {
     /// closing keeps its original reason.
     fn close_reason_for(&self, reason: &CloseReason) -> LinkCloseReason {
         match (&self.closing, reason) {
-            (Some(closing), _) => closing.end.clone(),
+            (Some(closing), _) => closing.close_reason.clone(),
             (None, CloseReason::Io(kind)) => LinkCloseReason::Io(*kind),
             (None, CloseReason::FrameLength(length)) => LinkCloseReason::FrameLength(*length),
             (None, _) => LinkCloseReason::Io(io::ErrorKind::Other),
@@ -327,7 +327,7 @@ impl<T: Stream> PeerLink<T> {
         };
         if read == 0 {
             let closing = self.closing.take();
-            return Err(closing.map_or(LinkCloseReason::PeerClosed, |closing| closing.end));
+            return Err(closing.map_or(LinkCloseReason::PeerClosed, |closing| closing.close_reason));
         }
         self.last_read_at = now;
         self.counters.bytes_in.fetch_add(read as u64, Relaxed);
@@ -335,8 +335,8 @@ impl<T: Stream> PeerLink<T> {
             // Read and discard the input. Closing a socket with unread data resets it, which could lose the
             // close message.
             self.frames = FrameReader::new(self.class.frame_bytes_max(), self.options.read_bytes_max);
-        } else if let Err(end) = self.deliver() {
-            self.close(end, now);
+        } else if let Err(close_reason) = self.deliver() {
+            self.close(close_reason, now);
         }
         Ok(Poll::Ready(()))
     }
@@ -375,14 +375,14 @@ impl<T: Stream> PeerLink<T> {
 
     /// Starts to close the connection: stops accepting frames in both directions, and buffers the message that
     /// explains `close_reason` to the peer, if there is one.
-    fn close(&mut self, end: LinkCloseReason, now: Instant) {
-        self.queue.close(end.clone());
-        let close_message = end.close_message();
+    fn close(&mut self, close_reason: LinkCloseReason, now: Instant) {
+        self.queue.close(close_reason.clone());
+        let close_message = close_reason.close_message();
         let linger = if close_message.is_some() { self.options.linger_timeout } else { Duration::ZERO };
         if let Some(message) = close_message {
-            self.push(message.to_frame().into(), now);
+            self.buffer_frame(message.to_frame().into(), now);
         }
-        self.closing = Some(ClosingState { end, deadline: now + linger, has_shut_down: false });
+        self.closing = Some(ClosingState { close_reason, deadline: now + linger, has_shut_down: false });
     }
 
     /// Acts on the connection's earliest deadline if it has passed: buffers a keep-alive message and frees idle
@@ -395,12 +395,12 @@ impl<T: Stream> PeerLink<T> {
         match timeout {
             LinkTimeout::Close => {
                 let closing = self.closing.take().expect("only a closing link has a close deadline");
-                return Err(closing.end);
+                return Err(closing.close_reason);
             }
             LinkTimeout::Idle => return Err(LinkCloseReason::Idle),
             LinkTimeout::WriteStalled => return Err(LinkCloseReason::WriteStalled),
             LinkTimeout::KeepAlive => {
-                self.push(LinkMessage::KeepAlive.to_frame().into(), now);
+                self.buffer_frame(LinkMessage::KeepAlive.to_frame().into(), now);
                 self.stream.release();
                 self.frames.release();
                 self.output.release();

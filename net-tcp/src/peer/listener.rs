@@ -77,9 +77,9 @@ impl<D: Dial> TransportContext<D> {
         let queue = Arc::new(SendQueue::new(self.options.queue_limits(hello.class)));
         let local = self.local();
         let (decision, peer_addresses) = {
-            let mut roster = self.roster.lock();
-            let peer_addresses = if hello.to == ANY_PEER { roster.addresses() } else { Vec::new() };
-            (roster.accept(&local, &hello, &queue, self.options.accepted_max), peer_addresses)
+            let mut peer_table = self.peer_table.lock();
+            let peer_addresses = if hello.to == ANY_PEER { peer_table.addresses() } else { Vec::new() };
+            (peer_table.accept(&local, &hello, &queue, self.options.accepted_max), peer_addresses)
         };
         let reply = match &decision {
             Ok(accepted) => local.reply(*accepted),
@@ -93,7 +93,7 @@ impl<D: Dial> TransportContext<D> {
                 Some((stream, accepted, hello.class, queue))
             }
             Ok(_) => {
-                self.roster.lock().remove_link(hello.from.id, &queue);
+                self.peer_table.lock().remove_link(hello.from.id, &queue);
                 None
             }
             Err(rejection) => {
@@ -113,7 +113,7 @@ impl<D: Dial> TransportContext<D> {
         {
             handler.on_peer_address(hello.from.id, address);
         }
-        let target = self.roster.lock().apply_advertised_address(&hello.from, address);
+        let target = self.peer_table.lock().apply_advertised_address(&hello.from, address);
         if let Some(target) = target {
             tracing::info!("node {} has moved to {address}", hello.from.id);
             self.spawn_dialers(&target);
@@ -166,8 +166,8 @@ impl<D: Dial> TransportContext<D> {
                     match stream.adopted() {
                         Ok(stream) => self.run_accepted(stream, accepted, class, queue).await,
                         Err(error) => {
-                            let end = super::LinkCloseReason::Io(error.kind());
-                            self.handle_link_end(&accepted, class, &queue, &end);
+                            let close_reason = super::LinkCloseReason::Io(error.kind());
+                            self.handle_link_end(&accepted, class, &queue, &close_reason);
                         }
                     }
                 });
@@ -182,7 +182,7 @@ impl<D: Dial> TransportContext<D> {
         class: TrafficClass,
         queue: Arc<SendQueue>,
     ) {
-        let end = PeerLink::new(self, stream, accepted, class, queue.clone()).run().await;
-        self.handle_link_end(&accepted, class, &queue, &end);
+        let close_reason = PeerLink::new(self, stream, accepted, class, queue.clone()).run().await;
+        self.handle_link_end(&accepted, class, &queue, &close_reason);
     }
 }

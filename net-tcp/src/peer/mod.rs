@@ -108,7 +108,7 @@ struct TransportContext<D> {
     options: PeerOptions,
     counters: Arc<PeerCounters>,
     pool: Arc<BufferPool>,
-    roster: Mutex<PeerTable>,
+    peer_table: Mutex<PeerTable>,
     /// The queues for frames that the node sends to itself, indexed by [`TrafficClass`].
     loopback_queues: [Arc<SendQueue>; 2],
     /// Becomes true when the transport stops. The transport's tasks watch this flag.
@@ -131,8 +131,8 @@ impl<D: Dial> fmt::Debug for TcpPeers<D> {
 impl<D: Dial> TcpPeers<D> {
     /// Starts the transport. It accepts connections on `listener`, if given, and dials each peer whose address
     /// is passed to [`PeerTransport::set_address`].
-    pub fn start<L: Listen>(parts: TcpPeersConfig, dial: D, listener: Option<L>) -> Arc<Self> {
-        let TcpPeersConfig { local, handler, control, bulk, seed, options, counters } = parts;
+    pub fn start<L: Listen>(config: TcpPeersConfig, dial: D, listener: Option<L>) -> Arc<Self> {
+        let TcpPeersConfig { local, handler, control, bulk, seed, options, counters } = config;
         let shared = Arc::new(TransportContext {
             dial,
             id: local.identity.id,
@@ -142,7 +142,7 @@ impl<D: Dial> TcpPeers<D> {
             bulk,
             counters,
             pool: Arc::new(BufferPool::new(POOLED_BUFFERS_MAX)),
-            roster: Mutex::default(),
+            peer_table: Mutex::default(),
             loopback_queues: TrafficClass::ALL
                 .map(|class| Arc::new(SendQueue::new(options.queue_limits(class)))),
             options,
@@ -153,12 +153,12 @@ impl<D: Dial> TcpPeers<D> {
             started_at: Instant::now(),
         });
         for class in TrafficClass::ALL {
-            let loopback = shared.clone();
-            shared.runtime(class).spawn(async move { loopback.run_loopback(class).await });
+            let loopback_context = shared.clone();
+            shared.runtime(class).spawn(async move { loopback_context.run_loopback(class).await });
         }
         if let Some(listener) = listener {
-            let listening = shared.clone();
-            shared.control.spawn(async move { listening.listen(listener).await });
+            let listener_context = shared.clone();
+            shared.control.spawn(async move { listener_context.listen(listener).await });
         }
         Arc::new(Self { shared })
     }
@@ -197,7 +197,7 @@ impl<D: Dial> PeerTransport for TcpPeers<D> {
         if peer == self.shared.id {
             return;
         }
-        let target = self.shared.roster.lock().set_address(peer, address);
+        let target = self.shared.peer_table.lock().set_address(peer, address);
         if let Some(target) = target {
             self.shared.spawn_dialers(&target);
         }
@@ -215,7 +215,7 @@ impl<D: Dial> PeerTransport for TcpPeers<D> {
 
     fn stop(&self) {
         if !self.shared.stopping.send_replace(true) {
-            self.shared.roster.lock().stop();
+            self.shared.peer_table.lock().stop();
             for queue in &self.shared.loopback_queues {
                 queue.close(LinkCloseReason::Stopped);
             }
@@ -254,7 +254,7 @@ impl<D: Dial> TransportContext<D> {
         if to == self.id {
             return Ok(self.loopback_queues[class as usize].clone());
         }
-        self.roster.lock().queue_to(to, class)
+        self.peer_table.lock().queue_to(to, class)
     }
 
     fn is_stopping(&self) -> bool {
@@ -334,7 +334,7 @@ impl<D: Dial> PeerAddressSink for TransportContext<D> {
     fn report_address(&self, peer: BrokerId, address: PeerAddress) {
         if peer != self.id {
             tracing::debug!("node {peer} has reportedly moved to {address}");
-            self.roster.lock().apply_reported_address(peer, address);
+            self.peer_table.lock().apply_reported_address(peer, address);
         }
     }
 }

@@ -241,15 +241,15 @@ impl PeerTable {
         target: &DialTarget,
         class: TrafficClass,
         limits: QueueLimits,
-        tried: &[PeerAddress],
+        excluded: &[PeerAddress],
     ) -> Option<DialAttempt> {
         let dial_state = self.dial_state_mut(target)?;
         let queue = Arc::new(SendQueue::new(limits));
         dial_state.queues[class as usize] = Some(queue.clone());
-        let mut untried =
-            dial_state.addresses.iter().enumerate().filter(|(_, address)| !tried.contains(address));
-        let (index, address) = untried.next().unwrap_or((0, &dial_state.addresses[0]));
-        let remaining = untried.count();
+        let mut candidates =
+            dial_state.addresses.iter().enumerate().filter(|(_, address)| !excluded.contains(address));
+        let (index, address) = candidates.next().unwrap_or((0, &dial_state.addresses[0]));
+        let remaining = candidates.count();
         Some(DialAttempt {
             address: address.clone(),
             is_preferred: index == 0,
@@ -386,9 +386,9 @@ impl PeerTable {
 }
 
 impl DialState {
-    fn close(&self, end: &LinkCloseReason) {
+    fn close(&self, close_reason: &LinkCloseReason) {
         for queue in self.queues.iter().flatten() {
-            queue.close(end.clone());
+            queue.close(close_reason.clone());
         }
     }
 }

@@ -39,7 +39,7 @@ pub(super) struct SendQueue {
 struct SendQueueState {
     frames: VecDeque<OutgoingFrame>,
     bytes: u64,
-    end: Option<LinkCloseReason>,
+    close_reason: Option<LinkCloseReason>,
     waker: Option<Waker>,
 }
 
@@ -52,7 +52,7 @@ impl SendQueue {
     pub(super) fn push(&self, frame: OutgoingFrame) -> Result<(), SendError> {
         let waker = {
             let mut state = self.state.lock();
-            if state.end.is_some() {
+            if state.close_reason.is_some() {
                 return Err(SendError::NotConnected);
             }
             let bytes = frame.wire_bytes();
@@ -83,7 +83,7 @@ impl SendQueue {
             into.push(frame);
         }
         state.bytes -= taken;
-        state.end.clone()
+        state.close_reason.clone()
     }
 
     /// Registers `waker` to be woken by the next `push` or `close`. Returns false instead if the queue is
@@ -91,7 +91,7 @@ impl SendQueue {
     /// passes false for `wants_frames`.
     pub(super) fn park(&self, waker: &Waker, wants_frames: bool) -> bool {
         let mut state = self.state.lock();
-        if state.end.is_some() || (wants_frames && !state.frames.is_empty()) {
+        if state.close_reason.is_some() || (wants_frames && !state.frames.is_empty()) {
             return false;
         }
         match &mut state.waker {
@@ -103,10 +103,10 @@ impl SendQueue {
 
     /// Closes the queue, so that it rejects new frames and its connection ends with `close_reason`. If the
     /// queue is already closed, the first reason is kept.
-    pub(super) fn close(&self, end: LinkCloseReason) {
+    pub(super) fn close(&self, close_reason: LinkCloseReason) {
         let waker = {
             let mut state = self.state.lock();
-            state.end.get_or_insert(end);
+            state.close_reason.get_or_insert(close_reason);
             state.waker.take()
         };
         if let Some(waker) = waker {

@@ -414,18 +414,21 @@ async fn out_of_range_offset_is_reset_or_returns_an_error() {
         log.batches.remove(0);
         log.start = log.batches[0].0;
     });
-    let lane = Lane { topic: "t".into(), partition: PartitionIndex(0) };
+    let topic_partition = Lane { topic: "t".into(), partition: PartitionIndex(0) };
     let options = |reset| ConsumerOptions { reset, ..ConsumerOptions::default() };
     let start = with_model(&model, |model| model.logs[0].start);
-    let mut consumer =
-        Consumer::assign(cluster.clone(), options(Reset::Earliest), [(lane.clone(), Some(Offset(0)))]);
+    let mut consumer = Consumer::assign(
+        cluster.clone(),
+        options(Reset::Earliest),
+        [(topic_partition.clone(), Some(Offset(0)))],
+    );
     let first = loop {
         if let Some(record) = consumer.poll().await.unwrap().first() {
             break record.offset;
         }
     };
     assert_eq!(first, Offset(start));
-    let mut strict = Consumer::assign(cluster, options(Reset::Refuse), [(lane, Some(Offset(0)))]);
+    let mut strict = Consumer::assign(cluster, options(Reset::Refuse), [(topic_partition, Some(Offset(0)))]);
     assert_eq!(strict.poll().await.unwrap_err(), ClientError::kafka(ErrorCode::OffsetOutOfRange));
 }
 

@@ -5,7 +5,7 @@ use highwater_broker::node::Node;
 use highwater_broker::requests::backlog::query_backlogs;
 use highwater_broker::runtime::clock::Clock;
 use highwater_core::coordinator::internal_topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
-use highwater_core::coordinator::share_state::{ShareStateCoordinator, progress};
+use highwater_core::coordinator::share_state::{ShareStateCoordinator, collect_progress};
 use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::share::{BacklogOffsets, PartitionBacklog, REDRIVES_GROUP};
 use highwater_core::sorted::SortedMap;
@@ -33,7 +33,7 @@ pub(crate) async fn of_coordinator(node: &Node) -> GroupLags {
         .unzip();
     let (tell, told) = oneshot::channel();
     // Whoever asked may have gone.
-    query_backlogs(node.shares().states(), (node.view(), node.shell()), asked, move |left| {
+    query_backlogs(node.shares().state_client(), (node.view(), node.shell()), asked, move |left| {
         drop(tell.send(left))
     });
     match told.await {
@@ -89,7 +89,7 @@ fn shared(node: &Node) -> Positions {
         // Without its log there is nothing to tell.
         let _ = partition.inspect_coordinators(|coordinators, _| {
             let states = coordinators.get::<ShareStateCoordinator>().and_then(|shard| shard.durable());
-            for (key, kept) in progress(states.into_iter().flatten(), &image) {
+            for (key, kept) in collect_progress(states.into_iter().flatten(), &image) {
                 if let Some(state) = kept.state()
                     && image.topic_by_id(key.partition.topic_id).is_some()
                 {

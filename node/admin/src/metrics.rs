@@ -256,7 +256,7 @@ impl Page<'_> {
         let states = [("online", online), ("offline", offline)];
         self.gauges("highwater_partitions", "Partition replicas of this node", "state", states)?;
         self.integrity(&node.shell().integrity)?;
-        let (sessions, partitions) = node.fetches().counts();
+        let (sessions, partitions) = node.fetch_sessions().counts();
         self.gauge("highwater_fetch_sessions", "Fetch sessions of consumers (KIP-227)", as_gauge(sessions))?;
         let help = "Partitions in the fetch sessions of consumers";
         self.gauge("highwater_fetch_session_partitions", help, as_gauge(partitions))
@@ -345,9 +345,9 @@ impl Page<'_> {
         for partition in topic.unwrap_or_default() {
             partition.inspect_coordinator(|shard, _| {
                 let Some(groups) = shard.volatile() else { return };
-                for id in groups.group_ids() {
+                for id in groups.classic_group_ids() {
                     // Each rebalance is a generation.
-                    let generation = groups.group(id).map_or(0, |group| group.generation());
+                    let generation = groups.classic_group(id).map_or(0, |group| group.generation());
                     rebalances.insert(id.into(), u64::try_from(generation).unwrap_or(0));
                 }
             });
@@ -388,7 +388,10 @@ impl Page<'_> {
                     .filter(|shard| shard.leader_epoch().is_some());
                 let durable = shard.and_then(|shard| shard.durable());
                 started.extend(
-                    durable.into_iter().flat_map(|durable| durable.open()).map(|(_, open)| open.started),
+                    durable
+                        .into_iter()
+                        .flat_map(|durable| durable.open_transactions())
+                        .map(|(_, open)| open.started_at),
                 );
                 shard.is_none() || durable.is_some()
             });

@@ -28,7 +28,7 @@ use crate::requests::presence::BrokerPresence;
 use crate::requests::scratch_pool::ScratchPool;
 use crate::requests::throttle::ClientThrottles;
 use crate::runtime::Runtime;
-use crate::runtime::background::{Worker, WorkerHandle, WorkerNotifier, Workers};
+use crate::runtime::background::{BackgroundWorker, WorkerHandle, WorkerNotifier, Workers};
 use crate::runtime::clock::Clock;
 use crate::runtime::counters::{NodeCounters, RequestLatencies};
 use crate::runtime::jobs::JobQueue;
@@ -76,7 +76,7 @@ pub struct Node {
     checkpoints: Checkpoints,
     view: Arc<NodeView>,
     replicas: Arc<LocalReplicas>,
-    disk_watch: Arc<DiskMonitor>,
+    disk_monitor: Arc<DiskMonitor>,
     replication: Arc<Replication>,
     /// The metadata log offset below which this node has fully applied all records: local replicas exist and
     /// have their roles. The image that [`Node::image`] returns can be ahead of this offset.
@@ -84,16 +84,16 @@ pub struct Node {
     controller: Arc<ControllerCell>,
     membership: Arc<BrokerMembership>,
     registrar: Arc<BrokerRegistrar>,
-    fetches: Arc<FetchSessionRegistry>,
+    fetch_sessions: Arc<FetchSessionRegistry>,
     presence: Arc<BrokerPresence>,
-    scratches: ScratchPool,
+    scratch_pool: ScratchPool,
     forwarder: Arc<Forwarder>,
     shares: Arc<ShareService>,
-    creations: Arc<AutoTopicCreator>,
+    auto_topic_creator: Arc<AutoTopicCreator>,
     throttles: Arc<ClientThrottles>,
     security: Arc<NodeSecurity>,
     schemas: Arc<SchemaRegistryService>,
-    calls: Arc<PeerCalls>,
+    peer_calls: Arc<PeerCalls>,
     mirrors: Arc<NodeMirrors>,
     counters: Arc<NodeCounters>,
     request_latencies: RequestLatencies,
@@ -143,9 +143,9 @@ impl Node {
         let disk_meter = DiskMeter::new(&runtime.clock.steady());
         platform.disk = disk_meter.wrap(platform.disk);
         let (disk, control) = (platform.disk.clone(), platform.control.clone());
-        let foundation = StartupResources::open(config, platform, runtime.clock)?;
-        let has_no_known_voter = foundation.has_no_known_controller;
-        let node = Self::build(foundation, disk, disk_meter, runtime.workers, connectors);
+        let resources = StartupResources::open(config, platform, runtime.clock)?;
+        let has_no_known_voter = resources.has_no_known_controller;
+        let node = Self::build(resources, disk, disk_meter, runtime.workers, connectors);
         node.replication.configure(&node.broker_config());
         node.membership.register_as_isr_channel();
         node.update_presence(&node.image());
@@ -167,7 +167,7 @@ impl Node {
 
     /// Constructs the node's components and connects them to each other. Starts no worker or task.
     fn build(
-        foundation: StartupResources,
+        resources: StartupResources,
         disk: Arc<dyn Disk>,
         disk_meter: Arc<DiskMeter>,
         workers: Workers,
@@ -183,7 +183,7 @@ impl Node {
             peers,
             seed,
             ..
-        } = foundation;
+        } = resources;
         let image = starting_controller.image().clone();
         let view =
             Arc::new(NodeView::new(config.node_id, config.fixed.clone(), clock.clone(), image.clone()));
@@ -238,12 +238,18 @@ impl Node {
                 weak_self.clone(),
                 seed,
             );
-            let creations = AutoTopicCreator::new(shell.clone(), controller.clone(), forwarder.clone());
+            let auto_topic_creator =
+                AutoTopicCreator::new(shell.clone(), controller.clone(), forwarder.clone());
             let security = NodeSecurity::new(view.clone(), counters.clone());
             let schemas =
                 SchemaRegistryService::new(&shell, &view, &controller, &membership, &security, seed);
-            let shares =
-                ShareService::new(shell.clone(), view.clone(), creations.clone(), counters.clone(), seed);
+            let shares = ShareService::new(
+                shell.clone(),
+                view.clone(),
+                auto_topic_creator.clone(),
+                counters.clone(),
+                seed,
+            );
             let replicas = Arc::new(LocalReplicas::new(
                 shell.clone(),
                 view.clone(),
@@ -252,7 +258,7 @@ impl Node {
                 membership.clone(),
                 replication.clone(),
             ));
-            let disk_watch = Arc::new(DiskMonitor {
+            let disk_monitor = Arc::new(DiskMonitor {
                 counters: counters.clone(),
                 shell: shell.clone(),
                 view: view.clone(),
@@ -264,7 +270,7 @@ impl Node {
             let store_maintenance = StoreMaintenance::new(&shell, &view, &controller, &data_dir);
             let store_tasks = Arc::<StoreTasks>::default();
             let registry = (&schemas, open_registry);
-            let parts = mirrors::BrokerMirrorHost::new(
+            let mirror_host = mirrors::BrokerMirrorHost::new(
                 &view,
                 &controller,
                 &shell,
@@ -275,9 +281,9 @@ impl Node {
             );
             Self {
                 weak_self: weak_self.clone(),
-                mirrors: NodeMirrors::new(parts, &shell.peers, open_source, seed),
+                mirrors: NodeMirrors::new(mirror_host, &shell.peers, open_source, seed),
                 schemas,
-                calls: PeerCalls::new(view.id(), &shell.peers, &shell.clock, seed),
+                peer_calls: PeerCalls::new(view.id(), &shell.peers, &shell.clock, seed),
                 registrar: BrokerRegistrar::new(
                     shell.clone(),
                     view.clone(),
@@ -286,11 +292,11 @@ impl Node {
                 ),
                 shares,
                 replicas,
-                disk_watch,
-                fetches: FetchSessionRegistry::new(sessions, seed),
+                disk_monitor,
+                fetch_sessions: FetchSessionRegistry::new(sessions, seed),
                 presence: Arc::default(),
                 runtime: tokio::runtime::Handle::current(),
-                scratches: ScratchPool::default(),
+                scratch_pool: ScratchPool::default(),
                 request_latencies: RequestLatencies::new(&clock),
                 throttles: Arc::new(ClientThrottles::new(clock, &broker_config, &image)),
                 security,
@@ -315,7 +321,7 @@ impl Node {
                 applied_offset,
                 membership,
                 forwarder,
-                creations,
+                auto_topic_creator,
                 counters,
                 disk_meter,
             }
@@ -368,25 +374,25 @@ impl Node {
 
     fn start_workers(&self, control: &tokio::runtime::Handle) {
         let shell = &self.shell;
-        let housekeeper = Arc::new(MaintenanceWorker::new(MaintenanceContext {
+        let maintenance_worker = Arc::new(MaintenanceWorker::new(MaintenanceContext {
             shell: shell.clone(),
             view: self.view.clone(),
             membership: self.membership.clone(),
             data_dir: self.data_dir.clone(),
             checkpoints: self.checkpoints.clone(),
         }));
-        let cold = self.replication().cold_reads();
+        let cold_reads = self.replication().cold_reads();
         let scrubber = Arc::new(Scrubber::new(shell.clone(), self.view.clone()));
         let writeback = self.data_dir.context().writeback.clone();
-        let start = |name, worker: Arc<dyn Worker>, notifier: &WorkerNotifier| {
+        let start = |name, worker: Arc<dyn BackgroundWorker>, notifier: &WorkerNotifier| {
             shell.workers.start(&shell.clock, name, worker, notifier)
         };
         let running = [
             start("hw-writeback", writeback.clone(), writeback.notifier()),
             start("hw-flusher", shell.flusher.clone(), shell.flusher.notifier()),
             start("hw-jobs", shell.jobs.clone(), shell.jobs.notifier()),
-            start("hw-housekeeper", housekeeper, shell.rolled.notifier()),
-            start("hw-cold-reads", cold.clone(), cold.notifier()),
+            start("hw-housekeeper", maintenance_worker, shell.rolled.notifier()),
+            start("hw-cold-reads", cold_reads.clone(), cold_reads.notifier()),
             start("hw-store-checks", shell.cold.verify_jobs().clone(), shell.cold.verify_jobs().notifier()),
             start("hw-scrubber", scrubber.clone(), scrubber.notifier()),
         ];
@@ -408,7 +414,7 @@ impl Node {
             tokio::spawn(async move { timers.run().await }),
             control.spawn(async move { control_timers.run().await }),
             tokio::spawn(run_cold_reads(shell.clone(), self.view.clone())),
-            control.spawn(self.disk_watch.task()),
+            control.spawn(self.disk_monitor.task()),
         ];
         self.background_tasks.lock().extend(tasks);
     }
@@ -494,8 +500,8 @@ impl Node {
     }
 
     /// Returns the fetch sessions of this node's clients.
-    pub const fn fetches(&self) -> &Arc<FetchSessionRegistry> {
-        &self.fetches
+    pub const fn fetch_sessions(&self) -> &Arc<FetchSessionRegistry> {
+        &self.fetch_sessions
     }
 
     /// Returns the tracker that records whether the controller has unfenced this process yet, and when brokers
@@ -507,7 +513,7 @@ impl Node {
     /// Records which brokers are active in `image`, including this process. Must run before the image is
     /// published, so that this broker already serves clients when the metadata shows it as active.
     fn update_presence(&self, image: &MetadataImage) {
-        let is_active = image.broker(self.id()).is_some_and(|own| own.is_active());
+        let is_active = image.broker(self.id()).is_some_and(|registration| registration.is_active());
         self.presence.observe(
             self.clock().mono(),
             image,
@@ -516,8 +522,8 @@ impl Node {
     }
 
     /// Returns the pool of scratch buffers for validating compressed batches.
-    pub(crate) const fn scratches(&self) -> &ScratchPool {
-        &self.scratches
+    pub(crate) const fn scratch_pool(&self) -> &ScratchPool {
+        &self.scratch_pool
     }
 
     /// Returns the component that forwards requests to the active controller and tracks them until their
@@ -542,12 +548,12 @@ impl Node {
     /// fatal.
     pub(crate) fn is_feature_possibly_enabled(&self, feature: &str) -> bool {
         let is_metadata_current = self.security.has_current_metadata();
-        self.image().level(feature) > 0 || !(is_metadata_current || self.controller.is_active())
+        self.image().feature_level(feature) > 0 || !(is_metadata_current || self.controller.is_active())
     }
 
     /// Returns the component that automatically creates topics on behalf of clients.
-    pub const fn creations(&self) -> &Arc<AutoTopicCreator> {
-        &self.creations
+    pub const fn auto_topic_creator(&self) -> &Arc<AutoTopicCreator> {
+        &self.auto_topic_creator
     }
 
     /// Returns the node's data directory.
@@ -569,8 +575,8 @@ impl Node {
     /// Returns the component through which this node's HTTP server exchanges calls with the HTTP servers of
     /// other nodes.
     #[doc(hidden)]
-    pub const fn calls(&self) -> &Arc<PeerCalls> {
-        &self.calls
+    pub const fn peer_calls(&self) -> &Arc<PeerCalls> {
+        &self.peer_calls
     }
 
     /// Returns the schema registry.
@@ -789,17 +795,17 @@ impl ControllerHost for Node {
         }
         if changes.has_settings_change {
             let topic_ids = image.topics().map(|topic| topic.id);
-            planted!(ReplicasFollowDefaults, (), changes.configured.extend(topic_ids));
+            planted!(ReplicasFollowDefaults, (), changes.reconfigured_topics.extend(topic_ids));
             self.replication.configure(&self.broker_config());
             self.shell.bucket.configure(&self.broker_config().tiering);
         }
-        for id in changes.configured {
+        for id in changes.reconfigured_topics {
             self.replicas.configure_topic(image, id);
         }
         if changes.has_settings_change {
             self.shell.upload_queue.request_round();
         }
-        self.shares.configure(&changes.groups);
+        self.shares.configure(&changes.reconfigured_groups);
         if changes.has_quota_change || changes.has_settings_change {
             self.throttles.configure(image);
         }

@@ -16,7 +16,7 @@ const IO_SLICES_MAX: usize = 1024;
 /// Writes `parts` at `position` without moving the file's cursor (`pwritev`). Returns the number of bytes
 /// written, which may be fewer than `parts` contain. Buffers beyond the first `IO_SLICES_MAX` are not written.
 pub fn write_vectored_at(fd: BorrowedFd<'_>, parts: &[IoSlice<'_>], position: u64) -> io::Result<usize> {
-    let position = offset(position)?;
+    let position = checked_offset(position)?;
     let count = parts.len().min(IO_SLICES_MAX) as libc::c_int;
     // SAFETY: `IoSlice` is ABI-compatible with `iovec`; `parts` outlives the call and has at least `count`
     // elements.
@@ -36,7 +36,7 @@ pub fn is_unsupported(error: &io::Error) -> bool {
 /// [`io::ErrorKind::Unsupported`] if the file system does not support such reads.
 #[cfg(target_os = "linux")]
 pub fn read_cached_at(fd: BorrowedFd<'_>, buf: &mut [u8], position: u64) -> io::Result<Option<usize>> {
-    let position = offset(position)?;
+    let position = checked_offset(position)?;
     let part = libc::iovec { iov_base: buf.as_mut_ptr().cast(), iov_len: buf.len() };
     // SAFETY: the one `iovec` describes `buf`, which is exclusively borrowed for the call.
     let read = check_size(|| unsafe { libc::preadv2(fd.as_raw_fd(), &part, 1, position, libc::RWF_NOWAIT) });
@@ -66,7 +66,7 @@ pub fn disable_readahead(fd: BorrowedFd<'_>) -> io::Result<()> {
 /// Evicts a range of a file from the page cache (`POSIX_FADV_DONTNEED`). Dirty pages stay cached.
 #[cfg(target_os = "linux")]
 pub fn evict_from_page_cache(fd: BorrowedFd<'_>, from: u64, len: u64) -> io::Result<()> {
-    let (from, len) = (offset(from)?, offset(len)?);
+    let (from, len) = (checked_offset(from)?, checked_offset(len)?);
     // SAFETY: takes integers only.
     check_fadvise(|| unsafe { libc::posix_fadvise(fd.as_raw_fd(), from, len, libc::POSIX_FADV_DONTNEED) })
 }
@@ -97,7 +97,7 @@ pub fn evict_from_page_cache(_fd: BorrowedFd<'_>, _from: u64, _len: u64) -> io::
 /// (`fallocate`).
 #[cfg(target_os = "linux")]
 pub fn preallocate(fd: BorrowedFd<'_>, from: u64, len: u64) -> io::Result<()> {
-    let (from, len) = (offset(from)?, offset(len)?);
+    let (from, len) = (checked_offset(from)?, checked_offset(len)?);
     // SAFETY: takes integers only.
     check(|| unsafe { libc::fallocate(fd.as_raw_fd(), libc::FALLOC_FL_KEEP_SIZE, from, len) })
 }
@@ -119,7 +119,7 @@ pub fn page_bytes() -> u64 {
 /// data durable.
 #[cfg(target_os = "linux")]
 pub fn start_writeback(fd: BorrowedFd<'_>, from: u64, len: u64) -> io::Result<()> {
-    let (from, len) = (offset(from)?, offset(len)?);
+    let (from, len) = (checked_offset(from)?, checked_offset(len)?);
     // SAFETY: takes integers only.
     check(|| unsafe { libc::sync_file_range(fd.as_raw_fd(), from, len, libc::SYNC_FILE_RANGE_WRITE) })
 }
@@ -155,7 +155,7 @@ pub fn lock_exclusive(fd: BorrowedFd<'_>) -> io::Result<()> {
 }
 
 /// Returns the total and the available bytes of the file system that contains `path`.
-pub fn space(path: &Path) -> io::Result<(u64, u64)> {
+pub fn file_system_space(path: &Path) -> io::Result<(u64, u64)> {
     let path = CString::new(path.as_os_str().as_bytes())?;
     let mut stat = std::mem::MaybeUninit::<libc::statvfs>::uninit();
     // SAFETY: `path` is NUL-terminated and `stat` is valid for writes.
@@ -186,13 +186,14 @@ pub const fn device_numbers(_device: u64) -> (u32, u32) {
 #[cfg(all(target_os = "linux", target_env = "gnu"))]
 pub fn unique_mount_id(path: &Path) -> Option<u64> {
     let path = CString::new(path.as_os_str().as_bytes()).ok()?;
-    let soft_limit = libc::STATX_MNT_ID_UNIQUE;
+    let requested_mask = libc::STATX_MNT_ID_UNIQUE;
     // SAFETY: `statx` consists of integers, so all zeros is a valid value.
     let mut status: libc::statx = unsafe { std::mem::zeroed() };
     // SAFETY: `path` is NUL-terminated and `status` is valid for writes.
-    check(|| unsafe { libc::statx(libc::AT_FDCWD, path.as_ptr(), 0, soft_limit, &raw mut status) }).ok()?;
+    check(|| unsafe { libc::statx(libc::AT_FDCWD, path.as_ptr(), 0, requested_mask, &raw mut status) })
+        .ok()?;
     // An older kernel returns a reusable mount id in the same field.
-    (status.stx_mask & soft_limit != 0).then_some(status.stx_mnt_id)
+    (status.stx_mask & requested_mask != 0).then_some(status.stx_mnt_id)
 }
 
 /// Returns `None`, because unique mount ids are available only on Linux with glibc.
@@ -462,7 +463,7 @@ pub fn request_time_slice(_slice: Duration) -> io::Result<()> {
 /// Fails with `WouldBlock` if the socket's buffer is full.
 #[cfg(target_os = "linux")]
 pub fn send_file(socket: BorrowedFd<'_>, file: BorrowedFd<'_>, from: u64, len: usize) -> io::Result<usize> {
-    let mut from = offset(from)?;
+    let mut from = checked_offset(from)?;
     // SAFETY: `from` is a live variable that the call may advance.
     check_size(|| unsafe { libc::sendfile(socket.as_raw_fd(), file.as_raw_fd(), &mut from, len) })
 }
@@ -494,7 +495,7 @@ pub fn send_before_more(_socket: BorrowedFd<'_>, _bytes: &[u8]) -> io::Result<us
     Err(io::ErrorKind::Unsupported.into())
 }
 
-fn offset(value: u64) -> io::Result<libc::off_t> {
+fn checked_offset(value: u64) -> io::Result<libc::off_t> {
     libc::off_t::try_from(value).map_err(|_| io::ErrorKind::InvalidInput.into())
 }
 
@@ -542,14 +543,14 @@ mod tests {
         // A filter applies to the thread that installs it, and to that thread's children.
         let is_fatal_with = |forbidden: libc::c_long| {
             let filtered = move || {
-                let step = |code: u32, jf, k| libc::sock_filter { code: code as u16, jt: 0, jf, k };
-                let mut steps = [
-                    step(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0),
-                    step(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, 1, forbidden as u32),
-                    step(libc::BPF_RET | libc::BPF_K, 0, libc::SECCOMP_RET_KILL_PROCESS),
-                    step(libc::BPF_RET | libc::BPF_K, 0, libc::SECCOMP_RET_ALLOW),
+                let instruction = |code: u32, jf, k| libc::sock_filter { code: code as u16, jt: 0, jf, k };
+                let mut instructions = [
+                    instruction(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0),
+                    instruction(libc::BPF_JMP | libc::BPF_JEQ | libc::BPF_K, 1, forbidden as u32),
+                    instruction(libc::BPF_RET | libc::BPF_K, 0, libc::SECCOMP_RET_KILL_PROCESS),
+                    instruction(libc::BPF_RET | libc::BPF_K, 0, libc::SECCOMP_RET_ALLOW),
                 ];
-                let program = libc::sock_fprog { len: 4, filter: steps.as_mut_ptr() };
+                let program = libc::sock_fprog { len: 4, filter: instructions.as_mut_ptr() };
                 // SAFETY: takes integers only.
                 assert_eq!(unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) }, 0);
                 // SAFETY: `program` and its instructions are live, and the kernel copies them.

@@ -25,8 +25,8 @@ pub async fn send_command(
         _ => send(connection, command).await,
     };
     Ok(match reply? {
-        MirrorControlReply::Described(all) => MirrorControlReply::Status(
-            all.into_iter().map(|(status, details)| MirrorStatus { details, ..status }).collect(),
+        MirrorControlReply::Described(statuses) => MirrorControlReply::Status(
+            statuses.into_iter().map(|(status, details)| MirrorStatus { details, ..status }).collect(),
         ),
         reply => reply,
     })

@@ -3,7 +3,7 @@
 use crate::groups::{self, TargetGroups, TargetGroupsError};
 use crate::jobs::JobPriority;
 use crate::syncing::{self, SyncRoundKind};
-use crate::{MirrorRun, MirrorService, not_controller, schemas};
+use crate::{MirrorRun, MirrorService, not_controller_error, schemas};
 use bytes::Bytes;
 use highwater_core::sorted::SortedSet;
 use highwater_mirror::copy::check_cluster;
@@ -29,7 +29,7 @@ const QUERY_BYTES_MAX: usize = 64 << 10;
 pub(crate) const COMMANDS_MAX: usize = 16;
 /// The maximum number of notes (messages for the operator) in the reply to one mirror command. One further note
 /// counts the rest.
-const SENTENCES_MAX: usize = 100;
+const NOTES_MAX: usize = 100;
 
 impl MirrorService {
     /// Whether an encoded mirror command is read-only. Returns false for a command that changes something,
@@ -145,14 +145,14 @@ impl MirrorService {
 
     async fn compare(self: Arc<Self>, name: String) -> Result<MirrorControlReply, MirrorRejection> {
         let (run, started_at) = (self.current_run(&name)?, Instant::now());
-        let failure = syncing::round(&self, &run, SyncRoundKind::Complete).await.err();
+        let failure = syncing::run_round(&self, &run, SyncRoundKind::Complete).await.err();
         if failure.is_none()
-            && let Some(copier) = self.schema_copier(&run)
+            && let Some(copier) = self.schema_copying_run(&run)
         {
             schemas::wait_for_copy_after(&self, &copier, started_at).await;
         }
         if !self.host.is_active_controller() {
-            return Err(not_controller());
+            return Err(not_controller_error());
         }
         if !self.current_run(&name).is_ok_and(|latest| Arc::ptr_eq(&latest, &run)) {
             return Err(MirrorRejection::retriable("The mirror has changed meanwhile."));
@@ -201,10 +201,10 @@ impl MirrorService {
             let read = async {
                 let (source, selection) = run.source()?;
                 let image = self.host.image();
-                let copies = SortedSet::from_iter(
+                let copied_topics = SortedSet::from_iter(
                     plan::mirrored_topics(&image, &run.name).iter().map(|(it, _)| it.name.to_string()),
                 );
-                let catalog = source.topics(selection, &copies).await?;
+                let catalog = source.topics(selection, &copied_topics).await?;
                 check_cluster(&run.mirror.cluster_id, &catalog.cluster_id)?;
                 Ok::<_, SourceError>(catalog)
             };
@@ -235,7 +235,7 @@ impl MirrorService {
             Ok((records, notes))
         });
         let notes = notes.await?;
-        for note in notes.iter().take(SENTENCES_MAX) {
+        for note in notes.iter().take(NOTES_MAX) {
             tracing::info!(mirror = scope.mirror, "resumed: {note}");
         }
         Ok(MirrorControlReply::Done(notes))
@@ -250,18 +250,18 @@ fn describe_reply(statuses: Vec<MirrorStatus>) -> MirrorControlReply {
     MirrorControlReply::Described(statuses.into_iter().map(split_details).collect())
 }
 
-pub(crate) fn truncate_sentences(mut sentences: Vec<String>) -> Vec<String> {
-    if sentences.len() > SENTENCES_MAX {
-        let more = sentences.split_off(SENTENCES_MAX).len();
-        sentences.push(format!("There are {more} more."));
+pub(crate) fn truncate_notes(mut notes: Vec<String>) -> Vec<String> {
+    if notes.len() > NOTES_MAX {
+        let more = notes.split_off(NOTES_MAX).len();
+        notes.push(format!("There are {more} more."));
     }
-    sentences
+    notes
 }
 
 fn truncate_reply(reply: MirrorControlReply) -> MirrorControlReply {
     match reply {
-        MirrorControlReply::Done(notes) => MirrorControlReply::Done(truncate_sentences(notes)),
-        MirrorControlReply::Waiting(waits) => MirrorControlReply::Waiting(truncate_sentences(waits)),
+        MirrorControlReply::Done(notes) => MirrorControlReply::Done(truncate_notes(notes)),
+        MirrorControlReply::Waiting(waits) => MirrorControlReply::Waiting(truncate_notes(waits)),
         other => other,
     }
 }

@@ -21,7 +21,7 @@ const STOPS_LOGGED_MAX: usize = 10;
 pub(crate) enum CopyTaskEvent {
     /// The target cluster's metadata has changed, so the mirror's copy task must recompute which partitions it
     /// copies.
-    Assign,
+    MetadataChanged,
     Report(oneshot::Sender<Vec<PartitionReport>>),
     Metadata(Result<MetadataResponse, SourceError>),
     OffsetsListed(BrokerId, Result<[ListOffsetsResponse; 2], SourceError>),
@@ -32,13 +32,13 @@ pub(crate) enum CopyTaskEvent {
 /// unbounded but stays short, because the task has one request in flight for each source broker.
 pub(crate) struct CopyTaskHandle {
     events: mpsc::UnboundedSender<CopyTaskEvent>,
-    is_outdated: AtomicBool,
+    has_metadata_changed: AtomicBool,
 }
 
 impl CopyTaskHandle {
     pub(crate) fn new() -> (Self, mpsc::UnboundedReceiver<CopyTaskEvent>) {
         let (events, receiver) = mpsc::unbounded_channel();
-        (Self { events, is_outdated: AtomicBool::new(true) }, receiver)
+        (Self { events, has_metadata_changed: AtomicBool::new(true) }, receiver)
     }
 
     fn send(&self, event: CopyTaskEvent) {
@@ -46,9 +46,9 @@ impl CopyTaskHandle {
         let _ = self.events.send(event);
     }
 
-    pub(crate) fn request_reassignment(&self) {
-        if !self.is_outdated.swap(true, Ordering::AcqRel) {
-            self.send(CopyTaskEvent::Assign);
+    pub(crate) fn notify_metadata_changed(&self) {
+        if !self.has_metadata_changed.swap(true, Ordering::AcqRel) {
+            self.send(CopyTaskEvent::MetadataChanged);
         }
     }
 
@@ -68,10 +68,10 @@ pub(crate) async fn run(
     let source = mirrors.create_source_client(&run.mirror);
     let mut copier = MirrorCopier::new(&run.mirror);
     loop {
-        if run.copying.is_outdated.swap(false, Ordering::AcqRel) {
+        if run.copying.has_metadata_changed.swap(false, Ordering::AcqRel) {
             let image = host.image();
             let Some(mirror) = image.mirrors().get(&run.name) else { return };
-            copier.assign(mirror, desired_copies(&image, mirrors.context(), &run.name));
+            copier.assign(mirror, desired_copies(&image, mirrors.plan_context(), &run.name));
         }
         for request in copier.poll(host.now(), host) {
             let (source, run) = (source.clone(), run.clone());
@@ -86,7 +86,7 @@ pub(crate) async fn run(
         };
         let now = host.now();
         match event {
-            None | Some(CopyTaskEvent::Assign) => {}
+            None | Some(CopyTaskEvent::MetadataChanged) => {}
             Some(CopyTaskEvent::Report(reply_sender)) => drop(reply_sender.send(copier.report(now, host))),
             Some(CopyTaskEvent::Metadata(response)) => copier.handle_metadata(now, response),
             Some(CopyTaskEvent::OffsetsListed(broker, responses)) => {

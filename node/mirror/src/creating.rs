@@ -1,9 +1,9 @@
 //! Handles `highwater mirror create`, and the preview that `highwater mirror check` requests, on the active
 //! controller.
 
-use crate::commands::truncate_sentences;
+use crate::commands::truncate_notes;
 use crate::source::SourceClient;
-use crate::{MirrorService, not_controller, syncing};
+use crate::{MirrorService, not_controller_error, syncing};
 use highwater_core::metadata::{MetadataImage, Mirror, MirrorOptions};
 use highwater_mirror::catalog::SourceCatalog;
 use highwater_mirror::error::SourceError;
@@ -33,7 +33,7 @@ impl MirrorService {
             inherit_credentials(existing, &mut mirror);
         }
         plan::check_definition(&image, name, &mirror)?;
-        plan::set_options(&image, self.context(), name, &options)?;
+        plan::set_options(&image, self.plan_context(), name, &options)?;
         let selection = MirrorSelection::compile(&mirror, &options)?;
         let catalog = self.read_new_source(&image, name, &mirror, &selection).await?;
         mirror.cluster_id.clone_from(&catalog.cluster_id);
@@ -41,7 +41,7 @@ impl MirrorService {
         let mut notes = self.narrowing_notes(&image, name, &selection);
         let planned = self.commit(|image| {
             let (mut records, notes) = plan::create(image, name, &mirror)?;
-            let Some(record) = plan::set_options(image, self.context(), name, &options)? else {
+            let Some(record) = plan::set_options(image, self.plan_context(), name, &options)? else {
                 return Ok((records, notes));
             };
             records.push(record);
@@ -57,7 +57,8 @@ impl MirrorService {
         }
         // The sync task would also apply the catalog, but applying it here ensures that the topics exist when
         // the command returns.
-        let findings = syncing::apply_catalog(&self, name, &catalog).await.map_err(|_| not_controller())?;
+        let findings =
+            syncing::apply_catalog(&self, name, &catalog).await.map_err(|_| not_controller_error())?;
         notes.extend(format_findings(&findings, |verdict| verdict > FindingVerdict::Excluded));
         Ok(MirrorControlReply::Done(notes))
     }
@@ -73,13 +74,15 @@ impl MirrorService {
         selection: &MirrorSelection,
     ) -> Result<SourceCatalog, MirrorRejection> {
         let node = self.host.id();
-        let unreadable = |error: SourceError| {
+        let unreadable_error = |error: SourceError| {
             MirrorRejection::invalid(format!("Node {node} cannot read the source: {error}"))
         };
         let source =
             self.create_source_client(mirror).map_err(|error| MirrorRejection::invalid(error.to_string()))?;
-        let catalog =
-            source.catalog(selection, &syncing::copied_topics(image, name)).await.map_err(unreadable)?;
+        let catalog = source
+            .catalog(selection, &syncing::copied_topics(image, name))
+            .await
+            .map_err(unreadable_error)?;
         if self.is_this_cluster(&source, &catalog.cluster_id) {
             return Err(MirrorRejection::invalid(format!(
                 "{} is this cluster itself. --from names the source, and --bootstrap the cluster that gets the copy.",
@@ -88,7 +91,7 @@ impl MirrorService {
         }
         if !catalog.missing_permissions.is_empty() {
             return Err(MirrorRejection::invalid(
-                truncate_sentences(format_findings(&catalog.missing_permissions, |_| true)).join("\n"),
+                truncate_notes(format_findings(&catalog.missing_permissions, |_| true)).join("\n"),
             ));
         }
         let checked = self.check_registry(mirror).await;
@@ -149,7 +152,7 @@ impl MirrorService {
         let mut image = (*self.host.image()).clone();
         let mirror = Mirror { cluster_id: catalog.cluster_id.clone(), is_paused: false, ..mirror };
         let (mut records, _) = plan::create(&image, PREVIEW_NAME, &mirror)?;
-        records.extend(plan::set_options(&image, self.context(), PREVIEW_NAME, &options)?);
+        records.extend(plan::set_options(&image, self.plan_context(), PREVIEW_NAME, &options)?);
         loop {
             image = image.replayed(&records);
             let findings;

@@ -115,7 +115,7 @@ fn error_code(code: i16) -> ErrorCode {
 ///
 /// `promoting` lists the topics for which this is the last copy before a promotion. Their offsets must be
 /// stable: no open transaction may contain them.
-pub(crate) async fn copy(
+pub(crate) async fn sync_offsets(
     mirrors: &Arc<MirrorService>,
     run: &MirrorRun,
     state: &mut SyncRoundState,
@@ -146,9 +146,9 @@ pub(crate) async fn copy(
 
     let image = mirrors.host.image();
     let target = TargetOffsets { image: &image, mirror: &run.name, reports, groups: readable_groups };
-    let movements =
+    let tracker =
         if target_groups.is_ok() { &mut state.offset_tracker } else { &mut GroupOffsetTracker::default() };
-    let mut compared = target.compare(&read.groups, movements);
+    let mut compared = target.compare(&read.groups, tracker);
     compared.findings.extend(unstable_offset_findings(&read.groups, promoting));
     if let Err(error) = &target_groups {
         // Without the target's offsets, only the coordinators' replies show what differs.
@@ -157,7 +157,7 @@ pub(crate) async fn copy(
             .iter_mut()
             .filter(|it| it.verdict == FindingVerdict::Differs)
             .for_each(|it| it.verdict = FindingVerdict::Unknown);
-        compared.findings.extend((!compared.copied.is_empty()).then(|| error.finding()));
+        compared.findings.extend((!compared.copied_groups.is_empty()).then(|| error.finding()));
     } else if compared.conflicts != *image.mirrors().offset_conflicts(&run.name) {
         let record =
             Record::Mirror(MirrorRecord::OffsetConflicts(run.name.clone(), compared.conflicts.clone()));
@@ -166,12 +166,14 @@ pub(crate) async fn copy(
         committed.await.map_err(commit_error)?;
     }
     compared.findings.extend(read.findings);
-    compared.unsettled.extend(
+    compared.unsettled_groups.extend(
         following_groups(readable_groups, selection)
             .map(|group| group.id.clone())
             .filter(|id| !source_ids.contains(id)),
     );
-    compared.unsettled.extend(deselected_groups(readable_groups, selection).map(|group| group.id.clone()));
+    compared
+        .unsettled_groups
+        .extend(deselected_groups(readable_groups, selection).map(|group| group.id.clone()));
 
     commit_changes(mirrors, run, &mut compared, target_groups.is_ok()).await?;
     Ok(compared)
@@ -196,15 +198,15 @@ async fn commit_changes(
         let reason = match outcome {
             GroupCommitOutcome::Committed => continue,
             GroupCommitOutcome::ActiveInTarget if !has_target_offsets => {
-                compared.copied.remove(group);
-                compared.active.remove(group);
-                compared.moved.insert(group.clone());
+                compared.copied_groups.remove(group);
+                compared.active_groups.remove(group);
+                compared.moved_groups.insert(group.clone());
                 continue;
             }
             GroupCommitOutcome::ActiveInTarget => "it is in use here".to_owned(),
             GroupCommitOutcome::Failed(code) => error_code(code).to_string(),
         };
-        compared.unsettled.insert(group.clone());
+        compared.unsettled_groups.insert(group.clone());
         let sentence = format!("The offsets of the group {group} are not copied yet: {reason}.");
         let topics = offsets
             .offsets
@@ -299,17 +301,17 @@ impl MirrorService {
         ids: &[String],
         should_execute: bool,
     ) -> Result<MirrorControlReply, MirrorRejection> {
-        let unreadable =
+        let unreadable_error =
             |error: SourceError| MirrorRejection::invalid(format!("The source cannot be read: {error}"));
         plan::check_options_supported(&self.host.image(), "`attach`")?;
-        let (source, selection) = run.source().map_err(unreadable)?;
+        let (source, selection) = run.source().map_err(unreadable_error)?;
         let mut state = run.syncing.round_state.lock().await;
         let reports = self.collect_reports(&run.name).await;
         let target_groups = read_target_groups(self, &run.name)
             .await
             .map_err(|_| MirrorRejection::retriable("A coordinator of groups does not answer."))?;
         let named = Vec::from_iter(ids.iter().map(|id| (id.clone(), false)));
-        let read = source.groups(selection, &named, false).await.map_err(unreadable)?;
+        let read = source.groups(selection, &named, false).await.map_err(unreadable_error)?;
         let image = self.host.image();
         let target =
             TargetOffsets { image: &image, mirror: &run.name, reports: &reports, groups: &target_groups };
@@ -322,13 +324,13 @@ impl MirrorService {
                 .iter()
                 .find(|group| group.id == *id && (has_conflict || !group.offsets.is_empty()));
             let Some(group) = group else {
-                return Err(no_such_group(id, selection.is_group_selected(id), &read.findings));
+                return Err(no_such_group_error(id, selection.is_group_selected(id), &read.findings));
             };
             changes.push(target.offsets_to_attach(group)?);
         }
         changes.retain(|change| !change.offsets.is_empty());
         if let Some(lost) =
-            preserve_offsets_of_lost_topics(self, run, &mut changes).await.map_err(unreadable)?.first()
+            preserve_offsets_of_lost_topics(self, run, &mut changes).await.map_err(unreadable_error)?.first()
         {
             return Err(MirrorRejection::invalid(format!(
                 "{lost} `highwater group reset-offsets` changes them."
@@ -353,7 +355,7 @@ impl MirrorService {
         if should_execute {
             let outcomes = send_to_coordinators(self, &changes, MirrorBrokerRequest::Attach)
                 .await
-                .map_err(unreadable)?;
+                .map_err(unreadable_error)?;
             if let Some((change, _)) =
                 changes.iter().zip(outcomes).find(|(_, outcome)| *outcome != GroupCommitOutcome::Committed)
             {
@@ -378,7 +380,7 @@ impl MirrorService {
     }
 }
 
-fn no_such_group(id: &str, is_selected: bool, findings: &[MirrorFinding]) -> MirrorRejection {
+fn no_such_group_error(id: &str, is_selected: bool, findings: &[MirrorFinding]) -> MirrorRejection {
     MirrorRejection::invalid(match findings.iter().find(|finding| finding.verdict.blocks_promotion()) {
         _ if !is_selected => format!(
             "The mirror leaves the group {id} out. `create` with --groups or --no-exclusions changes that."
@@ -397,7 +399,7 @@ async fn create_internal_topic(mirrors: &MirrorService, topic: &CoordinatorTopic
         return Ok(());
     }
     let created = mirrors.commit(|image| {
-        let context = mirrors.context();
+        let context = mirrors.plan_context();
         let InternalTopicSettings { partitions, replication_factor, configs } =
             topic.settings(&image.broker_config(context.node, context.static_config));
         let configs = Vec::from_iter(configs.iter().map(|(name, value)| (*name, value.as_str())));
@@ -433,14 +435,15 @@ async fn send_to_coordinators(
             outcomes[index] = no_reply;
             continue;
         };
-        let longest = group.offsets.iter().map(|(_, _, metadata)| metadata.len()).max().unwrap_or_default();
+        let metadata_bytes_max =
+            group.offsets.iter().map(|(_, _, metadata)| metadata.len()).max().unwrap_or_default();
         let (parts, indices) = by_broker.entry(broker).or_default();
         // Do not split a share group: its offsets are removed topic by topic, and each topic is a separate
         // write.
         let offsets_per_part = if group.is_share {
             usize::MAX
         } else {
-            PART_BYTES_MAX / (RECORD_OVERHEAD_BYTES + group.group.len() + longest)
+            PART_BYTES_MAX / (RECORD_OVERHEAD_BYTES + group.group.len() + metadata_bytes_max)
         };
         for part in group.offsets.chunks(offsets_per_part.max(1)) {
             parts.push(GroupOffsets {
@@ -458,10 +461,13 @@ async fn send_to_coordinators(
     for (indices, reply) in
         indices.into_iter().zip(mirrors.send_requests(requests, COORDINATOR_TIMEOUT).await)
     {
-        let replied =
-            if let Some(MirrorBrokerReply::Offsets(replied)) = reply { replied } else { Vec::new() };
+        let part_outcomes = if let Some(MirrorBrokerReply::Offsets(part_outcomes)) = reply {
+            part_outcomes
+        } else {
+            Vec::new()
+        };
         for (index, outcome) in
-            indices.into_iter().zip(replied.into_iter().chain(std::iter::repeat(no_reply)))
+            indices.into_iter().zip(part_outcomes.into_iter().chain(std::iter::repeat(no_reply)))
         {
             if outcome != GroupCommitOutcome::Committed {
                 outcomes[index] = outcome;

@@ -20,7 +20,7 @@ pub trait MirrorHost: TargetLogs + Send + Sync {
     fn id(&self) -> BrokerId;
 
     /// Returns the node's static settings, from its configuration file, environment and command line.
-    fn fixed(&self) -> &ConfigMap;
+    fn static_config(&self) -> &ConfigMap;
 
     /// Returns the current time of the node's monotonic and wall clocks.
     fn now(&self) -> Now;

@@ -59,11 +59,10 @@ impl LateWrites {
                 MirrorPhase::FailedOver(ends) => ends.get(index).copied().unwrap_or(Some(Offset::ZERO)),
                 _ => unreachable!("only writable topics were retained"),
             };
-            let growth = current
-                .partitions
-                .iter()
-                .enumerate()
-                .filter_map(|(index, current)| Some((current.end.0 - copy_end(index)?.0).max(0)));
+            let growth =
+                current.partitions.iter().enumerate().filter_map(|(index, current)| {
+                    Some((current.high_watermark.0 - copy_end(index)?.0).max(0))
+                });
             let offsets = growth.fold(0, i64::saturating_add);
             if offsets > 0 {
                 if !previous.late_offsets.contains_key(&topic.id) {

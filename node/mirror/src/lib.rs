@@ -161,7 +161,7 @@ impl MirrorService {
         tasks.retain(|name, _| running.contains_key(name));
         for (name, mirror) in image.mirrors().iter() {
             if let Some(run) = running.get(name) {
-                run.copying.request_reassignment();
+                run.copying.notify_metadata_changed();
                 run.syncing.notify();
                 continue;
             }
@@ -208,8 +208,8 @@ impl MirrorService {
         self.running.lock().get(name).cloned()
     }
 
-    fn context(&self) -> PlanContext<'_> {
-        PlanContext { node: self.host.id(), static_config: self.host.fixed() }
+    fn plan_context(&self) -> PlanContext<'_> {
+        PlanContext { node: self.host.id(), static_config: self.host.static_config() }
     }
 
     /// Calls `plan` immediately on the newest metadata, and submits the metadata records that it returns. The
@@ -230,11 +230,11 @@ impl MirrorService {
             records
         };
         self.host.submit(&mut plan_once, done);
-        Box::pin(async move { outcome.zip(committed.await.ok()).ok_or_else(not_controller)?.0 })
+        Box::pin(async move { outcome.zip(committed.await.ok()).ok_or_else(not_controller_error)?.0 })
     }
 }
 
-fn not_controller() -> MirrorRejection {
+fn not_controller_error() -> MirrorRejection {
     MirrorRejection {
         code: ErrorCode::NotController,
         message: "Another node is the active controller now.".to_owned(),

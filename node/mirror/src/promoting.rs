@@ -66,12 +66,16 @@ enum PromotionReadiness {
 impl MirrorService {
     /// Records that a `promote` or `failover` command is still waiting for the topics in `scope`, so that the
     /// operation is not cancelled as abandoned. Returns those topics that are not writable on the target yet.
-    fn renew_request(&self, run: &MirrorRun, scope: &MirrorScope) -> Result<PendingTopics, MirrorRejection> {
+    fn renew_cutover_request(
+        &self,
+        run: &MirrorRun,
+        scope: &MirrorScope,
+    ) -> Result<PendingTopics, MirrorRejection> {
         let image = self.host.image();
         let topics =
             plan::topics_in_scope(&image, scope)?.into_iter().filter(|(_, copy)| !copy.phase.is_writable());
         let (ids, names): (Vec<_>, _) = topics.map(|(topic, _)| (topic.id, topic.name.to_string())).unzip();
-        run.syncing.attempts.lock().requested_at.extend(ids.iter().map(|id| (*id, Instant::now())));
+        run.syncing.promotion_attempts.lock().requested_at.extend(ids.iter().map(|id| (*id, Instant::now())));
         Ok(PendingTopics { ids, names, is_for_all_topics: scope.topics.is_empty() })
     }
 
@@ -81,18 +85,18 @@ impl MirrorService {
         scope: &MirrorScope,
         should_fence: bool,
     ) -> Result<MirrorControlReply, MirrorRejection> {
-        let (_, selection) = run.source().map_err(|message| MirrorRejection::invalid(message.to_string()))?;
+        let (_, selection) = run.source().map_err(|error| MirrorRejection::invalid(error.to_string()))?;
         let effective_scope = |image: &MetadataImage| plan::promotion_scope(image, scope, selection);
-        self.renew_request(run, &effective_scope(&self.host.image())?)?;
+        self.renew_cutover_request(run, &effective_scope(&self.host.image())?)?;
         self.commit(|image| plan::start_promotion(image, &effective_scope(image)?, should_fence)).await?;
         let pending = PendingTopics {
             is_for_all_topics: scope.topics.is_empty(),
-            ..self.renew_request(run, &effective_scope(&self.host.image())?)?
+            ..self.renew_cutover_request(run, &effective_scope(&self.host.image())?)?
         };
         if !pending.ids.is_empty() {
             let key = encode(&(&run.name, &pending.ids, pending.is_for_all_topics, should_fence));
             let (this, job_run, job_topics) = (self.clone(), run.clone(), pending.clone());
-            let attempt = async move { this.prepare(&job_run, &job_topics, should_fence).await };
+            let attempt = async move { this.prepare_promotion(&job_run, &job_topics, should_fence).await };
             let waits = match self.jobs.join(key, JobPriority::Normal, attempt).await {
                 Err(rejection) if rejection.code == STILL_READING => vec![rejection.message],
                 Err(rejection) => return Err(rejection),
@@ -130,13 +134,13 @@ impl MirrorService {
         let is_promoted =
             |(_, copy): &&plan::MirroredTopic<'_>| matches!(copy.phase, MirrorPhase::Promoted(_));
         if let Some((topic, _)) =
-            topics.iter().find(|member| !is_promoted(member) && !scope.topics.is_empty())
+            topics.iter().find(|mirrored_topic| !is_promoted(mirrored_topic) && !scope.topics.is_empty())
         {
-            let message = format!(
+            let error = format!(
                 "{} takes writes since a failover, so records of the source may be missing.",
                 topic.name
             );
-            return Err(MirrorRejection::invalid(message));
+            return Err(MirrorRejection::invalid(error));
         }
         Ok(MirrorControlReply::Promoted(
             topics.iter().filter(is_promoted).map(|(topic, _)| topic.name.to_string()).collect(),
@@ -146,20 +150,22 @@ impl MirrorService {
     /// Makes one attempt to prepare the promotion of the `pending` topics: fences the source's producers if
     /// `should_fence` is set, and checks whether the copy is complete. A problem that only an operator can fix
     /// is a rejection instead of a reason to wait, because producers are stopped while the command waits.
-    async fn prepare(
+    async fn prepare_promotion(
         self: &Arc<Self>,
         run: &MirrorRun,
         pending: &PendingTopics,
         should_fence: bool,
     ) -> Result<PromotionReadiness, MirrorRejection> {
         let attempt = async {
-            if should_fence && !pending.ids.iter().all(|id| run.syncing.attempts.lock().fenced.contains(id)) {
+            if should_fence
+                && !pending.ids.iter().all(|id| run.syncing.promotion_attempts.lock().fenced.contains(id))
+            {
                 // Do not fence the source's producers for a promotion that cannot succeed.
                 let findings = self.blocking_findings(run, pending, SyncRoundKind::Complete).await?;
                 if findings.iter().any(|finding| finding.verdict >= FindingVerdict::Unknown) {
                     return Ok(Err(findings));
                 }
-                fence(run, pending).await?;
+                fence_source_producers(run, pending).await?;
             }
             self.check_readiness(run, pending).await
         };
@@ -187,15 +193,16 @@ impl MirrorService {
         pending: &PendingTopics,
         round: SyncRoundKind<'_>,
     ) -> Result<Vec<MirrorFinding>, SourceError> {
-        let mut findings = syncing::round(self, run, round).await?;
+        let mut findings = syncing::run_round(self, run, round).await?;
         findings.extend(self.schema_findings(run));
         let image = self.host.image();
-        let members = SortedSet::from_iter(
+        let mirrored_names = SortedSet::from_iter(
             plan::mirrored_topics(&image, &run.name).into_iter().map(|(topic, _)| &*topic.name),
         );
         let names = SortedSet::from_iter(pending.names.iter().map(String::as_str));
-        let is_in_scope =
-            |topic: &str| names.contains(topic) || (pending.is_for_all_topics && !members.contains(topic));
+        let is_in_scope = |topic: &str| {
+            names.contains(topic) || (pending.is_for_all_topics && !mirrored_names.contains(topic))
+        };
         Ok(findings
             .iter()
             .filter(|it| it.verdict.blocks_promotion())
@@ -217,7 +224,7 @@ impl MirrorService {
             return Ok(Err(merge_findings(stops)));
         }
         let ends = ends?;
-        let growing = growing_topics(run, pending, &ends);
+        let growing = track_growing_topics(run, pending, &ends);
         let mut waits = Vec::from_iter(
             ends.iter().flat_map(|(id, ends)| promotion_blockers(&image, *id, ends, &reports)),
         );
@@ -230,7 +237,7 @@ impl MirrorService {
                 ),
             );
         }
-        if let Some((copier, since)) = self.schema_copier(run).zip(unchanged_since(run, pending)) {
+        if let Some((copier, since)) = self.schema_copying_run(run).zip(unchanged_since(run, pending)) {
             waits.extend(crate::schemas::request_copy_after(&copier, since));
         }
         if !waits.is_empty() {
@@ -254,10 +261,10 @@ impl MirrorService {
         run: &MirrorRun,
         scope: &MirrorScope,
     ) -> Result<MirrorControlReply, MirrorRejection> {
-        self.renew_request(run, scope)?;
-        self.commit(|image| Ok((plan::preserve_defaults(image, self.context(), &run.name), ()))).await?;
+        self.renew_cutover_request(run, scope)?;
+        self.commit(|image| Ok((plan::preserve_defaults(image, self.plan_context(), &run.name), ()))).await?;
         self.commit(|image| plan::start_failover(image, scope)).await?;
-        let pending = self.renew_request(run, scope)?;
+        let pending = self.renew_cutover_request(run, scope)?;
         let reports = self.wait_for_final_reports(run, &pending).await;
         // Name the topics explicitly, because a topic that the mirror created in the meantime is not in the
         // `FailingOver` phase.
@@ -271,7 +278,7 @@ impl MirrorService {
             );
         }
         let mut status =
-            self.status(&self.host.image(), &run.name, &reports).ok_or_else(crate::not_controller)?;
+            self.status(&self.host.image(), &run.name, &reports).ok_or_else(crate::not_controller_error)?;
         let requested = SortedSet::from_iter(&scope.topics);
         status.topics.retain(|topic| {
             topic.phase.is_writable() && (requested.is_empty() || requested.contains(&topic.name))
@@ -305,9 +312,9 @@ impl MirrorService {
     }
 }
 
-async fn fence(run: &MirrorRun, pending: &PendingTopics) -> Result<(), SourceError> {
+async fn fence_source_producers(run: &MirrorRun, pending: &PendingTopics) -> Result<(), SourceError> {
     run.source()?.0.fence(&pending.names).await?;
-    run.syncing.attempts.lock().fenced.extend(pending.ids.iter().copied());
+    run.syncing.promotion_attempts.lock().fenced.extend(pending.ids.iter().copied());
     Ok(())
 }
 
@@ -328,12 +335,12 @@ async fn source_ends(
 
 /// Records the source's latest end offsets in the mirror's promotion state. Returns the `pending` topics whose
 /// end offsets changed, or were first read, within the last `SOURCE_QUIET_PERIOD`; their promotion must wait.
-fn growing_topics<'a>(
+fn track_growing_topics<'a>(
     run: &MirrorRun,
     pending: &'a PendingTopics,
     ends: &[(TopicId, SourceEnds)],
 ) -> Vec<&'a String> {
-    let mut attempts = run.syncing.attempts.lock();
+    let mut attempts = run.syncing.promotion_attempts.lock();
     let mut growing = Vec::new();
     for (name, (id, latest)) in pending.names.iter().zip(ends) {
         let (known, since) = attempts.ends.entry(*id).or_insert_with(|| (latest.clone(), Instant::now()));
@@ -350,7 +357,7 @@ fn growing_topics<'a>(
 /// Returns the time since which the source's end offsets of all `pending` topics have been unchanged, or `None`
 /// if none have been read yet.
 fn unchanged_since(run: &MirrorRun, pending: &PendingTopics) -> Option<Instant> {
-    let attempts = run.syncing.attempts.lock();
+    let attempts = run.syncing.promotion_attempts.lock();
     pending.ids.iter().filter_map(|id| Some(attempts.ends.get(id)?.1)).max()
 }
 
@@ -364,12 +371,18 @@ pub(crate) async fn expire_abandoned_promotions(mirrors: Arc<MirrorService>, run
         let topics = image.mirrors().topics_of(&run.name);
         let pending = Vec::from_iter(topics.filter(|(_, copy)| is_pending(&copy.phase)).map(|(id, _)| id));
         if pending.is_empty() || !mirrors.host.is_active_controller() {
-            *run.syncing.attempts.lock() = PromotionAttempts::default();
+            *run.syncing.promotion_attempts.lock() = PromotionAttempts::default();
             run.syncing.expiry_notifier.notified().await;
             continue;
         }
         let has_expired = |id: &TopicId| {
-            run.syncing.attempts.lock().requested_at.entry(*id).or_insert_with(Instant::now).elapsed()
+            run.syncing
+                .promotion_attempts
+                .lock()
+                .requested_at
+                .entry(*id)
+                .or_insert_with(Instant::now)
+                .elapsed()
                 >= PROMOTION_IDLE_TIMEOUT
         };
         let expired = Vec::from_iter(pending.into_iter().filter(has_expired));

@@ -143,7 +143,7 @@ impl SchemaTaskHandle {
 impl MirrorService {
     /// Returns the running mirror that copies the schemas for the topics of the mirror `run`: that mirror
     /// itself, or else another mirror of the same source. `None` if none of them copies a registry.
-    pub(crate) fn schema_copier(&self, run: &MirrorRun) -> Option<Arc<MirrorRun>> {
+    pub(crate) fn schema_copying_run(&self, run: &MirrorRun) -> Option<Arc<MirrorRun>> {
         let image = self.host.image();
         let names = std::iter::once(run.name.as_str()).chain(image.mirrors().siblings(&run.name));
         names.filter_map(|name| self.find_run(name)).find(|run| run.mirror.schemas_url.is_some())
@@ -152,7 +152,9 @@ impl MirrorService {
     /// Returns the schema differences and copy failures that affect the mirror `run`. Another mirror of the
     /// same source may be the one that copies the schemas.
     pub(crate) fn schema_findings(&self, run: &MirrorRun) -> Vec<MirrorFinding> {
-        self.schema_copier(run).map(|copier| copier.schemas.findings(&copier.name)).unwrap_or_default()
+        self.schema_copying_run(run)
+            .map(|copying_run| copying_run.schemas.findings(&copying_run.name))
+            .unwrap_or_default()
     }
 }
 
@@ -170,12 +172,12 @@ pub(crate) async fn wait_for_copy_after(mirrors: &MirrorService, run: &MirrorRun
 /// yet. That topic may also belong to another mirror of the same source that copies no registry itself.
 fn should_copy_schemas(mirrors: &MirrorService, run: &MirrorRun) -> bool {
     let image = mirrors.host.image();
-    let all = image.mirrors();
-    let has_copies = |name: &str| all.topics_of(name).any(|(_, copy)| !copy.phase.is_writable());
+    let all_mirrors = image.mirrors();
+    let has_copies = |name: &str| all_mirrors.topics_of(name).any(|(_, copy)| !copy.phase.is_writable());
     let relies_on_this =
-        |name: &str| all.get(name).is_some_and(|it| it.schemas_url.is_none()) && has_copies(name);
-    let has_no_topic = all.topics_of(&run.name).next().is_none();
-    has_no_topic || has_copies(&run.name) || all.siblings(&run.name).any(relies_on_this)
+        |name: &str| all_mirrors.get(name).is_some_and(|it| it.schemas_url.is_none()) && has_copies(name);
+    let has_no_topic = all_mirrors.topics_of(&run.name).next().is_none();
+    has_no_topic || has_copies(&run.name) || all_mirrors.siblings(&run.name).any(relies_on_this)
 }
 
 /// Requests a full copy of the source's schema registry that starts after `time`, so that the target has the
@@ -202,13 +204,12 @@ impl MirrorService {
     pub(crate) async fn check_registry(&self, mirror: &Mirror) -> Result<(), String> {
         let Some(url) = &mirror.schemas_url else { return Ok(()) };
         if url.contains('@') {
-            let message =
-                "its address is shown by `status`, so the credentials belong in basic.auth.user.info";
-            return Err(message.to_owned());
+            let error = "its address is shown by `status`, so the credentials belong in basic.auth.user.info";
+            return Err(error.to_owned());
         }
         let mut copier = self.open_registry(url, mirror)?;
         let settings = decode_client_settings(&mirror.client).unwrap_or_default();
-        let call_timeout = request_timeout(&settings).map_err(|message| message.to_string())?;
+        let call_timeout = request_timeout(&settings).map_err(|error| error.to_string())?;
         let result = timeout(call_timeout, copier.has_updates()).await;
         result.unwrap_or_else(|_| Err("it does not answer in time".to_owned()))?;
         if timeout(call_timeout, copier.is_local()).await.unwrap_or(false) {
@@ -232,7 +233,7 @@ pub(crate) async fn run(mirrors: Arc<MirrorService>, run: Arc<MirrorRun>) {
     let mut copier = None;
     loop {
         if mirrors.host.is_active_controller() {
-            let failure = round(&mirrors, &run, url, &mut copier).await.err();
+            let failure = run_round(&mirrors, &run, url, &mut copier).await.err();
             let mut state = run.schemas.state.lock();
             if let (None, Some(error)) = (&state.failure, &failure) {
                 tracing::warn!(mirror = run.name, "failed to copy schemas, will retry: {error}");
@@ -249,7 +250,7 @@ pub(crate) async fn run(mirrors: Arc<MirrorService>, run: Arc<MirrorRun>) {
     }
 }
 
-async fn round(
+async fn run_round(
     mirrors: &MirrorService,
     run: &MirrorRun,
     url: &str,

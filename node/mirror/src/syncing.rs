@@ -37,7 +37,7 @@ pub(crate) struct SharedSyncState {
     /// offsets). The lock is held from reading the source until the result is written to the target, so that
     /// older offsets never overwrite newer ones.
     pub(crate) round_state: tokio::sync::Mutex<SyncRoundState>,
-    pub(crate) attempts: Mutex<PromotionAttempts>,
+    pub(crate) promotion_attempts: Mutex<PromotionAttempts>,
     pub(crate) expiry_notifier: Notify,
     notifier: Notify,
 }
@@ -114,7 +114,7 @@ pub(crate) async fn run(mirrors: Arc<MirrorService>, run: Arc<MirrorRun>) {
             run.syncing.notifier.notified().await;
             continue;
         }
-        let may_resolve_soon = match round(&mirrors, &run, SyncRoundKind::Regular).await {
+        let may_resolve_soon = match run_round(&mirrors, &run, SyncRoundKind::Regular).await {
             Ok(findings) => findings
                 .iter()
                 .any(|it| matches!(it.verdict, FindingVerdict::Pending | FindingVerdict::Unknown)),
@@ -129,18 +129,18 @@ pub(crate) async fn run(mirrors: Arc<MirrorService>, run: Arc<MirrorRun>) {
 /// Copies a mirror's topics, settings, ACLs, quotas and group offsets once, and records and logs a failure or
 /// recovery. Returns the remaining differences between source and target, except for schemas and for records
 /// that reached the source after a promotion.
-pub(crate) async fn round(
+pub(crate) async fn run_round(
     mirrors: &Arc<MirrorService>,
     run: &MirrorRun,
-    round: SyncRoundKind<'_>,
+    round_kind: SyncRoundKind<'_>,
 ) -> Result<Vec<MirrorFinding>, SourceError> {
     let mut state = run.syncing.round_state.lock().await;
-    let compared = compare(mirrors, run, &mut state, round).await;
+    let compared = compare_and_copy(mirrors, run, &mut state, round_kind).await;
     let image = mirrors.host.image();
-    let members = plan::mirrored_topics(&image, &run.name);
+    let mirrored_topics = plan::mirrored_topics(&image, &run.name);
     // After all topics have failed over, the source is not expected to return, so its failure is not logged.
-    let is_source_abandoned =
-        !members.is_empty() && members.iter().all(|(_, it)| matches!(it.phase, MirrorPhase::FailedOver(_)));
+    let is_source_abandoned = !mirrored_topics.is_empty()
+        && mirrored_topics.iter().all(|(_, it)| matches!(it.phase, MirrorPhase::FailedOver(_)));
     let (compared, failure) = match compared {
         Ok((findings, read_failure)) => (Ok(findings), read_failure),
         Err(error) => (Err(error.clone()), Some(error.to_string())),
@@ -166,26 +166,26 @@ pub(crate) async fn round(
 /// Compares the topics, settings, ACLs, quotas and group offsets of a mirror's source and target, and copies
 /// what differs. Returns the remaining differences and, if a part of the source could not be read, the reason.
 /// A regular round of a paused mirror copies nothing, and returns no differences.
-async fn compare(
+async fn compare_and_copy(
     mirrors: &Arc<MirrorService>,
     run: &MirrorRun,
     state: &mut SyncRoundState,
-    round: SyncRoundKind<'_>,
+    round_kind: SyncRoundKind<'_>,
 ) -> Result<(Vec<MirrorFinding>, Option<String>), SourceError> {
     let reports = Arc::new(mirrors.collect_reports(&run.name).await);
     run.syncing.last_round.lock().reports = reports.clone();
     let committed = mirrors.commit(|image| {
-        let mut records = plan::preserve_defaults(image, mirrors.context(), &run.name);
-        records.extend(plan::record_progress(image, mirrors.context(), &run.name, &reports));
+        let mut records = plan::preserve_defaults(image, mirrors.plan_context(), &run.name);
+        records.extend(plan::record_progress(image, mirrors.plan_context(), &run.name, &reports));
         Ok((records, ()))
     });
     committed.await.map_err(commit_error)?;
 
     let is_paused = mirrors.host.image().mirrors().get(&run.name).is_none_or(|mirror| mirror.is_paused);
-    let should_skip_copy = is_paused && round == SyncRoundKind::Regular;
+    let should_skip_copy = is_paused && round_kind == SyncRoundKind::Regular;
     let read = async {
-        check_late_writes(mirrors, run, state, round).await?;
-        if should_skip_copy { Ok(Vec::new()) } else { sync_catalog(mirrors, run, state, round).await }
+        check_late_writes(mirrors, run, state, round_kind).await?;
+        if should_skip_copy { Ok(Vec::new()) } else { sync_catalog(mirrors, run, state, round_kind).await }
     };
     let mut findings = match read.await {
         Ok(findings) if !should_skip_copy => findings,
@@ -205,8 +205,8 @@ async fn compare(
             return read.map(|no_findings| (no_findings, None));
         }
     };
-    let promoting = if let SyncRoundKind::BeforePromotion(topics) = round { topics } else { &[] };
-    let groups = groups::copy(mirrors, run, state, &reports, promoting).await?;
+    let promoting = if let SyncRoundKind::BeforePromotion(topics) = round_kind { topics } else { &[] };
+    let groups = groups::sync_offsets(mirrors, run, state, &reports, promoting).await?;
     findings.extend(groups.findings);
     findings.extend(missed_record_findings(&mirrors.host.image(), &run.name, &reports));
     let findings = merge_findings(findings);
@@ -229,8 +229,8 @@ async fn compare(
         tracing::warn!(mirror = run.name, "{finding}");
     }
     [last_round.copied_groups, last_round.active_groups, last_round.moved_groups] =
-        [groups.copied, groups.active, groups.moved].map(Vec::from_iter);
-    last_round.unsettled_groups = Vec::from_iter(groups.unsettled);
+        [groups.copied_groups, groups.active_groups, groups.moved_groups].map(Vec::from_iter);
+    last_round.unsettled_groups = Vec::from_iter(groups.unsettled_groups);
     if read_failure.is_none() && !is_paused {
         last_round.synced_at = Some(mirrors.host.now().wall);
     }
@@ -247,9 +247,7 @@ fn missed_record_findings(
     );
     let mut topics = plan::mirrored_topics(image, name);
     topics.retain(|(topic, _)| {
-        plan::missed_offsets(image, topic, reports)
-            .iter()
-            .any(|missed_record_findings| missed_record_findings.count > 0)
+        plan::missed_offsets(image, topic, reports).iter().any(|missed| missed.count > 0)
     });
     topics
         .iter()
@@ -261,14 +259,14 @@ async fn check_late_writes(
     mirrors: &MirrorService,
     run: &MirrorRun,
     state: &mut SyncRoundState,
-    round: SyncRoundKind<'_>,
+    round_kind: SyncRoundKind<'_>,
 ) -> Result<(), SourceError> {
     let interval = state
         .cached_catalog
         .as_ref()
         .map(|cached_catalog| cached_catalog.catalog.refresh_delay())
         .unwrap_or_default();
-    if round == SyncRoundKind::Regular
+    if round_kind == SyncRoundKind::Regular
         && state.late_writes_checked_at.is_some_and(|read_at| read_at.elapsed() < interval)
     {
         return Ok(());
@@ -283,9 +281,9 @@ async fn check_late_writes(
 /// Returns the names of the topics that the mirror is already copying. They continue to be copied even if the
 /// mirror's patterns no longer match them.
 pub(crate) fn copied_topics(image: &MetadataImage, name: &str) -> SortedSet<String> {
-    let members =
+    let mirrored_topics =
         plan::mirrored_topics(image, name).into_iter().filter(|(_, copy)| !copy.phase.is_writable());
-    members.map(|(topic, _)| topic.name.to_string()).collect()
+    mirrored_topics.map(|(topic, _)| topic.name.to_string()).collect()
 }
 
 /// Reads the source's catalog (its topics, settings, ACLs and quotas) and applies it to the target. A regular
@@ -295,11 +293,11 @@ async fn sync_catalog(
     mirrors: &Arc<MirrorService>,
     run: &MirrorRun,
     state: &mut SyncRoundState,
-    round: SyncRoundKind<'_>,
+    round_kind: SyncRoundKind<'_>,
 ) -> Result<Vec<MirrorFinding>, SourceError> {
     let (source, selection) = run.source()?;
-    let copies = copied_topics(&mirrors.host.image(), &run.name);
-    let catalog = match state.cached_catalog.as_ref().filter(|_| round == SyncRoundKind::Regular) {
+    let copied_names = copied_topics(&mirrors.host.image(), &run.name);
+    let catalog = match state.cached_catalog.as_ref().filter(|_| round_kind == SyncRoundKind::Regular) {
         Some(last) if last.read_at.elapsed() < last.catalog.refresh_delay() => {
             return Ok(last.findings.clone());
         }
@@ -315,9 +313,9 @@ async fn sync_catalog(
                     .filter(|it| image.topic(&it.name).is_none())
                     .map(|it| it.name.clone()),
             );
-            source.refresh_catalog(selection, &copies, &last.catalog, &reread).await?
+            source.refresh_catalog(selection, &copied_names, &last.catalog, &reread).await?
         }
-        None => source.catalog(selection, &copies).await?,
+        None => source.catalog(selection, &copied_names).await?,
     };
     check_cluster(&run.mirror.cluster_id, &catalog.cluster_id)?;
     let findings = apply_catalog(mirrors, &run.name, &catalog).await?;
@@ -367,11 +365,11 @@ impl MirrorService {
         catalog: &SourceCatalog,
     ) -> (Vec<Record>, Vec<MirrorFinding>) {
         // Update the defaults first, so that a new topic is not created with an outdated default.
-        let defaults = plan::preserve_defaults(image, self.context(), name);
+        let defaults = plan::preserve_defaults(image, self.plan_context(), name);
         if !defaults.is_empty() {
             return (defaults, Vec::new());
         }
         let ids = Vec::from_iter((0..plan::NEW_TOPICS_MAX).map(|_| self.host.new_topic_id()));
-        plan::follow(image, self.context(), name, catalog, (&ids, self.host.now().wall))
+        plan::follow(image, self.plan_context(), name, catalog, (&ids, self.host.now().wall))
     }
 }

@@ -22,12 +22,12 @@ pub fn start_broker(
     open_store: OpenStore,
     open_registry: OpenRegistry,
 ) -> Result<Broker, StartError> {
-    let outside = ExternalConnectors {
+    let connectors = ExternalConnectors {
         open_store: Some(open_store),
         open_source: Some(Arc::new(crate::open_source)),
         open_registry: Some(open_registry),
     };
-    Broker::start_with::<SendfileListen>(Runtime::real(), setup, platform, outside, Vec::new())
+    Broker::start_with::<SendfileListen>(Runtime::real(), setup, platform, connectors, Vec::new())
 }
 
 /// Starts serving clients on a listener: with TLS if `tls` is set, and otherwise as plain TCP with `sendfile`.

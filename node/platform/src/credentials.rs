@@ -37,7 +37,7 @@ pub struct ListenerTls {
 
 impl ListenerTls {
     fn load(config: &NodeConfig, title: &str, listener: &str, role: TlsRole) -> Result<Arc<Self>, String> {
-        let tls = ReloadableTls::load(ListenerSettings::fixed(&config.fixed, listener), role)
+        let tls = ReloadableTls::load(ListenerSettings::from_static_config(&config.fixed, listener), role)
             .map_err(|error| format!("{title}: {error}"))?;
         Ok(Arc::new(Self { title: title.to_owned(), listener: listener.to_owned(), tls }))
     }
@@ -66,7 +66,7 @@ pub struct NodeCredentials {
     /// is off.
     pub peers: Option<(EnforcementLevel, Arc<ListenerTls>)>,
     /// The authenticator for connections between nodes, or `None` if peer authentication is off.
-    pub(crate) login: Option<PeerAuthenticator>,
+    pub(crate) authenticator: Option<PeerAuthenticator>,
     /// The threads that run TLS handshakes and authentication between nodes, or `None` if both are off.
     pub(crate) handshakes: Option<HandshakeThreads>,
     /// The addresses of the configured controllers and the security protocol of their listener. Set only on a
@@ -86,11 +86,11 @@ impl NodeCredentials {
     /// Loads all certificates, accounts and OAuth keys that `config` refers to. `controllers` are the initial
     /// controllers from the command line.
     pub fn load(config: &NodeConfig, controllers: &[InitialController]) -> Result<Self, String> {
-        let mut keys = Self::default();
+        let mut credentials = Self::default();
         for name in config.listeners.iter().map(|listener| &listener.name) {
-            let settings = ListenerSettings::fixed(&config.fixed, name);
+            let settings = ListenerSettings::from_static_config(&config.fixed, name);
             if config.access.row(&PortKind::Clients(name.clone())).is_some_and(|row| row.has_tls) {
-                keys.listeners.insert(
+                credentials.listeners.insert(
                     name.clone(),
                     ListenerTls::load(config, &format!("listener {name}"), name, TlsRole::Listener)?,
                 );
@@ -98,7 +98,7 @@ impl NodeCredentials {
             if settings.protocol().has_sasl
                 && settings.mechanisms().any(|mechanism| mechanism == Mechanism::OAuthBearer)
             {
-                keys.oauth_validators.push((
+                credentials.oauth_validators.push((
                     name.clone(),
                     Arc::new(JwksValidator::load(settings.with_mechanism(Mechanism::OAuthBearer))?),
                 ));
@@ -110,33 +110,38 @@ impl NodeCredentials {
             Vec::from_iter(voters.map(|voter| HostPort { host: voter.host.clone(), port: voter.port }));
         addresses.extend(config.bootstrap_servers.iter().cloned());
         if row.tls != EnforcementLevel::None {
-            let mut nodes = NodeTrustPolicy {
+            let mut trust_policy = NodeTrustPolicy {
                 principals: Authorizer::super_users(&config.fixed),
                 hosts: Vec::new(),
                 requires_sasl: row.login == EnforcementLevel::Required,
             };
             if Authorizer::from_config(&config.fixed).is_none() {
-                nodes.hosts.extend(addresses.iter().map(|address| address.host.clone()));
+                trust_policy.hosts.extend(addresses.iter().map(|address| address.host.clone()));
             }
-            let tls =
-                ListenerTls::load(config, "the listener for nodes", &row.tls_listener, TlsRole::Node(nodes))?;
-            keys.peers = Some((row.tls, tls));
+            let tls = ListenerTls::load(
+                config,
+                "the listener for nodes",
+                &row.tls_listener,
+                TlsRole::Node(trust_policy),
+            )?;
+            credentials.peers = Some((row.tls, tls));
         }
-        keys.login = PeerAuthenticator::from_config(config);
-        if keys.peers.is_some() || keys.login.is_some() {
+        credentials.authenticator = PeerAuthenticator::from_config(config);
+        if credentials.peers.is_some() || credentials.authenticator.is_some() {
             let started = HandshakeThreads::start();
-            keys.handshakes = Some(started.map_err(|error| format!("no thread for handshakes: {error}"))?);
+            credentials.handshakes =
+                Some(started.map_err(|error| format!("no thread for handshakes: {error}"))?);
         }
-        keys.weaker_controllers = row.controller_protocol.map(|protocol| (addresses, protocol));
-        keys.admin = Self::load_admin_tls(config)?;
+        credentials.weaker_controllers = row.controller_protocol.map(|protocol| (addresses, protocol));
+        credentials.admin = Self::load_admin_tls(config)?;
         let load_http_tls = |port: PortKind, access: &HttpAccess| {
             let has_tls = config.access.row(&port).is_some_and(|row| row.has_tls);
             let role = access.trust_store_listener.clone().map_or(TlsRole::Listener, TlsRole::TrustingAs);
             has_tls.then(|| ListenerTls::load(config, &port.to_string(), access.port, role)).transpose()
         };
-        keys.schemas = load_http_tls(PortKind::Schemas, &config.access.schemas)?;
-        keys.http = load_http_tls(PortKind::Http, &config.access.http)?;
-        Ok(keys)
+        credentials.schemas = load_http_tls(PortKind::Schemas, &config.access.schemas)?;
+        credentials.http = load_http_tls(PortKind::Http, &config.access.http)?;
+        Ok(credentials)
     }
 
     /// Loads the TLS configuration of the admin port. Returns `None` if the port does not use TLS.
@@ -169,8 +174,8 @@ impl NodeCredentials {
     /// are any certificates or OAuth keys, also starts a thread that reloads them when they change, for as long
     /// as the node runs.
     pub fn attach_to(self: Arc<Self>, node: &Node) -> io::Result<()> {
-        if let Some(login) = &self.login {
-            *login.view.lock() = Arc::downgrade(node.view());
+        if let Some(authenticator) = &self.authenticator {
+            *authenticator.view.lock() = Arc::downgrade(node.view());
         }
         if self.all_tls().next().is_none() && self.oauth_validators.is_empty() {
             return Ok(());
@@ -223,8 +228,14 @@ impl NodeCredentials {
     /// Returns the security protocol that this node tries first when it connects to another node.
     pub(crate) fn outgoing_protocol(&self) -> SecurityProtocol {
         SecurityProtocol {
-            has_tls: self.peers.as_ref().is_some_and(|(demand, _)| *demand >= EnforcementLevel::Preferred),
-            has_sasl: self.login.as_ref().is_some_and(|login| login.demand >= EnforcementLevel::Preferred),
+            has_tls: self
+                .peers
+                .as_ref()
+                .is_some_and(|(enforcement, _)| *enforcement >= EnforcementLevel::Preferred),
+            has_sasl: self
+                .authenticator
+                .as_ref()
+                .is_some_and(|authenticator| authenticator.enforcement >= EnforcementLevel::Preferred),
         }
     }
 
@@ -237,10 +248,10 @@ impl NodeCredentials {
         stream: TcpStream,
     ) -> io::Result<MaybeTlsStream> {
         let Some(handshakes) = &self.handshakes else { return Ok(MaybeTlsStream::plain(stream)) };
-        let (keys, host) = (self.clone(), host.map(str::to_owned));
+        let (credentials, host) = (self.clone(), host.map(str::to_owned));
         // The `JoinSet` aborts the task if the caller drops this future.
         let mut task = JoinSet::new();
-        let handshake = async move { keys.perform_handshake(protocol, host.as_deref(), stream).await };
+        let handshake = async move { credentials.perform_handshake(protocol, host.as_deref(), stream).await };
         task.spawn_on(handshake, &handshakes.outgoing.runtime);
         task.join_next().await.expect("the set has a task")?
     }
@@ -257,10 +268,10 @@ impl NodeCredentials {
             }
             _ => MaybeTlsStream::plain(stream),
         };
-        if let Some(login) = &self.login
+        if let Some(authenticator) = &self.authenticator
             && protocol.has_sasl
         {
-            login.authenticate(&mut socket).await?;
+            authenticator.authenticate(&mut socket).await?;
         }
         Ok(socket)
     }

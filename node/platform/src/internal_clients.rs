@@ -72,7 +72,7 @@ pub(crate) struct PeerDemultiplexer {
     /// One task for each connection that is not yet known to come from another node or from an internal Kafka
     /// client. A task returns the socket if the connection is for the peer transport.
     routing_tasks: JoinSet<(SocketAddr, io::Result<Option<MaybeTlsStream>>)>,
-    keys: Arc<NodeCredentials>,
+    credentials: Arc<NodeCredentials>,
     rejection_log_limiter: LogRateLimiter<String>,
     started: std::time::Instant,
     client_sender: mpsc::Sender<AcceptedConnection>,
@@ -99,14 +99,14 @@ impl PeerDemultiplexer {
     pub(crate) fn new(
         listener: TcpListen,
         client_sender: mpsc::Sender<AcceptedConnection>,
-        keys: Arc<NodeCredentials>,
+        credentials: Arc<NodeCredentials>,
         pending_max: usize,
     ) -> Self {
         Self {
             listener,
             pending_connections: PendingConnections::new("the listener for nodes", pending_max),
             routing_tasks: JoinSet::new(),
-            keys,
+            credentials,
             rejection_log_limiter: LogRateLimiter::default(),
             started: std::time::Instant::now(),
             client_sender,
@@ -141,12 +141,12 @@ impl Listen for PeerDemultiplexer {
                 accepted = self.listener.accept() => {
                     let (stream, remote_address) = accepted?;
                     let permit = self.pending_connections.admit(remote_address.ip()).await;
-                    let (keys, client_sender) = (self.keys.clone(), self.client_sender.clone());
+                    let (credentials, client_sender) = (self.credentials.clone(), self.client_sender.clone());
                     let routed = async move {
-                        let routed = permit.run_until_evicted(route_connection(&keys, stream, remote_address, client_sender)).await;
+                        let routed = permit.run_until_evicted(route_connection(&credentials, stream, remote_address, client_sender)).await;
                         (remote_address, routed.unwrap_or(Ok(None)))
                     };
-                    let runtime = match &self.keys.handshakes {
+                    let runtime = match &self.credentials.handshakes {
                         Some(handshakes) => handshakes.incoming.runtime.clone(),
                         None => Handle::current(),
                     };
@@ -164,16 +164,16 @@ impl Listen for PeerDemultiplexer {
 /// Completes the TLS handshake on a new connection to the peer port if the remote side starts one. Rejects
 /// plaintext if peer TLS is required, TLS if peer TLS is off, and a connection that sends nothing within
 /// `FIRST_BYTE_TIMEOUT`.
-async fn accept_tls(keys: &NodeCredentials, stream: TcpStream) -> io::Result<MaybeTlsStream> {
+async fn accept_tls(credentials: &NodeCredentials, stream: TcpStream) -> io::Result<MaybeTlsStream> {
     let mut first = [0];
     let reject = |reason: &str| Err(io::Error::new(io::ErrorKind::InvalidData, reason));
     let Ok(peeked) = timeout(FIRST_BYTE_TIMEOUT, stream.peek(&mut first)).await else {
         return reject("it said no hello");
     };
     let has_data = matches!(peeked, Ok(1));
-    match (&keys.peers, first) {
-        (Some((_, context)), [TLS_HANDSHAKE]) => {
-            let mut socket = MaybeTlsStream::accept(context.tls.current(), stream);
+    match (&credentials.peers, first) {
+        (Some((_, listener_tls)), [TLS_HANDSHAKE]) => {
+            let mut socket = MaybeTlsStream::accept(listener_tls.tls.current(), stream);
             std::future::poll_fn(|cx| socket.poll_handshake(cx)).await.map(|_| socket)
         }
         (None, [TLS_HANDSHAKE]) => reject("it speaks TLS, and highwater.peer.tls is none here"),
@@ -188,10 +188,13 @@ async fn accept_tls(keys: &NodeCredentials, stream: TcpStream) -> io::Result<May
 
 /// Authenticates a new connection to the peer port if the remote side starts the SCRAM exchange. Without that
 /// exchange, the connection is rejected only if peer authentication is required.
-async fn accept_authentication(keys: &NodeCredentials, stream: &mut MaybeTlsStream) -> io::Result<()> {
-    let is_required = keys.login.as_ref().is_some_and(|login| login.demand == EnforcementLevel::Required);
+async fn accept_authentication(credentials: &NodeCredentials, stream: &mut MaybeTlsStream) -> io::Result<()> {
+    let is_required = credentials
+        .authenticator
+        .as_ref()
+        .is_some_and(|authenticator| authenticator.enforcement == EnforcementLevel::Required);
     match timeout(PREFACE_TIMEOUT, stream.starts_with(peer_auth::MAGIC)).await {
-        Ok(Ok(true)) => PeerAuthenticator::accept(keys.login.as_ref(), stream).await,
+        Ok(Ok(true)) => PeerAuthenticator::accept(credentials.authenticator.as_ref(), stream).await,
         _ if !is_required => Ok(()),
         Ok(Ok(false)) => Err(io::Error::new(
             io::ErrorKind::InvalidData,
@@ -207,13 +210,13 @@ async fn accept_authentication(keys: &NodeCredentials, stream: &mut MaybeTlsStre
 /// to `client_sender`. Returns `None` for such a client, and otherwise the socket, which is for the peer
 /// transport.
 async fn route_connection(
-    keys: &NodeCredentials,
+    credentials: &NodeCredentials,
     stream: TcpStream,
     address: SocketAddr,
     client_sender: mpsc::Sender<AcceptedConnection>,
 ) -> io::Result<Option<MaybeTlsStream>> {
-    let mut stream = accept_tls(keys, stream).await?;
-    accept_authentication(keys, &mut stream).await?;
+    let mut stream = accept_tls(credentials, stream).await?;
+    accept_authentication(credentials, &mut stream).await?;
     if !matches!(timeout(PREFACE_TIMEOUT, stream.starts_with(PREFACE)).await, Ok(Ok(true))) {
         return Ok(Some(stream));
     }
@@ -278,14 +281,14 @@ pub struct InternalDial {
     /// The local address of this node's peer listener. The advertised address may not be reachable from this
     /// machine.
     local_address: SocketAddr,
-    keys: Arc<NodeCredentials>,
+    credentials: Arc<NodeCredentials>,
     ui_user: Option<UiUser>,
 }
 
 impl InternalDial {
     /// Creates a dialer for the internal clients of the node whose peer listener is bound to `peer_port`.
-    pub const fn new(view: Arc<NodeView>, peer_port: SocketAddr, keys: Arc<NodeCredentials>) -> Self {
-        Self { view, keys, local_address: connectable_address(peer_port), ui_user: None }
+    pub const fn new(view: Arc<NodeView>, peer_port: SocketAddr, credentials: Arc<NodeCredentials>) -> Self {
+        Self { view, credentials, local_address: connectable_address(peer_port), ui_user: None }
     }
 
     /// Makes this dialer's connections act with the permissions of the web UI user `ui_user`. With `None`, they
@@ -299,9 +302,9 @@ impl InternalDial {
     async fn connect_to_peer_listener(&self, host: &str, port: u16) -> io::Result<MaybeTlsStream> {
         let is_local = host.parse() == Ok(self.local_address.ip()) && port == self.local_address.port();
         let mut stream = self
-            .keys
+            .credentials
             .secure_outgoing(
-                self.keys.outgoing_protocol(),
+                self.credentials.outgoing_protocol(),
                 (!is_local).then_some(host),
                 TcpDial::default().dial(host, port).await?,
             )
@@ -369,7 +372,9 @@ impl InternalDial {
         let Some(peer) = peer.first() else { return self.connect_to_peer_listener(host, port).await };
         match self.connect_to_peer_listener(&peer.host, peer.port).await {
             Err(error)
-                if is_closed_by_peer(&error) && self.keys.peers.is_none() && self.keys.login.is_none() =>
+                if is_closed_by_peer(&error)
+                    && self.credentials.peers.is_none()
+                    && self.credentials.authenticator.is_none() =>
             {
                 // The broker may run a release whose peer listener does not serve clients. Try its advertised
                 // client listeners.

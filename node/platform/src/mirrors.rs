@@ -8,16 +8,17 @@ use highwater_security::{CLIENT_SETTINGS, SecureDial};
 /// Creates a dialer for a mirror's source from Kafka client settings. Rejects settings that name a file,
 /// because a user who may create a mirror must not be able to make the node read its local files.
 pub fn open_source(settings: &ConfigMap) -> Result<SourceDial, String> {
-    let is_file = |name: &str, value: &str| {
+    let names_file = |name: &str, value: &str| {
         let is_url = ["http://", "https://"].iter().any(|scheme| value.trim().starts_with(scheme));
         name.ends_with(".location") || (name.ends_with(".url") && !is_url)
     };
     // The JAAS options of the login module can name the trust store of an OAuth provider.
     let mut options = ConfigMap::new();
     for (_, text) in settings.iter().filter(|(name, _)| name.ends_with("sasl.jaas.config")) {
-        options.extend(jaas::options(text)?.into_iter().filter(|(name, value)| is_file(name, value)));
+        options.extend(jaas::options(text)?.into_iter().filter(|(name, value)| names_file(name, value)));
     }
-    if let Some((name, _)) = settings.iter().chain(options.iter()).find(|(name, value)| is_file(name, value))
+    if let Some((name, _)) =
+        settings.iter().chain(options.iter()).find(|(name, value)| names_file(name, value))
     {
         return Err(format!(
             "{name} names a file, and nodes take keys and certificates for a mirror only as PEM text"

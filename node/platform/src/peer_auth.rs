@@ -19,7 +19,7 @@ use highwater_broker::view::NodeView;
 use highwater_client::random_text;
 use highwater_core::config::ConfigMap;
 use highwater_core::security::sasl::{AuthenticationContext, Mechanism, SaslExchange, SaslStep};
-use highwater_core::security::scram::{ClientFirst, Hash, ScramCredential};
+use highwater_core::security::scram::{ClientFirstMessage, Hash, ScramCredential};
 use highwater_core::security::{
     Authorizer, ListenerSettings, Secret, SecurityMetadata, is_placeholder, jaas, quoted,
 };
@@ -45,7 +45,7 @@ const REJECTION_DELAY: Duration = Duration::from_millis(500);
 /// Authenticates this node to its peers, and verifies the peers that connect to this node.
 #[derive(Debug)]
 pub(crate) struct PeerAuthenticator {
-    pub(crate) demand: EnforcementLevel,
+    pub(crate) enforcement: EnforcementLevel,
     account: NodeAccount,
     /// The SCRAM credentials against which this node verifies its peers, keyed by hash function and user name.
     /// They are derived from the passwords in the node's settings.
@@ -72,8 +72,8 @@ impl PeerAuthenticator {
             hash: Hash::Sha512,
         });
         let super_users = Authorizer::super_users(&config.fixed);
-        let plain =
-            ListenerSettings::fixed(&config.fixed, &access.login_listener).with_mechanism(Mechanism::Plain);
+        let plain = ListenerSettings::from_static_config(&config.fixed, &access.login_listener)
+            .with_mechanism(Mechanism::Plain);
         let options = jaas::options(plain.text("sasl.jaas.config").unwrap_or_default()).unwrap_or_default();
         let mut passwords: Vec<(&str, Secret)> = Vec::new();
         for user in super_users.iter().filter_map(|principal| principal.strip_prefix("User:")) {
@@ -91,22 +91,26 @@ impl PeerAuthenticator {
                 credentials.push(((hash, user.to_owned()), credential));
             }
         }
-        Some(Self { demand: access.login, account, credentials, super_users, view: Mutex::default() })
+        Some(Self { enforcement: access.login, account, credentials, super_users, view: Mutex::default() })
     }
 
     /// Authenticates this node on an outgoing connection. Fails with `Unsupported` if the remote node has peer
     /// authentication switched off.
     pub(crate) async fn authenticate(&self, stream: &mut MaybeTlsStream) -> io::Result<()> {
         let NodeAccount { user, password, hash } = &self.account;
-        let first = ClientFirst::new(user, false, random_text());
-        let opening = [MAGIC.to_vec(), framed(Mechanism::Scram(*hash).name()), framed(&first.message())];
+        let first = ClientFirstMessage::new(user, false, random_text());
+        let opening = [
+            MAGIC.to_vec(),
+            with_length_prefix(Mechanism::Scram(*hash).name()),
+            with_length_prefix(&first.message()),
+        ];
         stream.write_all(&opening.concat()).await?;
         stream.flush().await?;
-        let impostor = || rejection("it has not proved that it knows the password of the nodes");
+        let impostor_error = || rejection("it has not proved that it knows the password of the nodes");
         let challenge = receive_reply(stream, user).await?;
-        let (proof, expected) = first.prove(*hash, password, &challenge).ok_or_else(impostor)?;
+        let (proof, expected) = first.prove(*hash, password, &challenge).ok_or_else(impostor_error)?;
         send(stream, &proof).await?;
-        if receive_reply(stream, user).await? == expected { Ok(()) } else { Err(impostor()) }
+        if receive_reply(stream, user).await? == expected { Ok(()) } else { Err(impostor_error()) }
     }
 
     /// Authenticates an incoming connection whose first bytes are [`MAGIC`]. The error gives the reason for a
@@ -139,8 +143,8 @@ impl PeerAuthenticator {
         let (security, nonce) = (self.security_metadata(), random_text());
         // Without settings there are no delegation tokens, and so nothing depends on the time.
         let no_settings = ConfigMap::new();
-        let settings = ListenerSettings::fixed(&no_settings, "");
-        let realm = AuthenticationContext {
+        let settings = ListenerSettings::from_static_config(&no_settings, "");
+        let context = AuthenticationContext {
             settings,
             security: &security,
             bearer_validator: None,
@@ -149,7 +153,7 @@ impl PeerAuthenticator {
         };
         let mut exchange = SaslExchange::new(mechanism);
         let (client_message, cause) = loop {
-            match exchange.step(realm, message.as_bytes()) {
+            match exchange.step(context, message.as_bytes()) {
                 Ok(SaslStep::Challenge(challenge)) => {
                     send(stream, &challenge).await?;
                     message = receive(stream).await?;
@@ -188,14 +192,14 @@ fn rejection(reason: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, reason.into())
 }
 
-fn framed(message: &str) -> Vec<u8> {
+fn with_length_prefix(message: &str) -> Vec<u8> {
     // The receiver rejects an oversized message from its length prefix alone.
     let length = u16::try_from(message.len()).unwrap_or(u16::MAX);
     [&length.to_be_bytes(), message.as_bytes()].concat()
 }
 
 async fn send(stream: &mut MaybeTlsStream, message: &str) -> io::Result<()> {
-    stream.write_all(&framed(message)).await?;
+    stream.write_all(&with_length_prefix(message)).await?;
     stream.flush().await
 }
 

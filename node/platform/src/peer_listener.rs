@@ -24,7 +24,7 @@ pub struct PeerListener {
     bound: Arc<Mutex<BoundSocket>>,
     /// The node's control runtime, with which the peer listener's socket is registered.
     control: Handle,
-    keys: Arc<NodeCredentials>,
+    credentials: Arc<NodeCredentials>,
 }
 
 #[derive(Debug)]
@@ -42,13 +42,13 @@ impl PeerListener {
         Ok(Self {
             bound: Arc::new(Mutex::new(BoundSocket { listener: Some(listener), address })),
             control,
-            keys: Arc::default(),
+            credentials: Arc::default(),
         })
     }
 
     /// Sets the credentials that determine whether peer connections use TLS and authentication.
-    pub fn with_keys(self, keys: Arc<NodeCredentials>) -> Self {
-        Self { keys, ..self }
+    pub fn with_credentials(self, credentials: Arc<NodeCredentials>) -> Self {
+        Self { credentials, ..self }
     }
 
     /// Returns the address to which the listener is currently bound.
@@ -75,13 +75,13 @@ impl PeerListener {
         let open = Box::new(move |setup| {
             let listener =
                 peer_listener.bound().listener.take().expect("the peer listener is opened only once");
-            let junction = PeerDemultiplexer::new(
+            let demultiplexer = PeerDemultiplexer::new(
                 listener,
                 client_sender,
-                peer_listener.keys.clone(),
+                peer_listener.credentials.clone(),
                 stage_pending_max,
             );
-            over_with(PeerDial(peer_listener.keys), junction, options)(setup)
+            over_with(PeerDial(peer_listener.credentials), demultiplexer, options)(setup)
         });
         (open, client_listener)
     }
@@ -96,7 +96,7 @@ impl PeerListener {
             let listener = bind_with_retry(&bind_addresses(host, advertised.port)?)?;
             listener.set_nonblocking(true)?;
             let address = listener.local_addr()?;
-            let _on_control = peer_listener.control.enter();
+            let _runtime_guard = peer_listener.control.enter();
             let listener =
                 TcpListen::new(tokio::net::TcpListener::from_std(listener)?, SocketOptions::default());
             *peer_listener.bound() = BoundSocket { listener: Some(listener), address };

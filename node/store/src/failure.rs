@@ -142,11 +142,11 @@ impl ErrorResponse {
         let is_denied = matches!(self.status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
         let clock_skew = self.clock_skew.filter(|error| *error >= CLOCK_SKEW_MAX);
         if code == "RequestTimeTooSkewed" || (is_denied && clock_skew.is_some()) {
-            let amount = clock_skew
+            let skew_text = clock_skew
                 .map(|error| format!(" by {} minutes", (error.as_secs() + 30) / 60))
                 .unwrap_or_default();
             return permanent_error(format!(
-                "the clock of this machine differs from that of {server}{amount}: set it right ({status_text})"
+                "the clock of this machine differs from that of {server}{skew_text}: set it right ({status_text})"
             ));
         }
         let is_wrong_region = self.status.is_redirection()

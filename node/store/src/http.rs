@@ -20,7 +20,7 @@ use object_store::client::{
 use std::pin::Pin;
 use std::time::Duration;
 
-const AGENT: &str = concat!("highwater/", env!("CARGO_PKG_VERSION"));
+const USER_AGENT_VALUE: &str = concat!("highwater/", env!("CARGO_PKG_VERSION"));
 /// How long an idle connection stays in the pool. Amazon closes a connection after 20 idle seconds, and closing
 /// it earlier avoids a race with a new request.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -51,7 +51,7 @@ impl StoreHttpClient {
 
     async fn send(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let server = request.uri().authority().map(ToString::to_string).unwrap_or_default();
-        request.headers_mut().insert(USER_AGENT, HeaderValue::from_static(AGENT));
+        request.headers_mut().insert(USER_AGENT, HeaderValue::from_static(USER_AGENT_VALUE));
         if let Some(ContentMd5(digest)) = request.extensions().get().cloned() {
             request.headers_mut().insert("content-md5", digest);
         }

@@ -56,7 +56,7 @@ pub fn open_with(
     let environment = EnvironmentVariables::new(variables);
     match StoreLocation::parse(&settings.url, environment.get("HOME"))? {
         StoreLocation::Directory(root) => Ok(Arc::new(directory::DirectoryStore::open(root)?)),
-        StoreLocation::BucketLocation(bucket) => {
+        StoreLocation::Bucket(bucket) => {
             Ok(Arc::new(cloud::CloudStore::open(&bucket, settings, &environment)?))
         }
     }

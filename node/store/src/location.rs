@@ -5,7 +5,7 @@ use highwater_tier::store::StoreError;
 use percent_encoding::percent_decode_str;
 use std::path::{Path, PathBuf};
 
-const FORMS: &str = "file:///DIRECTORY, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX";
+const URL_FORMS: &str = "file:///DIRECTORY, s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX";
 
 /// The cloud provider whose API an object store implements.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ pub(crate) struct BucketLocation {
 pub(crate) enum StoreLocation {
     /// A directory store at this absolute path.
     Directory(PathBuf),
-    BucketLocation(BucketLocation),
+    Bucket(BucketLocation),
 }
 
 impl StoreLocation {
@@ -39,7 +39,7 @@ impl StoreLocation {
             return parse_directory(url, home);
         }
         let Some((scheme, rest)) = url.split_once(':') else {
-            return Err(permanent_error(format!("'{url}' names no store: write {FORMS}")));
+            return Err(permanent_error(format!("'{url}' names no store: write {URL_FORMS}")));
         };
         let scheme = scheme.to_ascii_lowercase();
         match (scheme.as_str(), rest.strip_prefix("//")) {
@@ -63,7 +63,7 @@ impl StoreLocation {
                 "the store's URL names a server: put that into highwater.tiering.endpoint, and write \
                  s3://BUCKET/PREFIX as the URL",
             )),
-            _ => Err(permanent_error(format!("the store's URL must have one of the forms {FORMS}"))),
+            _ => Err(permanent_error(format!("the store's URL must have one of the forms {URL_FORMS}"))),
         }
     }
 }
@@ -103,7 +103,7 @@ fn parse_bucket(provider: CloudProvider, rest: &str) -> Result<StoreLocation, St
         ));
     }
     let prefix = parts.iter().map(|part| format!("{part}/")).collect();
-    Ok(StoreLocation::BucketLocation(BucketLocation { provider, name: name.to_owned(), prefix }))
+    Ok(StoreLocation::Bucket(BucketLocation { provider, name: name.to_owned(), prefix }))
 }
 
 /// Whether `text` starts with an ASCII letter or digit, and otherwise has only those, `.`, `-` and `_`. Such a
@@ -144,7 +144,7 @@ mod tests {
         for url in ["s3://records/a/b", "s3://records/a/b/", "S3://records//a//b"] {
             let expected =
                 BucketLocation { provider: CloudProvider::S3, name: "records".into(), prefix: "a/b/".into() };
-            assert_eq!(parse(url), Ok(StoreLocation::BucketLocation(expected)), "{url}");
+            assert_eq!(parse(url), Ok(StoreLocation::Bucket(expected)), "{url}");
         }
     }
 

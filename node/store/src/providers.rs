@@ -45,7 +45,7 @@ impl EnvironmentVariables {
         self.0.get(name).map(String::as_str)
     }
 
-    fn first(&self, names: &[&str]) -> Option<&str> {
+    fn first_of(&self, names: &[&str]) -> Option<&str> {
         names.iter().find_map(|name| self.get(name))
     }
 
@@ -80,8 +80,10 @@ impl BucketClientBuilder<'_> {
 
     fn build_s3(&self) -> BuildClientResult {
         let Self { bucket, settings, environment, .. } = self;
-        let region =
-            settings.region.as_deref().or_else(|| environment.first(&["AWS_REGION", "AWS_DEFAULT_REGION"]));
+        let region = settings
+            .region
+            .as_deref()
+            .or_else(|| environment.first_of(&["AWS_REGION", "AWS_DEFAULT_REGION"]));
         let region = region.unwrap_or("us-east-1");
         if !is_plain_name(region) {
             return Err(permanent_error(format!(
@@ -89,7 +91,7 @@ impl BucketClientBuilder<'_> {
             )));
         }
         let variables = ["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"];
-        let custom_endpoint = settings.endpoint.as_deref().or_else(|| environment.first(&variables));
+        let custom_endpoint = settings.endpoint.as_deref().or_else(|| environment.first_of(&variables));
         let default_endpoint = format!(
             "https://s3.{region}.amazonaws.com{}",
             if region.starts_with("cn-") { ".cn" } else { "" }

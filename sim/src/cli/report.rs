@@ -92,16 +92,16 @@ impl BatchSummary {
 
     fn add(&mut self, totals: &RunTotals) {
         let sum = &mut self.totals;
-        sum.delivered += totals.delivered;
+        sum.messages_delivered += totals.messages_delivered;
         sum.events += totals.events;
-        sum.acked += totals.acked;
-        sum.read += totals.read;
-        sum.shared += totals.shared;
+        sum.records_acked += totals.records_acked;
+        sum.records_read += totals.records_read;
+        sum.share_records_finished += totals.share_records_finished;
         sum.transactions += totals.transactions;
         sum.schemas += totals.schemas;
         sum.commits += totals.commits;
         sum.generations += totals.generations;
-        sum.admin += totals.admin;
+        sum.admin_requests += totals.admin_requests;
         sum.elections += totals.elections;
         sum.crashes += totals.crashes;
         sum.faults += totals.faults;
@@ -150,14 +150,14 @@ impl BatchSummary {
     fn print_summary(&self, out: &mut impl Write) -> std::io::Result<()> {
         let totals = &self.totals;
         let cpu = self.cpu.as_secs_f64().max(1e-9);
-        let per_cpu_second = totals.delivered as f64 / cpu;
+        let per_cpu_second = totals.messages_delivered as f64 / cpu;
         let simulated = self.simulated.as_secs_f64();
         writeln!(
             out,
             "{} runs: {} messages, {simulated:.0} simulated seconds, {cpu:.1} CPU seconds: {per_cpu_second:.0} messages \
              and {:.0} simulated seconds per CPU second",
             self.runs,
-            totals.delivered,
+            totals.messages_delivered,
             simulated / cpu
         )?;
         writeln!(
@@ -167,21 +167,28 @@ impl BatchSummary {
             totals.faults,
             totals.crashes,
             totals.elections,
-            totals.acked,
-            totals.read,
-            totals.shared,
+            totals.records_acked,
+            totals.records_read,
+            totals.share_records_finished,
             totals.transactions,
             totals.schemas,
             totals.commits,
             totals.generations,
-            totals.admin
+            totals.admin_requests
         )?;
-        let FetchTotals { sessionless, incremental, forgotten, sessions_lost, filled, expired, short } =
-            totals.fetches;
+        let FetchTotals {
+            sessionless,
+            incremental,
+            forgotten,
+            sessions_lost,
+            waits_satisfied,
+            waits_expired,
+            waits_below_min_bytes,
+        } = totals.fetches;
         writeln!(
             out,
             "{incremental} incremental fetches, {sessionless} without session, {forgotten} partitions forgotten, \
-             {sessions_lost} sessions lost; {filled} waits ended by records, {expired} by time, {short} of those with too few bytes"
+             {sessions_lost} sessions lost; {waits_satisfied} waits ended by records, {waits_expired} by time, {waits_below_min_bytes} of those with too few bytes"
         )?;
         if totals.tier.chunks_uploaded > 0 {
             print_tier(out, totals.tier)?;

@@ -72,7 +72,7 @@ impl StorePlan {
     /// Returns the kinds of cluster changes that the simulated operator makes: the scenario's, randomly
     /// extended with replica moves and unclean elections if the cluster has at least three nodes and replicas.
     /// Both of these force replicas to restart their logs from the object store.
-    pub(crate) fn draw_reshapes(&mut self, scenario: &Scenario) -> Vec<ReconfigurationKind> {
+    pub(crate) fn draw_reconfigurations(&mut self, scenario: &Scenario) -> Vec<ReconfigurationKind> {
         let mut kinds = scenario.reconfigurations.clone();
         for kind in [ReconfigurationKind::Replicas, ReconfigurationKind::Unclean] {
             let is_possible =

@@ -7,9 +7,9 @@ use super::network::{EndpointId, SimNetwork};
 use super::node::fetching::FetchWatcher;
 use super::node::schemas::PendingSchemaRequest;
 use super::node::step_context::CurrentNode;
-use super::oracles::ground_truth::GroundTruth;
+use super::oracles::oracle_state::OracleState;
 use super::queue::{EventQueue, MICRO, MILLI, SimTime};
-use super::trace::Trace;
+use super::trace::RunTrace;
 use crate::shared::rng::Rng;
 use highwater_core::ageing::ClockJumpDetector;
 use highwater_core::cell::{FollowChange, IsrProposal};
@@ -116,30 +116,36 @@ pub(crate) enum LocalTask {
 #[derive(Clone, Copy, Debug, Default, serde::Serialize)]
 pub struct RunTotals {
     /// The number of network messages that were delivered.
-    pub delivered: u64,
+    #[serde(rename = "delivered")]
+    pub messages_delivered: u64,
     /// The number of events of any kind that the event loop processed.
     pub events: u64,
     /// The number of records that were acknowledged to producers.
-    pub acked: u64,
+    #[serde(rename = "acked")]
+    pub records_acked: u64,
     /// The number of records that consumers read.
-    pub read: u64,
+    #[serde(rename = "read")]
+    pub records_read: u64,
     /// The number of offset commits that were acknowledged.
     pub commits: u64,
     /// The number of successful SyncGroup responses, one per group member and generation.
     pub generations: u64,
     /// The number of records that members of the share group accepted or rejected, with the broker's
     /// confirmation.
-    pub shared: u64,
+    #[serde(rename = "shared")]
+    pub share_records_finished: u64,
     /// The number of transactions that were committed.
     pub transactions: u64,
     /// The number of schema registrations that were acknowledged.
     pub schemas: u64,
     /// The number of the cluster operator's requests that succeeded, plus the number of mirror commands that
     /// were submitted to the metadata log.
-    pub admin: u64,
+    #[serde(rename = "admin")]
+    pub admin_requests: u64,
     /// The number of successful administrative requests that the operator's `ReconfigurationPlanner` chose:
     /// changes of replica assignments, leaders, partition counts or voters.
-    pub reshaped: u64,
+    #[serde(rename = "reshaped")]
+    pub reconfigurations: u64,
     /// The number of times that a replica became the leader of a partition.
     pub elections: u64,
     /// The number of times that a node's process ended, by a crash, a power loss or a shutdown.
@@ -165,12 +171,15 @@ pub struct FetchTotals {
     /// epoch.
     pub sessions_lost: u64,
     /// The number of fetches that waited, and received records before their wait expired.
-    pub filled: u64,
+    #[serde(rename = "filled")]
+    pub waits_satisfied: u64,
     /// The number of fetches that waited until their maximum wait time expired.
-    pub expired: u64,
+    #[serde(rename = "expired")]
+    pub waits_expired: u64,
     /// The number of fetches whose maximum wait time expired and that returned some records, but fewer bytes
     /// than their minimum.
-    pub short: u64,
+    #[serde(rename = "short")]
+    pub waits_below_min_bytes: u64,
 }
 
 impl std::ops::AddAssign for FetchTotals {
@@ -179,9 +188,9 @@ impl std::ops::AddAssign for FetchTotals {
         self.incremental += other.incremental;
         self.forgotten += other.forgotten;
         self.sessions_lost += other.sessions_lost;
-        self.filled += other.filled;
-        self.expired += other.expired;
-        self.short += other.short;
+        self.waits_satisfied += other.waits_satisfied;
+        self.waits_expired += other.waits_expired;
+        self.waits_below_min_bytes += other.waits_below_min_bytes;
     }
 }
 
@@ -194,8 +203,8 @@ pub(crate) struct SimEnv {
     pub(crate) current_node: CurrentNode,
     pub(crate) queue: EventQueue<SimEvent>,
     pub(crate) network: SimNetwork,
-    pub(crate) trace: Trace,
-    pub(crate) ground_truth: GroundTruth,
+    pub(crate) trace: RunTrace,
+    pub(crate) oracle_state: OracleState,
     pub(crate) disks: Vec<DiskFaultState>,
     /// For each node, how far its wall clock is ahead of the true time, in milliseconds. Negative if it is
     /// behind.
@@ -214,8 +223,8 @@ pub(crate) struct SimEnv {
 impl SimEnv {
     pub(crate) fn new(
         network: SimNetwork,
-        trace: Trace,
-        ground_truth: GroundTruth,
+        trace: RunTrace,
+        oracle_state: OracleState,
         nodes: usize,
         disk_rng: Rng,
         mut preemption_rng: Rng,
@@ -227,7 +236,7 @@ impl SimEnv {
             queue: EventQueue::new(),
             network,
             trace,
-            ground_truth,
+            oracle_state,
             disks: vec![DiskFaultState::default(); nodes],
             clock_skews_ms: vec![0; nodes],
             hooks: Vec::new(),

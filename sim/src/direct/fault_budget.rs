@@ -94,16 +94,16 @@ impl SimWorld {
         if self.nodes[node].run_state != NodeRunState::Up || incomplete + 1 >= self.plan.min_isr {
             return None;
         }
-        let image = &self.env.ground_truth.image;
+        let image = &self.env.oracle_state.image;
         let is_eligible = |id: &TopicPartition| {
             image.topic_by_id(id.topic_id).is_some_and(|topic| topics.contains(&&*topic.name))
         };
         let has_other_copy = |id: &TopicPartition| {
             let state = self
                 .env
-                .ground_truth
+                .oracle_state
                 .partition(*id)
-                .and_then(|partition_truth| partition_truth.state.as_ref());
+                .and_then(|partition_model| partition_model.state.as_ref());
             state.is_some_and(|state| {
                 state.isr.iter().chain(&state.elr).any(|broker| node_of(*broker) != node)
             })
@@ -148,7 +148,7 @@ impl SimWorld {
     /// `lost_at` is `None`.
     pub(super) fn is_recovering(&self, node: usize, lost_at: Option<SimTime>) -> bool {
         let broker = broker_of(node);
-        let image = &self.env.ground_truth.image;
+        let image = &self.env.oracle_state.image;
         lost_at.is_some_and(|at| {
             let is_outside_isr =
                 |state: &PartitionState| state.replicas.contains(&broker) && !state.isr.contains(&broker);

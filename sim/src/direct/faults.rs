@@ -135,7 +135,7 @@ impl Fault {
 
     /// Returns the ids of the nodes that this fault refers to.
     pub fn nodes(&self) -> impl Iterator<Item = usize> {
-        let named = match *self {
+        let node_ids = match *self {
             Self::Cut { from, to, .. } => [Some(from), Some(to)],
             Self::PauseClient { .. } | Self::ResumeClient { .. } | Self::KillClient { .. } => [None, None],
             Self::TakeObject { .. } | Self::PutBackObjects => [None, None],
@@ -158,7 +158,7 @@ impl Fault {
             | Self::LowDisk { node, .. }
             | Self::SlowDisk { node, .. } => [Some(node), None],
         };
-        named.into_iter().flatten()
+        node_ids.into_iter().flatten()
     }
 }
 
@@ -302,14 +302,14 @@ impl FaultPlan {
         mut rng: Rng,
     ) -> Self {
         let drawn_network = scenario.profile.draw_network_faults(&mut rng);
-        let mut drawn = draw_faults(scenario, clients, &mut rng);
+        let mut random_faults = draw_faults(scenario, clients, &mut rng);
         if scenario.has_ageing_faults {
-            add_ageing(&mut drawn, scenario);
+            add_ageing(&mut random_faults, scenario);
         }
-        drawn.extend(store_faults);
-        drawn.sort_by_key(|planned| planned.at_ms);
+        random_faults.extend(store_faults);
+        random_faults.sort_by_key(|planned| planned.at_ms);
         Self {
-            faults: scenario.faults.clone().unwrap_or(drawn),
+            faults: scenario.faults.clone().unwrap_or(random_faults),
             network: scenario.network.unwrap_or(drawn_network),
             min_isr: scenario.min_isr,
             can_kill_any_client: scenario.has_random_settings,

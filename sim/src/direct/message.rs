@@ -2,7 +2,7 @@
 //! passed as values: nothing is encoded, and record batches are shared handles.
 
 use super::network::EndpointId;
-use super::node::store::StoredBatch;
+use super::node::sim_log::StoredBatch;
 use super::node::tiering::TieringTimer;
 use crate::shared::schemas::RegistryResponse;
 use crate::shared::transactions::{TransactionRequest, TransactionResponse};

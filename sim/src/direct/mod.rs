@@ -50,6 +50,6 @@ pub use coverage::exemption_reason;
 pub use env::{FetchTotals, RunTotals};
 pub use faults::{Fault, FaultProfile, PlannedFault};
 pub use network::NetworkFaults;
-pub use oracles::ground_truth::Violation;
+pub use oracles::oracle_state::Violation;
 pub use run::{GuardCount, HAS_SWITCHES, RunOptions, RunResult, RunVerdict, run};
 pub use shrink::{ShrinkResult, shrink};

@@ -9,8 +9,8 @@ use super::clients::group_workload::GroupWorkloadClient;
 use super::clients::member::{ClassicGroupMember, OFFSETS_TOPIC};
 use super::clients::operator::{ClusterOperator, create_topic};
 use super::clients::producer::{ProducerMode, SimProducer};
+use super::clients::reconfiguration::ReconfigurationPlanner;
 use super::clients::registry::RegistryWorkloadClient;
-use super::clients::reshape::ReshapePlanner;
 use super::clients::share_member::ShareGroupMember;
 use super::clients::tiering_operator::{TieringOperator, draw_tiering_settings};
 use super::clients::transactional::TransactionClient;
@@ -21,10 +21,10 @@ use super::network::{EndpointId, SimNetwork};
 use super::node::Node;
 use super::node::config::NodeConfig;
 use super::node::sharing::SHARE_STATE_TOPIC;
-use super::oracles::ground_truth::{GroundTruth, Violation};
 use super::oracles::liveness;
+use super::oracles::oracle_state::{OracleState, Violation};
 use super::queue::{MICRO, SECOND};
-use super::trace::Trace;
+use super::trace::RunTrace;
 use super::world::SimWorld;
 use crate::shared::group_members;
 use crate::shared::rng::Rng;
@@ -157,7 +157,7 @@ pub fn run(scenario: &Scenario, options: RunOptions) -> Result<RunResult, Scenar
 fn build_result(scenario: &Scenario, world: SimWorld, panic_message: Option<String>) -> RunResult {
     let violation = match panic_message {
         Some(message) => Some(Violation { oracle: "assertion", description: message }),
-        None => world.env.ground_truth.violation().cloned(),
+        None => world.env.oracle_state.violation().cloned(),
     };
     let verdict = match &violation {
         None => RunVerdict::Ok,
@@ -165,7 +165,7 @@ fn build_result(scenario: &Scenario, world: SimWorld, panic_message: Option<Stri
         Some(violation) if violation.oracle.starts_with('L') => RunVerdict::Liveness,
         Some(_) => RunVerdict::Safety,
     };
-    let planned = Scenario {
+    let planned_scenario = Scenario {
         faults: Some(world.plan.faults.clone()),
         network: Some(world.plan.network),
         store: world.env.bucket.as_ref().map(|bucket| bucket.faults),
@@ -178,13 +178,13 @@ fn build_result(scenario: &Scenario, world: SimWorld, panic_message: Option<Stri
         verdict,
         violation,
         totals: RunTotals {
-            transactions: world.env.ground_truth.transactions.committed_count(),
-            schemas: world.env.ground_truth.schemas.registrations,
+            transactions: world.env.oracle_state.transactions.committed_count(),
+            schemas: world.env.oracle_state.schemas.registrations,
             ..world.env.totals
         },
         simulated_ns: world.env.now,
         key_events: world.env.trace.into_lines(),
-        scenario: planned,
+        scenario: planned_scenario,
         guards: count_guards(),
     }
 }
@@ -221,27 +221,27 @@ const fn count_guards() -> Vec<GuardCount> {
 /// Makes all random choices that the scenario leaves open, and assembles the nodes, clients and fault plan of
 /// the run.
 fn build_world(scenario: &Scenario, options: RunOptions, rng: &mut Rng) -> SimWorld {
-    let workload = scenario.clients();
+    let workload = scenario.workload_or_default();
     let mut store = StorePlan::for_scenario(scenario);
-    let mut ground_truth = GroundTruth::new(options.is_checking);
+    let mut oracle_state = OracleState::new(options.is_checking);
     let mut group_members = Vec::new();
     if scenario.has_group_members {
         group_members = group_members::GroupActor::create_all(
             &mut Rng::new(scenario.seed ^ group_members::RNG_SALT),
-            &mut ground_truth.memberships,
+            &mut oracle_state.memberships,
         );
     }
     let mut slow_payers = Vec::new();
     if scenario.has_transactions && scenario.has_random_settings {
         slow_payers = TransactionActor::slow_payers(
             &mut Rng::new(scenario.seed ^ SLOW_PAYERS_RNG_STREAM),
-            &mut ground_truth.transactions,
+            &mut oracle_state.transactions,
         );
     }
     let mut schemas_rng = Rng::new(scenario.seed ^ schemas::RNG_SALT);
     let mut registry_clients = Vec::new();
     if scenario.has_schemas {
-        registry_clients = schemas::RegistryActor::create_all(&mut schemas_rng, &mut ground_truth.schemas);
+        registry_clients = schemas::RegistryActor::create_all(&mut schemas_rng, &mut oracle_state.schemas);
     }
     let first_share_member = 1
         + workload.idempotent_producers
@@ -258,20 +258,20 @@ fn build_world(scenario: &Scenario, options: RunOptions, rng: &mut Rng) -> SimWo
     let is_durable_drawn = rng.happens(300);
     let is_durable = scenario.durable.unwrap_or(is_durable_drawn);
     let share_members = first_share_member..first_share_member + workload.share_members;
-    let from_store =
+    let store_choices =
         store.as_mut().map(|store| store.draw_faults(scenario, share_members)).unwrap_or_default();
-    let plan = FaultPlan::for_scenario(scenario, client_count, from_store, rng.fork());
+    let plan = FaultPlan::for_scenario(scenario, client_count, store_choices, rng.fork());
     let endpoints = scenario.nodes + client_count;
     let network = SimNetwork::new(rng.fork(), scenario.nodes, endpoints, plan.network);
-    let trace = Trace::new(options.is_recording);
+    let trace = RunTrace::new(options.is_recording);
     if Rng::new(scenario.seed ^ SHARE_RESET_RNG_STREAM).happens(500) {
-        ground_truth.share_starts.offset_reset = ShareOffsetReset::Latest;
+        oracle_state.share_starts.offset_reset = ShareOffsetReset::Latest;
     }
     let preemption_rng = Rng::new(scenario.seed ^ PREEMPTION_RNG_STREAM);
-    let mut env = SimEnv::new(network, trace, ground_truth, scenario.nodes, rng.fork(), preemption_rng);
-    let from_store = store.as_mut().map(StorePlan::draw_settings).unwrap_or_default();
-    let config = Arc::new(NodeConfig::generate(scenario, is_durable, &from_store, rng));
-    env.ground_truth.memberships.is_migration_restricted = config.restricts_migration();
+    let mut env = SimEnv::new(network, trace, oracle_state, scenario.nodes, rng.fork(), preemption_rng);
+    let store_choices = store.as_mut().map(StorePlan::draw_settings).unwrap_or_default();
+    let config = Arc::new(NodeConfig::generate(scenario, is_durable, &store_choices, rng));
+    env.oracle_state.memberships.is_migration_restricted = config.restricts_migration();
     let nodes = (0..scenario.nodes).map(|index| Node::new(index, config.clone())).collect();
     let mut clients = build_clients(scenario, store.as_mut(), group_members, slow_payers, rng);
     for actor in registry_clients {
@@ -296,13 +296,13 @@ fn build_world(scenario: &Scenario, options: RunOptions, rng: &mut Rng) -> SimWo
 fn add_tiering_clients(clients: &mut Vec<SimClient>, scenario: &Scenario, rng: &mut Rng) {
     let nodes = scenario.nodes;
     let endpoint = EndpointId::try_from(nodes + clients.len()).expect("a run has few clients");
-    let kind = ProducerMode { is_idempotent: true, acks: Acks::All };
-    let pace = scenario.clients().batch_interval_us * MICRO;
+    let mode = ProducerMode { is_idempotent: true, acks: Acks::All };
+    let batch_interval = scenario.workload_or_default().batch_interval_us * MICRO;
     let producer = SimProducer::new(
         ClientContext::new(endpoint, nodes, rng.fork()),
-        kind,
+        mode,
         vec![ARCHIVE_TOPIC.to_owned()],
-        pace,
+        batch_interval,
     );
     let tiering_operator = TieringOperator::new(ClientContext::new(endpoint + 1, nodes, rng.fork()), nodes);
     let added: [SimClient; STORE_CLIENTS] =
@@ -317,7 +317,7 @@ fn build_clients(
     slow_payers: Vec<TransactionActor>,
     rng: &mut Rng,
 ) -> Vec<SimClient> {
-    let workload = scenario.clients();
+    let workload = scenario.workload_or_default();
     let nodes = scenario.nodes;
     let mut clients: Vec<SimClient> = Vec::new();
     let mut context = |clients: &Vec<SimClient>| {
@@ -326,9 +326,9 @@ fn build_clients(
     };
     let replication_factor = scenario.replication_factor;
     let has_store = store.is_some();
-    let reshape = store
+    let reconfigurations = store
         .as_mut()
-        .map_or_else(|| scenario.reconfigurations.clone(), |store| store.draw_reshapes(scenario));
+        .map_or_else(|| scenario.reconfigurations.clone(), |store| store.draw_reconfigurations(scenario));
     // In a run with a store, most topics are tiered from the start. The tiering operator may enable tiering for
     // the others later.
     let mut tiering = || {
@@ -348,23 +348,24 @@ fn build_clients(
             [PAYMENTS, RECEIPTS].map(|topic| create_topic(topic, PARTITIONS, replication_factor, &tiering())),
         );
     }
-    let is_unclean = reshape.contains(&ReconfigurationKind::Unclean);
+    let is_unclean = reconfigurations.contains(&ReconfigurationKind::Unclean);
     if is_unclean {
         let mut settings = tiering();
         settings.push(("min.insync.replicas", "1"));
         setup.push(create_topic(EXPENDABLE_TOPIC, 1, 2, &settings));
     }
-    let reshaper = ReshapePlanner::new(reshape, workload.partitions_permille, nodes);
+    let reconfiguration_planner =
+        ReconfigurationPlanner::new(reconfigurations, workload.partitions_permille, nodes);
     let (churn, moves) = (workload.churn_permille, workload.leader_moves_permille);
-    let operator = ClusterOperator::new(context(&clients), setup, churn, moves, reshaper);
+    let operator = ClusterOperator::new(context(&clients), setup, churn, moves, reconfiguration_planner);
     clients.push(SimClient::Operator(operator));
     let topics = vec![MAIN_TOPIC.to_owned()];
     let mut producer_topics = topics.clone();
     producer_topics.extend(is_unclean.then(|| EXPENDABLE_TOPIC.to_owned()));
-    let pace = workload.batch_interval_us * MICRO;
+    let batch_interval = workload.batch_interval_us * MICRO;
     for number in 0..workload.idempotent_producers + workload.plain_producers {
-        let kind = ProducerMode { is_idempotent: number < workload.idempotent_producers, acks: Acks::All };
-        let producer = SimProducer::new(context(&clients), kind, producer_topics.clone(), pace);
+        let mode = ProducerMode { is_idempotent: number < workload.idempotent_producers, acks: Acks::All };
+        let producer = SimProducer::new(context(&clients), mode, producer_topics.clone(), batch_interval);
         clients.push(SimClient::Producer(producer));
     }
     for _ in 0..workload.consumers {

@@ -148,8 +148,8 @@ impl ScenarioShrinker {
     /// Tries to reduce the workload, one kind at a time: topic churn, groups, consumers, producers and
     /// partitions.
     fn remove_clients(&mut self) {
-        type Reduction = fn(&mut Scenario);
-        let reductions: [Reduction; 6] = [
+        type ScenarioReduction = fn(&mut Scenario);
+        let reductions: [ScenarioReduction; 6] = [
             |scenario| workload_mut(scenario).churn_permille = 0,
             |scenario| decrement(&mut workload_mut(scenario).groups),
             |scenario| decrement(&mut workload_mut(scenario).consumers),

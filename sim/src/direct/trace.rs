@@ -7,7 +7,7 @@ use std::fmt::{Display, Write};
 /// The hash of a run's events and, if recording is enabled, a line of text for each event that may explain a
 /// violation.
 #[derive(Debug)]
-pub(crate) struct Trace {
+pub(crate) struct RunTrace {
     hash: u64,
     is_recording: bool,
     lines: Vec<String>,
@@ -17,7 +17,7 @@ pub(crate) struct Trace {
 /// the end of a run matters most.
 const LINES_MAX: usize = 20_000;
 
-impl Trace {
+impl RunTrace {
     pub(crate) const fn new(is_recording: bool) -> Self {
         Self { hash: 0xcbf2_9ce4_8422_2325, is_recording, lines: Vec::new() }
     }

@@ -7,8 +7,8 @@ use super::faults::{Fault, FaultPlan};
 use super::message::{SimEvent, SimMessage};
 use super::mirror::MirrorSimulation;
 use super::network::EndpointId;
+use super::node::sim_log::SimLog;
 use super::node::step_context::node_of;
-use super::node::store::SimLog;
 use super::node::{Node, NodeRunState};
 use super::queue::{MILLI, SimTime};
 use highwater_core::batch::StampedBatch;
@@ -72,7 +72,7 @@ impl SimWorld {
     /// Processes events up to the time `until`. Returns `true` if that time was reached, and `false` if an
     /// oracle reported a violation or the queue became empty.
     pub(crate) fn run(&mut self, until: SimTime) -> bool {
-        while self.env.ground_truth.violation().is_none() {
+        while self.env.oracle_state.violation().is_none() {
             let Some((at, event)) = self.env.queue.pop() else { break };
             if at > until {
                 self.env.queue.push(at, event);
@@ -137,14 +137,14 @@ impl SimWorld {
                 }
                 NodeRunState::Up => {}
             }
-            self.env.totals.delivered += 1;
+            self.env.totals.messages_delivered += 1;
             self.env.trace.mix([self.env.now, u64::from(from) << 16 | u64::from(to)]);
             return node.receive(&mut self.env, from, message);
         }
         if self.paused_clients[endpoint - self.nodes.len()] {
             return self.deferred_events[endpoint].push(SimEvent::Deliver { from, to, message });
         }
-        self.env.totals.delivered += 1;
+        self.env.totals.messages_delivered += 1;
         self.env.trace.mix([self.env.now, u64::from(from) << 16 | u64::from(to)]);
         let client = &mut self.clients[endpoint - self.nodes.len()];
         client.context().on_message_received(from);
@@ -352,9 +352,9 @@ impl SimWorld {
     pub(crate) fn heal(&mut self) {
         self.env.trace.record_key_event(self.env.now, "run", "all faults end");
         self.is_healed = true;
-        self.env.ground_truth.transactions.have_faults_ended = true;
-        self.env.ground_truth.memberships.have_faults_ended = true;
-        self.env.ground_truth.schemas.have_faults_ended = true;
+        self.env.oracle_state.transactions.have_faults_ended = true;
+        self.env.oracle_state.memberships.have_faults_ended = true;
+        self.env.oracle_state.schemas.have_faults_ended = true;
         self.env.network.heal();
         self.end_store_faults();
         self.env.clock_skews_ms.fill(0);
@@ -413,10 +413,10 @@ impl SimWorld {
                 }
                 OracleHook::Truncated { node, partition } => self.check_truncation(node, partition),
                 OracleHook::LocalRecordsDeleted { node, partition, to } => {
-                    self.env.ground_truth.check_local_deletion(partition, node, to)
+                    self.env.oracle_state.check_local_deletion(partition, node, to)
                 }
                 OracleHook::RecordsDeleted { partition, before } => {
-                    self.env.ground_truth.record_deletion(partition, before)
+                    self.env.oracle_state.record_deletion(partition, before)
                 }
                 OracleHook::BecameLeader { node, partition } => self.check_new_leader(node, partition),
                 OracleHook::Committed { node, partition } => self.check_commit(node, partition),
@@ -428,12 +428,12 @@ impl SimWorld {
                 OracleHook::CoordinatorLoaded { node, partition } => {
                     if let Some(cell) = self.nodes[node].cell(partition) {
                         let result = super::oracles::check::coordinators_match_log(cell);
-                        self.env.ground_truth.check("O24", result);
+                        self.env.oracle_state.check("O24", result);
                         let result = super::oracles::check::coordinator_matches_committed(
                             cell,
-                            &self.env.ground_truth,
+                            &self.env.oracle_state,
                         );
-                        self.env.ground_truth.check("O24", result);
+                        self.env.oracle_state.check("O24", result);
                     }
                 }
             }
@@ -447,18 +447,18 @@ impl SimWorld {
         let Some(cell) = self.nodes[node].cell(partition) else { return };
         let Some(epoch) = cell.replica().leader_epoch() else { return };
         let broker = super::node::step_context::broker_of(node);
-        if !self.env.ground_truth.is_checking {
+        if !self.env.oracle_state.is_checking {
             return;
         }
-        self.env.ground_truth.record_leader(partition, epoch, broker, cell.log());
+        self.env.oracle_state.record_leader(partition, epoch, broker, cell.log());
         let result = super::oracles::check::epochs_match_scan(cell);
-        self.env.ground_truth.check("O11", result);
-        let result = super::oracles::check::producers_match_scan(cell, &self.env.ground_truth.image);
-        self.env.ground_truth.check("O15", result);
-        super::oracles::tiers::check_leader(&mut self.env.ground_truth, cell);
+        self.env.oracle_state.check("O11", result);
+        let result = super::oracles::check::producers_match_scan(cell, &self.env.oracle_state.image);
+        self.env.oracle_state.check("O15", result);
+        super::oracles::tiers::check_leader(&mut self.env.oracle_state, cell);
         let actor = format!("node {}", node + 1);
-        if let Some(partition_truth) = self.env.ground_truth.partition(partition) {
-            let name = partition_truth.name.clone();
+        if let Some(partition_model) = self.env.oracle_state.partition(partition) {
+            let name = partition_model.name.clone();
             let log_end = cell.replica().log_end();
             self.env.trace.record_key_event(
                 self.env.now,
@@ -475,7 +475,7 @@ impl SimWorld {
     fn check_metadata_commit(&mut self, node: usize, through: Offset, is_first: bool) {
         let broker = super::node::step_context::broker_of(node);
         let Some(meta) = self.nodes[node].meta() else { return };
-        if self.env.ground_truth.is_checking && is_first {
+        if self.env.oracle_state.is_checking && is_first {
             let has_flushed = |id: BrokerId, directory: DirectoryId| {
                 let disk = self.nodes.get(node_of(id)).map(Node::meta_disk);
                 disk.is_some_and(|disk| disk.directory_id() == directory && disk.log().flushed() >= through)
@@ -492,16 +492,16 @@ impl SimWorld {
                     "metadata before {through} are committed by node {broker} with {}, or {} of its last voters",
                     counts[0], counts[1]
                 );
-                self.env.ground_truth.report_violation("O39", message);
+                self.env.oracle_state.report_violation("O39", message);
             }
         }
-        if meta.image().offset() > self.env.ground_truth.image.offset() {
+        if meta.image().offset() > self.env.oracle_state.image.offset() {
             let image = meta.image().clone();
             self.check_store_deletions();
-            let before = self.env.ground_truth.image.clone();
-            self.env.ground_truth.update_image(&image);
-            if let Some(bucket) = self.env.bucket.as_ref().filter(|_| self.env.ground_truth.is_checking) {
-                self.env.ground_truth.check_pointers(bucket.store.lock().objects(), &before);
+            let before = self.env.oracle_state.image.clone();
+            self.env.oracle_state.update_image(&image);
+            if let Some(bucket) = self.env.bucket.as_ref().filter(|_| self.env.oracle_state.is_checking) {
+                self.env.oracle_state.check_pointers(bucket.store.lock().objects(), &before);
             }
             self.check_partition_states(&image);
         }
@@ -512,41 +512,41 @@ impl SimWorld {
     /// (O10), and every electable replica holds all committed records (O7). Also checks each node's broker
     /// registration.
     fn check_partition_states(&mut self, image: &MetadataImage) {
-        if !self.env.ground_truth.is_checking {
+        if !self.env.oracle_state.is_checking {
             return;
         }
         self.nodes.iter().for_each(|node| node.check_registration(&mut self.env));
-        for (partition, state) in super::oracles::check::changed_states(&self.env.ground_truth, image) {
+        for (partition, state) in super::oracles::check::changed_states(&self.env.oracle_state, image) {
             let result = super::oracles::check::partition_state_is_valid(image, partition, &state);
-            self.env.ground_truth.check("O9", result);
+            self.env.oracle_state.check("O9", result);
             let leader = state.leader.and_then(|leader| self.nodes.get(node_of(leader)));
             let cell = leader.and_then(|node| node.cell(partition));
             if let Some(cell) = cell {
                 let result = super::oracles::check::leader_counts_full_isr(cell, &state);
-                self.env.ground_truth.check("O10", result);
+                self.env.oracle_state.check("O10", result);
             }
-            if let Some(partition_truth) = self.env.ground_truth.partitions.get_mut(&partition) {
-                partition_truth.state = Some(state);
-                let high_watermark = partition_truth.high_watermark();
+            if let Some(partition_model) = self.env.oracle_state.partitions.get_mut(&partition) {
+                partition_model.state = Some(state);
+                let high_watermark = partition_model.high_watermark();
                 self.check_leader_candidates(partition, high_watermark);
             }
         }
     }
 
     fn check_truncation(&mut self, node: usize, partition: TopicPartition) {
-        let Some(cell) = self.nodes[node].cell(partition).filter(|_| self.env.ground_truth.is_checking)
+        let Some(cell) = self.nodes[node].cell(partition).filter(|_| self.env.oracle_state.is_checking)
         else {
             return;
         };
         let results = [
             ("O11", super::oracles::check::epochs_match_scan(cell)),
-            ("O15", super::oracles::check::producers_match_scan(cell, &self.env.ground_truth.image)),
+            ("O15", super::oracles::check::producers_match_scan(cell, &self.env.oracle_state.image)),
         ];
         for (oracle, result) in results {
-            self.env.ground_truth.check(oracle, result);
+            self.env.oracle_state.check(oracle, result);
         }
-        if let Some(partition_truth) = self.env.ground_truth.partition(partition) {
-            let high_watermark = partition_truth.high_watermark();
+        if let Some(partition_model) = self.env.oracle_state.partition(partition) {
+            let high_watermark = partition_model.high_watermark();
             self.check_leader_candidates(partition, high_watermark);
         }
     }
@@ -556,8 +556,8 @@ impl SimWorld {
         let high_watermark = cell.replica().high_watermark();
         let broker = super::node::step_context::broker_of(node);
         let now = self.env.true_clock().mono;
-        self.env.ground_truth.record_commit(partition, broker, cell.log(), high_watermark);
-        self.env.ground_truth.check_protocol_change(partition, now);
+        self.env.oracle_state.record_commit(partition, broker, cell.log(), high_watermark);
+        self.env.oracle_state.check_protocol_change(partition, now);
         self.check_leader_candidates(partition, high_watermark);
     }
 
@@ -565,20 +565,20 @@ impl SimWorld {
     /// before `high_watermark`. Skips partitions that may lose records, and brokers that are down or not
     /// registered.
     fn check_leader_candidates(&mut self, partition: TopicPartition, high_watermark: Offset) {
-        let Some(partition_truth) = self.env.ground_truth.partition(partition) else { return };
-        let Some(state) = partition_truth.state.as_ref().filter(|_| !partition_truth.may_lose_records) else {
+        let Some(partition_model) = self.env.oracle_state.partition(partition) else { return };
+        let Some(state) = partition_model.state.as_ref().filter(|_| !partition_model.may_lose_records) else {
             return;
         };
         let mut result = Ok(());
         for broker in state.isr.iter().chain(&state.elr) {
             if let Some(log) = self.candidate_log(*broker, partition)
-                && let Err(reason) = partition_truth.check_log_prefix(log, high_watermark)
+                && let Err(reason) = partition_model.check_log_prefix(log, high_watermark)
             {
                 result =
-                    Err(format!("{}: broker {broker} may be elected, but {reason}", partition_truth.name));
+                    Err(format!("{}: broker {broker} may be elected, but {reason}", partition_model.name));
             }
         }
-        self.env.ground_truth.check("O7", result);
+        self.env.oracle_state.check("O7", result);
     }
 
     /// Returns the broker's log of `partition`, or `None` unless the broker is running under the registration
@@ -586,7 +586,7 @@ impl SimWorld {
     fn candidate_log(&self, broker: BrokerId, partition: TopicPartition) -> Option<&SimLog<StampedBatch>> {
         let node = self.nodes.get(node_of(broker))?;
         let is_counted =
-            node.run_state != NodeRunState::Down && node.is_registered(&self.env.ground_truth.image);
+            node.run_state != NodeRunState::Down && node.is_registered(&self.env.oracle_state.image);
         node.cell(partition).filter(|_| is_counted).map(|cell| cell.log())
     }
 
@@ -596,30 +596,30 @@ impl SimWorld {
     fn check_ack(&mut self, partition: TopicPartition, end: Offset) {
         // Take the required number from the scenario, because the replica may have misread its settings.
         let copies_min = self.plan.min_isr;
-        let Some(partition_truth) = self
+        let Some(partition_model) = self
             .env
-            .ground_truth
+            .oracle_state
             .partition(partition)
-            .filter(|partition_truth| !partition_truth.may_lose_records)
+            .filter(|partition_model| !partition_model.may_lose_records)
         else {
             return;
         };
-        let replicas = partition_truth.state.as_ref().map_or(1, |state| state.replicas.len());
+        let replicas = partition_model.state.as_ref().map_or(1, |state| state.replicas.len());
         let copies = self.nodes.iter().filter(|node| {
             // The node had the records when it reported them. A power loss within the fault budget may have
             // destroyed them since.
             if self.is_recovering(node.index, node.losses.lost_power_at) {
                 return true;
             }
-            node.log(partition).is_some_and(|log| partition_truth.check_log_prefix(log, end).is_ok())
+            node.log(partition).is_some_and(|log| partition_model.check_log_prefix(log, end).is_ok())
         });
         let copies = copies.count();
         if copies < copies_min.min(replicas) {
             let message = format!(
                 "{}: acks=all is acknowledged up to {end} with {copies} copies where {copies_min} are required",
-                partition_truth.name
+                partition_model.name
             );
-            self.env.ground_truth.report_violation("O14", message);
+            self.env.oracle_state.report_violation("O14", message);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! An in-memory [`MetaStore`] for simulated nodes, which loses unflushed writes in a crash.
 
 use bytes::Bytes;
-use highwater_broker::maintenance::checkpoints::TIME_KEY;
+use highwater_broker::maintenance::checkpoints::LAST_RUN_TIME_KEY;
 use highwater_broker::storage::meta_store::{MetaStore, MetaStoreError, Put};
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::{Mutex, MutexGuard};
@@ -33,7 +33,7 @@ impl SimMetaStore {
 
     /// Whether the store contains the time at which its node last ran.
     pub fn has_last_run_time(&self) -> bool {
-        self.state().current.contains_key(TIME_KEY)
+        self.state().current.contains_key(LAST_RUN_TIME_KEY)
     }
 
     fn state(&self) -> MutexGuard<'_, MetaStoreContents> {

@@ -321,7 +321,7 @@ impl Scenario {
     }
 
     /// Returns the scenario's workload, or `Workload::default()` if the scenario specifies none.
-    pub fn clients(&self) -> Workload {
+    pub fn workload_or_default(&self) -> Workload {
         self.workload.clone().unwrap_or_default()
     }
 
@@ -348,7 +348,7 @@ impl Scenario {
         if !(1..=200).contains(&self.partitions) {
             return invalid("partitions: 1 to 200");
         }
-        if self.min_isr == 0 || self.seconds == 0 || self.clients().batch_interval_us == 0 {
+        if self.min_isr == 0 || self.seconds == 0 || self.workload_or_default().batch_interval_us == 0 {
             return invalid("min_isr, seconds and pace_us: above 0");
         }
         let faults = self.faults.iter().flatten();
@@ -360,7 +360,7 @@ impl Scenario {
                 "tier: logs that fail alone, and planned faults of the store, take the direct driver",
             );
         }
-        let workload = self.clients();
+        let workload = self.workload_or_default();
         if uses_full_nodes
             && (workload.leader_moves_permille > 0
                 || workload.partitions_permille > 0

@@ -14,11 +14,11 @@ use std::sync::Weak;
 
 /// The maximum number of acknowledged batches that wait in `RunHistory::unchecked_acks` for the replication
 /// check. Further ones are not checked, but fewer than this arrive between two polls of the oracles.
-const FRESH_ACKS_MAX: usize = 10_000;
+const UNCHECKED_ACKS_MAX: usize = 10_000;
 
 /// A violated invariant, as reported by an oracle.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Violation {
+pub struct OracleViolation {
     /// The code of the violated invariant, such as `O1` (see `docs/internals/codes.md`), or `panic` or `start`
     /// if the run panicked or a node failed to start.
     pub oracle: &'static str,
@@ -280,13 +280,13 @@ pub struct GroupPosition {
     pub acked: Option<i64>,
     /// The highest offset up to which any member of the group had consumed when it sent a commit. The committed
     /// offset must never exceed it (O21).
-    pub delivered: i64,
+    pub consumed_end: i64,
 }
 
 /// An acknowledged offset commit that still awaits the check that it was the group's current coordinator that
 /// acknowledged it (O25).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FreshCommit {
+pub struct UncheckedCommit {
     /// The partition of `__consumer_offsets` that coordinates the group.
     pub partition: i32,
     /// The id of the broker that acknowledged the commit.
@@ -347,7 +347,7 @@ pub struct RunHistory {
     pub coordinator_epochs: SortedMap<i32, i32>,
     /// The offset commits acknowledged since the oracles last polled. The next poll checks that each came from
     /// the current coordinator (O25).
-    pub fresh_commits: Vec<FreshCommit>,
+    pub unchecked_commits: Vec<UncheckedCommit>,
     /// The member to which each partition index was assigned, keyed by consumer group and generation.
     pub owners: SortedMap<(String, i32), SortedMap<i32, String>>,
     /// The topic settings that an operator has changed, keyed by topic id and setting name.
@@ -363,7 +363,7 @@ pub struct RunHistory {
     pub mirrored: SortedSet<PartitionKey>,
     /// The leader, its leader epoch and its process incarnation for each partition that clients write to, as of
     /// the oracles' last poll. Clients compare two readings to detect a leader change.
-    pub reigns: SortedMap<PartitionKey, LeaderTerm>,
+    pub leader_terms: SortedMap<PartitionKey, LeaderTerm>,
     /// The nodes that have started, keyed by node id.
     pub nodes: SortedMap<i32, Weak<Node>>,
     /// The logs that the simulator has corrupted on disk and that are not yet repaired, as pairs of node id and
@@ -373,7 +373,7 @@ pub struct RunHistory {
     pub shares: ShareHistory,
     /// The partition and last offset of each batch acknowledged with acks=all since the oracles last polled.
     /// The next poll checks that enough replicas have the batch (O14).
-    pub fresh_acks: Vec<(PartitionKey, i64)>,
+    pub unchecked_acks: Vec<(PartitionKey, i64)>,
     /// The history of the one topic that the clients of several features use at once, to test how the features
     /// interact.
     pub mixed_topic: crate::whole::workload::mixed_topic::MixedTopicHistory,
@@ -391,7 +391,7 @@ pub struct RunHistory {
     /// serves to measure the oracles' cost.
     pub are_oracles_disabled: bool,
     /// The first violation that an oracle reported.
-    pub violation: Option<Violation>,
+    pub violation: Option<OracleViolation>,
     /// The run's event counters.
     pub totals: RunTotals,
 }
@@ -399,7 +399,8 @@ pub struct RunHistory {
 impl RunHistory {
     /// Reports a violation of `oracle`. Only the first violation of a run is retained.
     pub fn report_violation(&mut self, oracle: &'static str, description: impl Display) {
-        self.violation.get_or_insert_with(|| Violation { oracle, description: description.to_string() });
+        self.violation
+            .get_or_insert_with(|| OracleViolation { oracle, description: description.to_string() });
     }
 
     /// Reports a violation of `oracle` if `result` is an error, unless the oracles are disabled.
@@ -414,8 +415,8 @@ impl RunHistory {
     /// Queues a batch that was just acknowledged with acks=all, given as its partition and last offset, for the
     /// check that enough replicas have it. Drops it if `UNCHECKED_ACKS_MAX` batches are already queued.
     pub fn record_ack(&mut self, batch_end: (PartitionKey, i64)) {
-        if self.fresh_acks.len() < FRESH_ACKS_MAX {
-            self.fresh_acks.push(batch_end);
+        if self.unchecked_acks.len() < UNCHECKED_ACKS_MAX {
+            self.unchecked_acks.push(batch_end);
         }
     }
 
@@ -457,7 +458,7 @@ impl RunHistory {
 
     /// Removes the oracles' expectations about a partition's records from offset `end` onwards, after a power
     /// loss without durable acks has legitimately discarded them.
-    pub fn lose_from(&mut self, key: PartitionKey, end: i64) {
+    pub fn forget_records_from(&mut self, key: PartitionKey, end: i64) {
         if let Some(compacted) = self.compacted.get_mut(&key) {
             compacted.discard_acks_from(end);
         }
@@ -472,7 +473,7 @@ impl RunHistory {
 
     /// Removes the oracles' expectations about acknowledged offset commits, partition assignments and share
     /// group state, after a power loss without durable acks may legitimately have discarded them.
-    pub fn lose_groups(&mut self) {
+    pub fn forget_group_state(&mut self) {
         for register in self.offset_registers.values_mut() {
             register.acked = None;
             register.unknown.clone_from(&register.sent);

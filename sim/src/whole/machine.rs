@@ -14,14 +14,14 @@ use crate::shared::small_scale::SMALL_SCALE;
 use crate::whole::client::{BROKER_PORT, SimWorld};
 use crate::whole::history::PartitionKey;
 use crate::whole::network::{SimDial, SimListen};
-use crate::whole::workload::PLACES;
+use crate::whole::workload::COMPACTED_TOPIC;
 use highwater_broker::broker::Broker;
 use highwater_broker::controller::InitialController;
 use highwater_broker::node::{ExternalConnectors, Node, NodeSetup, Platform};
 use highwater_broker::partition::Partition;
 use highwater_broker::runtime::Runtime;
 use highwater_broker::runtime::background::Workers;
-use highwater_broker::runtime::clock::WallError;
+use highwater_broker::runtime::clock::WallClockOffset;
 use highwater_broker::storage::log::{Log, LogError};
 use highwater_core::config::ConfigMap;
 use highwater_core::ids::BrokerId;
@@ -47,7 +47,7 @@ pub(crate) const COMPACTED_TOPICS: [&str; 6] = [
     crate::shared::transactions::RECEIPTS,
     "__consumer_offsets",
     "__share_group_state",
-    PLACES,
+    COMPACTED_TOPIC,
 ];
 
 /// The port on which a cluster node listens for its peers.
@@ -96,7 +96,7 @@ pub struct SimMachine {
     /// The port on which the node listens for its peers. A run may change it between restarts, whereas the
     /// peers' configurations always name the original port, `PEER_PORT`.
     peer_port: u16,
-    wall_error: WallError,
+    wall_error: WallClockOffset,
     logs: Arc<NodeLogReaders>,
 }
 
@@ -174,7 +174,7 @@ impl SimMachine {
             incarnation: [0; 8],
             controllers: Vec::new(),
             peer_port: PEER_PORT,
-            wall_error: WallError::default(),
+            wall_error: WallClockOffset::default(),
         }
     }
 
@@ -635,12 +635,12 @@ fn check_after_start(world: &SimWorld, node: &Node, logs: &NodeLogReaders, previ
             );
         }
         if previous.may_have_lost_data {
-            history.lose_from(*key, after.end);
+            history.forget_records_from(*key, after.end);
         }
     }
     if previous.may_have_lost_data {
         let mut history = world.history();
-        history.lose_groups();
+        history.forget_group_state();
         // Requests sent while the node was down still expect the data that has now been lost.
         history.losses += 1;
     }

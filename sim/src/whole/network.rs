@@ -33,7 +33,7 @@ use tokio::net::TcpStream;
 pub struct NetFaults {
     state: Mutex<NetFaultState>,
     /// The number of reads, on any connection, that returned data.
-    delivered: AtomicU64,
+    data_read_count: AtomicU64,
 }
 
 #[derive(Debug)]
@@ -58,7 +58,7 @@ impl NetFaults {
             blocked_tasks: Vec::new(),
             request_coverage: RequestCoverage::default(),
         };
-        Arc::new(Self { state: Mutex::new(state), delivered: AtomicU64::new(0) })
+        Arc::new(Self { state: Mutex::new(state), data_read_count: AtomicU64::new(0) })
     }
 
     /// Blocks all traffic from `from` to `to`.
@@ -86,8 +86,8 @@ impl NetFaults {
 
     /// Returns the number of reads, on all simulated connections, that returned data. It approximates the
     /// number of messages, because the bytes of one flush arrive together.
-    pub fn delivered(&self) -> u64 {
-        self.delivered.load(Ordering::Relaxed)
+    pub fn data_read_count(&self) -> u64 {
+        self.data_read_count.load(Ordering::Relaxed)
     }
 
     /// Returns the record of which request variants the clients have sent.
@@ -181,7 +181,7 @@ impl AsyncRead for SimStream {
         let before = buf.filled().len();
         let read = Pin::new(&mut self.inner).poll_read(cx, buf);
         if buf.filled().len() > before {
-            self.faults.delivered.fetch_add(1, Ordering::Relaxed);
+            self.faults.data_read_count.fetch_add(1, Ordering::Relaxed);
         }
         read
     }

@@ -182,7 +182,7 @@ impl PeerNet {
             net.state.lock().register(&endpoint);
             let delivering = endpoint.clone();
             setup.control.spawn(async move { delivering.deliver().await });
-            Arc::new(NetPeers { net, endpoint })
+            Arc::new(PeerNetTransport { net, endpoint })
         })
     }
 }
@@ -310,12 +310,12 @@ impl PeerEndpoint {
 }
 
 /// One node's `PeerTransport` on the in-memory network.
-struct NetPeers {
+struct PeerNetTransport {
     net: Arc<PeerNet>,
     endpoint: Arc<PeerEndpoint>,
 }
 
-impl PeerTransport for NetPeers {
+impl PeerTransport for PeerNetTransport {
     fn try_send(&self, to: BrokerId, class: TrafficClass, frame: Frame) -> Result<(), SendError> {
         frame.check(class).map_err(|_| SendError::TooLarge)?;
         if self.endpoint.inbox.lock().is_closed {

@@ -6,7 +6,7 @@ use crate::shared::disk::DiskFaults;
 use crate::shared::request_coverage::RequestCoverage;
 use crate::shared::rng::Rng;
 use crate::whole::client::{CLIENTS_HOST, SimWorld};
-use crate::whole::history::{RunTotals, Violation};
+use crate::whole::history::{OracleViolation, RunTotals};
 use crate::whole::logs;
 use crate::whole::machine::{CrashKind, SimMachine};
 use crate::whole::network::NetFaults;
@@ -53,7 +53,7 @@ pub struct RunResult {
     /// The hash of the complete text of the run's trace (O42).
     pub text_hash: u64,
     /// The first violation that an oracle reported, or `None` if the run passed.
-    pub violation: Option<Violation>,
+    pub violation: Option<OracleViolation>,
     /// The run's event counters.
     pub totals: RunTotals,
     /// How often each guard (a named safety check in the broker) accepted and rejected an operation.
@@ -61,7 +61,7 @@ pub struct RunResult {
     /// The simulated duration of the run.
     pub simulated: Duration,
     /// The number of reads from simulated connections that returned data.
-    pub delivered: u64,
+    pub data_read_count: u64,
     /// The request variants that the clients sent.
     pub request_coverage: RequestCoverage,
     /// The most recent trace events that may explain a violation: node faults and the nodes' important log
@@ -168,7 +168,7 @@ fn run_on_current_thread<F: Future<Output = ()> + 'static>(
         totals: history.totals,
         guards: guards::counts(),
         simulated,
-        delivered: world.net.delivered(),
+        data_read_count: world.net.data_read_count(),
         request_coverage: world.net.request_coverage(),
         key_events,
         tail,

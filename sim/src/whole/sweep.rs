@@ -42,7 +42,7 @@ pub struct SeedSweepSummary {
     /// The total simulated time of all runs.
     pub simulated: Duration,
     /// The number of reads from simulated connections that returned data, summed over all runs.
-    pub delivered: u64,
+    pub data_read_count: u64,
     /// The request variants that the clients sent in any run.
     pub request_coverage: RequestCoverage,
     /// The CPU time that the sweep used.
@@ -104,7 +104,7 @@ impl SeedSweepSummary {
         self.request_coverage.merge(&outcome.request_coverage);
         self.totals.add(&outcome.totals);
         self.simulated += outcome.simulated;
-        self.delivered += outcome.delivered;
+        self.data_read_count += outcome.data_read_count;
         for (guard, count) in &outcome.guards {
             let sum = self.guards.entry(*guard).or_default();
             sum.accepts += count.accepts;
@@ -140,8 +140,8 @@ impl SeedSweepSummary {
         println!(
             "{} messages and {simulated:.1} simulated seconds in {cpu:.1} CPU seconds: {:.0} messages and {:.1} simulated \
              seconds for each",
-            self.delivered,
-            self.delivered as f64 / cpu.max(0.01),
+            self.data_read_count,
+            self.data_read_count as f64 / cpu.max(0.01),
             simulated / cpu.max(0.01)
         );
     }

@@ -18,7 +18,7 @@ pub(crate) fn disabled_guards() -> Vec<Guard> {
     for file in files(&sim.join("../scenarios"), "toml") {
         let scenario = Scenario::read(&file).unwrap_or_else(|error| panic!("{error}"));
         // The multi-node simulator runs scenarios only with all guards enabled.
-        if scenario.simulators.iter().any(|tier| *tier != Simulator::Cluster) {
+        if scenario.simulators.iter().any(|simulator| *simulator != Simulator::Cluster) {
             guards.extend(scenario.guard_to_disable().expect("it was checked when the file was read"));
         }
     }

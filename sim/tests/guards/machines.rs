@@ -87,7 +87,7 @@ pub(crate) const PROOFS: &[GuardProof] = &[
     (quorum::elections::a_candidate_requests_no_votes_before_its_own_vote_is_persisted, &[QuorumVoteStored]),
     (quorum::elections::a_restarted_leader_does_not_resume_leadership_in_its_epoch, &[QuorumNoResume]),
     (
-        quorum::elections::a_leader_without_fetches_stops_counting_as_followed_well_before_it_resigns,
+        quorum::elections::a_leader_without_fetches_loses_its_lease_well_before_it_resigns,
         &[LeaseOfFollowedLeader],
     ),
     (quorum::fencing::a_voter_votes_for_one_candidate_in_an_epoch, &[QuorumVoteOnce]),

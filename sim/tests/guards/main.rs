@@ -36,10 +36,10 @@ fn proofs() -> impl Iterator<Item = &'static GuardProof> {
 #[test]
 fn each_proof_passes_with_its_guards_and_fails_without_any_one() {
     let mut undetected = Vec::new();
-    for (test, needed) in proofs() {
+    for (test, required_guards) in proofs() {
         guards::start([]);
         test();
-        for guard in *needed {
+        for guard in *required_guards {
             guards::start([*guard]);
             if catch_unwind(test).is_ok() {
                 undetected.push(guard);
@@ -51,12 +51,12 @@ fn each_proof_passes_with_its_guards_and_fails_without_any_one() {
 
 #[test]
 fn every_guard_has_a_proof_or_an_exemption() {
-    let mut switched_off = bank::disabled_guards();
-    switched_off.extend(proofs().flat_map(|(_, needed)| *needed));
-    switched_off.push(storage::PROVED_BY_SEED_SEARCH);
+    let mut tested_guards = bank::disabled_guards();
+    tested_guards.extend(proofs().flat_map(|(_, required_guards)| *required_guards));
+    tested_guards.push(storage::PROVED_BY_SEED_SEARCH);
     let is_exempt = |guard: &Guard| EXEMPTIONS.iter().any(|(exempt, _)| exempt == guard);
     let (proved, unproved): (Vec<Guard>, Vec<Guard>) =
-        Guard::ALL.iter().partition(|guard| switched_off.contains(guard));
+        Guard::ALL.iter().partition(|guard| tested_guards.contains(guard));
 
     let missing: Vec<_> = unproved.into_iter().filter(|guard| !is_exempt(guard)).collect();
     assert!(

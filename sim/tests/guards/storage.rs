@@ -210,7 +210,7 @@ fn detects_node_that_hides_its_power_loss() {
         durable: Some(false),
         fault_duration_ms: Some(5000),
         profile: FaultProfile::None,
-        reshape: Some(Vec::new()),
+        reconfigurations: Some(Vec::new()),
         faults: Some(faults.clone().map(|(at_ms, fault)| PlannedFault { at_ms, fault }).into()),
         ..ClusterPlan::default()
     };

@@ -16,13 +16,13 @@ use std::path::Path;
 /// `expect` reports a violation. Panics if none does. Also checks that the failing seed is reproducible and
 /// passes with the guard enabled.
 fn found_by(guard: &str, base: &Scenario, expect: &[&str], seeds_max: u64) {
-    let mut others = Vec::new();
+    let mut other_violations = Vec::new();
     for seed in base.seed..base.seed + seeds_max {
         let buggy = Scenario { seed, disabled_guard: Some(guard.to_owned()), ..base.clone() };
         let outcome = run(&buggy, RunOptions::default()).expect("this build can disable guards");
         let Some(violation) = outcome.violation else { continue };
         if !expect.contains(&violation.oracle) {
-            others.push((seed, violation.oracle));
+            other_violations.push((seed, violation.oracle));
             continue;
         }
         println!("{guard}: seed {seed}: {} {}", violation.oracle, violation.description);
@@ -33,7 +33,9 @@ fn found_by(guard: &str, base: &Scenario, expect: &[&str], seeds_max: u64) {
         assert_eq!(baseline.violation, None, "{guard}: seed {seed} must pass with all guards enabled");
         return;
     }
-    panic!("{guard}: none of {expect:?} reports a violation in {seeds_max} seeds; others: {others:?}");
+    panic!(
+        "{guard}: none of {expect:?} reports a violation in {seeds_max} seeds; others: {other_violations:?}"
+    );
 }
 
 fn scenario(profile: FaultProfile) -> Scenario {
@@ -486,7 +488,7 @@ fn detects_group_taking_over_the_id_of_another_group() {
 #[test]
 fn detects_added_partition_that_is_never_assigned() {
     let base = group_migration_scenario(FaultProfile::None);
-    let workload = Workload { partitions_permille: 100, ..base.clients() };
+    let workload = Workload { partitions_permille: 100, ..base.workload_or_default() };
     found_by(
         "NewPartitionsAssigned",
         &Scenario { partitions: 1, workload: Some(workload), ..base },

@@ -30,7 +30,7 @@ fn plan(profile: FaultProfile, seconds: u64) -> ClusterPlan {
         durable: Some(false),
         fault_duration_ms: Some(seconds * 1000),
         profile,
-        reshape: Some(Vec::new()),
+        reconfigurations: Some(Vec::new()),
         ..ClusterPlan::default()
     }
 }
@@ -52,28 +52,30 @@ fn slow_producers() -> Workload {
 /// guard enabled. If `base` has an object store, skips the seeds that do not use it.
 ///
 /// `HIGHWATER_BANK_SEEDS=a..b` selects other seeds.
-fn found_by(removed: &str, base: &ClusterPlan, expect: &[&str]) {
+fn found_by(guard_name: &str, base: &ClusterPlan, expect: &[&str]) {
     let seeds = SeedSweep::from_env("HIGHWATER_BANK_SEED", 0..SEEDS_MAX).seeds;
-    let mut others = Vec::new();
+    let mut other_violations = Vec::new();
     for seed in seeds.clone() {
-        let buggy = ClusterPlan { seed, disabled_guards: vec![guard(removed)], ..base.clone() };
+        let buggy = ClusterPlan { seed, disabled_guards: vec![guard(guard_name)], ..base.clone() };
         if base.has_store && !buggy.uses_store() {
             continue;
         }
         let outcome = run(&buggy);
         let Some(violation) = outcome.violation else { continue };
         if !expect.contains(&violation.oracle) {
-            others.push((seed, violation.oracle));
+            other_violations.push((seed, violation.oracle));
             continue;
         }
-        println!("{removed}: seed {seed}: {} {}", violation.oracle, violation.description);
+        println!("{guard_name}: seed {seed}: {} {}", violation.oracle, violation.description);
         let rerun = run(&buggy);
-        assert_eq!(rerun.text_hash, outcome.text_hash, "{removed}: seed {seed} must be deterministic");
+        assert_eq!(rerun.text_hash, outcome.text_hash, "{guard_name}: seed {seed} must be deterministic");
         let baseline = run(&ClusterPlan { seed, ..base.clone() });
-        assert_eq!(baseline.violation, None, "{removed}: seed {seed} must pass with all guards enabled");
+        assert_eq!(baseline.violation, None, "{guard_name}: seed {seed} must pass with all guards enabled");
         return;
     }
-    panic!("{removed}: none of {expect:?} reports a violation in seeds {seeds:?}; others: {others:?}");
+    panic!(
+        "{guard_name}: none of {expect:?} reports a violation in seeds {seeds:?}; others: {other_violations:?}"
+    );
 }
 
 /// Checks that the oracles detect a follower that truncates its log to its high watermark instead of the point
@@ -113,16 +115,16 @@ fn detects_metadata_acknowledged_before_flush() {
 /// for a while. Then the third is killed and the first two restart.
 fn sole_isr_member_faults(rounds: u64) -> Vec<PlannedFault> {
     let round = |round: u64| {
-        let [first, second, lone] = [0, 1, 2].map(|n| ((round + n) % 5 + 1) as usize);
+        let [first, second, sole_member] = [0, 1, 2].map(|n| ((round + n) % 5 + 1) as usize);
         let fault =
             |after_ms: u64, fault: Fault| PlannedFault { at_ms: 1500 + round * 7000 + after_ms, fault };
         [
             fault(0, Fault::Kill { node: first }),
             fault(0, Fault::Kill { node: second }),
-            fault(3500, Fault::Kill { node: lone }),
+            fault(3500, Fault::Kill { node: sole_member }),
             fault(3510, Fault::Start { node: first }),
             fault(3510, Fault::Start { node: second }),
-            fault(6000, Fault::Start { node: lone }),
+            fault(6000, Fault::Start { node: sole_member }),
         ]
     };
     (0..rounds).flat_map(round).collect()
@@ -408,13 +410,13 @@ fn detects_bugs_after_the_first_step_of_a_load_or_read() {
     found_by("LoadTakesEveryStep", &base, &["O20", "O24"]);
     // More transactions end without faults. O27 reports an aborted record whose producer never requested a
     // commit.
-    let calm = ClusterPlan {
+    let fault_free = ClusterPlan {
         profile: FaultProfile::None,
         fault_duration_ms: Some(12_000),
         clients: Some((1, slow_producers())),
         ..base
     };
-    found_by("ReadEndsWithAbortedList", &calm, &["O26", "O27"]);
+    found_by("ReadEndsWithAbortedList", &fault_free, &["O26", "O27"]);
 }
 
 /// Checks that the oracles detect an acquisition lock that ends early, because the share partition ignores the
@@ -482,10 +484,10 @@ fn detects_backup_resuming_after_the_cleaner_overtook_it() {
 #[test]
 fn runs_with_a_store_exercise_every_tiering_operation() {
     let mut totals = RunTotals::default();
-    let has_done_all = |seed| {
+    let has_exercised_all_operations = |seed| {
         let base = ClusterPlan {
             nodes: Some(4),
-            reshape: Some(vec![ReconfigurationKind::Replicas]),
+            reconfigurations: Some(vec![ReconfigurationKind::Replicas]),
             ..with_store(FaultProfile::None, 3)
         };
         let plan = ClusterPlan { seed, ..base };
@@ -516,5 +518,5 @@ fn runs_with_a_store_exercise_every_tiering_operation() {
         ]
         .contains(&0)
     };
-    assert!((0..SEEDS_MAX).any(has_done_all), "{totals:?}");
+    assert!((0..SEEDS_MAX).any(has_exercised_all_operations), "{totals:?}");
 }

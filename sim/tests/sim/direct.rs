@@ -67,16 +67,32 @@ fn mixed_workload_passes_and_makes_progress() {
         let totals = run_without_violation(&Scenario::mixed(), seed).totals;
         fetches += totals.fetches;
         sum = (
-            sum.0 + totals.acked,
-            sum.1 + totals.read,
+            sum.0 + totals.records_acked,
+            sum.1 + totals.records_read,
             sum.2 + totals.commits,
             sum.3 + totals.crashes,
             sum.4 + totals.elections,
         );
     }
     assert!(sum.0 > 1000 && sum.1 > 1000 && sum.2 > 10 && sum.3 > 5 && sum.4 > 20, "{sum:?}");
-    let FetchTotals { sessionless, incremental, forgotten, sessions_lost, filled, expired, short } = fetches;
-    let counts = [sessionless, incremental, forgotten, sessions_lost, filled, expired, short];
+    let FetchTotals {
+        sessionless,
+        incremental,
+        forgotten,
+        sessions_lost,
+        waits_satisfied,
+        waits_expired,
+        waits_below_min_bytes,
+    } = fetches;
+    let counts = [
+        sessionless,
+        incremental,
+        forgotten,
+        sessions_lost,
+        waits_satisfied,
+        waits_expired,
+        waits_below_min_bytes,
+    ];
     assert!(counts.iter().all(|count| *count > 10), "{fetches:?}");
 }
 
@@ -119,10 +135,10 @@ fn hanging_store_blocks_neither_producers_nor_tail_readers() {
             "seed {seed}: the store does not hang"
         );
         assert!(
-            hung.acked * 100 >= healthy.acked * 95,
+            hung.records_acked * 100 >= healthy.records_acked * 95,
             "seed {seed}: {} of {} records",
-            hung.acked,
-            healthy.acked
+            hung.records_acked,
+            healthy.records_acked
         );
         assert!(
             hung.commits * 100 >= healthy.commits * 90,
@@ -184,13 +200,14 @@ fn every_direct_driver_scenario_passes() {
         }
         count += 1;
         scenario.disabled_guard = None; // `bank.rs` runs it with the guard disabled.
-        let is_reshaped = !scenario.reconfigurations.is_empty() || scenario.clients().partitions_permille > 0;
-        let reshapes_min = match scenario.reconfigurations[..] {
+        let has_reconfigurations =
+            !scenario.reconfigurations.is_empty() || scenario.workload_or_default().partitions_permille > 0;
+        let reconfigurations_min = match scenario.reconfigurations[..] {
             // One lost voter is removed and added again.
             [ReconfigurationKind::LostVoters] => 2,
             // A scenario derived from the mixed workload adds a partition only occasionally.
-            [] if scenario.clients().partitions_permille
-                <= Scenario::mixed().clients().partitions_permille =>
+            [] if scenario.workload_or_default().partitions_permille
+                <= Scenario::mixed().workload_or_default().partitions_permille =>
             {
                 1
             }
@@ -201,7 +218,7 @@ fn every_direct_driver_scenario_passes() {
         let has_changed = (scenario.seed..scenario.seed + SEEDS_MAX).any(|seed| {
             let outcome = run_seed(&scenario, seed);
             assert_eq!(outcome.verdict, RunVerdict::Ok, "{}: {:?}", file.display(), outcome.violation);
-            !is_reshaped || outcome.totals.reshaped >= reshapes_min
+            !has_reconfigurations || outcome.totals.reconfigurations >= reconfigurations_min
         });
         assert!(has_changed, "{}: nothing changed", file.display());
     }

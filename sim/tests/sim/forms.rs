@@ -38,7 +38,7 @@ fn plan(seed: u64) -> ClusterPlan {
         nodes: Some(4),
         fault_duration_ms: Some(5000),
         profile: FaultProfile::None,
-        reshape: Some(vec![
+        reconfigurations: Some(vec![
             ReconfigurationKind::Replicas,
             ReconfigurationKind::Leaders,
             ReconfigurationKind::Unclean,

@@ -57,15 +57,15 @@ fn operation_strategy() -> impl Strategy<Value = LogOperation> {
 /// One run of a node: the operations that it performs, the number of disk operations after which it crashes,
 /// and whether the crash is a power loss.
 #[derive(Clone, Debug)]
-struct Incarnation {
+struct IncarnationPlan {
     steps: Vec<LogOperation>,
     crash_after_operations: u64,
     is_power_cut: bool,
 }
 
-fn incarnation_strategy() -> impl Strategy<Value = Incarnation> {
+fn incarnation_strategy() -> impl Strategy<Value = IncarnationPlan> {
     (prop::collection::vec(operation_strategy(), 1..40), 0..160u64, any::<bool>()).prop_map(
-        |(steps, crash_after_operations, is_power_cut)| Incarnation {
+        |(steps, crash_after_operations, is_power_cut)| IncarnationPlan {
             steps,
             crash_after_operations,
             is_power_cut,
@@ -82,16 +82,16 @@ struct LogModel {
     current: LogContents,
     /// The log's records from before an operation that a process kill interrupted. A later power loss may bring
     /// them back, until the next flush. `None` if no such earlier state can return.
-    revivable: Option<LogContents>,
+    contents_before_kill: Option<LogContents>,
     end: i64,
     log_start: i64,
     /// The log start offset that has been persisted to disk.
     persisted_log_start: i64,
-    flushed: i64,
+    flushed_offset: i64,
     /// The log end offset at the time of the last compaction.
-    cleaned: i64,
+    cleaned_offset: i64,
     epoch: i32,
-    written: u32,
+    records_written: u32,
     is_compacted: bool,
 }
 
@@ -138,12 +138,12 @@ impl LogModel {
         let mut builder = BatchBuilder::new(if size.is_multiple_of(3) { Codec::Lz4 } else { Codec::None });
         let mut added = Vec::new();
         for i in 0..count {
-            let key = vec![b'k', (self.written % 5) as u8];
-            let mut value = format!("{} ", self.written).into_bytes();
+            let key = vec![b'k', (self.records_written % 5) as u8];
+            let mut value = format!("{} ", self.records_written).into_bytes();
             value.resize(usize::from(size).max(value.len()), b'.');
             builder.push(NOW, Some(&key), Some(&value), &[]);
             added.push((self.end + i64::from(i), (key, value)));
-            self.written += 1;
+            self.records_written += 1;
         }
         let batch = stamp(&builder.build(), Offset(self.end), LeaderEpoch(self.epoch), None);
         match log.append(&batch.header, batch.head(), batch.rest(), NOW) {
@@ -167,8 +167,8 @@ impl LogModel {
                     let result = job.run(disk);
                     let through = log.complete_flush(&job.ticket, result)?;
                     if !disk.is_frozen() {
-                        self.flushed = through.0;
-                        self.revivable = None;
+                        self.flushed_offset = through.0;
+                        self.contents_before_kill = None;
                     }
                 }
             }
@@ -179,12 +179,12 @@ impl LogModel {
             LogOperation::Truncate(n) => {
                 // The cleaner stays below the high watermark, and no replica truncates below the high
                 // watermark.
-                let to = (self.end - i64::from(*n)).max(self.log_start).max(self.cleaned);
-                self.flushed = self.flushed.min(to);
+                let to = (self.end - i64::from(*n)).max(self.log_start).max(self.cleaned_offset);
+                self.flushed_offset = self.flushed_offset.min(to);
                 let end = log.truncate_to(Offset(to), NOW)?.0;
                 self.current.retain(|offset, _| *offset < end);
                 self.end = end;
-                self.flushed = self.flushed.min(end);
+                self.flushed_offset = self.flushed_offset.min(end);
                 self.log_start = self.log_start.min(end);
                 self.persisted_log_start = self.persisted_log_start.min(end);
                 self.epoch += 1;
@@ -198,7 +198,7 @@ impl LogModel {
                 log.delete_due_segments(NOW)?;
             }
             LogOperation::Clean => {
-                self.cleaned = self.end;
+                self.cleaned_offset = self.end;
                 Self::clean(log)?;
             }
         }
@@ -233,11 +233,11 @@ impl LogModel {
         let actual = contents(log);
         let end = log.end().0;
         let start = log.log_start().0;
-        let floor = self.flushed.min(before_step.flushed);
+        let floor = self.flushed_offset.min(before_step.flushed_offset);
         prop_assert!(end >= floor, "ends at {end}, but {floor} was flushed");
         if !is_power_cut {
-            let least = self.end.min(before_step.end);
-            prop_assert!(end >= least, "a kill alone lost records from {end} to {least}");
+            let min_end = self.end.min(before_step.end);
+            prop_assert!(end >= min_end, "a kill alone lost records from {end} to {min_end}");
         }
         let persisted_start = self.persisted_log_start.min(before_step.persisted_log_start);
         prop_assert!(
@@ -249,7 +249,7 @@ impl LogModel {
             "the log start {start} is higher than it ever was"
         );
         let mut candidates = vec![&self.current, &before_step.current];
-        candidates.extend(self.revivable.iter().filter(|_| is_power_cut));
+        candidates.extend(self.contents_before_kill.iter().filter(|_| is_power_cut));
         prop_assert!(
             candidates.iter().any(|candidate| is_prefix(&actual, candidate, start, end, self.is_compacted)),
             "offsets {:?} from {start} to {end} are none of {:?}",
@@ -257,19 +257,19 @@ impl LogModel {
             candidates.iter().map(|c| (c.keys().next(), c.keys().last())).collect::<Vec<_>>()
         );
         if is_power_cut {
-            self.revivable = None;
+            self.contents_before_kill = None;
         } else if before_step.current != actual {
-            self.revivable = Some(before_step.current.clone());
+            self.contents_before_kill = Some(before_step.current.clone());
         }
         self.current = actual;
         self.end = end;
         self.log_start = start;
         self.persisted_log_start = persisted_start.min(start);
-        self.flushed = log.flushed_through().0;
-        self.cleaned = self.cleaned.min(end);
+        self.flushed_offset = log.flushed_through().0;
+        self.cleaned_offset = self.cleaned_offset.min(end);
         // Start a new leader epoch, as every election does.
         self.epoch = self.epoch.max(before_step.epoch) + 1;
-        self.written = self.written.max(before_step.written);
+        self.records_written = self.records_written.max(before_step.records_written);
         Ok(())
     }
 }
@@ -336,7 +336,7 @@ fn check_index(log: &Log) -> Result<(), TestCaseError> {
 
 fn run_incarnations(
     seed: u64,
-    incarnations: &[Incarnation],
+    incarnations: &[IncarnationPlan],
     is_compacted: bool,
 ) -> Result<(), TestCaseError> {
     let mut disk = SimDisk::new(seed);
@@ -375,17 +375,17 @@ proptest! {
     #[test]
     fn a_log_survives_crashes_between_any_two_operations(
         seed in any::<u64>(),
-        lives in prop::collection::vec(incarnation_strategy(), 1..4),
+        incarnations in prop::collection::vec(incarnation_strategy(), 1..4),
     ) {
-        run_incarnations(seed, &lives, false)?;
+        run_incarnations(seed, &incarnations, false)?;
     }
 
     #[test]
     fn a_compacted_log_survives_crashes_between_any_two_operations(
         seed in any::<u64>(),
-        lives in prop::collection::vec(incarnation_strategy(), 1..4),
+        incarnations in prop::collection::vec(incarnation_strategy(), 1..4),
     ) {
-        run_incarnations(seed, &lives, true)?;
+        run_incarnations(seed, &incarnations, true)?;
     }
 
     #[test]
@@ -452,9 +452,9 @@ fn power_loss_may_undo_a_truncation_interrupted_by_a_kill() {
         Truncate(2),
     ];
     let incarnations = [
-        Incarnation { steps: vec![Append(1, 1)], crash_after_operations: 17, is_power_cut: true },
-        Incarnation { steps, crash_after_operations: 78, is_power_cut: false },
-        Incarnation { steps: vec![Append(1, 481)], crash_after_operations: 5, is_power_cut: true },
+        IncarnationPlan { steps: vec![Append(1, 1)], crash_after_operations: 17, is_power_cut: true },
+        IncarnationPlan { steps, crash_after_operations: 78, is_power_cut: false },
+        IncarnationPlan { steps: vec![Append(1, 481)], crash_after_operations: 5, is_power_cut: true },
     ];
     run_incarnations(10_259_034_937_449_112_478, &incarnations, false).expect("a sound log");
 }
@@ -519,7 +519,7 @@ fn log_can_be_inspected_after_a_failed_reset() {
         // A follower resets its log to an offset after its end, or below its start.
         let reset = node.log.reset_to(Offset(if seed % 2 == 0 { 40 } else { 0 }), NOW);
         failed += usize::from(reset.is_err());
-        assert_eq!(reset.is_err(), node.log.poisoned().is_some());
+        assert_eq!(reset.is_err(), node.log.poison_cause().is_some());
         // Describing the node's logs calls these methods on every log, including failed ones.
         assert_eq!(node.log.confirmed_end(), node.log.end());
         assert!(node.log.segments().len() >= 1 && !node.log.is_dirty(FlushScope::All));
@@ -575,10 +575,10 @@ fn new_topic_does_not_inherit_records_after_an_undone_deletion() {
     // The power loss may undo the rename of the old directory and lose its topic id, but keep its records.
     // Records without a topic id belong to no topic (ST-07, PR-15). If the directory was emptied instead of
     // renamed, the power loss may undo some removals.
-    for dirs_keep_names in [false, true] {
+    for has_unrenamable_dirs in [false, true] {
         let (mut without_identity, mut rejected) = (0, 0);
         for seed in 0..400 {
-            let disk = recreate_topic_and_lose_power(seed, dirs_keep_names);
+            let disk = recreate_topic_and_lose_power(seed, has_unrenamable_dirs);
             let has_records = |entry: &highwater_broker::storage::disk::DirEntry| {
                 entry.name.ends_with(".log") && entry.len > 0
             };
@@ -622,13 +622,13 @@ fn damaged_log_set_aside_is_intact_in_one_directory_after_power_loss() {
         drop(node.log);
         disk.inject(DiskFaults { has_unrenamable_dirs, ..DiskFaults::default() });
         disk.freeze_after(seed % 40);
-        let aside = node.dir.quarantine_log("t", TP, None).expect("nothing fails");
+        let quarantine_dir = node.dir.quarantine_log("t", TP, None).expect("nothing fails");
         let disk = disk.power_cut();
         let segments = |dir: &Path| {
             let actual = disk.list(dir).unwrap_or_default();
             actual.iter().filter(|entry| entry.name.ends_with(".log") && entry.len > 0).count()
         };
-        let actual = [segments(Path::new("/data/t-0")), segments(&aside)];
+        let actual = [segments(Path::new("/data/t-0")), segments(&quarantine_dir)];
         assert!(actual.contains(&2), "seed {seed}, renamed {}: {actual:?}", !has_unrenamable_dirs);
         intact_counts[0] += usize::from(actual[0] == 2);
         intact_counts[1] += usize::from(actual[1] == 2);

@@ -28,7 +28,7 @@ struct PeerTrace {
     lines: Vec<String>,
     /// The last sequence number received, keyed by receiver, sender (including its incarnation) and traffic
     /// class.
-    last: SortedMap<(u8, PeerIdentity, TrafficClass), u64>,
+    last_sequences: SortedMap<(u8, PeerIdentity, TrafficClass), u64>,
     received_counts: SortedMap<(u8, BrokerId), u64>,
     links: SortedMap<(u8, BrokerId, String), u64>,
 }
@@ -42,7 +42,7 @@ impl PeerHandler for TraceRecorder {
     fn on_frame(&self, from: &PeerIdentity, class: TrafficClass, frame: Frame) {
         let number = u64::from_be_bytes(frame.header[..].try_into().expect("eight bytes were sent"));
         let mut trace = self.trace.lock().unwrap();
-        let last = trace.last.insert((self.node, *from, class), number);
+        let last = trace.last_sequences.insert((self.node, *from, class), number);
         assert!(last < Some(number), "{} received {number} from {from:?} after {last:?}", self.node);
         *trace.received_counts.entry((self.node, from.id)).or_default() += 1;
         trace.lines.push(format!("{} {} {class} {number}", self.node, from.id));
@@ -69,7 +69,7 @@ async fn run(node: u8, incarnation: u8, trace: Arc<Mutex<PeerTrace>>) {
     let identity =
         PeerIdentity { id: BrokerId(node.into()), incarnation: [incarnation; 16], directory_id: [node; 16] };
     let runtime = tokio::runtime::Handle::current();
-    let parts = TcpPeersConfig {
+    let config = TcpPeersConfig {
         local: LocalPeer { identity, cluster_id: Some("c".to_owned()), address: None },
         handler: Arc::downgrade(&recorder) as Weak<dyn PeerHandler>,
         control: runtime.clone(),
@@ -78,7 +78,7 @@ async fn run(node: u8, incarnation: u8, trace: Arc<Mutex<PeerTrace>>) {
         options: PeerOptions::default(),
         counters: Arc::default(),
     };
-    let peers = TcpPeers::start(parts, TcpDial::default(), Some(listener));
+    let peers = TcpPeers::start(config, TcpDial::default(), Some(listener));
     let others: Vec<u8> = (1..=NODES).filter(|other| *other != node).collect();
     for other in &others {
         let peer_address = PeerAddress { host: ip(*other).to_string(), port: PORT };

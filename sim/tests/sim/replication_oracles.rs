@@ -14,7 +14,7 @@ const STEPS: usize = 600;
 /// violation, and checks that the same seed passes with the guard enabled. Panics if none of `oracles` reports
 /// one.
 fn found_by(guard: Guard, oracles: &[&str], seeds_max: u64) {
-    let mut others = Vec::new();
+    let mut other_violations = Vec::new();
     for seed in 0..seeds_max {
         guards::start([guard]);
         let result = std::panic::catch_unwind(|| world::run(seed, STEPS));
@@ -26,10 +26,10 @@ fn found_by(guard: Guard, oracles: &[&str], seeds_max: u64) {
             world::run(seed, STEPS);
             return;
         }
-        others.push((seed, text.to_owned()));
+        other_violations.push((seed, text.to_owned()));
     }
     panic!(
-        "{}: none of {oracles:?} reports a violation in {seeds_max} seeds; others: {others:?}",
+        "{}: none of {oracles:?} reports a violation in {seeds_max} seeds; others: {other_violations:?}",
         guard.name()
     );
 }

@@ -8,7 +8,7 @@ use highwater_sim::whole::run::{SingleNodePlan, run};
 /// Runs up to `seeds_max` seeds of a single node with the safety check `guard` disabled, until an oracle in
 /// `expect` reports a violation. Panics if none does.
 fn found_by(guard: Guard, durable: Option<bool>, expect: &[&str], seeds_max: u64) {
-    let mut others = Vec::new();
+    let mut other_violations = Vec::new();
     for seed in 0..seeds_max {
         let outcome =
             run(&SingleNodePlan { seed, disabled_guards: vec![guard], durable, is_printing: false });
@@ -17,12 +17,12 @@ fn found_by(guard: Guard, durable: Option<bool>, expect: &[&str], seeds_max: u64
                 println!("{}: seed {seed}: {} {}", guard.name(), violation.oracle, violation.description);
                 return;
             }
-            Some(violation) => others.push((seed, violation)),
+            Some(violation) => other_violations.push((seed, violation)),
             None => {}
         }
     }
     panic!(
-        "{}: none of {expect:?} reports a violation in {seeds_max} seeds; others: {others:?}",
+        "{}: none of {expect:?} reports a violation in {seeds_max} seeds; others: {other_violations:?}",
         guard.name()
     );
 }

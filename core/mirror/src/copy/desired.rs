@@ -40,16 +40,16 @@ pub fn desired_copies(image: &MetadataImage, context: PlanContext<'_>, name: &st
         image.mirrors().topics_of(name).filter(|(_, mirror_topic)| !mirror_topic.phase.is_writable())
     {
         let Some(topic) = image.topic_by_id(id) else { continue };
-        let mut led =
+        let mut led_partitions =
             topic.partitions.iter().filter(|(_, state)| state.leader == Some(context.node)).peekable();
-        if led.peek().is_none() {
+        if led_partitions.peek().is_none() {
             continue;
         }
         let config = image.topic_config(context.node, context.static_config, id);
         let truncations = SortedMap::from_iter(
             mirror_topic.truncations.iter().map(|truncation| (truncation.partition, *truncation)),
         );
-        desired.extend(led.map(|(index, state)| DesiredCopy {
+        desired.extend(led_partitions.map(|(index, state)| DesiredCopy {
             id: TopicPartition { topic_id: id, partition: *index },
             topic: topic.name.clone(),
             leader_epoch: state.leader_epoch,

@@ -29,12 +29,12 @@ impl MirrorCopier {
             let desired = &copier.desired;
             assert_eq!(desired.id, *id, "a partition is stored under its own id");
             assert_eq!(
-                self.by_name.get(&desired.topic),
+                self.topic_ids_by_name.get(&desired.topic),
                 Some(&id.topic_id),
                 "each topic is indexed by its name"
             );
             assert!(
-                self.by_source_id.contains_key(&desired.source_id),
+                self.topic_ids_by_source_id.contains_key(&desired.source_id),
                 "each topic is indexed by its source id"
             );
             let awaits_metadata = self.awaiting_metadata.contains(id)

@@ -95,14 +95,14 @@ impl SourceBrokerLink {
 
     /// Returns all partitions that are in the fetch session, have a pending session change, or wait for a
     /// ListOffsets request.
-    pub(super) fn partitions(&self) -> SortedSet<TopicPartition> {
+    pub(super) fn tracked_partitions(&self) -> SortedSet<TopicPartition> {
         self.session.keys().chain(self.changes.keys()).chain(&self.awaiting_offsets).copied().collect()
     }
 
     /// Returns the partitions that the mirror will request from this source broker again, omitting partitions
     /// that only wait to be removed from the fetch session.
     pub(super) fn active_partitions(&self) -> impl Iterator<Item = TopicPartition> {
-        self.partitions()
+        self.tracked_partitions()
             .into_iter()
             .filter(|id| self.changes.get(id) != Some(&None) || self.awaiting_offsets.contains(id))
     }

@@ -109,9 +109,9 @@ pub struct MirrorCopier {
     bytes_per_second_max: Option<u64>,
     partitions: SortedMap<TopicPartition, PartitionCopier>,
     /// The target's topic ids, keyed by topic name.
-    by_name: SortedMap<Arc<str>, TopicId>,
+    topic_ids_by_name: SortedMap<Arc<str>, TopicId>,
     /// The target's topic ids, keyed by the id of the same topic at the source.
-    by_source_id: SortedMap<TopicId, TopicId>,
+    topic_ids_by_source_id: SortedMap<TopicId, TopicId>,
     links: SortedMap<BrokerId, SourceBrokerLink>,
     /// The partitions whose next action may have changed, and which the next poll must therefore visit.
     dirty: SortedSet<TopicPartition>,
@@ -140,8 +140,8 @@ impl MirrorCopier {
             cluster_id: mirror.cluster_id.clone(),
             bytes_per_second_max: mirror.bytes_per_second_max,
             partitions: SortedMap::new(),
-            by_name: SortedMap::new(),
-            by_source_id: SortedMap::new(),
+            topic_ids_by_name: SortedMap::new(),
+            topic_ids_by_source_id: SortedMap::new(),
             links: SortedMap::new(),
             dirty: SortedSet::new(),
             timers: SortedSet::new(),
@@ -158,12 +158,12 @@ impl MirrorCopier {
     pub fn assign(&mut self, mirror: &Mirror, desired: Vec<DesiredCopy>) {
         self.bytes_per_second_max = mirror.bytes_per_second_max;
         let mut before = std::mem::take(&mut self.partitions);
-        self.by_name.clear();
-        let ids_before = std::mem::take(&mut self.by_source_id);
+        self.topic_ids_by_name.clear();
+        let ids_before = std::mem::take(&mut self.topic_ids_by_source_id);
         for desired in desired {
             let id = desired.id;
-            self.by_name.insert(desired.topic.clone(), id.topic_id);
-            self.by_source_id.insert(desired.source_id, id.topic_id);
+            self.topic_ids_by_name.insert(desired.topic.clone(), id.topic_id);
+            self.topic_ids_by_source_id.insert(desired.source_id, id.topic_id);
             let existing = before.remove(&id);
             if existing.as_ref().is_none_or(|copier| copier.desired != desired) {
                 self.dirty.insert(id);
@@ -184,7 +184,7 @@ impl MirrorCopier {
         }
         // Removing a partition from a fetch session requires its topic's name or id, which is no longer known,
         // so the sessions are recreated.
-        if !before.is_empty() || ids_before.keys().any(|id| !self.by_source_id.contains_key(id)) {
+        if !before.is_empty() || ids_before.keys().any(|id| !self.topic_ids_by_source_id.contains_key(id)) {
             self.links.values_mut().for_each(SourceBrokerLink::recreate_session);
         }
         self.assert_invariants();
@@ -324,17 +324,20 @@ impl MirrorCopier {
             "a partition that waits for its ends comes before any fetch"
         );
         link.in_flight = Some(InFlightRequest { sent_at: now.wall, list_offsets_epochs: SortedMap::new() });
-        let has_ids = !self.by_source_id.contains_key(&TopicId::ZERO);
+        let has_ids = !self.topic_ids_by_source_id.contains_key(&TopicId::ZERO);
         Some(SourceRequest::Fetch(broker, Box::new(self.fetch_request(now, delta)), has_ids))
     }
 
     fn fetch_request(&self, now: Now, delta: FetchSessionDelta) -> FetchRequest {
         // A partition that waits for its followers must not also wait for an idle fetch to time out.
-        let is_soon_ready = |(_, id): &&(Instant, TopicPartition)| {
+        let is_copying_partition = |(_, id): &&(Instant, TopicPartition)| {
             self.partitions.get(id).is_some_and(PartitionCopier::is_copying)
         };
-        let next_timer =
-            self.timers.iter().take_while(|(at, _)| *at < now.mono + FETCH_WAIT_MAX).find(is_soon_ready);
+        let next_timer = self
+            .timers
+            .iter()
+            .take_while(|(at, _)| *at < now.mono + FETCH_WAIT_MAX)
+            .find(is_copying_partition);
         let wait = next_timer.map_or(FETCH_WAIT_MAX, |(at, _)| at.since(now.mono));
         let bytes_max =
             self.bytes_per_second_max.map_or(FETCH_BYTES_MAX, |rate| (rate / 4).min(FETCH_BYTES_MAX));
@@ -406,7 +409,8 @@ impl MirrorCopier {
             return self.fail_partitions(now, requested, &error);
         }
         for topic in &response.topics {
-            let Some(&topic_id) = topic.name.as_deref().and_then(|name| self.by_name.get(name)) else {
+            let Some(&topic_id) = topic.name.as_deref().and_then(|name| self.topic_ids_by_name.get(name))
+            else {
                 continue;
             };
             let leaders = SortedMap::from_iter(
@@ -477,7 +481,7 @@ impl MirrorCopier {
     ) -> SortedMap<TopicPartition, Result<Offset, ErrorCode>> {
         let mut offsets = SortedMap::new();
         for topic in response.topics {
-            let Some(&topic_id) = self.by_name.get(topic.name.as_str()) else { continue };
+            let Some(&topic_id) = self.topic_ids_by_name.get(topic.name.as_str()) else { continue };
             for partition in topic.partitions {
                 let offset = match partition.error_code {
                     ErrorCode::None if (0..i64::MAX / 2).contains(&partition.offset) => {
@@ -500,7 +504,7 @@ impl MirrorCopier {
     /// compare their logs with the source's again.
     fn fail_link(&mut self, now: Now, broker: BrokerId, in_flight: InFlightRequest, error: &SourceError) {
         let Some(link) = self.links.remove(&broker) else { return };
-        let mut failed = link.partitions();
+        let mut failed = link.tracked_partitions();
         failed.extend(in_flight.list_offsets_epochs.into_keys());
         failed.retain(|id| {
             let Some(copier) = self.partitions.get_mut(id).filter(|copier| copier.link == Some(broker))
@@ -550,8 +554,10 @@ impl MirrorCopier {
         link.advance_session(response.session_id);
         let mut bytes = 0;
         for topic in &response.responses {
-            let by_id = || self.by_source_id.get(&TopicId(topic.topic_id.0));
-            let Some(&topic_id) = self.by_name.get(topic.topic.as_str()).or_else(by_id) else { continue };
+            let by_id = || self.topic_ids_by_source_id.get(&TopicId(topic.topic_id.0));
+            let Some(&topic_id) = self.topic_ids_by_name.get(topic.topic.as_str()).or_else(by_id) else {
+                continue;
+            };
             for data in &topic.partitions {
                 let id = TopicPartition { topic_id, partition: PartitionIndex(data.partition_index) };
                 let Some(copier) = self.partitions.get_mut(&id) else { continue };

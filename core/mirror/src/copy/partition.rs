@@ -44,10 +44,10 @@ const UNREPLICATED_BYTES_MAX: usize = 8 << 20;
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum CopyStage {
     /// The partition needs a Metadata response to find its leader at the source.
-    Locate,
+    FindLeader,
     /// The partition needs ListOffsets responses with its start and end offsets at the source, before the logs
     /// can be compared.
-    Measure,
+    QueryOffsets,
     /// The partition fetches one batch from the source to compare it with the copied log.
     Compare(BatchProbe),
     /// The partition fetches batches from the source and appends them to the local log.
@@ -80,7 +80,7 @@ pub(super) struct PartitionCopier {
     stage: CopyStage,
     /// The partition's leader at the source, in the newest source leader epoch seen so far. `None` until a
     /// Metadata response has named it.
-    leader: Option<BrokerId>,
+    source_leader: Option<BrokerId>,
     pub(super) source_epoch: LeaderEpoch,
     /// The source's leader epoch of the last copied batch, or `NONE` if this leader has not fetched that batch.
     /// Sent as the last fetched epoch, so that the source can detect divergence.
@@ -134,8 +134,8 @@ impl PartitionCopier {
         Self {
             desired,
             link: None,
-            stage: CopyStage::Locate,
-            leader: None,
+            stage: CopyStage::FindLeader,
+            source_leader: None,
             source_epoch: LeaderEpoch::NONE,
             last_epoch: LeaderEpoch::NONE,
             source: None,
@@ -167,7 +167,7 @@ impl PartitionCopier {
         let is_pause_toggled =
             desired.is_active != self.desired.is_active && !matches!(self.stage, CopyStage::Stopped(_));
         if is_resumed || is_pause_toggled {
-            (self.stage, self.failure_count, self.retry_at) = (CopyStage::Locate, 0, Instant::ZERO);
+            (self.stage, self.failure_count, self.retry_at) = (CopyStage::FindLeader, 0, Instant::ZERO);
         }
         self.desired = desired;
     }
@@ -190,7 +190,7 @@ impl PartitionCopier {
         }
         if self.stop_reason().is_none() {
             OngoingFailure::record(&mut self.failure, now.wall, error.to_string());
-            self.stage = CopyStage::Locate;
+            self.stage = CopyStage::FindLeader;
         }
     }
 
@@ -199,7 +199,7 @@ impl PartitionCopier {
         self.failure_count = self.failure_count.saturating_add(1);
     }
 
-    fn halt(&mut self, now: Now, stop: Stop) {
+    fn stop_copying(&mut self, now: Now, stop: Stop) {
         self.back_off(now);
         (self.stage, self.failure) = (CopyStage::Stopped(stop), None);
     }
@@ -239,13 +239,15 @@ impl PartitionCopier {
         if !self.desired.is_active {
             return CopyAction::Idle;
         }
-        match (&self.stage, self.leader) {
-            (CopyStage::Locate | CopyStage::Stopped(_), _) if now.mono < self.retry_at => {
+        match (&self.stage, self.source_leader) {
+            (CopyStage::FindLeader | CopyStage::Stopped(_), _) if now.mono < self.retry_at => {
                 CopyAction::Wait(self.retry_at)
             }
-            (CopyStage::Locate | CopyStage::Stopped(_), _) | (_, None) => CopyAction::Metadata,
-            (CopyStage::Measure, _) if !position.is_settled => CopyAction::Wait(self.next_poll_time(now)),
-            (CopyStage::Measure, Some(leader)) => CopyAction::ListOffsets(leader),
+            (CopyStage::FindLeader | CopyStage::Stopped(_), _) | (_, None) => CopyAction::Metadata,
+            (CopyStage::QueryOffsets, _) if !position.is_settled => {
+                CopyAction::Wait(self.next_poll_time(now))
+            }
+            (CopyStage::QueryOffsets, Some(leader)) => CopyAction::ListOffsets(leader),
             (CopyStage::Compare(BatchProbe { target_batch, matches_before, .. }), Some(leader)) => {
                 let bytes = i32::try_from(target_batch.size_bytes()).unwrap_or(i32::MAX);
                 CopyAction::Fetch(
@@ -278,7 +280,7 @@ impl PartitionCopier {
             if truncation.end_offset < position.tiered_end {
                 // The topic was tiered right after the truncation was requested. Copying must not continue
                 // after records that should have been dropped.
-                self.halt(now, Stop::Diverged(truncation.end_offset));
+                self.stop_copying(now, Stop::Diverged(truncation.end_offset));
                 return None;
             }
             position = self
@@ -356,7 +358,7 @@ impl PartitionCopier {
                 .apply_change(logs, position, CopyChange::StartAt(start))
                 .filter(|now| now.end == start)?;
         } else if position.has_open_transaction {
-            self.halt(now, Stop::Overtaken(position.end));
+            self.stop_copying(now, Stop::Overtaken(position.end));
             return None;
         }
         // Offsets that the source deleted before copying started do not count as missed.
@@ -399,20 +401,20 @@ impl PartitionCopier {
         topic: &MetadataResponseTopic,
         leader_and_epoch: Option<(BrokerId, LeaderEpoch)>,
     ) {
-        if !matches!(self.stage, CopyStage::Locate | CopyStage::Stopped(_)) {
+        if !matches!(self.stage, CopyStage::FindLeader | CopyStage::Stopped(_)) {
             return;
         }
         let id = TopicId(topic.topic_id.0);
         let is_same_topic = id == self.desired.source_id || self.desired.source_id == TopicId::ZERO;
         match topic.error_code {
             ErrorCode::None => {}
-            ErrorCode::UnknownTopicOrPartition => return self.halt(now, Stop::Deleted),
+            ErrorCode::UnknownTopicOrPartition => return self.stop_copying(now, Stop::Deleted),
             code => return self.fail(now, &to_source_error(code)),
         }
         if !guard!(CopySourceTopicId, is_same_topic) {
-            return self.halt(now, Stop::Recreated);
+            return self.stop_copying(now, Stop::Recreated);
         }
-        let Some((leader, epoch)) = leader_and_epoch else { return self.halt(now, Stop::Deleted) };
+        let Some((leader, epoch)) = leader_and_epoch else { return self.stop_copying(now, Stop::Deleted) };
         let has_reappeared = matches!(self.stop_reason(), Some(Stop::Deleted | Stop::Recreated));
         // Without topic ids, only the epochs and batches reveal that a topic was recreated.
         let may_be_recreated = has_reappeared && self.desired.source_id == TopicId::ZERO;
@@ -427,7 +429,7 @@ impl PartitionCopier {
         if self.stop_reason().is_some() && !has_reappeared && epoch == self.source_epoch {
             return self.back_off(now);
         }
-        (self.leader, self.source_epoch, self.stage) = (Some(leader), epoch, CopyStage::Measure);
+        (self.source_leader, self.source_epoch, self.stage) = (Some(leader), epoch, CopyStage::QueryOffsets);
     }
 
     /// Stores the source partition's start and end offsets, and starts to compare the local log with the
@@ -435,7 +437,7 @@ impl PartitionCopier {
     /// source leader epoch, or the local log has a write in flight.
     pub(super) fn handle_source_offsets(&mut self, now: Now, logs: &dyn TargetLogs, source: SourceLogStatus) {
         let position = self.position(logs).filter(|position| position.is_settled);
-        let Some(position) = position.filter(|_| self.stage == CopyStage::Measure) else { return };
+        let Some(position) = position.filter(|_| self.stage == CopyStage::QueryOffsets) else { return };
         if source.leader_epoch != self.source_epoch {
             return;
         }
@@ -466,7 +468,7 @@ impl PartitionCopier {
         match comparison {
             LogComparison::Matches => self.stage = CopyStage::Copy,
             LogComparison::NeedsBatch(probe) => self.stage = CopyStage::Compare(probe),
-            LogComparison::Diverged(at) => self.halt(now, Stop::Diverged(at)),
+            LogComparison::Diverged(at) => self.stop_copying(now, Stop::Diverged(at)),
         }
     }
 
@@ -520,7 +522,7 @@ impl PartitionCopier {
                         probe.advance(guard!(CopyComparesLastBatch, is_same), end, &batch_from),
                     );
                 } else if let Some(fault) = foreign.error {
-                    self.halt(now, Stop::Unreadable(offset, fault.to_string()));
+                    self.stop_copying(now, Stop::Unreadable(offset, fault.to_string()));
                 }
                 0
             }
@@ -547,20 +549,23 @@ impl PartitionCopier {
                 self.first_append_at = Some(now.wall);
             }
             if !guard!(CopyMissesNoTombstone, !self.may_miss_tombstones(now, end, &batches)) {
-                self.halt(now, Stop::Outdated(end));
+                self.stop_copying(now, Stop::Outdated(end));
                 return 0;
             }
             // The source's log can start inside a batch. If the local log has different batches at those
             // offsets, no comparison has covered them.
             let first = batches[0].header.base_offset;
             if first < position.end && position.start < position.end {
-                self.halt(now, Stop::Diverged(first));
+                self.stop_copying(now, Stop::Diverged(first));
                 return 0;
             }
             match self.apply_change(logs, position, CopyChange::Append(batches)) {
                 Some(after) if after.end == next => {}
                 Some(after) if after.is_settled => {
-                    self.halt(now, Stop::Unreadable(end, "its offsets overlap those before it".to_owned()));
+                    self.stop_copying(
+                        now,
+                        Stop::Unreadable(end, "its offsets overlap those before it".to_owned()),
+                    );
                     return 0;
                 }
                 _ => return 0,
@@ -572,7 +577,7 @@ impl PartitionCopier {
         }
         self.record_progress(end);
         if let Some(error) = error {
-            self.halt(now, Stop::Unreadable(end, error.to_string()));
+            self.stop_copying(now, Stop::Unreadable(end, error.to_string()));
         }
         bytes
     }
@@ -637,7 +642,9 @@ impl PartitionCopier {
             _ if !self.desired.is_active => CopyState::Paused,
             (_, Some(failure)) => CopyState::Waiting(failure.clone()),
             (CopyStage::Copy, None) => CopyState::Copying,
-            (CopyStage::Locate | CopyStage::Measure | CopyStage::Compare(_), None) => CopyState::Starting,
+            (CopyStage::FindLeader | CopyStage::QueryOffsets | CopyStage::Compare(_), None) => {
+                CopyState::Starting
+            }
         };
         let is_open = position.has_open_transaction;
         Some(PartitionReport {

@@ -123,7 +123,7 @@ impl SyncDraft<'_> {
         // Deny ACLs are created before the allow ACLs that they restrict.
         new.sort_by_key(|acl| acl.permission as i8);
         let copied_acls = self
-            .copied
+            .copied_rules
             .iter()
             .filter_map(|rule| if let CopiedRule::Acl(acl) = rule { Some(acl) } else { None });
         let removed = Vec::from_iter(copied_acls.filter(|acl| !desired.contains(*acl)).cloned());
@@ -184,7 +184,7 @@ impl SyncDraft<'_> {
         consumers: &MigratedConsumers,
     ) -> Vec<Acl> {
         let mut retained = Vec::new();
-        for rule in &self.copied {
+        for rule in &self.copied_rules {
             let CopiedRule::Acl(acl) = rule else { continue };
             let is_removed = !source_acls.contains(acl)
                 && !excluded.contains(acl)
@@ -226,7 +226,7 @@ impl SyncDraft<'_> {
     }
 
     fn was_copied(&self, acl: &Acl) -> bool {
-        self.copied.contains(&CopiedRule::Acl(acl.clone()))
+        self.copied_rules.contains(&CopiedRule::Acl(acl.clone()))
     }
 
     fn change_acls(&mut self, changes: Vec<(Acl, bool)>) {
@@ -261,12 +261,13 @@ impl SyncDraft<'_> {
         let image = self.image().clone();
         let is_known = |acl: &Acl| image.security().acls.contains(acl) || self.was_copied(acl);
         // If this is the first copy of the allow ACLs, the deny ACLs are assumed to be as old as they are.
-        let is_first_copy = !self.copied.iter().any(|rule| matches!(rule, CopiedRule::Acl(_)))
+        let is_first_copy = !self.copied_rules.iter().any(|rule| matches!(rule, CopiedRule::Acl(_)))
             && source_acls.iter().any(|acl| acl.permission == Permission::Allow && !is_known(acl));
         let (mut desired, mut findings) = (SortedSet::new(), Vec::new());
         for acl in source_acls {
-            let is_settled = is_known(acl) && !(is_fence(acl) && self.was_copied(acl) && !self.is_add_only);
-            if acl.permission == Permission::Allow || is_settled {
+            let is_established =
+                is_known(acl) && !(is_fence(acl) && self.was_copied(acl) && !self.is_add_only);
+            if acl.permission == Permission::Allow || is_established {
                 desired.insert(acl.clone());
                 continue;
             }

@@ -85,7 +85,7 @@ pub fn promote(
             Some(MirrorPhase::Promoted(_)) => continue,
             _ => blockers.push("another command has changed a topic meanwhile".to_owned()),
         }
-        let ends = source.partitions.iter().map(|partition| partition.end).collect();
+        let ends = source.partitions.iter().map(|partition| partition.high_watermark).collect();
         make_writable(image, *id, MirrorPhase::Promoted(ends), &mut records);
     }
     Ok((if blockers.is_empty() { records } else { Vec::new() }, blockers))

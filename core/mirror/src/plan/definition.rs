@@ -22,7 +22,7 @@ const RATE_MIN: u64 = 1024;
 /// Also rejects the request if the cluster's feature level is too low, or the cluster already has `MIRRORS_MAX`
 /// other mirrors.
 pub fn check_definition(image: &MetadataImage, name: &str, mirror: &Mirror) -> Result<(), MirrorRejection> {
-    let level = image.level(FORMAT_FEATURE);
+    let level = image.feature_level(FORMAT_FEATURE);
     if level < FORMAT_MIRRORS {
         let message = format!(
             "Mirrors need level {FORMAT_MIRRORS} of {FORMAT_FEATURE}, and this cluster has level {level}. Once all \

@@ -27,7 +27,7 @@ pub const NEW_TOPICS_MAX: usize = 200;
 /// the controller does nothing else while it plans.
 pub(super) const RECORDS_MAX: usize = 5000;
 
-const TIERING: &str = "remote.storage.enable";
+const TIERING_SETTING: &str = "remote.storage.enable";
 
 const SETTINGS_REMEDY: &str = "--exclude-settings leaves a setting out.";
 const TIERING_REMEDY: &str = "`highwater topic alter` sets its local.retention.bytes or local.retention.ms, or keeps it on \
@@ -60,7 +60,7 @@ pub fn follow(
         name,
         mirror,
         options: image.mirrors().options(name),
-        copied: image.mirrors().rules_of(name).cloned().collect(),
+        copied_rules: image.mirrors().rules_of(name).cloned().collect(),
         copied_by_siblings: image
             .mirrors()
             .siblings(name)
@@ -101,7 +101,7 @@ pub(super) struct SyncDraft<'a> {
     pub(super) options: Arc<MirrorOptions>,
     /// This mirror's entries in the metadata before the current batch: the ACLs, quotas and group settings that
     /// it has copied, and markers such as the groups that consume in the target.
-    pub(super) copied: SortedSet<CopiedRule>,
+    pub(super) copied_rules: SortedSet<CopiedRule>,
     /// The ACLs, quotas and group settings that other mirrors of the same source have copied, and those
     /// mirrors' markers. If such a copied item is missing in the target, an operator has removed it.
     pub(super) copied_by_siblings: SortedSet<CopiedRule>,
@@ -243,7 +243,7 @@ impl SyncDraft<'_> {
             );
         }
         let promoted = CopiedRule::Promoted(topic.id);
-        if self.copied.contains(&promoted) || self.copied_by_siblings.contains(&promoted) {
+        if self.copied_rules.contains(&promoted) || self.copied_by_siblings.contains(&promoted) {
             return self.add_topic_finding(
                 FindingVerdict::Excluded,
                 name,
@@ -291,9 +291,10 @@ impl SyncDraft<'_> {
         let is_copied = current == Some(&settings)
             || self.try_set_settings(source, &settings, "its settings cannot be copied", SETTINGS_REMEDY);
         // Compaction needs all records on the local disk.
-        let should_tier = self.options.is_tiered && !source.is_compacted() && !settings.contains_key(TIERING);
+        let should_tier =
+            self.options.is_tiered && !source.is_compacted() && !settings.contains_key(TIERING_SETTING);
         if is_copied && should_tier && !is_paused {
-            settings.insert(TIERING.to_owned(), "true".to_owned());
+            settings.insert(TIERING_SETTING.to_owned(), "true".to_owned());
             self.try_set_settings(source, &settings, "it cannot be tiered", TIERING_REMEDY);
         }
     }

@@ -89,7 +89,9 @@ pub fn resume(
             Some(truncation) => {
                 plan_truncations(topic, &stops, truncation, &mut next, (&mut records, &mut notes));
                 check_truncations(image, topic, mirror_topic, &next)?;
-                if next.source_id != mirror_topic.source_id && !image.mirrors().missed(topic.id).is_empty() {
+                if next.source_id != mirror_topic.source_id
+                    && !image.mirrors().missed_offsets(topic.id).is_empty()
+                {
                     records.push(Record::Mirror(MirrorRecord::Missed(topic.id, Vec::new())));
                 }
             }
@@ -101,7 +103,9 @@ pub fn resume(
         }
         // Only a truncation removes the cause of a stop. Otherwise the leader reports whether the partition has
         // recovered.
-        if next.truncations != mirror_topic.truncations && !image.mirrors().stopped(topic.id).is_empty() {
+        if next.truncations != mirror_topic.truncations
+            && !image.mirrors().stopped_partitions(topic.id).is_empty()
+        {
             records.push(Record::Mirror(MirrorRecord::Stopped(topic.id, Vec::new())));
         }
         if mirror_topic.is_paused || !stops.is_empty() || next.source_id != mirror_topic.source_id {

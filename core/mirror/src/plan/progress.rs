@@ -37,11 +37,11 @@ pub fn record_progress(
         mirrored_topics(image, name).into_iter().filter(|(_, mirror_topic)| !mirror_topic.phase.is_writable())
     {
         let missed = missed_offsets(image, topic, reports);
-        if image.supports_mirror_options() && missed != image.mirrors().missed(topic.id) {
+        if image.supports_mirror_options() && missed != image.mirrors().missed_offsets(topic.id) {
             records.push(Record::Mirror(MirrorRecord::Missed(topic.id, missed)));
         }
         let stopped = current_stops(image, topic, reports);
-        if image.supports_mirror_options() && stopped != image.mirrors().stopped(topic.id) {
+        if image.supports_mirror_options() && stopped != image.mirrors().stopped_partitions(topic.id) {
             records.push(Record::Mirror(MirrorRecord::Stopped(topic.id, stopped)));
         }
         let topic_reports =
@@ -89,7 +89,7 @@ fn current_stops(
     topic: &Topic,
     reports: &PartitionReports,
 ) -> Vec<(PartitionIndex, Stop)> {
-    let persisted = image.mirrors().stopped(topic.id);
+    let persisted = image.mirrors().stopped_partitions(topic.id);
     let mut stopped = Vec::new();
     for (&partition, state) in topic.partitions.iter() {
         let report = partition_report(topic, partition, reports)
@@ -107,7 +107,8 @@ fn current_stops(
 /// the metadata. A new leader in those states cannot query the source to detect the problem again.
 pub fn apply_persisted_stops(image: &MetadataImage, reports: &mut PartitionReports) {
     for (id, report) in reports.iter_mut() {
-        let persisted = image.mirrors().stopped(id.topic_id).iter().find(|(index, _)| *index == id.partition);
+        let persisted =
+            image.mirrors().stopped_partitions(id.topic_id).iter().find(|(index, _)| *index == id.partition);
         if let (Some((_, stop)), CopyState::Waiting(_) | CopyState::Paused) = (persisted, &report.state) {
             report.state = CopyState::Stopped(stop.clone());
         }
@@ -121,7 +122,7 @@ pub fn missed_offsets(
     topic: &Topic,
     reports: &PartitionReports,
 ) -> Vec<MissedOffsets> {
-    let persisted = image.mirrors().missed(topic.id);
+    let persisted = image.mirrors().missed_offsets(topic.id);
     let mut missed = Vec::new();
     for (&partition, state) in topic.partitions.iter() {
         let persisted = persisted.iter().find(|persisted| persisted.partition == partition).copied();

@@ -33,7 +33,7 @@ impl SyncDraft<'_> {
             .map(|((group, key), value)| ((ValueOwner::Group(group.clone()), key.clone()), value.clone()));
         let source_values: SortedMap<ValueKey, String> = quotas.chain(settings).collect();
         let (copied, copied_by_siblings) =
-            (self.copied_values(&self.copied), self.copied_values(&self.copied_by_siblings));
+            (self.copied_values(&self.copied_rules), self.copied_values(&self.copied_by_siblings));
         for key in SortedSet::from_iter(source_values.keys().chain(copied.keys())) {
             let is_read = match key.0 {
                 ValueOwner::Clients(_) => catalog.quotas.is_some(),

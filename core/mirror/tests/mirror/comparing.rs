@@ -21,14 +21,14 @@ use highwater_protocol::messages::{
 };
 use std::time::Duration;
 
-fn settings(world: &MirrorFixture) -> &ConfigMap {
-    world.image.config(&ConfigResource::Topic(world.id(0).topic_id))
+fn settings(fixture: &MirrorFixture) -> &ConfigMap {
+    fixture.image.config(&ConfigResource::Topic(fixture.id(0).topic_id))
 }
 
 /// Changes one setting of the mirror topic, as an operator would. Returns the controller's error message if it
 /// rejects the change.
-fn alter(world: &mut MirrorFixture, name: &str, value: &str) -> Result<(), String> {
-    let mut desired = settings(world).clone();
+fn alter(fixture: &mut MirrorFixture, name: &str, value: &str) -> Result<(), String> {
+    let mut desired = settings(fixture).clone();
     desired.insert(name.to_owned(), value.to_owned());
     let configs =
         desired.into_iter().map(|(name, value)| AlterableConfig { name, value: Some(value) }).collect();
@@ -38,33 +38,35 @@ fn alter(world: &mut MirrorFixture, name: &str, value: &str) -> Result<(), Strin
         configs,
     }];
     let request = AlterConfigsRequest { resources, validate_only: false };
-    let mut plan = Controller::new(world.image.clone()).plan_alter_configs(CONTEXT, &request);
-    commit_records(world, plan.records);
+    let mut plan = Controller::new(fixture.image.clone()).plan_alter_configs(CONTEXT, &request);
+    commit_records(fixture, plan.records);
     plan.response.responses.remove(0).error_message.map_or(Ok(()), Err)
 }
 
-fn follow_settings(world: &mut MirrorFixture, source_settings: &[(&str, &str)]) -> Vec<String> {
-    world.source.topic.settings = config_map(source_settings);
-    world.follow(&world.source.catalog())
+fn follow_settings(fixture: &mut MirrorFixture, source_settings: &[(&str, &str)]) -> Vec<String> {
+    fixture.source.topic.settings = config_map(source_settings);
+    fixture.follow(&fixture.source.catalog())
 }
 
 #[test]
 fn changing_a_setting_in_the_target_is_rejected_unless_it_is_excluded() {
-    let mut world = MirrorFixture::new(source_with_batches(1, 0));
-    assert!(alter(&mut world, "retention.ms", "5").unwrap_err().contains("--exclude-settings retention.ms"));
+    let mut fixture = MirrorFixture::new(source_with_batches(1, 0));
+    assert!(
+        alter(&mut fixture, "retention.ms", "5").unwrap_err().contains("--exclude-settings retention.ms")
+    );
     let options =
         MirrorOptions { excluded_settings: vec!["retention.ms".to_owned()], ..MirrorOptions::default() };
-    let older = world.image.replayed(&[Record::Feature { name: FORMAT_FEATURE.to_owned(), level: 6 }]);
+    let older = fixture.image.replayed(&[Record::Feature { name: FORMAT_FEATURE.to_owned(), level: 6 }]);
     assert!(
         plan::set_options(&older, CONTEXT, MIRROR_NAME, &options)
             .unwrap_err()
             .message
             .contains("features upgrade")
     );
-    let record = plan::set_options(&world.image, CONTEXT, MIRROR_NAME, &options).unwrap();
-    commit_records(&mut world, Vec::from_iter(record));
-    alter(&mut world, "retention.ms", "5").unwrap();
-    let findings = follow_settings(&mut world, &[("retention.ms", "9")]);
+    let record = plan::set_options(&fixture.image, CONTEXT, MIRROR_NAME, &options).unwrap();
+    commit_records(&mut fixture, Vec::from_iter(record));
+    alter(&mut fixture, "retention.ms", "5").unwrap();
+    let findings = follow_settings(&mut fixture, &[("retention.ms", "9")]);
     assert_eq!(findings, ["Excluded riders: retention.ms is 5 instead of 9, by --exclude-settings."]);
 }
 
@@ -72,9 +74,9 @@ fn changing_a_setting_in_the_target_is_rejected_unless_it_is_excluded() {
 fn no_source_setting_empties_a_topic_with_keep_longer() {
     let mut source = source_with_batches(1, 0);
     source.topic.settings = config_map(&[("retention.ms", "5000"), ("cleanup.policy", "compact")]);
-    let mut world = MirrorFixture::with_mirror(source, &Mirror { has_local_retention: true, ..mirror() });
+    let mut fixture = MirrorFixture::with_mirror(source, &Mirror { has_local_retention: true, ..mirror() });
     let findings = follow_settings(
-        &mut world,
+        &mut fixture,
         &[
             ("retention.ms", "1"),
             ("retention.bytes", "1"),
@@ -82,30 +84,30 @@ fn no_source_setting_empties_a_topic_with_keep_longer() {
             ("cleanup.policy", "delete"),
         ],
     );
-    assert_eq!(*settings(&world), config_map(&[("retention.ms", "5000"), ("cleanup.policy", "compact")]));
+    assert_eq!(*settings(&fixture), config_map(&[("retention.ms", "5000"), ("cleanup.policy", "compact")]));
     assert!(
         findings[0].starts_with("Differs riders: cleanup.policy is compact instead of delete"),
         "{findings:?}"
     );
-    alter(&mut world, "cleanup.policy", "delete").unwrap();
+    alter(&mut fixture, "cleanup.policy", "delete").unwrap();
 
-    assert!(alter(&mut world, "retention.ms", "4000").unwrap_err().contains("only rises"));
-    alter(&mut world, "retention.ms", "9000").unwrap();
+    assert!(alter(&mut fixture, "retention.ms", "4000").unwrap_err().contains("only rises"));
+    alter(&mut fixture, "retention.ms", "9000").unwrap();
     for (source_value, target_value) in [("8000", "9000"), ("-1", "-1"), ("1", "-1")] {
-        follow_settings(&mut world, &[("retention.ms", source_value)]);
-        assert_eq!(settings(&world)["retention.ms"], target_value);
+        follow_settings(&mut fixture, &[("retention.ms", source_value)]);
+        assert_eq!(settings(&fixture)["retention.ms"], target_value);
     }
 }
 
 #[test]
 fn the_safer_default_of_min_insync_replicas_applies() {
     const MIN_ISR: &str = "min.insync.replicas";
-    let world = MirrorFixture::new(source_with_batches(1, 0));
+    let fixture = MirrorFixture::new(source_with_batches(1, 0));
     for (target_value, source_value, expected) in
         [("1", "2", Some("2")), ("2", "1", None), ("2", "2", None), ("1", "5", Some("3"))]
     {
-        let (fixed, options) = (config_map(&[(MIN_ISR, target_value)]), &MirrorOptions::default());
-        let layers = &world.image.layers(LOCAL_BROKER, &fixed);
+        let (static_config, options) = (config_map(&[(MIN_ISR, target_value)]), &MirrorOptions::default());
+        let layers = &fixture.image.layers(LOCAL_BROKER, &static_config);
         let target = TargetTopic { layers, current: None, replicas: 3, has_local_retention: false, options };
         let translated = target.translate(&SourceTopic {
             defaults: config_map(&[(MIN_ISR, source_value)]),
@@ -122,21 +124,21 @@ fn the_safer_default_of_min_insync_replicas_applies() {
 
 #[test]
 fn a_paused_mirror_changes_nothing_and_reports_each_difference() {
-    let mut world = MirrorFixture::new(source_with_batches(1, 0));
-    world.commit(plan::pause(&world.image, &all_topics()));
-    world.source.logs.push(Default::default());
-    world.source.topic.settings = config_map(&[("retention.ms", "1")]);
+    let mut fixture = MirrorFixture::new(source_with_batches(1, 0));
+    fixture.commit(plan::pause(&fixture.image, &all_topics()));
+    fixture.source.logs.push(Default::default());
+    fixture.source.topic.settings = config_map(&[("retention.ms", "1")]);
     let mut catalog =
-        SourceCatalog { acls: Some([allow("app", "a")].into_iter().collect()), ..world.source.catalog() };
+        SourceCatalog { acls: Some([allow("app", "a")].into_iter().collect()), ..fixture.source.catalog() };
     catalog.topics.push(SourceTopic { name: "zones".to_owned(), partitions: 1, ..SourceTopic::default() });
-    let before = world.image.clone();
-    let findings = world.follow(&catalog);
+    let before = fixture.image.clone();
+    let findings = fixture.follow(&catalog);
     assert_eq!(
         findings.iter().filter(|it| it.starts_with("Differs") && it.contains("paused")).count(),
         4,
         "{findings:?}"
     );
-    assert_eq!(world.image, before);
+    assert_eq!(fixture.image, before);
 }
 
 fn allow(user: &str, topic: &str) -> Acl {
@@ -147,17 +149,17 @@ fn deny(user: &str, topic: &str) -> Acl {
     Acl { principal: format!("User:{user}"), ..fence_acl(topic) }
 }
 
-fn follow_acls(world: &mut MirrorFixture, acls: &[Acl]) -> Vec<String> {
-    world.follow(&SourceCatalog { acls: Some(acls.iter().cloned().collect()), ..world.source.catalog() })
+fn follow_acls(fixture: &mut MirrorFixture, acls: &[Acl]) -> Vec<String> {
+    fixture.follow(&SourceCatalog { acls: Some(acls.iter().cloned().collect()), ..fixture.source.catalog() })
 }
 
 #[test]
 fn a_write_denial_is_copied_only_if_it_is_as_old_as_the_grants() {
-    let mut world = caught_up_mirror(source_with_batches(1, 0));
+    let mut fixture = caught_up_mirror(source_with_batches(1, 0));
     let mut acls = vec![allow("*", TOPIC), deny("intern", TOPIC), fence_acl("later")];
-    assert!(follow_acls(&mut world, &acls).iter().any(|it| it.contains("no authorizer")));
-    let exists_in_target = |world: &MirrorFixture, acl: &Acl| world.image.security().acls.contains(acl);
-    assert_eq!(Vec::from_iter(acls.iter().map(|acl| exists_in_target(&world, acl))), [true, true, false]);
+    assert!(follow_acls(&mut fixture, &acls).iter().any(|it| it.contains("no authorizer")));
+    let exists_in_target = |fixture: &MirrorFixture, acl: &Acl| fixture.image.security().acls.contains(acl);
+    assert_eq!(Vec::from_iter(acls.iter().map(|acl| exists_in_target(&fixture, acl))), [true, true, false]);
 
     let deny_all = Acl { operation: Operation::All, ..deny("gone", TOPIC) };
     let late = [
@@ -167,10 +169,10 @@ fn a_write_denial_is_copied_only_if_it_is_as_old_as_the_grants() {
         deny_all,
     ];
     acls.extend(late.clone());
-    let findings = follow_acls(&mut world, &acls);
-    assert!(late.iter().all(|acl| !exists_in_target(&world, acl)));
+    let findings = follow_acls(&mut fixture, &acls);
+    assert!(late.iter().all(|acl| !exists_in_target(&fixture, acl)));
     assert!(
-        exists_in_target(&world, &Acl { operation: Operation::Read, ..deny("gone", TOPIC) }),
+        exists_in_target(&fixture, &Acl { operation: Operation::Read, ..deny("gone", TOPIC) }),
         "reads are denied in the target too"
     );
     assert_eq!(
@@ -182,20 +184,20 @@ fn a_write_denial_is_copied_only_if_it_is_as_old_as_the_grants() {
         "{findings:?}"
     );
 
-    world.commit(plan::fail_over(&world.image, &all_topics(), &Default::default()));
+    fixture.commit(plan::fail_over(&fixture.image, &all_topics(), &Default::default()));
     let readers = Acl { operation: Operation::Read, ..deny("app", TOPIC) };
     acls.push(readers.clone());
-    let findings = follow_acls(&mut world, &acls);
+    let findings = follow_acls(&mut fixture, &acls);
     assert!(findings.iter().all(|it| !it.contains("has removed")), "{findings:?}");
-    assert!(!exists_in_target(&world, &readers), "the source is being decommissioned");
+    assert!(!exists_in_target(&fixture, &readers), "the source is being decommissioned");
 }
 
 #[test]
 fn a_producer_whose_grant_the_source_removes_keeps_only_write_permission() {
-    let mut world = caught_up_mirror(source_with_batches(1, 0));
+    let mut fixture = caught_up_mirror(source_with_batches(1, 0));
     let by_prefix = Acl { pattern: PatternType::Prefixed, ..allow("kept", "rid") };
-    follow_acls(&mut world, &[allow("app", TOPIC), allow("kept", TOPIC)]);
-    let findings = follow_acls(&mut world, std::slice::from_ref(&by_prefix));
+    follow_acls(&mut fixture, &[allow("app", TOPIC), allow("kept", TOPIC)]);
+    let findings = follow_acls(&mut fixture, std::slice::from_ref(&by_prefix));
     assert_eq!(
         findings.iter().filter(|it| it.contains("so that the producer can move")).count(),
         1,
@@ -203,20 +205,20 @@ fn a_producer_whose_grant_the_source_removes_keeps_only_write_permission() {
     );
     let writes = Acl { operation: Operation::Write, ..allow("app", TOPIC) };
     let target_acls =
-        |world: &MirrorFixture| SortedSet::from_iter(world.image.security().acls.iter().cloned());
-    assert_eq!(target_acls(&world), [by_prefix.clone(), writes.clone()].into_iter().collect());
+        |fixture: &MirrorFixture| SortedSet::from_iter(fixture.image.security().acls.iter().cloned());
+    assert_eq!(target_acls(&fixture), [by_prefix.clone(), writes.clone()].into_iter().collect());
 
-    commit_records(&mut world, vec![Record::Security(SecurityRecord::Acl(writes, false))]);
-    let findings = follow_acls(&mut world, std::slice::from_ref(&by_prefix));
-    assert_eq!((target_acls(&world).len(), findings.len()), (1, 1), "{findings:?}");
+    commit_records(&mut fixture, vec![Record::Security(SecurityRecord::Acl(writes, false))]);
+    let findings = follow_acls(&mut fixture, std::slice::from_ref(&by_prefix));
+    assert_eq!((target_acls(&fixture).len(), findings.len()), (1, 1), "{findings:?}");
 
-    let findings = follow_settings(&mut world, &[("max.message.bytes", "1")]);
-    assert!(settings(&world).is_empty() && findings[0].contains("shut all producers out"), "{findings:?}");
+    let findings = follow_settings(&mut fixture, &[("max.message.bytes", "1")]);
+    assert!(settings(&fixture).is_empty() && findings[0].contains("shut all producers out"), "{findings:?}");
 }
 
 #[test]
 fn a_denial_that_would_affect_unrelated_topics_blocks_the_promotion() {
-    let mut world = caught_up_mirror(source_with_batches(1, 0));
+    let mut fixture = caught_up_mirror(source_with_batches(1, 0));
     let topics = vec![CreatableTopic {
         name: "own".to_owned(),
         num_partitions: 1,
@@ -224,11 +226,11 @@ fn a_denial_that_would_affect_unrelated_topics_blocks_the_promotion() {
         ..Default::default()
     }];
     let request = CreateTopicsRequest { topics, ..Default::default() };
-    let records = Controller::new(world.image.clone())
+    let records = Controller::new(fixture.image.clone())
         .plan_create_topics(CONTEXT, &request, &[TopicId([9; 16])])
         .records;
-    commit_records(&mut world, records);
-    let findings = follow_acls(&mut world, &[allow("*", "*"), deny("intern", "*")]);
+    commit_records(&mut fixture, records);
+    let findings = follow_acls(&mut fixture, &[allow("*", "*"), deny("intern", "*")]);
     assert!(
         findings[0].starts_with("Differs") && findings[0].contains("would also apply to own"),
         "{findings:?}"
@@ -240,63 +242,69 @@ fn quotas_and_group_settings_follow_until_they_are_changed_in_the_target() {
     const LOCK: &str = "share.record.lock.duration.ms";
     let user = QuotaEntity(vec![("user".to_owned(), Some("ada".to_owned()))]);
     let (group, key) = (ConfigResource::Group("g".to_owned()), "producer_byte_rate".to_owned());
-    let follow = |world: &mut MirrorFixture, value: Option<u32>| {
+    let follow = |fixture: &mut MirrorFixture, value: Option<u32>| {
         let quotas =
             Some(value.map(|value| ((user.clone(), key.clone()), value.into())).into_iter().collect());
         let group_settings = Some(
             value.map(|value| (("g".to_owned(), LOCK.to_owned()), value.to_string())).into_iter().collect(),
         );
-        world.follow(&SourceCatalog { quotas, group_settings, ..world.source.catalog() });
-        let quota = world.image.quota(&user).and_then(|quota| quota.get(&key)).map(f64::to_string);
-        assert_eq!(quota.as_ref(), world.image.config(&group).get(LOCK));
+        fixture.follow(&SourceCatalog { quotas, group_settings, ..fixture.source.catalog() });
+        let quota = fixture.image.quota(&user).and_then(|quota| quota.get(&key)).map(f64::to_string);
+        assert_eq!(quota.as_ref(), fixture.image.config(&group).get(LOCK));
         quota
     };
-    let mut world = MirrorFixture::new(source_with_batches(1, 0));
+    let mut fixture = MirrorFixture::new(source_with_batches(1, 0));
     for value in [Some(20_000), Some(21_000), None, Some(22_000)] {
-        assert_eq!(follow(&mut world, value), value.map(|value| value.to_string()));
+        assert_eq!(follow(&mut fixture, value), value.map(|value| value.to_string()));
     }
     let target_overrides = vec![
         Record::ClientQuota { entity: user.clone(), key: key.clone(), value: Some(25_000.0) },
         Record::Config { resource: group.clone(), name: LOCK.to_owned(), value: Some("25000".to_owned()) },
     ];
-    commit_records(&mut world, target_overrides);
+    commit_records(&mut fixture, target_overrides);
     for value in [Some(22_000), Some(23_000), None] {
-        assert_eq!(follow(&mut world, value).as_deref(), Some("25000"));
+        assert_eq!(follow(&mut fixture, value).as_deref(), Some("25000"));
     }
 }
 
 #[test]
 fn missed_offsets_survive_leader_changes_until_they_are_accepted() {
-    let mut world = MirrorFixture::with_mirror(
+    let mut fixture = MirrorFixture::with_mirror(
         source_with_batches(1, 1),
         &Mirror { has_local_retention: true, ..mirror() },
     );
-    let count = |world: &mut MirrorFixture| {
-        let reports = world.reports();
-        commit_records(world, plan::record_progress(&world.image, CONTEXT, MIRROR_NAME, &reports));
-        world.image.mirrors().missed(world.id(0).topic_id).iter().map(|missed| missed.count).sum::<i64>()
+    let count = |fixture: &mut MirrorFixture| {
+        let reports = fixture.reports();
+        commit_records(fixture, plan::record_progress(&fixture.image, CONTEXT, MIRROR_NAME, &reports));
+        fixture
+            .image
+            .mirrors()
+            .missed_offsets(fixture.id(0).topic_id)
+            .iter()
+            .map(|missed| missed.count)
+            .sum::<i64>()
     };
-    let miss = |world: &mut MirrorFixture| {
-        let log = &mut world.source.logs[0];
+    let miss = |fixture: &mut MirrorFixture| {
+        let log = &mut fixture.source.logs[0];
         log.append(&plain_batch("never copied", 5));
         log.start = log.end;
         log.append(&plain_batch("copied", 1));
-        world.elect(0);
-        world.run(500);
+        fixture.elect(0);
+        fixture.run(500);
     };
-    world.run(100);
+    fixture.run(100);
     for expected in [5, 10] {
-        miss(&mut world);
-        assert_eq!(count(&mut world), expected);
-        world.elect(0);
-        world.run(100);
-        assert_eq!(count(&mut world), expected);
+        miss(&mut fixture);
+        assert_eq!(count(&mut fixture), expected);
+        fixture.elect(0);
+        fixture.run(100);
+        assert_eq!(count(&mut fixture), expected);
     }
-    let reports = world.reports();
-    world.commit(plan::accept_missed(&world.image, &all_topics(), &reports));
-    assert_eq!(count(&mut world), 0);
-    miss(&mut world);
-    assert_eq!((count(&mut world), world.report(0).end), (5, Offset(21)));
+    let reports = fixture.reports();
+    fixture.commit(plan::accept_missed(&fixture.image, &all_topics(), &reports));
+    assert_eq!(count(&mut fixture), 0);
+    miss(&mut fixture);
+    assert_eq!((count(&mut fixture), fixture.report(0).end), (5, Offset(21)));
 }
 
 #[test]
@@ -333,9 +341,9 @@ fn summarised_findings_still_block_their_topics() {
 
 #[test]
 fn a_share_group_with_a_mirrored_dead_letter_topic_is_reported() {
-    let mut world = MirrorFixture::new(source_with_batches(1, 0));
+    let mut fixture = MirrorFixture::new(source_with_batches(1, 0));
     let key = ("workers".to_owned(), "errors.deadletterqueue.topic.name".to_owned());
     let group_settings = Some([(key, TOPIC.to_owned())].into_iter().collect());
-    let findings = world.follow(&SourceCatalog { group_settings, ..world.source.catalog() });
+    let findings = fixture.follow(&SourceCatalog { group_settings, ..fixture.source.catalog() });
     assert!(findings.concat().contains("Move the share group workers with the producers"), "{findings:?}");
 }

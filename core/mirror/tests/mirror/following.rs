@@ -22,32 +22,32 @@ pub(crate) fn config_map(settings: &[(&str, &str)]) -> ConfigMap {
     settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
 }
 
-pub(crate) fn commit_records(world: &mut MirrorFixture, records: Vec<Record>) {
-    world.commit(Ok((records, Vec::new())));
+pub(crate) fn commit_records(fixture: &mut MirrorFixture, records: Vec<Record>) {
+    fixture.commit(Ok((records, Vec::new())));
 }
 
 #[test]
 fn settings_are_copied_except_cluster_specific_ones() {
-    let mut world = MirrorFixture::new(source_with_batches(1, 0));
-    let id = world.id(0).topic_id;
+    let mut fixture = MirrorFixture::new(source_with_batches(1, 0));
+    let id = fixture.id(0).topic_id;
     let target_setting = |name: &str, value: &str| Record::Config {
         resource: ConfigResource::Topic(id),
         name: name.to_owned(),
         value: Some(value.to_owned()),
     };
     commit_records(
-        &mut world,
+        &mut fixture,
         vec![target_setting("highwater.acks.durable", "true"), target_setting("segment.ms", "5000")],
     );
-    world.source.topic.defaults = config_map(&[("retention.ms", "-1"), ("cleanup.policy", "delete")]);
-    world.source.topic.settings = config_map(&[
+    fixture.source.topic.defaults = config_map(&[("retention.ms", "-1"), ("cleanup.policy", "delete")]);
+    fixture.source.topic.settings = config_map(&[
         ("retention.bytes", "1000"),
         ("min.insync.replicas", "2"),
         ("remote.storage.enable", "true"),
         ("leader.replication.throttled.replicas", "0:9"),
         ("confluent.placement.constraints", "{}"),
     ]);
-    let notes = world.follow(&world.source.catalog());
+    let notes = fixture.follow(&fixture.source.catalog());
     assert_eq!(notes[0], "Note riders: min.insync.replicas is 1 instead of 2.");
     for (note, name) in notes[1..].iter().zip(["confluent.placement", "leader.replication", "remote.storage"])
     {
@@ -60,21 +60,21 @@ fn settings_are_copied_except_cluster_specific_ones() {
         ("retention.bytes", "1000"),
         ("retention.ms", "-1"),
     ];
-    assert_eq!(*world.image.config(&ConfigResource::Topic(id)), config_map(&expected));
+    assert_eq!(*fixture.image.config(&ConfigResource::Topic(id)), config_map(&expected));
 
-    let retention = |world: &MirrorFixture| {
-        world.image.topic_config(LOCAL_BROKER, CONTEXT.static_config, id).retention_bytes
+    let retention = |fixture: &MirrorFixture| {
+        fixture.image.topic_config(LOCAL_BROKER, CONTEXT.static_config, id).retention_bytes
     };
-    assert_eq!(retention(&world), None, "the source's retention decides");
-    world.commit(plan::fail_over(&world.image, &all_topics(), &Default::default()));
-    world.source.topic.settings.clear();
-    world.follow(&world.source.catalog());
-    assert_eq!(retention(&world), Some(1000), "a promoted topic uses its own retention");
+    assert_eq!(retention(&fixture), None, "the source's retention decides");
+    fixture.commit(plan::fail_over(&fixture.image, &all_topics(), &Default::default()));
+    fixture.source.topic.settings.clear();
+    fixture.follow(&fixture.source.catalog());
+    assert_eq!(retention(&fixture), Some(1000), "a promoted topic uses its own retention");
 }
 
 #[test]
 fn many_topics_are_created_in_several_batches_and_an_existing_topic_is_unchanged() {
-    let mut world = MirrorFixture::new(source_with_batches(1, 0));
+    let mut fixture = MirrorFixture::new(source_with_batches(1, 0));
     let topics = vec![CreatableTopic {
         name: "t7".to_owned(),
         num_partitions: 1,
@@ -82,30 +82,30 @@ fn many_topics_are_created_in_several_batches_and_an_existing_topic_is_unchanged
         ..Default::default()
     }];
     let request = CreateTopicsRequest { topics, ..Default::default() };
-    let records = Controller::new(world.image.clone())
+    let records = Controller::new(fixture.image.clone())
         .plan_create_topics(CONTEXT, &request, &[TopicId([9; 16])])
         .records;
-    commit_records(&mut world, records);
+    commit_records(&mut fixture, records);
     let topic = |number| SourceTopic { name: format!("t{number}"), partitions: 2, ..SourceTopic::default() };
-    let mut catalog = world.source.catalog();
+    let mut catalog = fixture.source.catalog();
     catalog.topics.extend((0..250).map(topic));
     catalog.topics.sort_by(|a, b| a.name.cmp(&b.name));
-    let findings = world.follow(&catalog);
+    let findings = fixture.follow(&catalog);
     assert!(
         findings.len() == 1 && findings[0].starts_with("Differs t7: not copied, because a topic"),
         "{findings:?}"
     );
     assert_eq!(
         (
-            plan::mirrored_topics(&world.image, MIRROR_NAME).len(),
-            world.image.topic("t7").unwrap().partition_count()
+            plan::mirrored_topics(&fixture.image, MIRROR_NAME).len(),
+            fixture.image.topic("t7").unwrap().partition_count()
         ),
         (250, 1)
     );
 
     let topics = vec![CreatePartitionsTopic { name: TOPIC.to_owned(), count: 2, assignments: None }];
     let request = CreatePartitionsRequest { topics, ..Default::default() };
-    let rejected = Controller::new(world.image).plan_create_partitions(&request).response.results.remove(0);
+    let rejected = Controller::new(fixture.image).plan_create_partitions(&request).response.results.remove(0);
     assert_eq!(rejected.error_code, ErrorCode::PolicyViolation);
 }
 
@@ -113,38 +113,38 @@ fn many_topics_are_created_in_several_batches_and_an_existing_topic_is_unchanged
 fn acls_and_quotas_follow_until_the_first_promotion_and_target_acls_stay() {
     let allow = |topic: &str| Acl { permission: Permission::Allow, ..fence_acl(topic) };
     let user = QuotaEntity(vec![("user".to_owned(), Some("ada".to_owned()))]);
-    let mut world = caught_up_mirror(source_with_batches(1, 0));
-    commit_records(&mut world, vec![Record::Security(SecurityRecord::Acl(allow("ours"), true))]);
-    let follow = |world: &mut MirrorFixture, acls: &[Acl], rate: Option<f64>| {
+    let mut fixture = caught_up_mirror(source_with_batches(1, 0));
+    commit_records(&mut fixture, vec![Record::Security(SecurityRecord::Acl(allow("ours"), true))]);
+    let follow = |fixture: &mut MirrorFixture, acls: &[Acl], rate: Option<f64>| {
         let quotas = rate.map(|rate| ((user.clone(), "producer_byte_rate".to_owned()), rate));
         let (acls, quotas) = (Some(acls.iter().cloned().collect()), Some(quotas.into_iter().collect()));
-        world.follow(&SourceCatalog { acls, quotas, ..world.source.catalog() });
-        let names = Vec::from_iter(world.image.security().acls.iter().map(|acl| acl.name.clone()));
-        (names.join(" "), world.image.quota(&user).and_then(|quota| quota.values().next().copied()))
+        fixture.follow(&SourceCatalog { acls, quotas, ..fixture.source.catalog() });
+        let names = Vec::from_iter(fixture.image.security().acls.iter().map(|acl| acl.name.clone()));
+        (names.join(" "), fixture.image.quota(&user).and_then(|quota| quota.values().next().copied()))
     };
     assert_eq!(
-        follow(&mut world, &[allow("a"), allow("ours")], Some(10.0)),
+        follow(&mut fixture, &[allow("a"), allow("ours")], Some(10.0)),
         ("a ours".to_owned(), Some(10.0))
     );
-    assert_eq!(follow(&mut world, &[allow("b")], Some(20.0)), ("b ours".to_owned(), Some(20.0)));
-    assert_eq!(follow(&mut world, &[], None), ("ours".to_owned(), None));
+    assert_eq!(follow(&mut fixture, &[allow("b")], Some(20.0)), ("b ours".to_owned(), Some(20.0)));
+    assert_eq!(follow(&mut fixture, &[], None), ("ours".to_owned(), None));
 
-    world.commit(plan::start_promotion(&world.image, &all_topics(), true));
-    world.commit(plan::start_promotion(&world.image, &all_topics(), false));
-    let expired = plan::expire_cutover(&world.image, &[world.id(0).topic_id]);
-    commit_records(&mut world, expired);
+    fixture.commit(plan::start_promotion(&fixture.image, &all_topics(), true));
+    fixture.commit(plan::start_promotion(&fixture.image, &all_topics(), false));
+    let expired = plan::expire_cutover(&fixture.image, &[fixture.id(0).topic_id]);
+    commit_records(&mut fixture, expired);
     assert_eq!(
-        follow(&mut world, &[allow("b"), fence_acl(TOPIC)], Some(30.0)),
+        follow(&mut fixture, &[allow("b"), fence_acl(TOPIC)], Some(30.0)),
         ("b ours".to_owned(), Some(30.0))
     );
-    world.commit(plan::fail_over(&world.image, &all_topics(), &Default::default()));
-    assert_eq!(follow(&mut world, &[allow("c")], None), ("b c ours".to_owned(), Some(30.0)));
+    fixture.commit(plan::fail_over(&fixture.image, &all_topics(), &Default::default()));
+    assert_eq!(follow(&mut fixture, &[allow("c")], None), ("b c ours".to_owned(), Some(30.0)));
 }
 
 #[test]
 fn creating_a_mirror_is_validated_and_idempotent() {
-    let mut world = MirrorFixture::new(source_with_batches(1, 0));
-    let rejection = |name, mirror: Mirror| plan::create(&world.image, name, &mirror).unwrap_err().message;
+    let mut fixture = MirrorFixture::new(source_with_batches(1, 0));
+    let rejection = |name, mirror: Mirror| plan::create(&fixture.image, name, &mirror).unwrap_err().message;
     assert!(rejection("a b", mirror()).contains("name"));
     assert!(rejection(MIRROR_NAME, Mirror { interval_ms: 0, ..mirror() }).contains("interval"));
     assert!(rejection(MIRROR_NAME, Mirror { bytes_per_second_max: Some(1), ..mirror() }).contains("rate"));
@@ -152,42 +152,46 @@ fn creating_a_mirror_is_validated_and_idempotent() {
         rejection(MIRROR_NAME, Mirror { cluster_id: "other".to_owned(), ..mirror() })
             .contains("another name")
     );
-    let older = world.image.replayed(&[Record::Feature { name: FORMAT_FEATURE.to_owned(), level: 5 }]);
+    let older = fixture.image.replayed(&[Record::Feature { name: FORMAT_FEATURE.to_owned(), level: 5 }]);
     assert_eq!(plan::create(&older, MIRROR_NAME, &mirror()).unwrap_err().code, ErrorCode::UnsupportedVersion);
-    assert!(plan::create(&world.image, MIRROR_NAME, &mirror()).unwrap().0.is_empty());
+    assert!(plan::create(&fixture.image, MIRROR_NAME, &mirror()).unwrap().0.is_empty());
 
-    world.commit(plan::pause(&world.image, &all_topics()));
-    assert!(plan::start_promotion(&world.image, &all_topics(), false).is_err());
-    world.commit(plan::create(&world.image, MIRROR_NAME, &Mirror { has_local_retention: true, ..mirror() }));
+    fixture.commit(plan::pause(&fixture.image, &all_topics()));
+    assert!(plan::start_promotion(&fixture.image, &all_topics(), false).is_err());
+    fixture.commit(plan::create(
+        &fixture.image,
+        MIRROR_NAME,
+        &Mirror { has_local_retention: true, ..mirror() },
+    ));
     assert!(
-        world
+        fixture
             .image
             .mirrors()
             .get(MIRROR_NAME)
             .is_some_and(|mirror| mirror.has_local_retention && mirror.is_paused)
     );
-    assert!(plan::create(&world.image, MIRROR_NAME, &mirror()).is_err(), "that would delete records");
+    assert!(plan::create(&fixture.image, MIRROR_NAME, &mirror()).is_err(), "that would delete records");
     let unknown = MirrorScope { topics: vec!["other".to_owned()], ..all_topics() };
     assert_eq!(
-        plan::pause(&world.image, &unknown).unwrap_err().message,
+        plan::pause(&fixture.image, &unknown).unwrap_err().message,
         "The mirror old has no topic 'other'."
     );
 }
 
 #[test]
 fn deleting_a_mirror_deletes_topics_only_on_request() {
-    let mut world = MirrorFixture::new(source_with_batches(1, 0));
+    let mut fixture = MirrorFixture::new(source_with_batches(1, 0));
     assert!(
-        plan::delete(&world.image, MIRROR_NAME, false).unwrap_err().message.contains("still copies riders")
+        plan::delete(&fixture.image, MIRROR_NAME, false).unwrap_err().message.contains("still copies riders")
     );
-    world.commit(plan::delete(&world.image, MIRROR_NAME, true));
-    assert!(world.image.topic(TOPIC).is_none() && world.image.mirrors().is_empty());
+    fixture.commit(plan::delete(&fixture.image, MIRROR_NAME, true));
+    assert!(fixture.image.topic(TOPIC).is_none() && fixture.image.mirrors().is_empty());
 
-    let mut world = MirrorFixture::new(source_with_batches(1, 0));
-    world.commit(plan::fail_over(&world.image, &all_topics(), &Default::default()));
+    let mut fixture = MirrorFixture::new(source_with_batches(1, 0));
+    fixture.commit(plan::fail_over(&fixture.image, &all_topics(), &Default::default()));
     for _ in 0..2 {
-        world.commit(plan::delete(&world.image, MIRROR_NAME, true));
-        assert!(world.image.topic(TOPIC).is_some() && world.image.mirrors().is_empty());
+        fixture.commit(plan::delete(&fixture.image, MIRROR_NAME, true));
+        assert!(fixture.image.topic(TOPIC).is_some() && fixture.image.mirrors().is_empty());
     }
 }
 
@@ -219,15 +223,15 @@ fn patterns_match_entire_names_and_no_internal_topic() {
 
 #[test]
 fn a_new_topic_has_its_settings_in_the_same_batch() {
-    let world = MirrorFixture::new(source_with_batches(1, 0));
+    let fixture = MirrorFixture::new(source_with_batches(1, 0));
     let settings = config_map(&[("cleanup.policy", "compact")]);
     let topics =
         vec![SourceTopic { name: "new".to_owned(), partitions: 1, settings, ..SourceTopic::default() }];
-    let (catalog, id) = (SourceCatalog { topics, ..world.source.catalog() }, TopicId([9; 16]));
+    let (catalog, id) = (SourceCatalog { topics, ..fixture.source.catalog() }, TopicId([9; 16]));
     let (records, _) =
-        plan::follow(&world.image, CONTEXT, MIRROR_NAME, &catalog, (&[id], Default::default()));
+        plan::follow(&fixture.image, CONTEXT, MIRROR_NAME, &catalog, (&[id], Default::default()));
     assert!(
-        world
+        fixture
             .image
             .replayed(&records)
             .topic_config(LOCAL_BROKER, CONTEXT.static_config, id)

@@ -15,7 +15,7 @@ use highwater_mirror::plan;
 const GROUP: &str = "billing";
 
 struct GroupFixture {
-    world: MirrorFixture,
+    mirror: MirrorFixture,
     tracker: GroupOffsetTracker,
     is_active_in_target: bool,
     has_source_members: bool,
@@ -26,7 +26,7 @@ impl GroupFixture {
     /// `is_active_in_target` indicates whether the group consumes in the target.
     fn new(is_active_in_target: bool) -> Self {
         Self {
-            world: caught_up_mirror(source_with_batches(1, 10)),
+            mirror: caught_up_mirror(source_with_batches(1, 10)),
             tracker: GroupOffsetTracker::default(),
             is_active_in_target,
             has_source_members: false,
@@ -48,7 +48,7 @@ impl GroupFixture {
         let offsets =
             target_offset.map(|offset| (partition, (Offset(offset), String::new()))).into_iter().collect();
         let topics = [(
-            self.world.id(0).topic_id,
+            self.mirror.id(0).topic_id,
             MirroredGroupTopic { is_active_locally: self.is_active_in_target, offsets },
         )]
         .into_iter()
@@ -73,16 +73,16 @@ impl GroupFixture {
         target_offset: Option<i64>,
     ) -> (Option<i64>, Option<FindingVerdict>) {
         let ((groups, target_groups), reports) =
-            (self.group_in_both_clusters(source_offset, target_offset), self.world.reports());
+            (self.group_in_both_clusters(source_offset, target_offset), self.mirror.reports());
         let target = TargetOffsets {
-            image: &self.world.image,
+            image: &self.mirror.image,
             mirror: MIRROR_NAME,
             reports: &reports,
             groups: &target_groups,
         };
         let comparison = target.compare(&groups, &mut self.tracker);
         commit_records(
-            &mut self.world,
+            &mut self.mirror,
             vec![Record::Mirror(MirrorRecord::OffsetConflicts(MIRROR_NAME.to_owned(), comparison.conflicts))],
         );
         (
@@ -93,9 +93,9 @@ impl GroupFixture {
 
     fn attach(&mut self, source_offset: i64, target_offset: i64) -> Option<i64> {
         let (([group], target_groups), reports) =
-            (self.group_in_both_clusters(Some(source_offset), Some(target_offset)), self.world.reports());
+            (self.group_in_both_clusters(Some(source_offset), Some(target_offset)), self.mirror.reports());
         let target = TargetOffsets {
-            image: &self.world.image,
+            image: &self.mirror.image,
             mirror: MIRROR_NAME,
             reports: &reports,
             groups: &target_groups,
@@ -104,11 +104,15 @@ impl GroupFixture {
     }
 
     fn promote(&mut self) {
-        let (reports, world) = (self.world.reports(), &mut self.world);
-        world.commit(plan::start_promotion(&world.image, &all_topics(), false));
+        let (reports, mirror) = (self.mirror.reports(), &mut self.mirror);
+        mirror.commit(plan::start_promotion(&mirror.image, &all_topics(), false));
         assert!(
-            world
-                .commit(plan::promote(&world.image, &[(world.id(0).topic_id, world.source.ends())], &reports))
+            mirror
+                .commit(plan::promote(
+                    &mirror.image,
+                    &[(mirror.id(0).topic_id, mirror.source.ends())],
+                    &reports
+                ))
                 .is_empty()
         );
     }
@@ -128,10 +132,10 @@ fn an_offset_follows_in_both_directions_and_removals_are_copied_until_the_promot
 #[test]
 fn offset_differences_are_reported_but_not_applied_while_the_partition_is_not_copied() {
     let mut fixture = GroupFixture::new(false);
-    fixture.world.source.is_offline = true;
-    fixture.world.run(100);
+    fixture.mirror.source.is_offline = true;
+    fixture.mirror.run(100);
     assert_eq!(fixture.compare(None, Some(2)), (None, Some(FindingVerdict::Pending)));
-    fixture.world.commit(plan::pause(&fixture.world.image, &all_topics()));
+    fixture.mirror.commit(plan::pause(&fixture.mirror.image, &all_topics()));
     assert_eq!(fixture.compare(Some(4), Some(2)), (None, Some(FindingVerdict::Differs)));
     assert_eq!(fixture.compare(Some(2), Some(2)), (None, None));
 }

@@ -16,74 +16,77 @@ use highwater_mirror::promotion::SourceEnds;
 use highwater_mirror::status::PartitionReports;
 use highwater_protocol::ErrorCode;
 
-fn phase(world: &MirrorFixture) -> MirrorPhase {
-    world.image.mirrors().topic(world.id(0).topic_id).unwrap().phase.clone()
+fn phase(fixture: &MirrorFixture) -> MirrorPhase {
+    fixture.image.mirrors().topic(fixture.id(0).topic_id).unwrap().phase.clone()
 }
 
-fn try_promotion(world: &mut MirrorFixture, ends: SourceEnds, reports: &PartitionReports) -> Vec<String> {
-    world.commit(plan::start_promotion(&world.image, &all_topics(), false));
-    world.commit(plan::promote(&world.image, &[(world.id(0).topic_id, ends)], reports))
+fn try_promotion(fixture: &mut MirrorFixture, ends: SourceEnds, reports: &PartitionReports) -> Vec<String> {
+    fixture.commit(plan::start_promotion(&fixture.image, &all_topics(), false));
+    fixture.commit(plan::promote(&fixture.image, &[(fixture.id(0).topic_id, ends)], reports))
 }
 
-fn promote(world: &mut MirrorFixture) -> Vec<String> {
-    let (ends, reports) = (world.source.ends(), world.reports());
-    try_promotion(world, ends, &reports)
+fn promote(fixture: &mut MirrorFixture) -> Vec<String> {
+    let (ends, reports) = (fixture.source.ends(), fixture.reports());
+    try_promotion(fixture, ends, &reports)
 }
 
-fn fail_over(world: &mut MirrorFixture) {
-    world.commit(plan::start_failover(&world.image, &all_topics()));
-    let reports = world.reports();
-    world.commit(plan::fail_over(&world.image, &all_topics(), &reports));
+fn fail_over(fixture: &mut MirrorFixture) {
+    fixture.commit(plan::start_failover(&fixture.image, &all_topics()));
+    let reports = fixture.reports();
+    fixture.commit(plan::fail_over(&fixture.image, &all_topics(), &reports));
 }
 
 #[test]
 pub(crate) fn a_promotion_waits_until_nothing_is_missing() {
-    let mut world = caught_up_mirror(source_with_batches(2, 2));
-    world.source.logs[1].append(&plain_batch("more", 2));
-    assert_eq!(promote(&mut world), ["riders partition 1: the copy is 2 offsets behind"]);
-    world.run(20);
+    let mut fixture = caught_up_mirror(source_with_batches(2, 2));
+    fixture.source.logs[1].append(&plain_batch("more", 2));
+    assert_eq!(promote(&mut fixture), ["riders partition 1: the copy is 2 offsets behind"]);
+    fixture.run(20);
 
-    let (mut open, reports) = (world.source.ends(), world.reports());
-    open.partitions[0].stable = Offset(3);
+    let (mut open, reports) = (fixture.source.ends(), fixture.reports());
+    open.partitions[0].last_stable_offset = Offset(3);
     assert!(
-        try_promotion(&mut world, open, &reports)[0]
+        try_promotion(&mut fixture, open, &reports)[0]
             .contains("a transaction is open at the source, from offset 3")
     );
     let mut unreplicated = reports.clone();
-    unreplicated.get_mut(&world.id(0)).unwrap().committed = Some(Offset(3));
-    let ends = world.source.ends();
-    assert!(try_promotion(&mut world, ends.clone(), &unreplicated)[0].contains("not all replicas"));
-    world.elect(0);
-    assert!(try_promotion(&mut world, ends, &reports)[0].contains("has not reported"));
-    world.run(100);
-    world.source.logs[0].epoch += 1;
-    assert!(promote(&mut world)[0].contains("compares the copy"));
-    world.run(200);
-    world.source.logs.push(Default::default());
-    assert_eq!(promote(&mut world), ["riders has 3 partitions at the source, and 2 here"]);
-    assert_eq!(phase(&world), MirrorPhase::Promoting);
+    unreplicated.get_mut(&fixture.id(0)).unwrap().committed = Some(Offset(3));
+    let ends = fixture.source.ends();
+    assert!(try_promotion(&mut fixture, ends.clone(), &unreplicated)[0].contains("not all replicas"));
+    fixture.elect(0);
+    assert!(try_promotion(&mut fixture, ends, &reports)[0].contains("has not reported"));
+    fixture.run(100);
+    fixture.source.logs[0].epoch += 1;
+    assert!(promote(&mut fixture)[0].contains("compares the copy"));
+    fixture.run(200);
+    fixture.source.logs.push(Default::default());
+    assert_eq!(promote(&mut fixture), ["riders has 3 partitions at the source, and 2 here"]);
+    assert_eq!(phase(&fixture), MirrorPhase::Promoting);
 
-    world.follow(&world.source.catalog());
-    world.run(100);
-    assert!(promote(&mut world).is_empty());
-    assert_eq!(phase(&world), MirrorPhase::Promoted(vec![Offset(6), Offset(8), Offset(0)]));
-    assert!(promote(&mut world).is_empty(), "the command can be repeated");
-    world.source.logs[0].append(&plain_batch("too late", 1));
-    world.run(100);
+    fixture.follow(&fixture.source.catalog());
+    fixture.run(100);
+    assert!(promote(&mut fixture).is_empty());
+    assert_eq!(phase(&fixture), MirrorPhase::Promoted(vec![Offset(6), Offset(8), Offset(0)]));
+    assert!(promote(&mut fixture).is_empty(), "the command can be repeated");
+    fixture.source.logs[0].append(&plain_batch("too late", 1));
+    fixture.run(100);
     assert_eq!(
-        world.with_replica(0, |local| local.produce(plain_batch("ours", 1))).unwrap().base_offset,
+        fixture.with_replica(0, |local| local.produce(plain_batch("ours", 1))).unwrap().base_offset,
         Offset(6)
     );
 }
 
 #[test]
 fn an_expired_promotion_does_not_complete() {
-    let mut world = caught_up_mirror(source_with_batches(1, 1));
-    world.commit(plan::start_promotion(&world.image, &all_topics(), false));
-    let (id, reports) = (world.id(0).topic_id, world.reports());
-    world.commit(Ok((plan::expire_cutover(&world.image, &[id]), Vec::new())));
-    assert_eq!(world.commit(plan::promote(&world.image, &[(id, world.source.ends())], &reports)).len(), 1);
-    assert_eq!(phase(&world), MirrorPhase::Copying);
+    let mut fixture = caught_up_mirror(source_with_batches(1, 1));
+    fixture.commit(plan::start_promotion(&fixture.image, &all_topics(), false));
+    let (id, reports) = (fixture.id(0).topic_id, fixture.reports());
+    fixture.commit(Ok((plan::expire_cutover(&fixture.image, &[id]), Vec::new())));
+    assert_eq!(
+        fixture.commit(plan::promote(&fixture.image, &[(id, fixture.source.ends())], &reports)).len(),
+        1
+    );
+    assert_eq!(phase(&fixture), MirrorPhase::Copying);
 }
 
 #[test]
@@ -91,21 +94,21 @@ pub(crate) fn target_producers_are_not_confused_with_source_producers() {
     let mut source = source_with_batches(1, 0);
     source.logs[0].append(&build_batch(idempotent_builder(0, 0), "theirs", 1));
     source.logs[0].append(&marker(TransactionMarker::Commit, 1, 40));
-    let mut world = caught_up_mirror(source);
+    let mut fixture = caught_up_mirror(source);
     let target_batch = || build_batch(idempotent_builder(0, 0), "ours", 1);
     assert_eq!(
-        world.with_replica(0, |local| local.produce(target_batch())).unwrap_err().code,
+        fixture.with_replica(0, |local| local.produce(target_batch())).unwrap_err().code,
         ErrorCode::PolicyViolation
     );
-    let rejected = world.with_replica(0, |local| local.produce(marker(TransactionMarker::Abort, 5, 0)));
+    let rejected = fixture.with_replica(0, |local| local.produce(marker(TransactionMarker::Abort, 5, 0)));
     assert_eq!(
         rejected.unwrap_err().code,
         ErrorCode::InvalidProducerEpoch,
         "this error stops the coordinator's retries"
     );
 
-    assert!(promote(&mut world).is_empty());
-    world.with_replica(0, |local| {
+    assert!(promote(&mut fixture).is_empty());
+    fixture.with_replica(0, |local| {
         let [first, again] = [(); 2].map(|()| local.produce(target_batch()).unwrap());
         assert_eq!((first.base_offset, first.is_duplicate, again.is_duplicate), (Offset(2), false, true));
         assert_eq!(local.produce(marker(TransactionMarker::Commit, 1, 0)).unwrap().base_offset, Offset(3));
@@ -123,12 +126,12 @@ pub(crate) fn a_failover_aborts_open_transactions() {
     for producer in [0, 1] {
         source.logs[0].append(&build_batch(idempotent_builder(producer, 0).transactional(), "open", 2));
     }
-    let mut world = caught_up_mirror(source);
-    world.source.is_offline = true;
-    fail_over(&mut world);
-    assert_eq!(phase(&world), MirrorPhase::FailedOver(vec![Some(Offset(7))]));
-    world.elect(0);
-    world.with_replica(0, |local| {
+    let mut fixture = caught_up_mirror(source);
+    fixture.source.is_offline = true;
+    fail_over(&mut fixture);
+    assert_eq!(phase(&fixture), MirrorPhase::FailedOver(vec![Some(Offset(7))]));
+    fixture.elect(0);
+    fixture.with_replica(0, |local| {
         assert_eq!((local.replica.last_stable_offset(), local.replica.log_end()), (Offset(9), Offset(9)));
         assert!(!local.produce(build_batch(idempotent_builder(1, 0), "ours", 2)).unwrap().is_duplicate);
         let producers = rebuild_producers(&local.batches);
@@ -144,10 +147,10 @@ fn a_truncation_below_the_promotion_point_reopens_a_copied_transaction() {
     let mut source = source_with_batches(1, 0);
     source.logs[0].append(&build_batch(idempotent_builder(0, 0).transactional(), "open", 2));
     source.logs[0].append(&marker(TransactionMarker::Commit, 0, 0));
-    let mut world = caught_up_mirror(source);
-    fail_over(&mut world);
+    let mut fixture = caught_up_mirror(source);
+    fail_over(&mut fixture);
     // The next leader does not have the commit marker.
-    world.with_replica(0, |local: &mut MemoryReplica| {
+    fixture.with_replica(0, |local: &mut MemoryReplica| {
         let (leader, leader_epoch) = (BrokerId(2), LeaderEpoch(PROMOTED_EPOCH_MIN + 2));
         let partition_epoch = PartitionEpoch(leader_epoch.0);
         local.input(ReplicaInput::Follow { leader: Some(leader), leader_epoch, partition_epoch });
@@ -166,7 +169,7 @@ fn a_truncation_below_the_promotion_point_reopens_a_copied_transaction() {
 
 #[test]
 fn a_leader_waits_for_its_followers_before_it_fetches_much_more() {
-    let mut world = caught_up_mirror(source_with_batches(1, 0));
+    let mut fixture = caught_up_mirror(source_with_batches(1, 0));
     let replicas = vec![LOCAL_BROKER, BrokerId(2)];
     let lead = |partition_epoch, isr| {
         let (leader_epoch, replicas) = (LeaderEpoch(0), replicas.clone());
@@ -178,15 +181,15 @@ fn a_leader_waits_for_its_followers_before_it_fetches_much_more() {
             elr: Vec::new(),
         })
     };
-    world.with_replica(0, |local| local.input(lead(1, replicas.clone())));
+    fixture.with_replica(0, |local| local.input(lead(1, replicas.clone())));
     let large = plain_batch(&"x".repeat(3 << 20), 1);
-    (0..5).for_each(|_| world.source.logs[0].append(&large));
-    world.run(200);
-    let report = world.report(0);
+    (0..5).for_each(|_| fixture.source.logs[0].append(&large));
+    fixture.run(200);
+    let report = fixture.report(0);
     assert_eq!((report.end, report.committed, report.lag_records()), (Offset(3), None, Some(2)));
-    world.with_replica(0, |local| local.input(lead(2, vec![LOCAL_BROKER])));
-    world.run(400);
-    world.assert_matches_source(0);
+    fixture.with_replica(0, |local| local.input(lead(2, vec![LOCAL_BROKER])));
+    fixture.run(400);
+    fixture.assert_matches_source(0);
 }
 
 #[test]
@@ -199,10 +202,10 @@ pub(crate) fn group_offsets_are_clamped_to_the_records_in_both_clusters() {
     };
     let offsets = vec![offset(TOPIC, 1, 99), offset(TOPIC, 0, 4), offset(TOPIC, 2, 1), offset("other", 0, 1)];
     let group = SourceGroup { id: "dispatch".to_owned(), offsets, ..SourceGroup::default() };
-    let copied_offsets = |world: &mut MirrorFixture| {
-        let reports = world.reports();
+    let copied_offsets = |fixture: &mut MirrorFixture| {
+        let reports = fixture.reports();
         let target = TargetOffsets {
-            image: &world.image,
+            image: &fixture.image,
             mirror: MIRROR_NAME,
             reports: &reports,
             groups: &Default::default(),
@@ -210,15 +213,15 @@ pub(crate) fn group_offsets_are_clamped_to_the_records_in_both_clusters() {
         let changes = target.compare(std::slice::from_ref(&group), &mut Default::default()).changes;
         Vec::from_iter(changes.iter().flat_map(|it| &it.offsets).map(|(_, offset, _)| offset.0))
     };
-    let mut world = MirrorFixture::new(source_with_batches(2, 2));
-    assert_eq!(copied_offsets(&mut world), [0; 0], "nothing is compared yet");
-    world.run(100);
-    assert_eq!(copied_offsets(&mut world), [4, 6]);
-    promote(&mut world);
-    world.with_replica(1, |local| local.produce(plain_batch("ours", 5))).unwrap();
-    assert_eq!(copied_offsets(&mut world), [4, 6], "later offsets refer to different records");
+    let mut fixture = MirrorFixture::new(source_with_batches(2, 2));
+    assert_eq!(copied_offsets(&mut fixture), [0; 0], "nothing is compared yet");
+    fixture.run(100);
+    assert_eq!(copied_offsets(&mut fixture), [4, 6]);
+    promote(&mut fixture);
+    fixture.with_replica(1, |local| local.produce(plain_batch("ours", 5))).unwrap();
+    assert_eq!(copied_offsets(&mut fixture), [4, 6], "later offsets refer to different records");
 
-    let mut world = caught_up_mirror(source_with_batches(2, 2));
-    fail_over(&mut world);
-    assert_eq!(copied_offsets(&mut world), [0; 0]);
+    let mut fixture = caught_up_mirror(source_with_batches(2, 2));
+    fail_over(&mut fixture);
+    assert_eq!(copied_offsets(&mut fixture), [0; 0]);
 }

@@ -124,8 +124,8 @@ impl ModelSource {
     pub(crate) fn ends(&self) -> SourceEnds {
         let end = |log: &ModelLog| SourceEnd {
             leader_epoch: LeaderEpoch(log.epoch),
-            end: Offset(log.end),
-            stable: Offset(log.end),
+            high_watermark: Offset(log.end),
+            last_stable_offset: Offset(log.end),
         };
         SourceEnds { id: self.topic.id, partitions: self.logs.iter().map(end).collect() }
     }

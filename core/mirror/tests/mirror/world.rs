@@ -60,10 +60,10 @@ impl MemoryReplica {
                     ReplicaEffect::AdvanceLogStart { to } => {
                         self.batches.retain(|batch| batch.header.next_offset() > to);
                     }
-                    ReplicaEffect::Truncate { to, rebuild_producers: rebuilds_producers, .. } => {
+                    ReplicaEffect::Truncate { to, rebuild_producers: should_rebuild_producers, .. } => {
                         self.batches.retain(|batch| batch.header.next_offset() <= to);
                         let end = self.batches.last().map_or(to, |last| last.header.next_offset());
-                        let producers = rebuilds_producers.then(|| rebuild_producers(&self.batches));
+                        let producers = should_rebuild_producers.then(|| rebuild_producers(&self.batches));
                         inputs.push_back(ReplicaInput::Truncated { end, producers });
                     }
                     ReplicaEffect::ResetLog { at, .. } => {
@@ -176,11 +176,11 @@ impl MirrorFixture {
             Record::RegisterBroker { id: LOCAL_BROKER, registration },
         ]);
         let (replicas, copier) = (TargetReplicas::default(), MirrorCopier::new(mirror));
-        let mut world =
+        let mut fixture =
             Self { image, replicas, copier, source, now_ms: 0, fetches: Vec::new(), id_batch_count: 0 };
-        world.commit(plan::create(&world.image, MIRROR_NAME, mirror));
-        world.follow(&world.source.catalog());
-        world
+        fixture.commit(plan::create(&fixture.image, MIRROR_NAME, mirror));
+        fixture.follow(&fixture.source.catalog());
+        fixture
     }
 
     pub(crate) fn id(&self, index: i32) -> TopicPartition {
@@ -238,13 +238,13 @@ impl MirrorFixture {
             let id = |number: usize| {
                 TopicId((u128::from(self.id_batch_count) << 64 | number as u128).to_be_bytes())
             };
-            let id_batch_count = Vec::from_iter((0..plan::NEW_TOPICS_MAX).map(id));
+            let topic_ids = Vec::from_iter((0..plan::NEW_TOPICS_MAX).map(id));
             let (records, findings) = plan::follow(
                 &self.image,
                 CONTEXT,
                 MIRROR_NAME,
                 catalog,
-                (&id_batch_count, time_at(self.now_ms).wall),
+                (&topic_ids, time_at(self.now_ms).wall),
             );
             if records.is_empty() {
                 return findings.iter().map(|finding| format!("{:?} {finding}", finding.verdict)).collect();

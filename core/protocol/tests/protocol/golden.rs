@@ -94,17 +94,22 @@ fn all_golden_frames() -> impl Iterator<Item = GoldenFrame> {
 #[test]
 fn captured_frames_round_trip_byte_for_byte() {
     let codecs = codecs();
-    let mut seen = 0;
+    let mut frame_count = 0;
     for golden in golden_frames() {
         let codec = golden.codec(&codecs);
         let body = golden.body(codec);
-        let recoded =
+        let reencoded =
             (codec.reencode)(&body, golden.version).unwrap_or_else(|e| panic!("{}: {e}", golden.label));
-        assert_eq!(recoded.trailing_bytes, golden.expected_trailing_bytes(), "{}", golden.label);
-        assert_eq!(recoded.bytes, body[..body.len() - golden.expected_trailing_bytes()], "{}", golden.label);
-        seen += 1;
+        assert_eq!(reencoded.trailing_bytes, golden.expected_trailing_bytes(), "{}", golden.label);
+        assert_eq!(
+            reencoded.bytes,
+            body[..body.len() - golden.expected_trailing_bytes()],
+            "{}",
+            golden.label
+        );
+        frame_count += 1;
     }
-    assert!(seen > 300, "only {seen} golden frames");
+    assert!(frame_count > 300, "only {frame_count} golden frames");
 }
 
 #[test]

@@ -65,7 +65,7 @@ impl XorShiftRng {
         self.0.wrapping_mul(0x2545_f491_4f6c_dd1d)
     }
 
-    fn below(&mut self, n: usize) -> usize {
+    fn next_below(&mut self, n: usize) -> usize {
         (self.next() >> 33) as usize % n.max(1)
     }
 
@@ -91,27 +91,29 @@ const EXTREME_LENGTHS: [&[u8]; 12] = [
 ];
 
 fn mutate(message: &mut Vec<u8>, random: &mut XorShiftRng) {
-    let position = random.below(message.len() + 1);
-    match random.below(8) {
-        0 if position < message.len() => message[position] ^= 1 << random.below(8),
-        1 if position < message.len() => message[position] = [0, 1, 2, 0x7f, 0x80, 0xff][random.below(6)],
+    let position = random.next_below(message.len() + 1);
+    match random.next_below(8) {
+        0 if position < message.len() => message[position] ^= 1 << random.next_below(8),
+        1 if position < message.len() => {
+            message[position] = [0, 1, 2, 0x7f, 0x80, 0xff][random.next_below(6)]
+        }
         2 | 3 => {
-            let length = EXTREME_LENGTHS[random.below(EXTREME_LENGTHS.len())];
+            let length = EXTREME_LENGTHS[random.next_below(EXTREME_LENGTHS.len())];
             let end = (position + length.len()).min(message.len());
             message.splice(position..end, length.iter().copied());
         }
         4 => message.truncate(position),
         5 => {
-            let n = random.below(9);
+            let n = random.next_below(9);
             message.splice(position..position, random.bytes(n));
         }
         6 => {
             // Repeat a slice many times, to resemble the elements of a long array.
-            let part = message[position..(position + 1 + random.below(12)).min(message.len())].to_vec();
-            message.splice(position..position, part.repeat(random.below(40)));
+            let part = message[position..(position + 1 + random.next_below(12)).min(message.len())].to_vec();
+            message.splice(position..position, part.repeat(random.next_below(40)));
         }
         _ => {
-            let n = random.below(40);
+            let n = random.next_below(40);
             message.truncate(position);
             message.extend(random.bytes(n));
         }
@@ -184,11 +186,11 @@ fn check_mutations(codecs: &[MessageCodec], inputs: usize, seed: u64) -> usize {
     for i in 0..inputs {
         let (codec, version) = codec_versions[i % codec_versions.len()];
         if i % (4 * codec_versions.len()) < codec_versions.len() {
-            let n = random.below(200);
+            let n = random.next_below(200);
             choices = random.bytes(n);
         }
         let mut message = MessageGenerator::message(codec, version, &choices, false);
-        for _ in 0..=random.below(3) {
+        for _ in 0..=random.next_below(3) {
             mutate(&mut message, &mut random);
         }
         accepted += usize::from(check_decoders(codec, version, message).is_ok());
@@ -216,9 +218,9 @@ fn malformed_responses_and_records_cause_no_panic_or_excess_allocation() {
 fn long_arrays_of_empty_elements_stay_within_the_limit() {
     for codec in codecs() {
         for version in codec.versions.iter() {
-            let mut arrays = 0..;
+            let mut array_indexes = 0..;
             while let Some(message) =
-                MessageGenerator::long_array(&codec, version, arrays.next().unwrap(), 3000)
+                MessageGenerator::long_array(&codec, version, array_indexes.next().unwrap(), 3000)
             {
                 match check_decoders(&codec, version, message) {
                     Ok(()) | Err(DecodeError::TooLarge) => {}

@@ -7,19 +7,19 @@ use proptest::prelude::*;
 
 fn check_round_trip(codec: &MessageCodec, version: i16, choices: &[u8]) {
     let wire = Bytes::from(MessageGenerator::message(codec, version, choices, false));
-    let recoded =
+    let reencoded =
         (codec.reencode)(&wire, version).unwrap_or_else(|e| panic!("{} {version}: {e}", codec.name));
-    assert_eq!(recoded.bytes, wire, "{} version {version}", codec.name);
-    assert_eq!(recoded.trailing_bytes, 0, "{} version {version}", codec.name);
+    assert_eq!(reencoded.bytes, wire, "{} version {version}", codec.name);
+    assert_eq!(reencoded.trailing_bytes, 0, "{} version {version}", codec.name);
 }
 
 fn check_unknown_tags(codec: &MessageCodec, version: i16, choices: &[u8]) {
     let with_unknown_tags = Bytes::from(MessageGenerator::message(codec, version, choices, true));
     let without_unknown_tags = MessageGenerator::message(codec, version, choices, false);
-    let recoded = (codec.reencode)(&with_unknown_tags, version)
+    let reencoded = (codec.reencode)(&with_unknown_tags, version)
         .unwrap_or_else(|e| panic!("{} {version}: {e}", codec.name));
-    assert_eq!(recoded.bytes, without_unknown_tags, "{} version {version}", codec.name);
-    assert_eq!(recoded.trailing_bytes, 0, "{} version {version}", codec.name);
+    assert_eq!(reencoded.bytes, without_unknown_tags, "{} version {version}", codec.name);
+    assert_eq!(reencoded.trailing_bytes, 0, "{} version {version}", codec.name);
 }
 
 fn check_every_truncation(codec: &MessageCodec, version: i16, choices: &[u8]) {

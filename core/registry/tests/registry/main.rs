@@ -48,14 +48,14 @@ impl TestRegistry {
         let config = ShardConfig::default();
         let shard = CoordinatorShard::new(SchemaCoordinator::new(config.append_bytes_max), config);
         let mut registry = Self { shard, user: Arc::new(TestUser(None)) };
-        registry.input(ShardInput::Leadership(Some(LeaderEpoch(1))));
+        registry.handle_input(ShardInput::Leadership(Some(LeaderEpoch(1))));
         registry
     }
 
     /// Feeds `input` to the coordinator shard that stores the registry's schemas, completes the resulting loads
     /// and appends, and returns the shard's first reply, if any. Every append ends at offset 0, which the high
     /// watermark has already reached, so it commits immediately.
-    fn input(
+    fn handle_input(
         &mut self,
         input: ShardInput<SchemaCoordinator>,
     ) -> Option<<Write as CoordinatorRequest>::Reply> {
@@ -65,9 +65,11 @@ impl TestRegistry {
         for effect in out.drain() {
             let next_reply = match effect {
                 ShardEffect::Load { load } => {
-                    self.input(ShardInput::LoadFinished { load, end: Offset::ZERO })
+                    self.handle_input(ShardInput::LoadFinished { load, end: Offset::ZERO })
                 }
-                ShardEffect::Append { id, .. } => self.input(ShardInput::Appended { id, end: Offset::ZERO }),
+                ShardEffect::Append { id, .. } => {
+                    self.handle_input(ShardInput::Appended { id, end: Offset::ZERO })
+                }
                 ShardEffect::Reply { reply, .. } => Some(Write::from_reply(reply)),
                 other => panic!("{other:?}"),
             };
@@ -94,7 +96,7 @@ impl TestRegistry {
     fn commit(&mut self, proposal: &ChangeProposal) -> Result<RegistryResponse, SchemaRejection> {
         let request = Write(proposal.change().clone()).into_request();
         match self
-            .input(ShardInput::Request { token: Token(1), request })
+            .handle_input(ShardInput::Request { token: Token(1), request })
             .expect("the shard replies to a write")
         {
             Err(SchemaRejection::Stale) => Err(SchemaRejection::Stale),

@@ -109,9 +109,9 @@ impl PartEncoder {
     /// null. Panics unless all records are encoded.
     pub fn finish(mut self, id: i32) -> Vec<Option<Bytes>> {
         assert!(self.is_done(), "each record was encoded");
-        let head = frame::join(SchemaId::Id(id), &[]);
+        let prefix = frame::join(SchemaId::Id(id), &[]);
         for range in self.ranges.iter().flatten() {
-            self.encoded[range.start..][..head.len()].copy_from_slice(&head);
+            self.encoded[range.start..][..prefix.len()].copy_from_slice(&prefix);
         }
         let encoded = Bytes::from(self.encoded);
         self.ranges.into_iter().map(|range| Some(encoded.slice(range?))).collect()

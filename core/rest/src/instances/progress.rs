@@ -90,7 +90,7 @@ impl PartitionProgress {
 /// of a record.
 #[derive(Debug, Default)]
 pub struct InstanceProgress {
-    cursors: SortedMap<TopicPartition, PartitionProgress>,
+    partitions: SortedMap<TopicPartition, PartitionProgress>,
     polls: u64,
     has_lost_unfinished_records: bool,
 }
@@ -98,44 +98,44 @@ pub struct InstanceProgress {
 impl InstanceProgress {
     /// Returns the progress of each partition that the instance owns, including revoked partitions that it has
     /// not released yet.
-    pub const fn cursors(&self) -> &SortedMap<TopicPartition, PartitionProgress> {
-        &self.cursors
+    pub const fn partitions(&self) -> &SortedMap<TopicPartition, PartitionProgress> {
+        &self.partitions
     }
 
     /// Returns the progress of one partition, or `None` if the instance does not own the partition.
-    pub fn cursor(&mut self, partition: TopicPartition) -> Option<&mut PartitionProgress> {
-        self.cursors.get_mut(&partition)
+    pub fn partition_mut(&mut self, partition: TopicPartition) -> Option<&mut PartitionProgress> {
+        self.partitions.get_mut(&partition)
     }
 
     /// Applies a new assignment: adds the new partitions, and marks the partitions that are not in `assigned`
     /// as revoked.
     pub fn assign(&mut self, assigned: &SortedSet<TopicPartition>) {
         for partition in assigned {
-            self.cursors.entry(*partition).or_default();
+            self.partitions.entry(*partition).or_default();
         }
-        for (partition, cursor) in self.cursors.iter_mut() {
-            cursor.is_revoked = !assigned.contains(partition);
+        for (partition, progress) in self.partitions.iter_mut() {
+            progress.is_revoked = !assigned.contains(partition);
         }
     }
 
     /// Returns whether any revoked partition has no unfinished records, so that [`InstanceProgress::release`]
     /// would remove it.
     pub fn can_release(&self) -> bool {
-        self.cursors.values().any(|cursor| cursor.is_revoked && cursor.unfinished_end.is_none())
+        self.partitions.values().any(|progress| progress.is_revoked && progress.unfinished_end.is_none())
     }
 
     /// Removes the revoked partitions whose records the client has finished, so that they can move to other
     /// group members.
     pub fn release(&mut self) {
-        self.cursors.retain(|_, cursor| !cursor.is_revoked || cursor.unfinished_end.is_some());
+        self.partitions.retain(|_, progress| !progress.is_revoked || progress.unfinished_end.is_some());
     }
 
     /// Drops all partitions immediately, without waiting for the client to finish their records, because the
     /// instance is no longer a member of the group.
     pub fn lose_all(&mut self) {
         self.has_lost_unfinished_records |=
-            self.cursors.values().any(|cursor| cursor.unfinished_end.is_some());
-        self.cursors.clear();
+            self.partitions.values().any(|progress| progress.unfinished_end.is_some());
+        self.partitions.clear();
     }
 
     /// Returns whether the instance lost a partition while the client was still processing records from it.
@@ -148,21 +148,21 @@ impl InstanceProgress {
     /// revoked partitions be released. Also clears `has_lost_unfinished_records`.
     pub fn finish_records(&mut self) {
         self.has_lost_unfinished_records = false;
-        self.cursors.values_mut().for_each(|cursor| cursor.unfinished_end = None);
+        self.partitions.values_mut().for_each(|progress| progress.unfinished_end = None);
     }
 
     /// Records that the current poll has read `partition` up to `next`. `last` is the offset of the last record
     /// that it added to the response, if any.
     pub fn stage(&mut self, partition: TopicPartition, last: Option<Offset>, next: Position) {
-        let Some(cursor) = self.cursors.get_mut(&partition) else { return };
-        cursor.staged = Some(next);
-        cursor.epochs.truncate(cursor.epochs.partition_point(|first| first.offset < next.offset));
-        if cursor.epochs.last().is_none_or(|first| first.leader_epoch != next.leader_epoch) {
-            cursor.epochs.push(next);
+        let Some(progress) = self.partitions.get_mut(&partition) else { return };
+        progress.staged = Some(next);
+        progress.epochs.truncate(progress.epochs.partition_point(|first| first.offset < next.offset));
+        if progress.epochs.last().is_none_or(|first| first.leader_epoch != next.leader_epoch) {
+            progress.epochs.push(next);
         }
         if let Some(last) = last {
-            cursor.unfinished_end = Some(last.plus(1));
-            cursor.last_served_poll = self.polls + 1;
+            progress.unfinished_end = Some(last.plus(1));
+            progress.last_served_poll = self.polls + 1;
         }
     }
 
@@ -170,18 +170,18 @@ impl InstanceProgress {
     /// is being sent to the client.
     pub fn mark_delivered(&mut self) {
         self.polls += 1;
-        for cursor in self.cursors.values_mut() {
-            cursor.position = cursor.staged.take().or(cursor.position);
+        for progress in self.partitions.values_mut() {
+            progress.position = progress.staged.take().or(progress.position);
         }
     }
 
     /// Discards the positions that the current poll has reached, because its response could not be delivered.
     /// The records will be read again.
     pub fn discard_staged(&mut self) {
-        for cursor in self.cursors.values_mut() {
-            if cursor.staged.take().is_some() {
-                cursor.unfinished_end = None;
-                cursor.is_out_of_range = false;
+        for progress in self.partitions.values_mut() {
+            if progress.staged.take().is_some() {
+                progress.unfinished_end = None;
+                progress.is_out_of_range = false;
             }
         }
     }
@@ -189,29 +189,29 @@ impl InstanceProgress {
     /// Returns whether the instance has at least one partition, and no partition needs its position looked up
     /// or reset.
     pub fn is_ready(&self) -> bool {
-        !self.cursors.is_empty() && !self.cursors.values().any(PartitionProgress::needs_position)
+        !self.partitions.is_empty() && !self.partitions.values().any(PartitionProgress::needs_position)
     }
 
     /// Records that the fetch offset of `partition` is outside the leader's log.
     pub fn mark_out_of_range(&mut self, partition: TopicPartition) {
-        if let Some(cursor) = self.cursor(partition) {
-            cursor.is_out_of_range = true;
+        if let Some(progress) = self.partition_mut(partition) {
+            progress.is_out_of_range = true;
         }
     }
 
     /// Records the result of the last attempt to read `partition`: an error, or `None` for success.
     pub fn set_error(&mut self, partition: TopicPartition, error: Option<RestApiError>) {
-        if let Some(cursor) = self.cursor(partition) {
-            cursor.error = error;
+        if let Some(progress) = self.partition_mut(partition) {
+            progress.error = error;
         }
     }
 
     /// Returns the read error of one partition, if any has one. Non-retriable errors, which only the client can
     /// fix, take precedence.
     pub fn error(&self) -> Option<&RestApiError> {
-        self.cursors
+        self.partitions
             .values()
-            .filter_map(|cursor| cursor.error.as_ref())
+            .filter_map(|progress| progress.error.as_ref())
             .min_by_key(|error| error.is_retriable())
     }
 
@@ -219,8 +219,8 @@ impl InstanceProgress {
     /// next attempt if the cause remains.
     pub fn take_non_retriable_error(&mut self) -> Option<RestApiError> {
         let mut first = None;
-        for cursor in self.cursors.values_mut() {
-            first = first.or(cursor.error.take_if(|error| !error.is_retriable()));
+        for progress in self.partitions.values_mut() {
+            first = first.or(progress.error.take_if(|error| !error.is_retriable()));
         }
         first
     }
@@ -228,8 +228,8 @@ impl InstanceProgress {
     /// Returns the partitions to fetch with their positions, least recently served first, so that a backlog in
     /// one partition cannot starve the others.
     pub fn fetch_order(&self) -> Vec<(TopicPartition, Position)> {
-        let fetchable = self.cursors.iter().filter_map(|(partition, cursor)| {
-            Some(((cursor.last_served_poll, *partition), cursor.fetch_position()?))
+        let fetchable = self.partitions.iter().filter_map(|(partition, progress)| {
+            Some(((progress.last_served_poll, *partition), progress.fetch_position()?))
         });
         fetchable
             .collect::<SortedMap<_, _>>()
@@ -242,18 +242,20 @@ impl InstanceProgress {
     /// record, and otherwise with `LeaderEpoch::NONE`. The epoch lets the partition's next consumer detect a
     /// log truncation (KIP-320).
     pub fn with_epoch(&self, partition: TopicPartition, offset: Offset) -> Position {
-        let has_read = |cursor: &&PartitionProgress| cursor.position.is_some_and(|end| offset <= end.offset);
-        let cursor = self.cursors.get(&partition).filter(has_read);
-        let first = cursor.and_then(|cursor| cursor.epochs.iter().rfind(|first| first.offset <= offset));
+        let has_read =
+            |progress: &&PartitionProgress| progress.position.is_some_and(|end| offset <= end.offset);
+        let progress = self.partitions.get(&partition).filter(has_read);
+        let first =
+            progress.and_then(|progress| progress.epochs.iter().rfind(|first| first.offset <= offset));
         Position { offset, leader_epoch: first.map_or(LeaderEpoch::NONE, |first| first.leader_epoch) }
     }
 
     /// Returns the offset after the delivered records of each partition. A commit request without explicit
     /// offsets commits these.
     pub fn delivered_offsets(&self) -> Vec<(TopicPartition, Offset)> {
-        self.cursors
+        self.partitions
             .iter()
-            .filter_map(|(partition, cursor)| Some((*partition, cursor.position?.offset)))
+            .filter_map(|(partition, progress)| Some((*partition, progress.position?.offset)))
             .collect()
     }
 
@@ -262,8 +264,8 @@ impl InstanceProgress {
     pub fn done_and_uncommitted(&self) -> Vec<(TopicPartition, Offset)> {
         let mut offsets = self.delivered_offsets();
         offsets.retain(|(partition, offset)| {
-            let cursor = &self.cursors[partition];
-            cursor.unfinished_end.is_none() && cursor.committed != Some(*offset)
+            let progress = &self.partitions[partition];
+            progress.unfinished_end.is_none() && progress.committed != Some(*offset)
         });
         offsets
     }

@@ -55,7 +55,7 @@ pub struct ProduceSubmission {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaderStatus {
     /// The broker with this id leads the partition.
-    Led(BrokerId),
+    Leader(BrokerId),
     /// The partition has no leader.
     Leaderless,
     /// The partition's topic was deleted.
@@ -203,7 +203,7 @@ impl ProduceQueues {
             let Some(queue) = self.busy.get_mut(&partition).filter(|queue| queue.in_flight.is_none()) else {
                 continue;
             };
-            let LeaderStatus::Led(broker) = leaders(partition) else {
+            let LeaderStatus::Leader(broker) = leaders(partition) else {
                 queue.stall_reason = Some("it has no leader".to_owned());
                 continue;
             };
@@ -271,7 +271,7 @@ impl ProduceQueues {
         for (partition, queue) in &mut self.busy {
             let leadership = leaders(*partition);
             // Stop waiting for a former leader, because a frozen broker would never respond.
-            queue.in_flight.take_if(|(broker, _)| leadership != LeaderStatus::Led(*broker));
+            queue.in_flight.take_if(|(broker, _)| leadership != LeaderStatus::Leader(*broker));
             if leadership == LeaderStatus::Deleted {
                 queue.stall_reason = Some("the topic was deleted meanwhile".to_owned());
                 expired.extend(queue.records().map(|record_ref| record_ref.request));

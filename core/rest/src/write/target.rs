@@ -23,7 +23,7 @@ impl ProduceTarget {
     /// of another cluster's topic (a mirror), unless the mirror is already being promoted to accept writes.
     pub fn new(topic: Arc<Topic>, config: &TopicConfig) -> Result<Self, RestApiError> {
         // If the mirror is already being promoted, accept the records; they wait until the promotion completes.
-        if let Some(mirror) = config.mirror.as_ref().filter(|mirror| !mirror.is_opening) {
+        if let Some(mirror) = config.mirror.as_ref().filter(|mirror| !mirror.is_becoming_writable) {
             let message = format!(
                 "Topic {} is a mirror of another cluster, and takes writes after `highwater mirror promote {}`.",
                 topic.name, mirror.name

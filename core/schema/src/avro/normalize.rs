@@ -30,7 +30,7 @@ pub(super) fn normalized(types: &AvroTypes) -> AvroTypes {
 /// Returns a type's attributes sorted by key, except that the attributes of a valid logical type come first:
 /// `logicalType`, and then a decimal's `precision` and its `scale` unless that is zero.
 fn sorted_attributes(annotated: &AvroType) -> JsonObject {
-    let leading: &[&str] = match LogicalType::from_type(annotated) {
+    let logical_type_keys: &[&str] = match LogicalType::from_type(annotated) {
         Some(LogicalType::Decimal { scale: 0, .. }) => &["logicalType", "precision"],
         Some(LogicalType::Decimal { .. }) => &["logicalType", "precision", "scale"],
         Some(_) => &["logicalType"],
@@ -39,7 +39,7 @@ fn sorted_attributes(annotated: &AvroType) -> JsonObject {
     let mut sorted = annotated.attributes.clone();
     sorted.sort_keys();
     let mut attributes = JsonObject::default();
-    for key in leading.iter().copied().chain(sorted.iter().map(|(key, _)| key)) {
+    for key in logical_type_keys.iter().copied().chain(sorted.iter().map(|(key, _)| key)) {
         attributes.insert(
             key,
             sorted.get(key).expect("a valid logical type has all its required attributes").clone(),

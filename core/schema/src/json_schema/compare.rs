@@ -34,7 +34,7 @@ pub(super) struct NodePair {
 pub(super) enum RefChainMode {
     /// Follows only the first `$ref`, like Confluent, which misses any change beyond the second `$ref`.
     FirstLink,
-    ToTheEnd,
+    WholeChain,
 }
 
 #[derive(Debug)]
@@ -51,7 +51,7 @@ struct PairVerdict {
 pub(super) struct SchemaComparison<'a> {
     writer: &'a SchemaGraph,
     reader: &'a SchemaGraph,
-    chains: RefChainMode,
+    ref_chain_mode: RefChainMode,
     pub(super) policy: CompatibilityPolicy,
     pub(super) budget: WorkBudget,
     verdict_indexes: BTreeMap<NodePair, usize>,
@@ -70,12 +70,12 @@ impl<'a> SchemaComparison<'a> {
     pub(super) fn new(
         writer: &'a SchemaGraph,
         reader: &'a SchemaGraph,
-        chains: RefChainMode,
+        ref_chain_mode: RefChainMode,
     ) -> SchemaComparison<'a> {
         SchemaComparison {
             writer,
             reader,
-            chains,
+            ref_chain_mode,
             policy: CompatibilityPolicy::Strict,
             budget: WorkBudget::default(),
             verdict_indexes: BTreeMap::new(),
@@ -95,15 +95,15 @@ impl<'a> SchemaComparison<'a> {
     }
 
     /// Returns the schema graphs that contain the pair's writer node and reader node, in that order.
-    pub(super) fn models(&self, pair: NodePair) -> (&'a SchemaGraph, &'a SchemaGraph) {
+    pub(super) fn graphs(&self, pair: NodePair) -> (&'a SchemaGraph, &'a SchemaGraph) {
         if pair.is_swapped { (self.reader, self.writer) } else { (self.writer, self.reader) }
     }
 
     /// Returns the pair with each `$ref` node replaced by its target. `ref_chain_mode` determines whether a
     /// target that is itself a `$ref` is followed too.
     pub(super) fn follow_refs(&self, pair: NodePair) -> NodePair {
-        let (writer, reader) = self.models(pair);
-        let follow = if self.chains == RefChainMode::FirstLink {
+        let (writer, reader) = self.graphs(pair);
+        let follow = if self.ref_chain_mode == RefChainMode::FirstLink {
             SchemaGraph::follow_once
         } else {
             SchemaGraph::follow
@@ -114,11 +114,14 @@ impl<'a> SchemaComparison<'a> {
     /// Returns the reasons why the pair's reader node is incompatible with its writer node, after evaluating
     /// all nested pairs that the result depends on. An empty list means that the pair is compatible. The caller
     /// must already have applied `follow_refs` to `pair`.
-    pub(super) fn faults(&mut self, pair: NodePair) -> Result<Vec<Incompatibility<'a>>, BudgetExhausted> {
+    pub(super) fn incompatibilities(
+        &mut self,
+        pair: NodePair,
+    ) -> Result<Vec<Incompatibility<'a>>, BudgetExhausted> {
         loop {
-            let faults = PairChecker::run(self, pair)?;
+            let incompatibilities = PairChecker::run(self, pair)?;
             if self.pending.is_empty() {
-                return Ok(faults);
+                return Ok(incompatibilities);
             }
             self.evaluate_pending()?;
         }

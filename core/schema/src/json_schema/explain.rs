@@ -38,11 +38,11 @@ fn collect(
     let mut pending = VecDeque::from([(root, PathId::ROOT, None)]);
     let mut is_compatible = true;
     while let Some((pair, path_id, outer_code)) = pending.pop_front() {
-        for fault in comparison.faults(pair)? {
+        for incompatibility in comparison.incompatibilities(pair)? {
             is_compatible = false;
-            let path_id = paths.push(path_id, fault.step);
-            let code = outer_code.or(fault.code);
-            let change = match fault.cause {
+            let path_id = paths.push(path_id, incompatibility.step);
+            let code = outer_code.or(incompatibility.code);
+            let change = match incompatibility.cause {
                 IncompatibilityCause::Change(change) => change,
                 IncompatibilityCause::NestedPair(child) => {
                     let child = comparison.follow_refs(child);
@@ -52,12 +52,12 @@ fn collect(
                     continue;
                 }
             };
-            let (writer, reader) = comparison.models(pair);
+            let (writer, reader) = comparison.graphs(pair);
             let path = paths.format(path_id);
             let formatter = FindingFormatter {
                 direction,
                 subject: path::describe_path(&path),
-                is_item: matches!(fault.step, PathStep::Item(_)),
+                is_item: matches!(incompatibility.step, PathStep::Item(_)),
                 writer_type: writer.describe(pair.writer),
                 reader_type: reader.describe(pair.reader),
                 has_combination: [writer.shape(pair.writer), reader.shape(pair.reader)]

@@ -46,11 +46,11 @@ impl SchemaGraph {
         let shape = self.shape(id);
         let NodeShape::Combined(combined) = shape else { return shape.noun().to_owned() };
         let nouns = combined.parts.iter().take(PARTS_MAX).map(|&part| match self.shape(self.follow(part)) {
-            NodeShape::String(rules) if !rules.requires_type => "keywords for strings (`format` is one)",
+            NodeShape::String(rules) if !rules.is_type_required => "keywords for strings (`format` is one)",
             shape => shape.noun(),
         });
         let nouns: Vec<&str> = nouns.collect();
-        match (combined.is_implied, combined.rule) {
+        match (combined.is_implied, combined.combinator) {
             _ if nouns.is_empty() || combined.parts.len() > PARTS_MAX => shape.noun().to_owned(),
             (true, Combinator::All) => nouns.join(" with "),
             (true, _) => nouns.join(" or "),
@@ -135,13 +135,13 @@ impl NodeShape {
     /// Whether the node comes from a `type` keyword, and therefore rejects values of other JSON types. `false`
     /// for type-specific keywords without `type`, such as a lone `maxLength`, and for shapes such as `enum`
     /// that have no single type.
-    pub(super) fn requires_type(&self) -> bool {
+    pub(super) fn is_type_required(&self) -> bool {
         match self {
             NodeShape::Null | NodeShape::Boolean => true,
-            NodeShape::String(rules) => rules.requires_type,
-            NodeShape::Number(rules) => rules.requires_type,
-            NodeShape::Array(rules) => rules.requires_type,
-            NodeShape::Object(rules) => rules.requires_type,
+            NodeShape::String(rules) => rules.is_type_required,
+            NodeShape::Number(rules) => rules.is_type_required,
+            NodeShape::Array(rules) => rules.is_type_required,
+            NodeShape::Object(rules) => rules.is_type_required,
             _ => false,
         }
     }
@@ -160,7 +160,7 @@ impl NodeShape {
             NodeShape::Object(_) => "an object",
             NodeShape::Enum(_) => "an enum",
             NodeShape::Const(_) => "a constant",
-            NodeShape::Combined(combined) => match combined.rule {
+            NodeShape::Combined(combined) => match combined.combinator {
                 Combinator::All => "an `allOf`",
                 Combinator::Any => "an `anyOf`",
                 Combinator::One => "a `oneOf`",
@@ -181,14 +181,14 @@ pub(super) struct CountBounds {
 
 #[derive(Debug)]
 pub(super) struct StringRules {
-    pub(super) requires_type: bool,
+    pub(super) is_type_required: bool,
     pub(super) length: CountBounds,
     pub(super) pattern: Option<RegexPattern>,
 }
 
 #[derive(Debug)]
 pub(super) struct NumberRules {
-    pub(super) requires_type: bool,
+    pub(super) is_type_required: bool,
     pub(super) is_integer: bool,
     pub(super) minimum: Option<ExactDecimal>,
     pub(super) maximum: Option<ExactDecimal>,
@@ -196,8 +196,8 @@ pub(super) struct NumberRules {
     pub(super) exclusive_maximum: Option<ExactDecimal>,
     /// Whether `minimum` is exclusive, because `exclusiveMinimum` is `true`. Only draft 4 has this flag; in
     /// later drafts, that keyword holds a separate limit.
-    pub(super) excludes_minimum: bool,
-    pub(super) excludes_maximum: bool,
+    pub(super) is_minimum_exclusive: bool,
+    pub(super) is_maximum_exclusive: bool,
     pub(super) multiple_of: Option<ExactDecimal>,
 }
 
@@ -228,7 +228,7 @@ impl AdditionalMembers {
 
 #[derive(Debug)]
 pub(super) struct ArrayRules {
-    pub(super) requires_type: bool,
+    pub(super) is_type_required: bool,
     pub(super) count: CountBounds,
     pub(super) is_unique: bool,
     /// The schema that applies to every item of the array. If set, `tuple` is empty.
@@ -244,7 +244,7 @@ pub(super) struct ArrayRules {
 
 #[derive(Debug)]
 pub(super) struct ObjectRules {
-    pub(super) requires_type: bool,
+    pub(super) is_type_required: bool,
     pub(super) count: CountBounds,
     pub(super) properties: BTreeMap<String, NodeId>,
     pub(super) required: BTreeSet<String>,
@@ -286,7 +286,7 @@ pub(super) enum Combinator {
 /// An `allOf`, `anyOf` or `oneOf` with its subschemas.
 #[derive(Debug)]
 pub(super) struct Combination {
-    pub(super) rule: Combinator,
+    pub(super) combinator: Combinator,
     /// Whether the loader synthesized this combination of subschemas: an `anyOf` for a list of types, or an
     /// `allOf` for sibling keywords of different kinds, such as `type` and `enum`. `false` if the schema
     /// contains the keyword explicitly.

@@ -31,9 +31,12 @@ pub(super) struct PatternSyntaxError(pub(super) &'static str);
 
 impl RegexPattern {
     pub(super) fn new(source: &str) -> Result<RegexPattern, PatternSyntaxError> {
-        let translated =
-            PatternTranslator { rest: source.chars().peekable(), out: String::new(), ignores_case: false }
-                .run()?;
+        let translated = PatternTranslator {
+            rest: source.chars().peekable(),
+            out: String::new(),
+            is_case_insensitive: false,
+        }
+        .run()?;
         Ok(RegexPattern { source: source.to_owned(), translated, compiled: OnceLock::new() })
     }
 
@@ -132,7 +135,7 @@ struct PatternTranslator<'a> {
     /// Whether the regular expression's `i` flag is in effect at the current position. The translator folds
     /// case itself: Java folds only ASCII letters, whereas the regex engine would slowly visit every character
     /// of every class.
-    ignores_case: bool,
+    is_case_insensitive: bool,
 }
 
 impl PatternTranslator<'_> {
@@ -149,13 +152,14 @@ impl PatternTranslator<'_> {
                 }
                 '[' => self.translate_class()?,
                 '(' => {
-                    let outer_ignores_case = self.ignores_case;
+                    let was_case_insensitive = self.is_case_insensitive;
                     if self.translate_group() {
-                        groups.push(outer_ignores_case);
+                        groups.push(was_case_insensitive);
                     }
                 }
                 ')' => {
-                    self.ignores_case = groups.pop().ok_or(PatternSyntaxError("a `)` closes no group"))?;
+                    self.is_case_insensitive =
+                        groups.pop().ok_or(PatternSyntaxError("a `)` closes no group"))?;
                     self.out.push(')');
                 }
                 '*' | '+' | '?' if !can_repeat => {
@@ -187,7 +191,7 @@ impl PatternTranslator<'_> {
         }
         let flags = self.take_while(|c| c.is_ascii_alphabetic() || c == '-');
         let (on, off) = flags.split_once('-').unwrap_or((&flags, ""));
-        self.ignores_case = (self.ignores_case || on.contains('i')) && !off.contains('i');
+        self.is_case_insensitive = (self.is_case_insensitive || on.contains('i')) && !off.contains('i');
         let supported_flags = flags.replace(|c| !"msx-".contains(c), "");
         let supported_flags = supported_flags.trim_end_matches('-');
         let end = self.rest.next_if(|c| matches!(c, ')' | ':' | '=' | '!' | '>'));
@@ -262,7 +266,7 @@ impl PatternTranslator<'_> {
         self.write_hex_escape(first);
         self.out.push('-');
         self.write_hex_escape(last);
-        if self.ignores_case {
+        if self.is_case_insensitive {
             let letters = (first..=last.min('z')).filter(char::is_ascii_alphabetic);
             self.out.extend(letters.map(other_case));
         }
@@ -385,7 +389,7 @@ impl PatternTranslator<'_> {
     }
 
     fn write_character(&mut self, c: char) {
-        if self.ignores_case && c.is_ascii_alphabetic() {
+        if self.is_case_insensitive && c.is_ascii_alphabetic() {
             self.out.extend(['[', c, other_case(c), ']']);
         } else if c.is_alphanumeric() {
             self.out.push(c);

@@ -159,7 +159,7 @@ impl<'a> DocumentValidator<'a> {
                     check_number(rules, &value)
                 }
             }
-            _ if shape.requires_type() => wrong_type(),
+            _ if shape.is_type_required() => wrong_type(),
             _ => Ok(()),
         }
     }
@@ -259,11 +259,11 @@ impl<'a> DocumentValidator<'a> {
                     self.budget.spend(newly_evaluated.len() / 8)?;
                     evaluated.extend(newly_evaluated);
                 }
-                Err(error) if combined.rule == Combinator::All => return Err(error),
+                Err(error) if combined.combinator == Combinator::All => return Err(error),
                 Err(error) => failures.push(*error),
             }
         }
-        match (combined.rule, match_count) {
+        match (combined.combinator, match_count) {
             (Combinator::All, _) | (Combinator::Any, 1..) | (Combinator::One, 1) => Ok(evaluated),
             (_, 0) => Err(self.closest_failure(id, json, failures)),
             _ => reject(format!(
@@ -286,8 +286,9 @@ impl<'a> DocumentValidator<'a> {
         failures.retain(|failure| failure.kind != ValidationErrorKind::Type || !failure.steps.is_empty());
         let has_multiple = failures.len() > 1;
         let rank = |failure: &ValidationError| {
-            let has_other_tag = failure.kind == ValidationErrorKind::Value && failure.steps.len() == 1;
-            (!has_other_tag, failure.steps.len(), failure.kind)
+            let is_discriminator_mismatch =
+                failure.kind == ValidationErrorKind::Value && failure.steps.len() == 1;
+            (!is_discriminator_mismatch, failure.steps.len(), failure.kind)
         };
         let Some(mut closest) = failures.into_iter().rev().max_by_key(rank) else {
             let expected = self.model.describe(id);
@@ -509,8 +510,8 @@ fn check_count<'a>(bounds: CountBounds, actual: usize, unit: &str) -> Validation
 
 fn check_number<'a>(rules: &NumberRules, value: &ExactDecimal) -> ValidationResult<'a> {
     let limits = [
-        (&rules.minimum, Ordering::Greater, rules.excludes_minimum),
-        (&rules.maximum, Ordering::Less, rules.excludes_maximum),
+        (&rules.minimum, Ordering::Greater, rules.is_minimum_exclusive),
+        (&rules.maximum, Ordering::Less, rules.is_maximum_exclusive),
         (&rules.exclusive_minimum, Ordering::Greater, true),
         (&rules.exclusive_maximum, Ordering::Less, true),
     ];

@@ -80,7 +80,7 @@ fn findings_beyond_ref_chains(earlier: &SchemaGraph, new: &SchemaGraph) -> Vec<C
         return Vec::new();
     }
     explain::findings(
-        SchemaComparison::new(earlier, new, RefChainMode::ToTheEnd),
+        SchemaComparison::new(earlier, new, RefChainMode::WholeChain),
         CompatibilityDirection::Backward,
     )
 }
@@ -161,8 +161,8 @@ impl<'a> WarningCollector<'a> {
             _ => {}
         }
         if earlier.shape.is_same_kind(&new.shape)
-            && new.shape.requires_type()
-            && !earlier.shape.requires_type()
+            && new.shape.is_type_required()
+            && !earlier.shape.is_type_required()
         {
             let problem =
                 format!("had no `type` and must now be {}, which old records need not be", new.shape.noun());

@@ -15,7 +15,7 @@ use base64::engine::general_purpose::STANDARD;
 
 use super::ast::Scalar;
 use super::types::{LinkedField, MessageId, TypeTable, ValueType};
-use super::well_known::{self, WellKnown};
+use super::well_known::{self, WellKnownType};
 use super::wire::{ProtoWireError, ProtoWireReader, WireType, WireValue, unzigzag};
 use super::{RECORD_DEPTH_MAX, groups, prepend_path_step};
 use crate::RecordDecodeError;
@@ -48,8 +48,8 @@ pub(super) fn decode(
 }
 
 impl From<ProtoWireError> for RecordDecodeError {
-    fn from(malformed: ProtoWireError) -> Self {
-        Self::new(malformed.to_string())
+    fn from(error: ProtoWireError) -> Self {
+        Self::new(error.to_string())
     }
 }
 
@@ -424,16 +424,16 @@ impl<'a> ProtoRecordDecoder<'a> {
         let seconds = raw_bits(content.last(1)) as i64;
         let nanos = raw_bits(content.last(2)) as i32;
         let formatted = match well_known {
-            WellKnown::Timestamp => well_known::format_timestamp(seconds, nanos),
-            WellKnown::Duration => well_known::format_duration(seconds, nanos),
-            WellKnown::FieldMask => {
+            WellKnownType::Timestamp => well_known::format_timestamp(seconds, nanos),
+            WellKnownType::Duration => well_known::format_duration(seconds, nanos),
+            WellKnownType::FieldMask => {
                 let path = |path| well_known::format_mask_path(raw_text(Some(path)).ok()?);
                 let paths: Option<Vec<_>> = content.values(1).into_iter().map(path).collect();
                 paths.map(|paths| paths.join(","))
             }
-            WellKnown::Any if content.known.is_empty() => None,
-            WellKnown::Any => return self.write_any(content).map(|()| true),
-            WellKnown::Wrapper | WellKnown::Value => {
+            WellKnownType::Any if content.known.is_empty() => None,
+            WellKnownType::Any => return self.write_any(content).map(|()| true),
+            WellKnownType::Wrapper | WellKnownType::Value => {
                 // An empty `google.protobuf.Value` uses its first field, which represents null.
                 let field = content.known.last().map_or(&message.fields[0], |(field, _)| field);
                 return self.write_field(field, &content.values(field.number)).map(|()| true);

@@ -9,7 +9,7 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 
 use super::ast::{FIELD_NUMBER_MAX, Scalar};
 use super::types::{EnumType, LinkedField, MessageId, MessageType, TypeTable, ValueType};
-use super::well_known::{self, WellKnown};
+use super::well_known::{self, WellKnownType};
 use super::wire::{self, ProtoWireWriter, WireType, WireValue, zigzag};
 use super::{RECORD_DEPTH_MAX, groups, prepend_path_step};
 use crate::RecordEncodeError;
@@ -261,7 +261,7 @@ impl<'a> ProtoRecordEncoder<'a> {
         let Some(well_known) = message.well_known else { return Ok(false) };
         let first = &message.fields[0];
         match (well_known, &json.value) {
-            (WellKnown::Value, value) => {
+            (WellKnownType::Value, value) => {
                 let field_index = match value {
                     JsonValue::Null => 0,
                     JsonValue::Number(_) => 1,
@@ -272,30 +272,30 @@ impl<'a> ProtoRecordEncoder<'a> {
                 };
                 self.write_field(out, &message.fields[field_index], json)?;
             }
-            (WellKnown::Any, JsonValue::Object(_)) => match json.get("@type") {
+            (WellKnownType::Any, JsonValue::Object(_)) => match json.get("@type") {
                 Some(url) => self.write_any(out, message, url, json)?,
                 None => return Ok(false),
             },
-            (WellKnown::Wrapper, JsonValue::Object(_))
+            (WellKnownType::Wrapper, JsonValue::Object(_))
                 if self.types.map_entry(first.value_type).is_some() =>
             {
                 self.write_field(out, first, json)?;
             }
             (_, JsonValue::Object(_)) => return Ok(false),
-            (WellKnown::Wrapper, _) => self.write_field(out, first, json)?,
-            (WellKnown::Any, _) => return Err(expected("an object with \"@type\"", json)),
-            (WellKnown::Timestamp, _) => {
+            (WellKnownType::Wrapper, _) => self.write_field(out, first, json)?,
+            (WellKnownType::Any, _) => return Err(expected("an object with \"@type\"", json)),
+            (WellKnownType::Timestamp, _) => {
                 let time = json.as_str().and_then(well_known::parse_timestamp);
                 write_time(
                     out,
                     time.ok_or_else(|| expected("a time such as \"2024-05-17T09:30:00Z\"", json))?,
                 );
             }
-            (WellKnown::Duration, _) => {
+            (WellKnownType::Duration, _) => {
                 let time = json.as_str().and_then(well_known::parse_duration);
                 write_time(out, time.ok_or_else(|| expected("seconds such as \"1.5s\"", json))?);
             }
-            (WellKnown::FieldMask, _) => {
+            (WellKnownType::FieldMask, _) => {
                 let paths =
                     json.as_str().ok_or_else(|| expected("paths such as \"user.name,photo\"", json))?;
                 for path in paths.split(',').filter(|path| !path.is_empty()) {

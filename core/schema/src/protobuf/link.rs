@@ -16,7 +16,7 @@ use super::scanner::check_length;
 use super::types::{
     EnumId, EnumType, LinkedField, MessageId, MessageType, QualifiedName, TypeTable, ValueType, search_steps,
 };
-use super::well_known::WellKnown;
+use super::well_known::WellKnownType;
 use super::wire::WireType;
 use crate::limits::WorkBudget;
 
@@ -52,7 +52,7 @@ pub(super) fn link(
                 ProtoError::new(format!("the value of the map entry `{}` is a map entry", message.name.full)),
             ));
         }
-        types.messages[index].well_known = WellKnown::detect(&types, message);
+        types.messages[index].well_known = WellKnownType::detect(&types, message);
     }
     Ok(types)
 }

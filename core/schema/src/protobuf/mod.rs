@@ -72,7 +72,7 @@ pub struct ProtobufSchema {
     types: TypeTable,
     /// The name of the imported file to which the message indexes of records refer, if the schema only
     /// re-exports that file with `import public`. `None` if the indexes refer to the schema's own file.
-    wrapped_file: Option<String>,
+    reexported_file: Option<String>,
 }
 
 impl fmt::Debug for ProtobufSchema {
@@ -90,7 +90,7 @@ impl ProtobufSchema {
     /// under which files import it.
     pub fn parse(text: &str, references: &[ResolvedReference<'_>]) -> Result<ProtobufSchema, SchemaError> {
         let document = SchemaDocument::read(text)?;
-        let stored = print::print(&document.file).map_err(|error| document.to_invalid(error))?;
+        let stored = print::print(&document.file).map_err(|error| document.to_schema_error(error))?;
         // The registry must be able to parse the text that it stores, and printing can nest an option one level
         // deeper.
         if stored != text {
@@ -110,8 +110,13 @@ impl ProtobufSchema {
         }
         let file = &document.file;
         let types = link::link(TypeTable::with_lower_layer(lower_layer), &[(OWN_FILE, file)]);
-        let types = types.map_err(|(_, error)| document.to_invalid(error))?;
-        Ok(ProtobufSchema { text, package: file.package.clone(), types, wrapped_file: wrapped_file(file) })
+        let types = types.map_err(|(_, error)| document.to_schema_error(error))?;
+        Ok(ProtobufSchema {
+            text,
+            package: file.package.clone(),
+            types,
+            reexported_file: reexported_file(file),
+        })
     }
 
     /// Parses the stored text into a syntax tree. The schema does not cache the tree, which is seldom needed
@@ -127,7 +132,7 @@ impl ProtobufSchema {
     /// Returns the top-level messages that a record can have as its type, or as the outermost parent of its
     /// type. The first message index in a record's payload is a position in this list.
     fn record_messages(&self) -> &[MessageId] {
-        self.top_level_messages(self.wrapped_file.as_deref().unwrap_or(OWN_FILE))
+        self.top_level_messages(self.reexported_file.as_deref().unwrap_or(OWN_FILE))
     }
 
     /// Returns the schema's text as Confluent's registry stores it.
@@ -146,18 +151,18 @@ impl ProtobufSchema {
 
     /// Returns the normalised text that earlier releases stored, which counted groups as fields of a oneof.
     /// Returns `None` if that text cannot differ from the current one, or if normalising fails.
-    pub(crate) fn former_normal_text(&self) -> Option<String> {
+    pub(crate) fn legacy_normalized_text(&self) -> Option<String> {
         let may_differ = self.text.contains(" oneof ") && self.text.contains(" group ");
         if may_differ { Some(self.normalized_with(OneofGroupHandling::Counted).ok()?.text) } else { None }
     }
 
     fn normalized_with(&self, group_handling: OneofGroupHandling) -> Result<ProtobufSchema, SchemaError> {
-        let to_invalid =
+        let to_schema_error =
             |error: ProtoError| SchemaError::new(format!("in its normal form, {}", error.message));
         let mut file = self.parse_stored_text();
-        normalize::normalize(&mut file, &self.types, group_handling).map_err(to_invalid)?;
-        let text = print::print(&file).map_err(to_invalid)?;
-        let document = SchemaDocument { file: parse::parse(&text).map_err(to_invalid)?, text: None };
+        normalize::normalize(&mut file, &self.types, group_handling).map_err(to_schema_error)?;
+        let text = print::print(&file).map_err(to_schema_error)?;
+        let document = SchemaDocument { file: parse::parse(&text).map_err(to_schema_error)?, text: None };
         let lower_layer =
             self.types.lower_layer.clone().expect("every schema has the built-in types as a lower layer");
         ProtobufSchema::link(&document, text, lower_layer)
@@ -212,7 +217,7 @@ impl ProtobufSchema {
 
     /// Returns the full name of the message type that the payload's indexes select. Returns `None` if that is
     /// the file's first message, or if the indexes are invalid.
-    pub(crate) fn other_message(&self, payload: &[u8]) -> Option<&str> {
+    pub(crate) fn non_default_message_name(&self, payload: &[u8]) -> Option<&str> {
         let (message, _) = indexes::read(self, payload).ok()?;
         (self.record_messages().first() != Some(&message))
             .then(|| self.types.message(message).name.full.as_str())
@@ -252,24 +257,25 @@ impl<'a> SchemaDocument<'a> {
         // Every `.proto` statement contains a character that is not in the Base64 alphabet, so valid Base64 is
         // a descriptor.
         let Ok(bytes) = STANDARD_NO_PAD.decode(text.trim().trim_end_matches('=')) else {
-            let file = parse::parse(text).map_err(|error| to_invalid_with_position(error, Some(text)))?;
+            let file =
+                parse::parse(text).map_err(|error| to_schema_error_with_position(error, Some(text)))?;
             return Ok(Self { file, text: Some(text) });
         };
         if bytes.is_empty() {
             return Err(SchemaError::new(EMPTY_SCHEMA_ERROR));
         }
         Ok(Self {
-            file: descriptor::read(&bytes).map_err(|error| to_invalid_with_position(error, None))?,
+            file: descriptor::read(&bytes).map_err(|error| to_schema_error_with_position(error, None))?,
             text: None,
         })
     }
 
-    fn to_invalid(&self, error: ProtoError) -> SchemaError {
-        to_invalid_with_position(error, self.text)
+    fn to_schema_error(&self, error: ProtoError) -> SchemaError {
+        to_schema_error_with_position(error, self.text)
     }
 }
 
-fn to_invalid_with_position(error: ProtoError, text: Option<&str>) -> SchemaError {
+fn to_schema_error_with_position(error: ProtoError, text: Option<&str>) -> SchemaError {
     let (Some(text), Some(offset)) = (text, error.offset) else { return SchemaError::new(error.message) };
     let before = text[..offset].trim_start_matches('\u{feff}');
     let line = before.split('\n').count() as u32;
@@ -283,23 +289,28 @@ fn link_references(references: &[ResolvedReference<'_>]) -> Result<Arc<TypeTable
         return Ok(built_in);
     }
     let mut documents = Vec::new();
-    for source in references {
-        documents
-            .push(SchemaDocument::read(source.text).map_err(|invalid| invalid.in_reference(source.name))?);
+    for reference in references {
+        documents.push(
+            SchemaDocument::read(reference.text)
+                .map_err(|parse_error| parse_error.in_reference(reference.name))?,
+        );
     }
-    let files: Vec<_> =
-        references.iter().zip(&documents).map(|(source, document)| (source.name, &document.file)).collect();
+    let files: Vec<_> = references
+        .iter()
+        .zip(&documents)
+        .map(|(reference, document)| (reference.name, &document.file))
+        .collect();
     match link::link(TypeTable::with_lower_layer(built_in), &files) {
         Ok(types) => Ok(Arc::new(types)),
         Err((file_index, error)) => {
-            Err(documents[file_index].to_invalid(error).in_reference(references[file_index].name))
+            Err(documents[file_index].to_schema_error(error).in_reference(references[file_index].name))
         }
     }
 }
 
 /// Returns the path of the imported file if `file` declares nothing and has a single, public import. Such a
 /// file is an alias for the imported file.
-fn wrapped_file(file: &ProtoFile) -> Option<String> {
+fn reexported_file(file: &ProtoFile) -> Option<String> {
     let is_empty = file.messages.is_empty()
         && file.enums.is_empty()
         && file.services.is_empty()

@@ -32,7 +32,7 @@ impl ProtobufSchema {
 }
 
 fn print_file(file: &ProtoFile) -> Result<String, SchemaError> {
-    print::print(file).map_err(|mistake| SchemaError::new(mistake.message))
+    print::print(file).map_err(|error| SchemaError::new(error.message))
 }
 
 fn all_fields_mut(message: &mut MessageDecl) -> impl Iterator<Item = &mut FieldDecl> {

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::ast::{Label, NumberRange, Scalar};
-use super::well_known::WellKnown;
+use super::well_known::WellKnownType;
 use super::wire::WireType;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -67,7 +67,7 @@ pub(super) struct MessageType {
     /// Whether this is the entry message of a map. An entry message has exactly two fields, the key and the
     /// value.
     pub is_map_entry: bool,
-    pub well_known: Option<WellKnown>,
+    pub well_known: Option<WellKnownType>,
 }
 
 impl MessageType {

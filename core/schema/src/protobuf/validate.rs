@@ -19,11 +19,11 @@ impl ProtobufSchema {
         let mut visible = BTreeSet::from([OWN_FILE.to_owned()]);
         let mut pending = self.parse_stored_text().imports;
         while let Some(import) = pending.pop() {
-            let source = references.iter().find(|source| source.name == import.path);
+            let reference = references.iter().find(|reference| reference.name == import.path);
             if visible.insert(import.path)
-                && let Some(source) = source
+                && let Some(reference) = reference
             {
-                let imports = SchemaDocument::read(source.text)?.file.imports;
+                let imports = SchemaDocument::read(reference.text)?.file.imports;
                 pending.extend(imports.into_iter().filter(|import| import.kind == ImportKind::Public));
             }
         }

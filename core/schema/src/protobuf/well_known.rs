@@ -9,7 +9,7 @@ use super::ast::camel_case;
 use super::types::{MessageType, TypeTable, ValueType};
 
 #[derive(Clone, Copy, PartialEq)]
-pub(super) enum WellKnown {
+pub(super) enum WellKnownType {
     Any,
     Timestamp,
     Duration,
@@ -23,27 +23,27 @@ pub(super) enum WellKnown {
 
 /// The name, the expected field types and the kind of each well-known type. The fields are numbered
 /// consecutively from 1.
-const EXPECTED_FIELDS: [(&str, &str, WellKnown); 16] = [
-    ("Any", "string; bytes", WellKnown::Any),
-    ("Timestamp", "int64; int32", WellKnown::Timestamp),
-    ("Duration", "int64; int32", WellKnown::Duration),
-    ("FieldMask", "repeated string", WellKnown::FieldMask),
-    ("Value", "NullValue; double; string; bool; Struct; ListValue", WellKnown::Value),
-    ("Struct", "repeated map<string, Value>", WellKnown::Wrapper),
-    ("ListValue", "repeated Value", WellKnown::Wrapper),
-    ("DoubleValue", "double", WellKnown::Wrapper),
-    ("FloatValue", "float", WellKnown::Wrapper),
-    ("Int64Value", "int64", WellKnown::Wrapper),
-    ("UInt64Value", "uint64", WellKnown::Wrapper),
-    ("Int32Value", "int32", WellKnown::Wrapper),
-    ("UInt32Value", "uint32", WellKnown::Wrapper),
-    ("BoolValue", "bool", WellKnown::Wrapper),
-    ("StringValue", "string", WellKnown::Wrapper),
-    ("BytesValue", "bytes", WellKnown::Wrapper),
+const EXPECTED_FIELDS: [(&str, &str, WellKnownType); 16] = [
+    ("Any", "string; bytes", WellKnownType::Any),
+    ("Timestamp", "int64; int32", WellKnownType::Timestamp),
+    ("Duration", "int64; int32", WellKnownType::Duration),
+    ("FieldMask", "repeated string", WellKnownType::FieldMask),
+    ("Value", "NullValue; double; string; bool; Struct; ListValue", WellKnownType::Value),
+    ("Struct", "repeated map<string, Value>", WellKnownType::Wrapper),
+    ("ListValue", "repeated Value", WellKnownType::Wrapper),
+    ("DoubleValue", "double", WellKnownType::Wrapper),
+    ("FloatValue", "float", WellKnownType::Wrapper),
+    ("Int64Value", "int64", WellKnownType::Wrapper),
+    ("UInt64Value", "uint64", WellKnownType::Wrapper),
+    ("Int32Value", "int32", WellKnownType::Wrapper),
+    ("UInt32Value", "uint32", WellKnownType::Wrapper),
+    ("BoolValue", "bool", WellKnownType::Wrapper),
+    ("StringValue", "string", WellKnownType::Wrapper),
+    ("BytesValue", "bytes", WellKnownType::Wrapper),
 ];
 const PACKAGE: &str = "google.protobuf.";
 
-impl WellKnown {
+impl WellKnownType {
     /// Returns the well-known type that `message` is, if any. A schema reference may redeclare a well-known
     /// type; the type keeps its special JSON representation only if its fields are unchanged.
     pub(super) fn detect(types: &TypeTable, message: &MessageType) -> Option<Self> {
@@ -67,7 +67,7 @@ pub(super) fn accepts_null(types: &TypeTable, value_type: ValueType) -> bool {
     match value_type {
         ValueType::Scalar(_) => false,
         ValueType::Enum(id) => types.enumeration(id).name.full.strip_prefix(PACKAGE) == Some("NullValue"),
-        ValueType::Message(id) => types.message(id).well_known == Some(WellKnown::Value),
+        ValueType::Message(id) => types.message(id).well_known == Some(WellKnownType::Value),
     }
 }
 

@@ -60,7 +60,7 @@ pub struct FetchParams {
     /// The isolation level, which determines the records that the client may read.
     pub isolation: Isolation,
     /// Whether a follower may serve the fetch.
-    pub from_follower: bool,
+    pub allow_follower: bool,
     /// The number of bytes that must be available for the fetch to reply before its deadline.
     pub bytes_min: i32,
     /// The request's limit on the size of the reply, in bytes.
@@ -411,7 +411,7 @@ impl<R: Default> FetchProgress<R> {
             current_leader_epoch: requested.current_leader_epoch,
             last_fetched_epoch: requested.last_fetched_epoch,
             isolation: self.params.isolation,
-            allow_follower: self.params.from_follower,
+            allow_follower: self.params.allow_follower,
         };
         if let preferred_replica @ Some(_) = host.preferred_replica(partition, requested.fetch_offset) {
             let empty_limit = ReadLimit { bytes_max: 0, at_least_one_batch: false };

@@ -164,7 +164,7 @@ impl MockBroker {
         self.watches.retain(|index, _| !released.contains(index));
         let params = FetchParams {
             isolation: Isolation::ReadUncommitted,
-            from_follower: false,
+            allow_follower: false,
             bytes_min,
             request_bytes_max: 100,
             broker_bytes_max: 10,
@@ -320,7 +320,7 @@ fn a_fetch_that_stops_before_lost_records_does_not_wake_itself() {
 
 /// Gives partition 0 five records in the object store, whose read has the status `source`. Partition 1 stays
 /// empty.
-fn with_cold_records(mut broker: MockBroker, source: RecordSource) -> MockBroker {
+fn with_store_records(mut broker: MockBroker, source: RecordSource) -> MockBroker {
     broker.end_offsets.insert(0, 5);
     broker.sources.insert(0, source);
     broker
@@ -328,7 +328,7 @@ fn with_cold_records(mut broker: MockBroker, source: RecordSource) -> MockBroker
 
 #[test]
 fn records_from_the_store_wake_the_fetch_and_are_sent_immediately() {
-    let mut broker = with_cold_records(MockBroker::new(), RecordSource::StorePending);
+    let mut broker = with_store_records(MockBroker::new(), RecordSource::StorePending);
     let mut fetch = broker.start_fetch(NO_SESSION, &[0], &[], 9);
     let step = fetch.advance(&mut broker, ());
     assert_eq!((step.watch[0].condition, step.expire_at), (WatchCondition::Store(Offset::ZERO), Some(at(2))));
@@ -343,7 +343,7 @@ fn records_from_the_store_wake_the_fetch_and_are_sent_immediately() {
 
 #[test]
 fn records_on_the_disk_do_not_wait_for_the_store() {
-    let mut broker = with_cold_records(MockBroker::new(), RecordSource::StorePending);
+    let mut broker = with_store_records(MockBroker::new(), RecordSource::StorePending);
     let mut fetch = broker.start_fetch(NO_SESSION, &[0, 1], &[], 1);
     assert_eq!(broker.advance(&mut fetch), None);
     assert_eq!(broker.produce(&mut fetch, 1, 2), Some(Ok(vec![(0, Ok(0)), (1, Ok(2))])));
@@ -354,7 +354,7 @@ fn fetch_with_zero_min_bytes_waits_for_a_slow_or_failing_store() {
     for (source, expected) in
         [(RecordSource::StorePending, Ok(0)), (RecordSource::StoreFailed, Err(ErrorCode::KafkaStorageError))]
     {
-        let mut broker = with_cold_records(MockBroker::new(), source);
+        let mut broker = with_store_records(MockBroker::new(), source);
         let mut fetch = broker.start_fetch(NO_SESSION, &[0], &[], 0);
         assert_eq!(broker.advance(&mut fetch), None);
         assert_eq!(broker.expire(&mut fetch), None);

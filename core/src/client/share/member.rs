@@ -83,7 +83,7 @@ pub struct ClientShareMember {
     /// The total number of records that the application will accept, counted from the member's start.
     /// `delivered_count` is the total that it has received.
     total_demand: u64,
-    delivered: u64,
+    delivered_count: u64,
     /// The application's pending requests to wait for its acknowledgements (`ShareMemberInput::Commit`), each
     /// with the number of responses that it still awaits from each broker.
     pending_commits: Vec<(Token, SortedMap<BrokerId, usize>)>,
@@ -108,7 +108,7 @@ impl ClientShareMember {
             has_stale_leaders: false,
             sessions: SortedMap::new(),
             total_demand: 0,
-            delivered: 0,
+            delivered_count: 0,
             pending_commits: Vec::new(),
             wake_at: None,
         }
@@ -265,7 +265,8 @@ impl ClientShareMember {
         let Some(response) = self.check_response(now, broker, response, error, out) else { return };
         let session = self.sessions.get_mut(&broker).expect("an accepted response has a session");
         let had_acknowledgements = session.has_acknowledgements_in_flight();
-        let result = session.handle_fetch_response(now, response, &mut self.delivered, &self.topic_names);
+        let result =
+            session.handle_fetch_response(now, response, &mut self.delivered_count, &self.topic_names);
         let has_records = !result.records.is_empty();
         if has_records {
             out.push(ShareMemberEffect::Records(result.records));
@@ -408,7 +409,7 @@ impl ClientShareMember {
     fn report_lost(&self, lost: Vec<LostAcknowledgementRange>, out: &mut Outbox<ShareMemberEffect>) {
         if !lost.is_empty() {
             let to_public =
-                |LostAcknowledgementRange { at: partition, first, last, error }: LostAcknowledgementRange| {
+                |LostAcknowledgementRange { partition: partition, first, last, error }: LostAcknowledgementRange| {
                     LostAcknowledgement { lane: self.partition_name(partition), first, last, error }
                 };
             out.push(ShareMemberEffect::AcknowledgementsLost(lost.into_iter().map(to_public).collect()));
@@ -466,7 +467,7 @@ impl ClientShareMember {
     }
 
     fn request_records(&mut self, now: Instant, out: &mut Outbox<ShareMemberEffect>) {
-        let remaining = self.total_demand.saturating_sub(self.delivered);
+        let remaining = self.total_demand.saturating_sub(self.delivered_count);
         for request in demand::distribute(now, remaining, &self.settings, &self.sessions) {
             let session = self
                 .sessions

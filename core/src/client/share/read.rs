@@ -32,8 +32,8 @@ pub(super) fn decode_acquired(data: &ShareFetchResponsePartitionData) -> Decoded
         end = header.next_offset();
     }
     let mut decoded = DecodedAcquisition::default();
-    for run in &data.acquired_records {
-        let (mut next, last) = (Offset(run.first_offset), Offset(run.last_offset));
+    for range in &data.acquired_records {
+        let (mut next, last) = (Offset(range.first_offset), Offset(range.last_offset));
         if next < Offset::ZERO || next > last || last.0 == i64::MAX {
             continue; // invalid offset range
         }
@@ -43,7 +43,7 @@ pub(super) fn decode_acquired(data: &ShareFetchResponsePartitionData) -> Decoded
                 decoded.gaps.push((next, offset.plus(-1)));
             }
             next = offset.plus(1);
-            decoded.records.push((record, u16::try_from(run.delivery_count).unwrap_or_default()));
+            decoded.records.push((record, u16::try_from(range.delivery_count).unwrap_or_default()));
         }
         let last_decoded = last.min(end.plus(-1));
         if next <= last_decoded {
@@ -58,9 +58,9 @@ pub(super) fn decode_acquired(data: &ShareFetchResponsePartitionData) -> Decoded
 }
 
 /// Decodes all records of a batch, and fails if any part is corrupt. Returns no records for a control batch.
-fn decode_batch(batch: &bytes::Bytes, is_control: bool, stated: u32) -> Result<Vec<Record>, BatchError> {
+fn decode_batch(batch: &bytes::Bytes, is_control: bool, stated_crc: u32) -> Result<Vec<Record>, BatchError> {
     if !batch::is_crc_valid(batch) {
-        return Err(BatchError::Crc { stated });
+        return Err(BatchError::Crc { stated: stated_crc });
     }
     if is_control {
         return Ok(Vec::new());

@@ -80,7 +80,7 @@ struct InFlightShareRequest {
 /// An inclusive range of offsets whose acknowledgement failed or has an unknown outcome.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LostAcknowledgementRange {
-    pub(super) at: TopicPartition,
+    pub(super) partition: TopicPartition,
     pub(super) first: Offset,
     pub(super) last: Offset,
     pub(super) error: ErrorCode,
@@ -433,7 +433,7 @@ impl ClientShareSession {
     fn accept_records(
         &mut self,
         now: Instant,
-        (at, partition_name): (TopicPartition, &Lane),
+        (partition, partition_name): (TopicPartition, &Lane),
         data: &ShareFetchResponsePartitionData,
         deliveries: &mut u64,
         outcome: &mut ShareFetchOutcome,
@@ -443,16 +443,17 @@ impl ClientShareSession {
             *deliveries += 1;
             if self
                 .acknowledgements
-                .remove(&(at, record.offset))
+                .remove(&(partition, record.offset))
                 .is_some_and(|acknowledgement| acknowledgement.kind != RENEW)
             {
                 // The record was redelivered before its acknowledgement was sent, so its lock had expired.
                 let (first, error) = (record.offset, ErrorCode::InvalidRecordState);
-                outcome.lost.push(LostAcknowledgementRange { at, first, last: first, error });
+                outcome.lost.push(LostAcknowledgementRange { partition, first, last: first, error });
             }
-            let delivery = Delivery { number: *deliveries, broker: self.broker, at, offset: record.offset };
+            let delivery =
+                Delivery { number: *deliveries, broker: self.broker, at: partition, offset: record.offset };
             self.locks.insert(
-                (at, record.offset),
+                (partition, record.offset),
                 RecordLock { delivery_number: delivery.number, expires_at: now + self.lock_duration },
             );
             outcome.records.push(SharedRecord {
@@ -467,12 +468,12 @@ impl ClientShareSession {
             });
         }
         for (first, last) in acquired.gaps {
-            self.enqueue(now, (at, first), PendingAcknowledgement::new(last, GAP));
+            self.enqueue(now, (partition, first), PendingAcknowledgement::new(last, GAP));
         }
         // Release unreadable records. They are redelivered until the broker gives them up, and the broker
         // reports that.
         for (first, last) in acquired.unreadable {
-            self.enqueue(now, (at, first), PendingAcknowledgement::new(last, RELEASE));
+            self.enqueue(now, (partition, first), PendingAcknowledgement::new(last, RELEASE));
         }
     }
 
@@ -497,8 +498,9 @@ impl ClientShareSession {
                 }
             }
         }
-        let is_lost =
-            |(at, first): &RecordPosition| lost.iter().any(|lost| (lost.at, lost.first) == (*at, *first));
+        let is_lost = |(at, first): &RecordPosition| {
+            lost.iter().any(|lost| (lost.partition, lost.first) == (*at, *first))
+        };
         for position in in_flight
             .acknowledgements
             .iter()
@@ -524,7 +526,7 @@ impl ClientShareSession {
         let reportable = acknowledgements
             .filter(|(_, acknowledgement)| acknowledgement.kind != GAP && acknowledgement.kind != RENEW);
         let lost = reportable.map(|((at, first), acknowledgement)| LostAcknowledgementRange {
-            at: *at,
+            partition: *at,
             first: *first,
             last: acknowledgement.last,
             error,
@@ -576,7 +578,7 @@ fn lost_acknowledgements(
     let reportable = in_partition.filter(|(_, acknowledgement)| acknowledgement.kind != GAP);
     reportable
         .map(|((at, first), acknowledgement)| LostAcknowledgementRange {
-            at: *at,
+            partition: *at,
             first: *first,
             last: acknowledgement.last,
             error,

@@ -263,12 +263,12 @@ impl GroupCoordinator {
 impl GroupVolatile {
     /// Returns the current in-memory state of the classic group with this id, or `None` if no classic group has
     /// the id.
-    pub fn group(&self, group_id: &str) -> Option<&ClassicGroup> {
+    pub fn classic_group(&self, group_id: &str) -> Option<&ClassicGroup> {
         self.groups.get(group_id)
     }
 
     /// Returns the ids of all classic groups, in ascending order.
-    pub fn group_ids(&self) -> impl Iterator<Item = &str> {
+    pub fn classic_group_ids(&self) -> impl Iterator<Item = &str> {
         self.groups.of_type::<ClassicGroup>().map(|(group_id, _)| group_id)
     }
 }
@@ -408,10 +408,10 @@ impl Coordinator for GroupCoordinator {
         match (group, &timer) {
             (Group::Assigned(group), timer) => planner.handle_member_timeout(group, timer),
             (Group::Classic(group), GroupTimer::Session { member_id, .. }) => {
-                planner.session_expired(group, member_id);
+                planner.handle_session_timeout(group, member_id);
             }
-            (Group::Classic(group), GroupTimer::Join { .. }) => planner.join_expired(group),
-            (Group::Classic(group), GroupTimer::Sync { .. }) => planner.sync_expired(group),
+            (Group::Classic(group), GroupTimer::Join { .. }) => planner.handle_join_timeout(group),
+            (Group::Classic(group), GroupTimer::Sync { .. }) => planner.handle_sync_timeout(group),
             (Group::Share(group), GroupTimer::Session { member_id, .. }) => {
                 planner.expire_share_session(group, group_id, member_id);
             }
@@ -469,7 +469,7 @@ impl Coordinator for GroupCoordinator {
         }
         for group_id in durable.groups.keys().chain(durable.offsets.keys()) {
             assert!(
-                volatile.group(group_id).is_some()
+                volatile.classic_group(group_id).is_some()
                     || volatile.groups.get::<AssignedGroup>(group_id).is_some(),
                 "group {group_id} is in the log but not in memory"
             );

@@ -92,7 +92,7 @@ pub struct RegistrationBasis {
     /// The subject's live versions, with their numbers, against which a new schema may have to be checked,
     /// oldest first. Contains all of them if the compatibility level is transitive or `compatibilityGroup` is
     /// set, except during an import; otherwise only the latest.
-    pub earlier: Vec<(i32, SubjectVersion)>,
+    pub earlier_versions: Vec<(i32, SubjectVersion)>,
     /// The version to which each of the new schema's references resolves; `None` if that version does not
     /// exist.
     pub references: Vec<Option<SubjectVersion>>,
@@ -330,13 +330,19 @@ impl Catalog {
         let needs_all_versions =
             !mode.is_import() && (is_transitive || settings.others.contains_key(SubjectSettings::GROUP));
         let versions = self.subjects.get(subject).cloned().unwrap_or_default();
-        let earlier =
+        let earlier_versions =
             if needs_all_versions { versions.list(false) } else { Vec::from_iter(versions.latest(false)) };
         let target = |reference: &SchemaReference| {
             self.version(&Subject::parse_in(&subject.context, &reference.subject), reference.version)
         };
         let references = references.iter().map(target).collect();
-        RegistrationBasis { settings, mode, next_version: versions.next_number(), earlier, references }
+        RegistrationBasis {
+            settings,
+            mode,
+            next_version: versions.next_number(),
+            earlier_versions,
+            references,
+        }
     }
 
     /// Returns the numbers of subjects and versions in the catalog.

@@ -220,7 +220,7 @@ impl SchemaRegistration {
 
     /// Returns the schema id and version number of a live version that already satisfies this registration, if
     /// the subject has one.
-    pub fn existing(&self, catalog: &Catalog) -> Option<(i32, i32)> {
+    pub fn find_existing_version(&self, catalog: &Catalog) -> Option<(i32, i32)> {
         let (number, version) = match self.version {
             Some(number) => (number, catalog.version(&self.subject, number)?),
             None => catalog.find(&self.subject, &self.schema)?,
@@ -233,7 +233,7 @@ impl SchemaRegistration {
     fn decide(&self, catalog: &Catalog, now: Timestamp, first_id: i64) -> ChangePlan {
         let Self { subject, schema, .. } = self;
         subject.validate().map_err(SchemaRejection::InvalidSubject)?;
-        if let Some((id, version)) = self.existing(catalog) {
+        if let Some((id, version)) = self.find_existing_version(catalog) {
             return Ok((Vec::new(), SchemaChangeOutcome::Registered { id, version }));
         }
         let basis = catalog.basis(subject, &schema.references);
@@ -251,7 +251,7 @@ impl SchemaRegistration {
         if catalog.schema(&id).is_none() {
             records.push(records::schema(&id, schema));
         }
-        let version = SubjectVersion { id: id.number, is_deleted: false, registered: now };
+        let version = SubjectVersion { id: id.number, is_deleted: false, registered_at: now };
         records.push(records::version(subject, number, Some(version)));
         // As in Confluent's registry, registering a schema again replaces its soft-deleted versions. An import
         // preserves all versions.

@@ -52,7 +52,7 @@ pub struct SubjectVersion {
     /// can be read.
     pub is_deleted: bool,
     /// The time at which the version was registered.
-    pub registered: Timestamp,
+    pub registered_at: Timestamp,
 }
 
 /// A compatibility level: which earlier versions a new schema must be compatible with, and in which direction.

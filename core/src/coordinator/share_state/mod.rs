@@ -45,7 +45,7 @@ pub struct OwnerEpoch(pub u64);
 pub struct PersistedShareState {
     /// The fencing token that the share coordinator issued to the partition leader that last claimed this share
     /// partition. A write with any other value is rejected.
-    pub owner: OwnerEpoch,
+    pub owner_epoch: OwnerEpoch,
     /// The leader epoch of the partition leader that last claimed the share partition.
     pub leader_epoch: LeaderEpoch,
     /// The revision of the share partition's state, which each write increments, and its start offset. `None`
@@ -94,7 +94,7 @@ fn has_started_topic(durable: &SortedMap<ShareKey, PersistedShareState>, key: &S
 /// Returns the state of each share partition in `durable` that has a start offset. Adds a state with start
 /// offset zero for each partition in `image` that was created after a group started to consume the topic and
 /// has no entry yet, because the group will read it from the beginning.
-pub fn progress<'a>(
+pub fn collect_progress<'a>(
     durable: impl Iterator<Item = (&'a ShareKey, &'a PersistedShareState)>,
     image: &MetadataImage,
 ) -> Vec<(ShareKey, PersistedShareState)> {
@@ -147,9 +147,9 @@ pub enum ShareStateRequest {
         key: ShareKey,
         /// The fencing token that the partition leader received when it claimed the share partition. If it is
         /// no longer current, the write fails with `FencedStateEpoch`.
-        owner: OwnerEpoch,
+        owner_epoch: OwnerEpoch,
         /// The changes to the share partition's start offset and record states since the previous write.
-        store: ShareStateWrite,
+        update: ShareStateWrite,
     },
     /// Reads the persisted state of the listed share partitions.
     Read(Vec<ShareKey>),
@@ -231,7 +231,7 @@ impl ShareStateRequest {
     }
 
     /// Builds the reply that rejects this request with `error`, for example when no coordinator is available.
-    pub fn rejected(self, error: ErrorCode) -> ShareStateReply {
+    pub fn into_rejection(self, error: ErrorCode) -> ShareStateReply {
         <ShareStateCoordinator as Coordinator>::reject(self, error)
     }
 }
@@ -264,8 +264,11 @@ impl ShareStateCoordinator {
             let rejection = ShareStateReply::Claimed(Err(ErrorCode::FencedLeaderEpoch));
             return plan.reply_now(token, rejection);
         }
-        let mut state =
-            PersistedShareState { owner: OwnerEpoch(existing.owner.0 + 1), leader_epoch, ..existing };
+        let mut state = PersistedShareState {
+            owner_epoch: OwnerEpoch(existing.owner_epoch.0 + 1),
+            leader_epoch,
+            ..existing
+        };
         if state.revision_and_start.is_none() && !state.is_initial_partition {
             // SH-06: a partition that is added to a topic which the group already consumes is read from its
             // start.
@@ -302,7 +305,7 @@ impl ShareStateCoordinator {
     fn write(
         durable: &SortedMap<ShareKey, PersistedShareState>,
         token: Token,
-        (key, owner, store): (ShareKey, OwnerEpoch, ShareStateWrite),
+        (key, owner, update): (ShareKey, OwnerEpoch, ShareStateWrite),
         plan: &mut CoordinatorPlan<Self>,
     ) {
         let reject = |plan: &mut CoordinatorPlan<Self>, code| {
@@ -310,19 +313,19 @@ impl ShareStateCoordinator {
         };
         let Some(state) = durable.get(&key) else { return reject(plan, ErrorCode::FencedStateEpoch) };
         // SH-03: only the leader that made the latest claim may write.
-        if !guard!(ShareWriteByOwner, owner == state.owner) {
+        if !guard!(ShareWriteByOwner, owner == state.owner_epoch) {
             return reject(plan, ErrorCode::FencedStateEpoch);
         }
         let revision = state.revision();
-        if store.revision == revision {
+        if update.revision == revision {
             // A retry after a lost reply: this revision is already written.
             return plan.reply_after_commit(token, ShareStateReply::Written(Ok(revision)));
         }
-        if store.revision != revision.next() {
+        if update.revision != revision.next() {
             return reject(plan, ErrorCode::InvalidRequest);
         }
-        records::write(&key, state, &store).into_iter().for_each(|record| plan.append(record));
-        plan.reply_after_commit(token, ShareStateReply::Written(Ok(store.revision)));
+        records::write(&key, state, &update).into_iter().for_each(|record| plan.append(record));
+        plan.reply_after_commit(token, ShareStateReply::Written(Ok(update.revision)));
     }
 
     fn read(
@@ -345,7 +348,7 @@ impl ShareStateCoordinator {
         records::window_tombstones(&key, &existing).for_each(|record| plan.append(record));
         let revision_and_start = Some((existing.revision().next(), start));
         let state = PersistedShareState {
-            owner: OwnerEpoch(existing.owner.0 + 1),
+            owner_epoch: OwnerEpoch(existing.owner_epoch.0 + 1),
             revision_and_start,
             is_initial_partition: false,
             ..existing
@@ -361,11 +364,11 @@ impl ShareStateCoordinator {
     ) {
         for (key, state) in states.filter(|(_, state)| state.is_started()) {
             records::window_tombstones(key, state).for_each(|record| plan.append(record));
-            let owner = OwnerEpoch(state.owner.0 + 1);
+            let owner_epoch = OwnerEpoch(state.owner_epoch.0 + 1);
             plan.append(records::head(
                 key,
                 &PersistedShareState {
-                    owner,
+                    owner_epoch,
                     leader_epoch: state.leader_epoch,
                     ..PersistedShareState::default()
                 },
@@ -407,13 +410,13 @@ impl Coordinator for ShareStateCoordinator {
         match request {
             // The coordinator's broker must call `resolve` first, so these unresolved requests are rejected.
             ShareStateRequest::Claim { .. } | ShareStateRequest::ReadGroup(_) => {
-                return plan.reply_now(token, request.rejected(ErrorCode::UnknownTopicOrPartition));
+                return plan.reply_now(token, request.into_rejection(ErrorCode::UnknownTopicOrPartition));
             }
             ShareStateRequest::ClaimResolved { key, leader_epoch, partitions } => {
                 return Self::claim(durable, token, (key, leader_epoch, partitions), plan);
             }
-            ShareStateRequest::Write { key, owner, store } => {
-                return Self::write(durable, token, (key, owner, store), plan);
+            ShareStateRequest::Write { key, owner_epoch, update } => {
+                return Self::write(durable, token, (key, owner_epoch, update), plan);
             }
             ShareStateRequest::Read(keys) => {
                 let reply = ShareStateReply::Read(Ok(Self::read(durable, keys)));
@@ -421,7 +424,7 @@ impl Coordinator for ShareStateCoordinator {
             }
             ShareStateRequest::ReadGroupResolved(group_id, image) => {
                 let group_states = durable.iter().filter(|(key, _)| key.group_id == group_id);
-                let group_progress = progress(group_states, &image);
+                let group_progress = collect_progress(group_states, &image);
                 return plan.reply_after_commit(token, ShareStateReply::Read(Ok(group_progress)));
             }
             ShareStateRequest::Reset { key, start } => Self::reset(durable, (key, start), plan),

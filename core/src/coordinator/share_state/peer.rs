@@ -181,14 +181,14 @@ mod tests {
             |id, index| TopicPartition { topic_id: TopicId([id; 16]), partition: PartitionIndex(index) };
         let run = StoredRun { records: 3, state: StoredRecordState::Done, deliveries: 2 };
         let window = StateWindow { index: 1, skipped: 4, runs: vec![run] };
-        let store = ShareStateWrite {
+        let update = ShareStateWrite {
             revision: StateRevision(7),
             start: Offset(260),
             windows: vec![window.clone()],
             removed: vec![0],
         };
         let key = ShareKey { group_id: "g".to_owned(), partition: partition(1, 5) };
-        let request = ShareStateRequest::Write { key, owner: OwnerEpoch(9), store };
+        let request = ShareStateRequest::Write { key, owner_epoch: OwnerEpoch(9), update };
         let request = ShareRequestEnvelope {
             correlation: 300,
             body: SharePeerRequest::State { partition: partition(2, 6), request },
@@ -208,7 +208,7 @@ mod tests {
         );
         assert_eq!(ShareRequestEnvelope::decode(&bytes), Some(request));
         let state = PersistedShareState {
-            owner: OwnerEpoch(9),
+            owner_epoch: OwnerEpoch(9),
             leader_epoch: LeaderEpoch(3),
             revision_and_start: Some((StateRevision(7), Offset(260))),
             windows: vec![window],

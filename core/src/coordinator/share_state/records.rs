@@ -50,7 +50,7 @@ struct HeadExtension {
 /// and start offset.
 pub(super) fn head(key: &ShareKey, state: &PersistedShareState) -> CoordinatorRecord {
     let revision_and_start = state.revision_and_start.map(|(revision, start)| (revision.0, start));
-    let head = HeadValue { owner: state.owner, leader_epoch: state.leader_epoch, revision_and_start };
+    let head = HeadValue { owner: state.owner_epoch, leader_epoch: state.leader_epoch, revision_and_start };
     let value = match state.is_initial_partition {
         true => value_bytes(&(head, HeadExtension { is_initial_partition: true })),
         false => value_bytes(&head),
@@ -82,17 +82,17 @@ pub(super) fn window_tombstones<'a>(
 pub(super) fn write(
     key: &ShareKey,
     state: &PersistedShareState,
-    store: &ShareStateWrite,
+    update: &ShareStateWrite,
 ) -> Vec<CoordinatorRecord> {
-    let revision_and_start = Some((store.revision, store.start));
+    let revision_and_start = Some((update.revision, update.start));
     let state = PersistedShareState {
-        owner: state.owner,
+        owner_epoch: state.owner_epoch,
         leader_epoch: state.leader_epoch,
         revision_and_start,
         ..PersistedShareState::default()
     };
-    let removed = store.removed.iter().map(|index| (index, None));
-    let written = store.windows.iter().map(|window| (&window.index, Some(value_bytes(window))));
+    let removed = update.removed.iter().map(|index| (index, None));
+    let written = update.windows.iter().map(|window| (&window.index, Some(value_bytes(window))));
     let windows = removed.chain(written);
     let windows =
         windows.map(|(index, value)| CoordinatorRecord { key: key_bytes(WINDOW, &(key, index)), value });
@@ -129,7 +129,7 @@ fn replay_head(
     let (head, extension): (HeadValue, &[u8]) = read_value_prefix(value)?;
     let extension = if extension.is_empty() { HeadExtension::default() } else { read(extension)? };
     let state = durable.entry(key).or_default();
-    (state.owner, state.leader_epoch) = (head.owner, head.leader_epoch);
+    (state.owner_epoch, state.leader_epoch) = (head.owner, head.leader_epoch);
     state.revision_and_start =
         head.revision_and_start.map(|(revision, start)| (StateRevision(revision), start));
     state.is_initial_partition = extension.is_initial_partition;

@@ -13,7 +13,7 @@ impl PersistedShareState {
     /// New records will reuse those offsets, and must not count as delivered or finished.
     pub fn truncation_records(&self, key: &ShareKey, end: Offset) -> Vec<CoordinatorRecord> {
         let Some((revision, start)) = self.revision_and_start else { return Vec::new() };
-        let mut store = ShareStateWrite {
+        let mut update = ShareStateWrite {
             revision: revision.next(),
             start: start.min(end),
             windows: Vec::new(),
@@ -22,13 +22,13 @@ impl PersistedShareState {
         for window in &self.windows {
             let truncated = window.truncated_to(end);
             if truncated.runs.is_empty() {
-                store.removed.push(window.index);
+                update.removed.push(window.index);
             } else if truncated != *window {
-                store.windows.push(truncated);
+                update.windows.push(truncated);
             }
         }
-        let is_unchanged = store.start == start && store.windows.is_empty() && store.removed.is_empty();
-        if is_unchanged { Vec::new() } else { records::write(key, self, &store) }
+        let is_unchanged = update.start == start && update.windows.is_empty() && update.removed.is_empty();
+        if is_unchanged { Vec::new() } else { records::write(key, self, &update) }
     }
 }
 

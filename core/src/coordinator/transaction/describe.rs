@@ -45,7 +45,7 @@ pub(super) fn describe(
         transaction_start_time_ms: if transaction.status == TransactionState::Empty {
             -1
         } else {
-            transaction.started.0
+            transaction.started_at.0
         },
         producer_id: transaction.producer.id.0,
         producer_epoch: transaction.producer.epoch.0,
@@ -90,7 +90,7 @@ impl TransactionListFilter {
         let list_entry = |(id, transaction): (&String, &Transaction)| {
             let is_match = self.states.contains(&transaction.status)
                 && (self.producer_ids.is_empty() || self.producer_ids.contains(&transaction.producer.id.0))
-                && (self.older_than_ms < 0 || now.ms_since(transaction.started) > self.older_than_ms);
+                && (self.older_than_ms < 0 || now.ms_since(transaction.started_at) > self.older_than_ms);
             is_match.then(|| ListTransactionsResponseTransactionState {
                 transactional_id: id.clone(),
                 producer_id: transaction.producer.id.0,
@@ -98,7 +98,7 @@ impl TransactionListFilter {
             })
         };
         match self.states.iter().all(|status| status.is_open()) {
-            true => durable.open().filter_map(list_entry).collect(),
+            true => durable.open_transactions().filter_map(list_entry).collect(),
             false => durable.transactions.iter().filter_map(list_entry).collect(),
         }
     }

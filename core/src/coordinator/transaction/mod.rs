@@ -98,7 +98,7 @@ struct EndingTransaction {
     unmarked: SortedSet<TopicPartition>,
     /// The number of times that the coordinator has sent the transaction's markers. It determines the retry
     /// backoff and when the transaction is logged as stuck.
-    rounds: u32,
+    send_attempts: u32,
     /// Requests that wait for the transaction to complete, oldest first.
     queued: VecDeque<QueuedRequest>,
 }
@@ -136,7 +136,7 @@ impl TransactionCoordinator {
     fn expire(&self, now: Now, durable: &TransactionDurable, plan: &mut CoordinatorPlan<Self>) {
         for (id, transaction) in &durable.transactions {
             if !transaction.status.is_open()
-                && now.wall.ms_since(transaction.updated) >= self.config.id_expiration_ms
+                && now.wall.ms_since(transaction.updated_at) >= self.config.id_expiration_ms
             {
                 plan.append(state::record(id, None));
             }
@@ -175,8 +175,8 @@ impl Coordinator for TransactionCoordinator {
         plan: &mut CoordinatorPlan<Self>,
     ) -> TransactionVolatile {
         let mut volatile = TransactionVolatile::default();
-        for (id, _) in durable.open() {
-            TransactionPlanner::new(self, now, id, durable, &mut volatile, plan).inherit();
+        for (id, _) in durable.open_transactions() {
+            TransactionPlanner::new(self, now, id, durable, &mut volatile, plan).resume_inherited();
         }
         plan.arm(TransactionTimer::Expiry, now.mono + self.config.expiration_check_interval);
         volatile
@@ -242,8 +242,9 @@ impl Coordinator for TransactionCoordinator {
         if !is_armed(&TransactionTimer::Expiry) {
             return Err("no timer is armed to expire unused transactional ids".to_owned());
         }
-        if let Some((id, _)) =
-            durable.open().find(|(id, _)| !is_armed(&TransactionTimer::Transaction((*id).clone())))
+        if let Some((id, _)) = durable
+            .open_transactions()
+            .find(|(id, _)| !is_armed(&TransactionTimer::Transaction((*id).clone())))
         {
             return Err(format!("no timer is armed to end the transaction of {id} if its producer dies"));
         }
@@ -299,8 +300,9 @@ impl Coordinator for TransactionCoordinator {
     }
 
     fn assert_invariants(&self, volatile: &TransactionVolatile, durable: &TransactionDurable) {
-        let decided =
-            durable.open().filter(|(_, transaction)| transaction.status != TransactionState::Ongoing);
+        let decided = durable
+            .open_transactions()
+            .filter(|(_, transaction)| transaction.status != TransactionState::Ongoing);
         assert!(
             decided.map(|(id, _)| id).eq(volatile.ending.keys()),
             "exactly the decided transactions must have markers in flight"

@@ -12,7 +12,7 @@ use crate::ids::Token;
 use crate::time::Instant;
 
 /// How long a batch of partition additions waits for the next request before it is written.
-const PAUSE_MAX: Duration = Duration::from_millis(2);
+const IDLE_TIME_MAX: Duration = Duration::from_millis(2);
 /// The longest time that the first request in a batch of partition additions waits before the batch is written.
 /// The requesting partition leader retries after twice this time.
 const WAIT_MAX: Duration = Duration::from_millis(50);
@@ -52,7 +52,7 @@ impl PendingAdditions {
         self.addition.partitions.extend_from_slice(&addition.partitions);
         self.addition.metadata_offset = self.addition.metadata_offset.max(addition.metadata_offset);
         self.tokens.push(token);
-        let deadline = (now + PAUSE_MAX).min(self.started_at + WAIT_MAX);
+        let deadline = (now + IDLE_TIME_MAX).min(self.started_at + WAIT_MAX);
         let doubles_transaction = self.addition.partitions.len() >= self.partitions_before;
         (!doubles_transaction && now < deadline).then_some(deadline)
     }

@@ -23,10 +23,10 @@ use crate::{guard, planted};
 /// The base delay before unconfirmed transaction markers are sent again. It is multiplied by the number of
 /// attempts so far, up to `BACKOFF_MULTIPLIER_MAX`.
 const MARKER_RETRY_BACKOFF: Duration = Duration::from_millis(100);
-const BACKOFF_ROUNDS_MAX: u32 = 5;
+const BACKOFF_MULTIPLIER_MAX: u32 = 5;
 /// The number of attempts to send a transaction's markers after which the coordinator logs the transaction as
 /// stuck. It is reached after about ten seconds.
-const STUCK_REPORT_ROUND: u32 = 23;
+const STUCK_REPORT_ATTEMPT: u32 = 23;
 /// How long a request waits for the previous transaction to complete before it is rejected.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum number of requests that wait for one transaction to complete.
@@ -75,7 +75,7 @@ impl<'a> TransactionPlanner<'a> {
     }
 
     fn store(&mut self, mut transaction: Transaction) {
-        transaction.updated = self.now.wall;
+        transaction.updated_at = self.now.wall;
         self.plan.append(record(self.id, Some(&transaction)));
         self.stored = Some(transaction);
     }
@@ -103,8 +103,8 @@ impl<'a> TransactionPlanner<'a> {
                 TransactionReply::Init(self.init(params, *unused_producer_id, has_fenced))
             }
             TransactionRequest::Add(_, addition) => TransactionReply::Add(self.add(addition)),
-            TransactionRequest::End(_, outcome, unused_producer_id) => {
-                TransactionReply::End(self.end(*outcome, *unused_producer_id))
+            TransactionRequest::End(_, end_params, unused_producer_id) => {
+                TransactionReply::End(self.end(*end_params, *unused_producer_id))
             }
             TransactionRequest::Marked(decision, partition) => {
                 self.handle_marker_written(decision, *partition);
@@ -150,7 +150,7 @@ impl<'a> TransactionPlanner<'a> {
             // No confirming record is needed: the partition detects an outdated reply by its transaction
             // number.
             (TransactionRequest::Add(_, addition), TransactionReply::Add(Ok(_)))
-                if addition.kind != AdditionKind::Announced =>
+                if addition.kind != AdditionKind::AddByProducer =>
             {
                 self.plan.reply_after_commit(token, reply);
             }
@@ -163,7 +163,7 @@ impl<'a> TransactionPlanner<'a> {
     /// that has at least `large_partitions_min` partitions.
     fn should_batch(&self, addition: &PartitionAddition) -> bool {
         let Ok(current) = self.check_owner(addition.producer) else { return false };
-        addition.kind == AdditionKind::Implied
+        addition.kind == AdditionKind::AddByLeader
             && current.status == TransactionState::Ongoing
             && current.partitions().nth(self.coordinator.config.large_partitions_min - 1).is_some()
             && addition.partitions.iter().any(|(partition, _)| !current.includes(*partition))
@@ -225,8 +225,8 @@ impl<'a> TransactionPlanner<'a> {
         let transaction = self.current().ok_or(ErrorCode::InvalidProducerIdMapping)?;
         let owner = transaction.owner();
         if producer.id != owner.id {
-            let was_owner =
-                producer.id == transaction.producer.id || Some(producer.id) == transaction.previous_id;
+            let was_owner = producer.id == transaction.producer.id
+                || Some(producer.id) == transaction.previous_producer_id;
             return Err(if was_owner {
                 ErrorCode::ProducerFenced
             } else {
@@ -240,13 +240,13 @@ impl<'a> TransactionPlanner<'a> {
 
     /// Chooses `unused_producer_id` as the transactional id's next producer id if the current id's epochs are
     /// exhausted. Fails with `NEEDS_PRODUCER_ID` if a new id is needed and `unused_producer_id` is `None`.
-    fn renew_id(
+    fn renew_producer_id(
         &self,
         transaction: &mut Transaction,
         unused_producer_id: Option<ProducerId>,
     ) -> Result<(), ErrorCode> {
         if transaction.owner().epoch > self.coordinator.config.producer_epoch_max {
-            transaction.next_id = Some(unused_producer_id.ok_or(NEEDS_PRODUCER_ID)?);
+            transaction.next_producer_id = Some(unused_producer_id.ok_or(NEEDS_PRODUCER_ID)?);
         }
         Ok(())
     }
@@ -265,7 +265,7 @@ impl<'a> TransactionPlanner<'a> {
             Some(current) if has_fenced => current,
             Some(current) => self.take_over(current, params.previous_producer)?,
         };
-        self.renew_id(&mut next, unused_producer_id)?;
+        self.renew_producer_id(&mut next, unused_producer_id)?;
         let client: String = params.client.chars().take(CLIENT_CHARS_MAX).collect();
         // An operator's tool uses the producer's id and epoch, so only the client description distinguishes it
         // from the producer.
@@ -276,7 +276,8 @@ impl<'a> TransactionPlanner<'a> {
             self.plan.log_event(TransactionEvent::AbortedBy { id, client: next.client.clone(), by });
         }
         next.close(TransactionState::Empty);
-        next.former = params.previous_producer.map(|previous| (previous, EpochBumpCause::InitProducerId));
+        next.before_epoch_bump =
+            params.previous_producer.map(|previous| (previous, EpochBumpCause::InitProducerId));
         (next.timeout_ms, next.client) = (params.timeout_ms, client);
         let producer = next.producer;
         self.store(next);
@@ -323,7 +324,7 @@ impl<'a> TransactionPlanner<'a> {
         if addition.partitions.iter().all(|(partition, _)| current.includes(*partition)) {
             return Ok(self.transaction_number(current));
         }
-        if addition.kind == AdditionKind::Verified {
+        if addition.kind == AdditionKind::VerifyOnly {
             return Err(ErrorCode::TransactionAbortable);
         }
         let mut next = current.clone();
@@ -341,9 +342,10 @@ impl<'a> TransactionPlanner<'a> {
         }
         next.metadata_offset = next.metadata_offset.max(addition.metadata_offset);
         if next.status != TransactionState::Ongoing {
-            (next.status, next.started, next.former) = (TransactionState::Ongoing, self.now.wall, None);
+            (next.status, next.started_at, next.before_epoch_bump) =
+                (TransactionState::Ongoing, self.now.wall, None);
             next.number = next.number.plus(1);
-            self.arm(self.time_left(&next));
+            self.arm(self.time_until_timeout(&next));
         }
         let transaction_number = self.transaction_number(&next);
         self.store(next);
@@ -384,7 +386,7 @@ impl<'a> TransactionPlanner<'a> {
         if let TransactionState::Prepare(_) = next.status {
             return Err(BUSY);
         }
-        self.renew_id(&mut next, unused_producer_id)?;
+        self.renew_producer_id(&mut next, unused_producer_id)?;
         let owner = next.owner();
         self.decide(next, marker);
         Ok(owner)
@@ -398,9 +400,9 @@ impl<'a> TransactionPlanner<'a> {
 
     /// Returns the time until the transaction times out. The result never exceeds the transaction's timeout,
     /// even if the wall clock was set back.
-    fn time_left(&self, transaction: &Transaction) -> Duration {
+    fn time_until_timeout(&self, transaction: &Transaction) -> Duration {
         let remaining_ms =
-            i64::from(transaction.timeout_ms) - self.now.wall.ms_since(transaction.started).max(0);
+            i64::from(transaction.timeout_ms) - self.now.wall.ms_since(transaction.started_at).max(0);
         Duration::from_millis(u64::try_from(remaining_ms).unwrap_or(0))
     }
 
@@ -411,7 +413,7 @@ impl<'a> TransactionPlanner<'a> {
     /// log lacks but a later leader's log contains. A marker from this coordinator would then end the
     /// producer's next transaction. The `Prepare` record is therefore appended again, so that the markers wait
     /// until this coordinator has committed a record.
-    pub(super) fn inherit(&mut self) {
+    pub(super) fn resume_inherited(&mut self) {
         if self.logged.is_some_and(|logged| matches!(logged.status, TransactionState::Prepare(_))) {
             self.plan.append(record(self.id, self.logged));
         } else if planted!(InheritedTransactionTimed, true, false) {
@@ -425,11 +427,11 @@ impl<'a> TransactionPlanner<'a> {
     fn resume(&mut self) {
         let Some(current) = self.current() else { return };
         if current.status == TransactionState::Ongoing {
-            return self.arm(self.time_left(current));
+            return self.arm(self.time_until_timeout(current));
         }
         let ending = EndingTransaction {
             unmarked: current.partitions().map(|(partition, _)| partition).collect(),
-            rounds: 0,
+            send_attempts: 0,
             queued: VecDeque::new(),
         };
         if ending.unmarked.is_empty() {
@@ -477,8 +479,8 @@ impl<'a> TransactionPlanner<'a> {
         while let Some(queued) = ending.queued.pop_front_if(|queued| queued.deadline <= self.now.mono) {
             self.plan.reply_now(queued.token, TransactionCoordinator::reject(queued.request, BUSY));
         }
-        ending.rounds = ending.rounds.saturating_add(1);
-        if ending.rounds == STUCK_REPORT_ROUND
+        ending.send_attempts = ending.send_attempts.saturating_add(1);
+        if ending.send_attempts == STUCK_REPORT_ATTEMPT
             && let Some((partition, topic)) =
                 current.partitions().find(|(partition, _)| ending.unmarked.contains(partition))
         {
@@ -487,7 +489,7 @@ impl<'a> TransactionPlanner<'a> {
                 partition: format!("{topic}-{}", partition.partition),
             });
         }
-        let backoff = MARKER_RETRY_BACKOFF * ending.rounds.min(BACKOFF_ROUNDS_MAX);
+        let backoff = MARKER_RETRY_BACKOFF * ending.send_attempts.min(BACKOFF_MULTIPLIER_MAX);
         self.arm(backoff);
     }
 

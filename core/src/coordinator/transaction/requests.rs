@@ -47,13 +47,13 @@ pub struct PartitionAddition {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AdditionKind {
     /// The producer adds the partitions to its transaction with AddPartitionsToTxn before it writes to them.
-    Announced,
+    AddByProducer,
     /// The partition's leader only verifies that the producer has added the partition to its transaction. If
     /// not, the request fails with `TransactionAbortable`.
-    Verified,
+    VerifyOnly,
     /// The partition's leader adds the partition to the transaction on the producer's first write, because the
     /// producer sends no AddPartitionsToTxn (KIP-890).
-    Implied,
+    AddByLeader,
 }
 
 /// The parameters of a producer's EndTxn request.

@@ -81,8 +81,8 @@ pub struct Transaction {
     /// The state of the latest transaction.
     pub status: TransactionState,
     /// The time at which the latest transaction began.
-    pub started: Timestamp,
-    pub(super) updated: Timestamp,
+    pub started_at: Timestamp,
+    pub(super) updated_at: Timestamp,
     pub(super) timeout_ms: i32,
     pub(super) number: Sequence,
     /// The transaction's partitions: for each topic id, the topic name and partition indexes.
@@ -90,11 +90,11 @@ pub struct Transaction {
     pub(super) metadata_offset: Offset,
     /// The producer id that takes over once the markers are committed, because the current producer id's epochs
     /// are exhausted.
-    pub(super) next_id: Option<ProducerId>,
-    pub(super) previous_id: Option<ProducerId>,
+    pub(super) next_producer_id: Option<ProducerId>,
+    pub(super) previous_producer_id: Option<ProducerId>,
     /// The producer's id and epoch before the last epoch bump, and the cause of the bump. The producer may not
     /// have learned its new epoch yet, and may retry with these values.
-    pub(super) former: Option<(ProducerIdAndEpoch, EpochBumpCause)>,
+    pub(super) before_epoch_bump: Option<(ProducerIdAndEpoch, EpochBumpCause)>,
     pub(super) client: String,
 }
 
@@ -103,34 +103,34 @@ impl Transaction {
         Self {
             producer: ProducerIdAndEpoch { id, epoch: ProducerEpoch(0) },
             status: TransactionState::Empty,
-            started: Timestamp::NONE,
-            updated: Timestamp::NONE,
+            started_at: Timestamp::NONE,
+            updated_at: Timestamp::NONE,
             timeout_ms: 0,
             number: Sequence(0),
             topics: SortedMap::new(),
             metadata_offset: Offset::ZERO,
-            next_id: None,
-            previous_id: None,
-            former: None,
+            next_producer_id: None,
+            previous_producer_id: None,
+            before_epoch_bump: None,
             client: String::new(),
         }
     }
 
     /// Returns the producer id and epoch that may begin the next transaction.
     pub(super) fn owner(&self) -> ProducerIdAndEpoch {
-        self.next_id.map_or(self.producer, |id| ProducerIdAndEpoch { id, epoch: ProducerEpoch(0) })
+        self.next_producer_id.map_or(self.producer, |id| ProducerIdAndEpoch { id, epoch: ProducerEpoch(0) })
     }
 
     /// Returns the cause of the last epoch bump if `producer` is the id and epoch from before that bump, and
     /// the bump left the same producer in charge of the transactional id. Returns `None` otherwise.
     pub(super) fn bump_cause_for(&self, producer: ProducerIdAndEpoch) -> Option<EpochBumpCause> {
-        self.former.filter(|(former, _)| *former == producer).map(|(_, cause)| cause)
+        self.before_epoch_bump.filter(|(former, _)| *former == producer).map(|(_, cause)| cause)
     }
 
     /// Increments the producer epoch, which fences all requests sent so far. With a `cause`, the same producer
     /// may continue in the new epoch; with `None`, the producer itself is fenced.
     pub(super) fn bump_epoch(&mut self, cause: Option<EpochBumpCause>) {
-        self.former = cause.map(|cause| (self.producer, cause));
+        self.before_epoch_bump = cause.map(|cause| (self.producer, cause));
         self.producer.epoch.0 = self.producer.epoch.0.saturating_add(1);
     }
 
@@ -138,8 +138,9 @@ impl Transaction {
     /// switches to the next producer id, if one was chosen. Call this only when no markers are outstanding for
     /// the current producer id.
     pub(super) fn close(&mut self, status: TransactionState) {
-        self.previous_id = self.next_id.map(|_| self.producer.id).or(self.previous_id);
-        (self.producer, self.next_id, self.status) = (self.owner(), None, status);
+        self.previous_producer_id =
+            self.next_producer_id.map(|_| self.producer.id).or(self.previous_producer_id);
+        (self.producer, self.next_producer_id, self.status) = (self.owner(), None, status);
         self.topics.clear();
     }
 
@@ -165,21 +166,21 @@ impl Transaction {
         TransactionLogValue {
             producer_id: self.producer.id.0,
             producer_epoch: self.producer.epoch.0,
-            previous_producer_id: self.previous_id.unwrap_or(ProducerId::NONE).0,
-            next_producer_id: self.next_id.unwrap_or(ProducerId::NONE).0,
+            previous_producer_id: self.previous_producer_id.unwrap_or(ProducerId::NONE).0,
+            next_producer_id: self.next_producer_id.unwrap_or(ProducerId::NONE).0,
             transaction_timeout_ms: self.timeout_ms,
             transaction_status: TransactionState::ALL
                 .iter()
                 .take_while(|status| **status != self.status)
                 .count() as i8,
             transaction_partitions: Some(topics.collect()),
-            transaction_last_update_timestamp_ms: self.updated.0,
-            transaction_start_timestamp_ms: self.started.0,
+            transaction_last_update_timestamp_ms: self.updated_at.0,
+            transaction_start_timestamp_ms: self.started_at.0,
             number: self.number.0,
             metadata_offset: self.metadata_offset.0,
-            former_cause: self.former.map_or(0, |(_, cause)| cause as i8),
-            former_producer_id: self.former.map_or(0, |(former, _)| former.id.0),
-            former_producer_epoch: self.former.map_or(0, |(former, _)| former.epoch.0),
+            former_cause: self.before_epoch_bump.map_or(0, |(_, cause)| cause as i8),
+            former_producer_id: self.before_epoch_bump.map_or(0, |(former, _)| former.id.0),
+            former_producer_epoch: self.before_epoch_bump.map_or(0, |(former, _)| former.epoch.0),
             client: self.client.clone(),
             ..Default::default()
         }
@@ -205,15 +206,17 @@ impl Transaction {
                 epoch: ProducerEpoch(value.producer_epoch),
             },
             status: *TransactionState::ALL.get(usize::try_from(value.transaction_status).ok()?)?,
-            started: Timestamp(value.transaction_start_timestamp_ms),
-            updated: Timestamp(value.transaction_last_update_timestamp_ms),
+            started_at: Timestamp(value.transaction_start_timestamp_ms),
+            updated_at: Timestamp(value.transaction_last_update_timestamp_ms),
             timeout_ms: value.transaction_timeout_ms,
             number: Sequence(value.number),
             topics: value.transaction_partitions.into_iter().flatten().map(topic).collect(),
             metadata_offset: Offset(value.metadata_offset),
-            next_id: id(value.next_producer_id),
-            previous_id: id(value.previous_producer_id),
-            former: causes.find(|cause| *cause as i8 == value.former_cause).map(|cause| (former, cause)),
+            next_producer_id: id(value.next_producer_id),
+            previous_producer_id: id(value.previous_producer_id),
+            before_epoch_bump: causes
+                .find(|cause| *cause as i8 == value.former_cause)
+                .map(|cause| (former, cause)),
             client: value.client,
         })
     }
@@ -246,7 +249,7 @@ impl TransactionDurable {
     }
 
     /// Returns the transactions that are ongoing or still await markers, ordered by transactional id.
-    pub fn open(&self) -> impl Iterator<Item = (&String, &Transaction)> {
+    pub fn open_transactions(&self) -> impl Iterator<Item = (&String, &Transaction)> {
         self.open.iter().map(|id| (id, &self.transactions[id]))
     }
 }

@@ -27,8 +27,8 @@ const fn producer(id: i64, epoch: i16) -> ProducerIdAndEpoch {
     ProducerIdAndEpoch { id: ProducerId(id), epoch: ProducerEpoch(epoch) }
 }
 
-const LAST: ProducerIdAndEpoch = producer(1, 2);
-const NEXT: ProducerIdAndEpoch = producer(2, 0);
+const LAST_EPOCH_PRODUCER: ProducerIdAndEpoch = producer(1, 2);
+const NEXT_PRODUCER: ProducerIdAndEpoch = producer(2, 0);
 
 fn init(previous: Option<ProducerIdAndEpoch>, unused_producer_id: Option<ProducerId>) -> Init {
     Init(
@@ -45,19 +45,26 @@ fn add(producer: ProducerIdAndEpoch) -> Add {
             producer,
             partitions: vec![(TopicPartition::default(), "t".to_owned())],
             metadata_offset: Offset::ZERO,
-            kind: AdditionKind::Implied,
+            kind: AdditionKind::AddByLeader,
         },
     )
 }
 
 fn end(marker: TransactionMarker, unused_producer_id: Option<ProducerId>) -> End {
-    End(ID.to_owned(), EndTxnParams { producer: LAST, marker, should_bump_epoch: true }, unused_producer_id)
+    End(
+        ID.to_owned(),
+        EndTxnParams { producer: LAST_EPOCH_PRODUCER, marker, should_bump_epoch: true },
+        unused_producer_id,
+    )
 }
 
 impl CoordinatorFixture {
     /// Creates a fixture with an ongoing transaction in the last epoch of its producer id.
     fn new() -> Self {
-        let config = TransactionConfig { producer_epoch_max: LAST.epoch, ..TransactionConfig::default() };
+        let config = TransactionConfig {
+            producer_epoch_max: LAST_EPOCH_PRODUCER.epoch,
+            ..TransactionConfig::default()
+        };
         let mut fixture = Self {
             coordinator: TransactionCoordinator::new(config, 1000),
             now: Now::default(),
@@ -69,9 +76,9 @@ impl CoordinatorFixture {
             events: Vec::new(),
         };
         for epoch in 0..=2 {
-            assert_eq!(fixture.send(init(None, Some(LAST.id))), Some(Ok(producer(1, epoch))));
+            assert_eq!(fixture.send(init(None, Some(LAST_EPOCH_PRODUCER.id))), Some(Ok(producer(1, epoch))));
         }
-        fixture.send(add(LAST)).unwrap().unwrap();
+        fixture.send(add(LAST_EPOCH_PRODUCER)).unwrap().unwrap();
         fixture
     }
 
@@ -124,13 +131,13 @@ impl CoordinatorFixture {
 fn commit_in_the_last_epoch_returns_the_next_producer_id_across_a_failover() {
     let mut fixture = CoordinatorFixture::new();
     assert_eq!(fixture.send(end(TransactionMarker::Commit, None)), Some(Err(NEEDS_PRODUCER_ID)));
-    assert_eq!(fixture.send(end(TransactionMarker::Commit, Some(NEXT.id))), Some(Ok(NEXT)));
+    assert_eq!(fixture.send(end(TransactionMarker::Commit, Some(NEXT_PRODUCER.id))), Some(Ok(NEXT_PRODUCER)));
     fixture.sent.clear();
     fixture.step(|this, plan| this.volatile = this.coordinator.start(this.now, &this.durable, plan));
-    assert_eq!(fixture.send(end(TransactionMarker::Commit, None)), Some(Ok(NEXT)));
-    assert_eq!(fixture.send(add(NEXT)), None, "the next transaction waits for the marker");
+    assert_eq!(fixture.send(end(TransactionMarker::Commit, None)), Some(Ok(NEXT_PRODUCER)));
+    assert_eq!(fixture.send(add(NEXT_PRODUCER)), None, "the next transaction waits for the marker");
     assert!(matches!(fixture.confirm_marker(TransactionMarker::Commit), Some(TransactionReply::Add(Ok(_)))));
-    assert_eq!(fixture.send(add(LAST)), Some(Err(ErrorCode::ProducerFenced)));
+    assert_eq!(fixture.send(add(LAST_EPOCH_PRODUCER)), Some(Err(ErrorCode::ProducerFenced)));
 }
 
 /// Checks that a new coordinator appends a record before it resends the markers of an inherited transaction.
@@ -149,19 +156,22 @@ fn the_markers_of_an_inherited_decision_wait_for_a_record_of_the_new_coordinator
 #[test]
 fn a_successor_in_the_last_epoch_gets_the_next_id() {
     let mut fixture = CoordinatorFixture::new();
-    assert_eq!(fixture.send(init(None, Some(NEXT.id))), None);
-    assert_eq!(fixture.confirm_marker(TransactionMarker::Abort), Some(TransactionReply::Init(Ok(NEXT))));
-    assert_eq!(fixture.send(init(Some(LAST), None)), Some(Err(ErrorCode::ProducerFenced)));
+    assert_eq!(fixture.send(init(None, Some(NEXT_PRODUCER.id))), None);
+    assert_eq!(
+        fixture.confirm_marker(TransactionMarker::Abort),
+        Some(TransactionReply::Init(Ok(NEXT_PRODUCER)))
+    );
+    assert_eq!(fixture.send(init(Some(LAST_EPOCH_PRODUCER), None)), Some(Err(ErrorCode::ProducerFenced)));
 }
 
 /// Regression test for kafka#21506.
 #[test]
 fn a_timeout_in_the_last_epoch_switches_to_the_next_producer_id() {
-    for aborts in [true, false] {
+    for should_abort in [true, false] {
         let mut fixture = CoordinatorFixture::new();
         fixture.fire_timer(TransactionTimer::Transaction(ID.to_owned()));
         assert_eq!(
-            fixture.send(end(TransactionMarker::Commit, Some(NEXT.id))),
+            fixture.send(end(TransactionMarker::Commit, Some(NEXT_PRODUCER.id))),
             Some(Err(ErrorCode::ProducerFenced))
         );
         fixture.confirm_marker(TransactionMarker::Abort);
@@ -170,13 +180,13 @@ fn a_timeout_in_the_last_epoch_switches_to_the_next_producer_id() {
             Some(Err(ErrorCode::ProducerFenced)),
             "the epoch is reserved for markers"
         );
-        for unused_producer_id in [Some(NEXT.id), None] {
-            let next = if aborts {
+        for unused_producer_id in [Some(NEXT_PRODUCER.id), None] {
+            let next = if should_abort {
                 fixture.send(end(TransactionMarker::Abort, unused_producer_id))
             } else {
-                fixture.send(init(Some(LAST), unused_producer_id))
+                fixture.send(init(Some(LAST_EPOCH_PRODUCER), unused_producer_id))
             };
-            assert_eq!(next, Some(Ok(NEXT)));
+            assert_eq!(next, Some(Ok(NEXT_PRODUCER)));
         }
     }
 }
@@ -203,7 +213,7 @@ fn queued_requests_time_out_and_only_ids_without_open_transactions_expire() {
 
 #[test]
 fn partitions_that_exceed_the_record_size_limit_are_rejected() {
-    let mut request = add(LAST);
+    let mut request = add(LAST_EPOCH_PRODUCER);
     request.1.partitions.extend((1..300).map(|index| {
         (
             TopicPartition { partition: crate::ids::PartitionIndex(index), ..Default::default() },
@@ -220,7 +230,7 @@ fn fixture_with_partitions(count: i32) -> CoordinatorFixture {
     fixture.coordinator.append_bytes_max = 1 << 20;
     fixture.replies.clear();
     for index in 1..count {
-        let mut request = add(LAST);
+        let mut request = add(LAST_EPOCH_PRODUCER);
         request.1.partitions[0].0.partition = crate::ids::PartitionIndex(index);
         fixture.send(request);
     }
@@ -244,8 +254,8 @@ fn log_size_grows_linearly_with_the_partitions_of_a_transaction() {
 #[test]
 fn pending_additions_get_a_marker_or_an_error_however_the_transaction_ends() {
     let endings: [fn(&mut CoordinatorFixture); 3] = [
-        |fixture| _ = fixture.request(end(TransactionMarker::Abort, Some(NEXT.id)).into_request()),
-        |fixture| _ = fixture.request(init(None, Some(NEXT.id)).into_request()),
+        |fixture| _ = fixture.request(end(TransactionMarker::Abort, Some(NEXT_PRODUCER.id)).into_request()),
+        |fixture| _ = fixture.request(init(None, Some(NEXT_PRODUCER.id)).into_request()),
         |fixture| _ = fixture.fire_timer(TransactionTimer::Transaction(ID.to_owned())),
     ];
     for ending in endings {
@@ -265,8 +275,11 @@ fn an_abort_is_reported_only_if_another_client_requested_it() {
     for (client, expected_events) in [("till@a", 0), ("operator@b", 1)] {
         let mut fixture = CoordinatorFixture::new();
         fixture.durable.transactions.get_mut(ID).unwrap().client = "till@a".to_owned();
-        assert_eq!(fixture.send(end(TransactionMarker::Abort, Some(NEXT.id))), Some(Ok(NEXT)));
-        let mut fence = init(Some(NEXT), None);
+        assert_eq!(
+            fixture.send(end(TransactionMarker::Abort, Some(NEXT_PRODUCER.id))),
+            Some(Ok(NEXT_PRODUCER))
+        );
+        let mut fence = init(Some(NEXT_PRODUCER), None);
         fence.1.client = client.to_owned();
         assert_eq!(fixture.send(fence), None, "the request waits for the marker");
         fixture.confirm_marker(TransactionMarker::Abort);

@@ -12,7 +12,7 @@ use highwater_protocol::messages::{
 };
 
 /// The maximum number of ACLs that the filters of one DeleteAcls request may match.
-const DELETED_MAX: usize = 10_000;
+const DELETED_ACLS_MAX: usize = 10_000;
 /// The number of filter-to-ACL comparisons after which the remaining filters of a DeleteAcls request are
 /// rejected. The search blocks the controller, and a filter without a resource name is compared with every ACL.
 const COMPARISONS_MAX: usize = 5_000_000;
@@ -21,7 +21,7 @@ impl Controller {
     /// Rejects changes to ACLs, credentials and delegation tokens while the metadata level is so low that some
     /// node might be unable to read their records.
     pub(super) fn check_security_supported(&self) -> Result<(), ApiError> {
-        if self.latest.level(FORMAT_FEATURE) >= FORMAT_SECURITY {
+        if self.latest.feature_level(FORMAT_FEATURE) >= FORMAT_SECURITY {
             return Ok(());
         }
         let message = format!(
@@ -54,7 +54,7 @@ impl Controller {
     pub fn plan_delete_acls(&self, request: DeleteAclsRequest) -> Plan<DeleteAclsResponse> {
         let acls = &self.latest.security().acls;
         let mut deleted = SortedSet::new();
-        let mut remaining = DELETED_MAX;
+        let mut remaining = DELETED_ACLS_MAX;
         let mut comparisons = 0;
         let mut delete = |filter| {
             let filter = AclFilter::from_delete_filter(filter)?;
@@ -73,7 +73,7 @@ impl Controller {
                 }
             }
             remaining = remaining.checked_sub(matched.len()).ok_or_else(|| {
-                format!("One request may delete at most {DELETED_MAX} rules. Use narrower filters.")
+                format!("One request may delete at most {DELETED_ACLS_MAX} rules. Use narrower filters.")
             })?;
             deleted.extend(matched.iter().copied().cloned());
             Ok(matched.into_iter().map(to_matching_acl).collect())

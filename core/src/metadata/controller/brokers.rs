@@ -79,10 +79,10 @@ impl BrokerRegistrationAttempt {
     /// Registrations that were never unfenced are skipped: the broker may not have received their replies, and
     /// the cluster relied only on the data that the broker held before them.
     fn data_loss(&self, latest: &MetadataImage) -> Option<BrokerDataLoss> {
-        let (before, served) = (latest.broker(self.id)?, latest.last_active_epoch(self.id)?);
+        let (before, last_active_epoch) = (latest.broker(self.id)?, latest.last_active_epoch(self.id)?);
         let is_other_directory =
             before.directory_id != NO_DIRECTORY && before.directory_id != self.request.directory_id;
-        let is_complete = |since: BrokerEpoch| (served..=before.epoch).contains(&since);
+        let is_complete = |since: BrokerEpoch| (last_active_epoch..=before.epoch).contains(&since);
         let was_clean = self.request.clean_shutdown_epoch.is_some_and(is_complete) && !is_other_directory;
         if guard!(UncleanRestartLeaves, was_clean) {
             return None;
@@ -281,7 +281,7 @@ impl Controller {
     /// After an unclean restart the broker may have lost unflushed records, so it is also re-elected for the
     /// partitions that it leads. The new leader epoch lets clients detect the truncation (KIP-320).
     fn elect_only_broker(&self, id: BrokerId, is_unclean_restart: bool) -> impl Iterator<Item = Record> {
-        let wins = move |state: &PartitionState| match state.leader {
+        let should_elect = move |state: &PartitionState| match state.leader {
             Some(leader) => leader == id && is_unclean_restart,
             None => state.isr.contains(&id) || state.elr.contains(&id),
         };
@@ -295,12 +295,12 @@ impl Controller {
             after
         };
         self.latest.topics().flat_map(move |topic| {
-            topic.partitions.iter().filter(move |(_, state)| wins(state)).map(move |(index, state)| {
-                Record::PartitionChange {
+            topic.partitions.iter().filter(move |(_, state)| should_elect(state)).map(
+                move |(index, state)| Record::PartitionChange {
                     partition: topic_partition(topic.id, index.0),
                     state: elected(state),
-                }
-            })
+                },
+            )
         })
     }
 }

@@ -59,7 +59,7 @@ impl<'a> BrokerAvailability<'a> {
     /// Whether broker `id` may lead `partition` and be in its ISR: the broker is active and its replica has not
     /// failed.
     fn can_serve(&self, partition: TopicPartition, id: BrokerId) -> bool {
-        self.is_active(id) && guard!(FailedReplicaLeadsNothing, !self.image.is_failed(partition, id))
+        self.is_active(id) && guard!(FailedReplicaLeadsNothing, !self.image.is_replica_failed(partition, id))
     }
 }
 

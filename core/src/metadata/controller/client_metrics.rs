@@ -15,7 +15,7 @@ impl Controller {
         let message = format!(
             "Client metrics resources need level {FORMAT_CLIENT_METRICS} of {FORMAT_FEATURE}, and this \
              cluster has level {}. Raise it with kafka-features.sh once all nodes run this release.",
-            self.latest.level(FORMAT_FEATURE)
+            self.latest.feature_level(FORMAT_FEATURE)
         );
         Err(ApiError::new(ErrorCode::UnsupportedVersion, message))
     }

@@ -92,7 +92,7 @@ impl Controller {
         after: ConfigMap,
     ) -> Result<ConfigMap, ApiError> {
         let ConfigResource::Topic(id) = before.resource else { return Ok(after) };
-        let Some(MirrorRole { name: mirror, has_local_retention: keeps_longer, .. }) =
+        let Some(MirrorRole { name: mirror, has_local_retention: has_local_retention, .. }) =
             self.latest.mirrors().role_of(*id)
         else {
             return Ok(after);
@@ -107,7 +107,7 @@ impl Controller {
             let Some(definition) = before.definition(name) else { continue };
             let value =
                 |overrides| before.layers.topic(overrides, definition).text.unwrap_or_default().into_owned();
-            let rule = match SettingRule::for_setting(name, keeps_longer, &options) {
+            let rule = match SettingRule::for_setting(name, has_local_retention, &options) {
                 SettingRule::Follows => "follows its source. Change it there",
                 SettingRule::IncreaseOnly if is_lower_limit(&value(&after), &value(before.overrides)) => {
                     "only rises, because of --keep-longer. Give it a higher value"

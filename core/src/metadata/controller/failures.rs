@@ -55,7 +55,7 @@ impl Controller {
                 HealthReportInOrder,
                 sequence > self.latest.failures.last_sequence(partition, sender)
             );
-            let is_update = !is_stale && (is_failed || self.latest.is_failed(partition, sender));
+            let is_update = !is_stale && (is_failed || self.latest.is_replica_failed(partition, sender));
             if !before.replicas.contains(&sender) || !is_update {
                 continue;
             }

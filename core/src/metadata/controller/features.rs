@@ -43,7 +43,7 @@ impl Controller {
         if request.validate_only {
             return Plan { records: Vec::new(), response };
         }
-        let changed = levels.into_iter().filter(|(name, level)| self.latest.level(name) != *level);
+        let changed = levels.into_iter().filter(|(name, level)| self.latest.feature_level(name) != *level);
         let records = changed.map(|(name, level)| Record::Feature { name: name.to_owned(), level });
         Plan { records: records.collect(), response }
     }
@@ -57,7 +57,7 @@ impl Controller {
         if level < 0 {
             return invalid("Levels begin at 0.".to_owned());
         }
-        let finalized = self.latest.level(name);
+        let finalized = self.latest.feature_level(name);
         let mut is_known = level == 0 && finalized != 0;
         for (id, registration) in self.latest.brokers() {
             let range = registration.features.iter().find(|range| range.name == *name);

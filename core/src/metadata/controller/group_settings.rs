@@ -16,13 +16,13 @@ pub(super) fn validate(layers: &ConfigLayers<'_>, settings: &ConfigMap) -> Resul
             check_bounds(layers, name, value)?;
         }
     }
-    check_dead_letters(layers, settings)?;
+    check_dead_letter_topic(layers, settings)?;
     GROUP_TYPES.into_iter().try_for_each(|group_type| check_session(layers, settings, group_type))
 }
 
 /// Checks that the group's dead-letter topic, if set, has a valid topic name that does not start with `__`, and
 /// that starts with the brokers' `errors.deadletterqueue.topic.name.prefix`.
-fn check_dead_letters(layers: &ConfigLayers<'_>, settings: &ConfigMap) -> Result<(), String> {
+fn check_dead_letter_topic(layers: &ConfigLayers<'_>, settings: &ConfigMap) -> Result<(), String> {
     const NAME: &str = "errors.deadletterqueue.topic.name";
     const PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
     let Some(topic) = settings.get(NAME).map(|name| name.trim()).filter(|name| !name.is_empty()) else {

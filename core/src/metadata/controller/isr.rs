@@ -100,7 +100,7 @@ impl Controller {
         let Some(registration) = self.latest.broker(member.id) else { return false };
         guard!(IsrMemberActive, registration.is_active())
             && guard!(IsrMemberEpoch, registration.epoch == member.epoch)
-            && guard!(IsrMemberHealthy, !self.latest.is_failed(partition, member.id))
+            && guard!(IsrMemberHealthy, !self.latest.is_replica_failed(partition, member.id))
     }
 }
 

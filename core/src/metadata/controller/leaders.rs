@@ -119,7 +119,9 @@ impl Controller {
         }
         let loses_schemas = election == ElectionMode::Unclean && topic.id == SCHEMAS_TOPIC_ID;
         // Below this metadata level, a node would assign the lost schema ids again.
-        if loses_schemas && (is_all_partitions || self.latest.level(FORMAT_FEATURE) < FORMAT_SCHEMA_LOSSES) {
+        if loses_schemas
+            && (is_all_partitions || self.latest.feature_level(FORMAT_FEATURE) < FORMAT_SCHEMA_LOSSES)
+        {
             return Err(ErrorCode::PolicyViolation);
         }
         let topic_and_index = (&**topic, PartitionIndex(index));

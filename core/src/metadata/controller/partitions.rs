@@ -98,10 +98,10 @@ impl Controller {
             let [a, b, c, d, e, f, g, h, ..] = topic.id.0;
             // Use the same seed as at the topic's creation, so that the new partitions continue the
             // round-robin.
-            let placement = ReplicaPlacer::new(&self.latest, u64::from_be_bytes([a, b, c, d, e, f, g, h]));
+            let placer = ReplicaPlacer::new(&self.latest, u64::from_be_bytes([a, b, c, d, e, f, g, h]));
             let factor = i16::try_from(factor).unwrap_or(i16::MAX);
             return (current_count..requested.count)
-                .map(|index| self.place_partition(&placement, index, factor))
+                .map(|index| self.place_partition(&placer, index, factor))
                 .collect();
         };
         let added_count = requested.count - current_count;

@@ -41,7 +41,7 @@ const RECORD_OVERHEAD_BYTES: usize = 16;
 
 /// The highest version that a restore accepts in a partition's pointer to its data in the object store. It
 /// leaves headroom for later increments.
-const VERSION_MAX: u64 = u64::MAX / 2;
+const POINTER_VERSION_MAX: u64 = u64::MAX / 2;
 /// The highest leader epoch that a restore accepts, which leaves headroom for later elections.
 const LEADER_EPOCH_MAX: i32 = i32::MAX / 2;
 /// The highest next producer id that a restore accepts, which leaves headroom for later allocations.
@@ -163,7 +163,7 @@ impl RestorePlanner<'_> {
     }
 
     fn check_request(&self, restoration: &Restoration) -> Result<(), ApiError> {
-        let level = self.controller.latest.level(FORMAT_FEATURE);
+        let level = self.controller.latest.feature_level(FORMAT_FEATURE);
         if level < FORMAT_TIERING {
             let message = format!(
                 "A restore needs level {FORMAT_TIERING} of {FORMAT_FEATURE}, and this cluster has level {level}."
@@ -459,20 +459,20 @@ impl RestorePlanner<'_> {
             value: Some(value),
         }));
         let [a, b, c, d, e, f, g, h, ..] = topic.id.0;
-        let placement =
+        let placer =
             ReplicaPlacer::new(&self.controller.latest, u64::from_be_bytes([a, b, c, d, e, f, g, h]));
         for (index, restored) in (0..).zip(&topic.partitions) {
             let (partition, leader_epoch) = (topic_partition(topic.id, index), restored.leader_epoch);
             if !(0..=LEADER_EPOCH_MAX).contains(&leader_epoch.0) {
                 return Err(invalid(format!("Partition {index} has the leader epoch {leader_epoch}.")));
             }
-            let placed = self.controller.place_partition(&placement, index, factor)?;
+            let placed = self.controller.place_partition(&placer, index, factor)?;
             records.push(Record::Partition { partition, state: PartitionState { leader_epoch, ..placed } });
 
             let Some(pointer) = restored.pointer else { continue };
             let is_valid = pointer.is_consistent()
                 && pointer.last_epoch <= leader_epoch
-                && pointer.version <= VERSION_MAX;
+                && pointer.version <= POINTER_VERSION_MAX;
             let is_kind_allowed = match pointer.kind {
                 PointerKind::Tiered => !is_compacted,
                 PointerKind::Restoring => true,

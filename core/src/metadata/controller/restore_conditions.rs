@@ -149,17 +149,17 @@ pub(super) fn retention_outcome(
     let Some(now) = conditions.now.filter(|_| config.cleanup_policy.delete) else {
         return RetentionOutcome::NothingExpires;
     };
-    let any = |expires: &dyn Fn(&ManifestPointer) -> bool| {
+    let any_partition = |expires: &dyn Fn(&ManifestPointer) -> bool| {
         topic
             .partitions
             .iter()
             .filter_map(|pointer| pointer.pointer)
             .any(|pointer| pointer.has_records() && expires(&pointer))
     };
-    let by_age = any(&|pointer| {
+    let by_age = any_partition(&|pointer| {
         config.retention_ms.is_some_and(|ms| now.ms_since(pointer.oldest.retention_timestamp) > ms)
     });
-    let by_size = any(&|pointer| {
+    let by_size = any_partition(&|pointer| {
         let remaining_bytes =
             i64::try_from(pointer.bytes.saturating_sub(pointer.oldest.bytes)).unwrap_or(i64::MAX);
         config.retention_bytes.is_some_and(|bytes| remaining_bytes >= bytes)

@@ -56,7 +56,7 @@ impl Controller {
         // A leader of an earlier release could not compare the mirrored log with its source once the last batch
         // is no longer on local disk.
         let is_mirror = self.latest.mirrors().role_of(id).is_some();
-        if is_mirror && is_enabled(after) && !self.latest.supports_mirror_options() {
+        if is_mirror && is_remote_storage_enabled(after) && !self.latest.supports_mirror_options() {
             return Err(invalid(format!(
                 "The mirror topic {} can be tiered once it is promoted, or from level 7 of {FORMAT_FEATURE} on. \
                  `highwater cluster features upgrade` raises that.",
@@ -133,7 +133,7 @@ impl Controller {
         Err(invalid(format!(
             "{name} needs level {FORMAT_TIERING} of {FORMAT_FEATURE}, and this cluster has level {}. Once all nodes \
              run this release, raise it with `highwater cluster features upgrade`.",
-            self.latest.level(FORMAT_FEATURE)
+            self.latest.feature_level(FORMAT_FEATURE)
         )))
     }
 
@@ -161,13 +161,13 @@ fn is_compacted(layers: &ConfigLayers<'_>, settings: &ConfigMap) -> bool {
     TopicConfig::resolve(layers, settings).cleanup_policy.compact
 }
 
-fn is_enabled(settings: &ConfigMap) -> bool {
+fn is_remote_storage_enabled(settings: &ConfigMap) -> bool {
     settings.get(REMOTE_STORAGE_ENABLE).is_some_and(|value| parse_boolean(value.trim()) == Some(true))
 }
 
 /// Rejects settings that enable tiered storage for the internal topic `name`.
 pub(super) fn check_internal(name: &str, settings: &ConfigMap) -> Result<(), ApiError> {
-    if is_enabled(settings) {
+    if is_remote_storage_enabled(settings) {
         return Err(invalid(format!(
             "The internal topic {name} cannot be tiered. It stays whole on the disks, and is saved in the object \
              store without {REMOTE_STORAGE_ENABLE}."

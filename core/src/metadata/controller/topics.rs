@@ -317,8 +317,8 @@ impl Controller {
             return reject(ErrorCode::InvalidPartitions, &message);
         }
         let [a, b, c, d, e, f, g, h, ..] = id.0;
-        let placement = ReplicaPlacer::new(&self.latest, u64::from_be_bytes([a, b, c, d, e, f, g, h]));
-        (0..count).map(|index| self.place_partition(&placement, index, factor)).collect()
+        let placer = ReplicaPlacer::new(&self.latest, u64::from_be_bytes([a, b, c, d, e, f, g, h]));
+        (0..count).map(|index| self.place_partition(&placer, index, factor)).collect()
     }
 
     /// Returns the replication factor for a topic that is created without one: `default.replication.factor` if
@@ -336,11 +336,11 @@ impl Controller {
     /// Fails with INVALID_REPLICATION_FACTOR if too few brokers are available.
     pub(super) fn place_partition(
         &self,
-        placement: &ReplicaPlacer,
+        placer: &ReplicaPlacer,
         index: i32,
         replication_factor: i16,
     ) -> Result<PartitionState, ApiError> {
-        let replicas = placement.replicas(index, replication_factor).map_err(|reason| {
+        let replicas = placer.replicas(index, replication_factor).map_err(|reason| {
             let message = format!("A replication factor of {replication_factor} is not possible: {reason}");
             ApiError::new(ErrorCode::InvalidReplicationFactor, message)
         })?;

@@ -50,8 +50,8 @@ pub fn describe_metadata(
         }
         _ => image.topics().map(|topic| describer.topic(topic)).collect(),
     };
-    let auto_create = match request.allow_auto_topic_creation && !missing.is_empty() {
-        true => auto_created_max(&BrokerConfig::resolve(&image.layers(context.node, context.static_config))),
+    let auto_create_count = match request.allow_auto_topic_creation && !missing.is_empty() {
+        true => auto_create_limit(&BrokerConfig::resolve(&image.layers(context.node, context.static_config))),
         false => 0,
     };
     MetadataLookup {
@@ -69,14 +69,14 @@ pub fn describe_metadata(
             ),
             ..MetadataResponse::default()
         },
-        auto_create: missing.into_iter().take(auto_create).collect(),
+        auto_create: missing.into_iter().take(auto_create_count).collect(),
     }
 }
 
 /// Returns the maximum number of topics that one Metadata request may auto-create, or 0 if auto-creation is
 /// disabled. Clients retry for the remaining topics, so the limit only keeps a mistaken list of names from
 /// filling the cluster at once.
-fn auto_created_max(config: &BrokerConfig) -> usize {
+fn auto_create_limit(config: &BrokerConfig) -> usize {
     const TOPICS_MAX: usize = 100;
     const PARTITIONS_MAX: usize = 1000;
     let partitions = usize::try_from(config.num_partitions).unwrap_or(1).max(1);
@@ -191,7 +191,7 @@ fn ids(brokers: &[BrokerId]) -> Vec<i32> {
 
 fn offline_replicas(image: &MetadataImage, partition: TopicPartition, state: &PartitionState) -> Vec<i32> {
     let is_up = |id: BrokerId| image.broker(id).is_some_and(|registration| registration.is_active());
-    let is_offline = |id: &BrokerId| !is_up(*id) || image.is_failed(partition, *id);
+    let is_offline = |id: &BrokerId| !is_up(*id) || image.is_replica_failed(partition, *id);
     state.replicas.iter().copied().filter(is_offline).map(|id| id.0).collect()
 }
 

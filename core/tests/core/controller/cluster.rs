@@ -213,12 +213,8 @@ impl ClusterHarness {
         fault: Option<DiskFault>,
         reopened: Vec<ReplicaHealth>,
     ) -> Result<(), BrokerRejection> {
-        let send_health_report = DiskReport { broker_epoch: self.epoch(id), fault, reopened };
-        let plan = self.harness.controller.plan_disk_health(
-            self.harness.context(),
-            BrokerId(id),
-            &send_health_report,
-        );
+        let report = DiskReport { broker_epoch: self.epoch(id), fault, reopened };
+        let plan = self.harness.controller.plan_disk_health(self.harness.context(), BrokerId(id), &report);
         self.harness.commit(plan)
     }
 

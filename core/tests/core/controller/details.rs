@@ -52,5 +52,5 @@ fn metadata_changes_list_the_groups_whose_settings_changed() {
     let before = cluster.harness.image().clone();
     cluster.harness.alter(GROUP, "billing", &[("share.auto.offset.reset", 0, Some("earliest"))]);
     let changes = MetadataChanges::from_records(&cluster.harness.image().changes_since(&before), NODE);
-    assert_eq!(Vec::from_iter(changes.groups), ["billing"]);
+    assert_eq!(Vec::from_iter(changes.reconfigured_groups), ["billing"]);
 }

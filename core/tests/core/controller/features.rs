@@ -23,7 +23,7 @@ fn features_are_updated_together_or_not_at_all() {
             UpdateFeaturesRequest { feature_updates: vec![key], validate_only, ..Default::default() };
         let plan = cluster.harness.controller.plan_update_features(&request);
         let code = cluster.harness.commit(plan).error_code;
-        (code, cluster.harness.image().level("metadata.version"))
+        (code, cluster.harness.image().feature_level("metadata.version"))
     };
     assert_eq!(update("metadata.version", 31, 1, false), (ErrorCode::InvalidUpdateVersion, 0));
     assert_eq!(update("metadata.version", 30, 1, true), (ErrorCode::None, 0));

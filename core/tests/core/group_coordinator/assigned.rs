@@ -1,6 +1,6 @@
 //! Tests of consumer groups (KIP-848), including the upgrade from the classic protocol and the downgrade to it.
 
-use super::cell::{ShardHarness, ShardOutput};
+use super::harness::{ShardHarness, ShardOutput};
 use super::share_text::image;
 use highwater_core::config::{AssignedGroupConfig, ConfigLayers, ConfigMap};
 use highwater_core::coordinator::group::assigned::{
@@ -21,7 +21,7 @@ const TOPIC_ID: Uuid = Uuid([b't'; 16]);
 /// Holds a group coordinator, and the metadata and config that its requests need. The methods that build
 /// requests address the group `g`.
 pub(super) struct AssignedGroupFixture {
-    pub(super) cell: ShardHarness,
+    pub(super) coordinator: ShardHarness,
     pub(super) environment: GroupEnvironment,
 }
 
@@ -33,18 +33,18 @@ impl AssignedGroupFixture {
         topics: &str,
         config: fn(&ConfigLayers<'_>, &ConfigMap) -> AssignedGroupConfig,
     ) -> Self {
-        let mut cell = ShardHarness::new(
+        let mut coordinator = ShardHarness::new(
             GroupConfig { initial_rebalance_delay: Duration::ZERO, ..Default::default() },
             ShardConfig::default(),
         );
-        cell.become_leader();
+        coordinator.become_leader();
         let (image, no_overrides) = (Arc::new(image(topics)), ConfigMap::new());
         let config = AssignedGroupConfig {
             assignment_interval: Duration::ZERO,
             initial_rebalance_delay: Duration::ZERO,
             ..config(&image.layers(BrokerId(1), &no_overrides), &no_overrides)
         };
-        Self { cell, environment: GroupEnvironment { image, config } }
+        Self { coordinator, environment: GroupEnvironment { image, config } }
     }
 
     /// Sends `request` to the coordinator, advances the clock by 1 ms, and returns the reply. Discards the
@@ -53,10 +53,10 @@ impl AssignedGroupFixture {
         &mut self,
         request: Q,
     ) -> Q::Reply {
-        self.cell.request(Token(1), request.into_request());
-        self.cell.advance_ms(1);
+        self.coordinator.request(Token(1), request.into_request());
+        self.coordinator.advance_ms(1);
         let reply = self
-            .cell
+            .coordinator
             .outputs
             .drain(..)
             .find_map(|out| if let ShardOutput::Reply(_, reply) = out { Some(reply) } else { None });
@@ -69,9 +69,9 @@ impl AssignedGroupFixture {
 
     /// Simulates a coordinator failover: resigns, compacts the log, and reloads it in a new leader epoch.
     pub(super) fn fail_over(&mut self) {
-        self.cell.resign();
-        self.cell.compact(false);
-        self.cell.become_leader();
+        self.coordinator.resign();
+        self.coordinator.compact(false);
+        self.coordinator.become_leader();
     }
 
     /// Sends a ConsumerGroupHeartbeat request, and returns the member epoch and the assigned partitions from
@@ -253,11 +253,14 @@ pub(crate) fn a_partition_is_not_reassigned_until_revoked_even_after_a_failover(
         [0, 1].map(|index| fixture.commit("a", a, index)),
         [ErrorCode::None, ErrorCode::StaleMemberEpoch]
     );
-    let records = fixture.cell.log.len();
+    let records = fixture.coordinator.log.len();
     assert_eq!(fixture.assert_heartbeat("a", a, &[0], &[0]), b, "a retry after a lost response succeeds");
     assert_eq!(fixture.send(&heartbeat_request("a", a, &[0, 1])), Err(ErrorCode::FencedMemberEpoch));
     fixture.assert_heartbeat("b", b, &[1], &[1]);
-    assert_eq!((fixture.cell.log.len(), fixture.type_and_state()), (records, "consumer Stable".into()));
+    assert_eq!(
+        (fixture.coordinator.log.len(), fixture.type_and_state()),
+        (records, "consumer Stable".into())
+    );
 }
 
 /// Checks that a partition which a member must revoke is not reassigned to that member until it has confirmed
@@ -285,10 +288,10 @@ fn a_member_that_does_not_revoke_in_time_is_reported_and_removed() {
             },
         )
     };
-    fixture.cell.advance_ms(8_998);
+    fixture.coordinator.advance_ms(8_998);
     fixture.assert_heartbeat("a", a, &[0, 1], &[0]);
     assert_eq!(fixture.call(describe_request()).groups[0].members[0].awaited_ms, 9_000);
-    fixture.cell.advance_ms(1_000);
+    fixture.coordinator.advance_ms(1_000);
     fixture.assert_heartbeat("b", b, &[], &[0, 1]);
     assert_eq!(
         fixture.call(describe_request()).groups[0].rebalances[2].cause,
@@ -324,8 +327,8 @@ fn a_pattern_matches_new_topics_immediately_and_its_removal_bumps_the_epoch() {
     let (epoch, partitions) = fixture.send(&with_pattern(None, epoch)).unwrap();
     assert_eq!(partitions, [0, 1, 2]);
     assert_eq!(fixture.send(&with_pattern(Some(""), epoch)), Ok((epoch + 1, Vec::new())));
-    for bad in ["a)(b", "(?=a)", "((a{999}){999}){999}"] {
-        PatternMatches::find(bad.into(), &fixture.environment.image, |_| true).unwrap_err();
+    for invalid_pattern in ["a)(b", "(?=a)", "((a{999}){999}){999}"] {
+        PatternMatches::find(invalid_pattern.into(), &fixture.environment.image, |_| true).unwrap_err();
     }
 }
 
@@ -348,8 +351,9 @@ fn a_classic_member_does_not_inherit_the_pattern_of_the_static_one_that_it_repla
         [0, 1],
         "only the partitions of t are assigned"
     );
-    let again = ConsumerGroupHeartbeatRequest { member_epoch: epoch, ..join_with_pattern("other") };
-    assert_eq!(fixture.send(&again).unwrap().1, [0, 1, 2]);
+    let repeated_heartbeat =
+        ConsumerGroupHeartbeatRequest { member_epoch: epoch, ..join_with_pattern("other") };
+    assert_eq!(fixture.send(&repeated_heartbeat).unwrap().1, [0, 1, 2]);
 }
 
 /// Regression test for platformatic/kafka#267: that client treated a rejected OffsetFetch as "no committed
@@ -401,7 +405,7 @@ fn an_active_group_upgrades_and_downgrades_across_compaction() {
     );
     assert!(fixture.must_rejoin(&old, generation));
     assert_eq!(fixture.commit(&old, generation, 1), ErrorCode::None);
-    assert!(fixture.cell.replay_log().assigned.is_empty());
+    assert!(fixture.coordinator.replay_log().assigned.is_empty());
     fixture.rejoin(&old, &[0, 1]);
     fixture.fail_over();
     assert_eq!(fixture.type_and_state(), "classic Stable");
@@ -430,9 +434,9 @@ fn a_protocol_upgrade_survives_truncation_after_any_record() {
         let mut fixture = fixture();
         let (old, generation, _) = fixture.rejoin("", &[]);
         fixture.assert_heartbeat("new", 0, &[], &[]);
-        fixture.cell.resign();
-        fixture.cell.log.truncate(retained);
-        fixture.cell.become_leader();
+        fixture.coordinator.resign();
+        fixture.coordinator.log.truncate(retained);
+        fixture.coordinator.become_leader();
         assert_eq!(fixture.commit(&old, generation, 1), ErrorCode::None);
         fixture.assert_heartbeat("new", 0, &[], &[]);
     }
@@ -444,9 +448,9 @@ fn an_empty_group_expires_with_its_offsets() {
     let epoch = fixture.assert_heartbeat("a", 0, &[], &[0, 1]);
     fixture.commit("a", epoch, 0);
     for expected in ["consumer Empty", ""] {
-        fixture.cell.jump_wall_ms(8 * 86_400_000);
-        fixture.cell.advance_ms(600_000);
+        fixture.coordinator.jump_wall_ms(8 * 86_400_000);
+        fixture.coordinator.advance_ms(600_000);
         assert_eq!(fixture.type_and_state(), expected);
     }
-    assert_eq!(fixture.cell.replay_log(), Default::default());
+    assert_eq!(fixture.coordinator.replay_log(), Default::default());
 }

@@ -4,7 +4,7 @@
 // The guard proofs (sim/tests/guards/) also compile this module. `cfg(not(sim))` excludes the submodules that
 // they do not use.
 pub(crate) mod assigned;
-mod cell;
+mod harness;
 #[cfg(not(sim))]
 mod heartbeats;
 #[cfg(not(sim))]

@@ -19,7 +19,7 @@ use highwater_core::ids::Token;
 use highwater_protocol::ErrorCode;
 use proptest::prelude::*;
 
-use super::cell::{ShardHarness, ShardOutput};
+use super::harness::{ShardHarness, ShardOutput};
 use super::text::{self, ScriptArgs};
 
 const GROUPS: [&str; 2] = ["g", "h"];
@@ -98,7 +98,7 @@ enum PendingRequest {
 
 /// The coordinator under test, together with a model of what its clients have sent and received.
 struct PropertyHarness {
-    cell: ShardHarness,
+    coordinator: ShardHarness,
     script: String,
     memberships: SortedMap<(usize, usize), ClientMembership>,
     pending: SortedMap<Token, PendingRequest>,
@@ -123,10 +123,10 @@ impl PropertyHarness {
             members_max,
             ..GroupConfig::default()
         };
-        let mut cell = ShardHarness::new(config, ShardConfig::default());
-        cell.become_leader();
+        let mut coordinator = ShardHarness::new(config, ShardConfig::default());
+        coordinator.become_leader();
         Self {
-            cell,
+            coordinator,
             script: format!("config delay={delay_ms} members-max={members_max}\n"),
             memberships: SortedMap::new(),
             pending: SortedMap::new(),
@@ -151,7 +151,7 @@ impl PropertyHarness {
         }
         self.last_token += 1;
         self.pending.insert(Token(self.last_token), pending);
-        self.cell.request(Token(self.last_token), request);
+        self.coordinator.request(Token(self.last_token), request);
     }
 
     fn append_to_script(&mut self, line: &str) {
@@ -189,7 +189,7 @@ impl PropertyHarness {
             TestStep::Administer { group, operation } => self.send_admin_request(group, operation),
             TestStep::Advance { ms } => {
                 self.append_to_script(&format!("advance {ms}"));
-                self.cell.advance_ms(ms);
+                self.coordinator.advance_ms(ms);
             }
             TestStep::FailAppend { error } => {
                 let errors = [
@@ -199,17 +199,17 @@ impl PropertyHarness {
                     ErrorCode::RequestTimedOut,
                 ];
                 self.append_to_script(&format!("fail-append {}", errors[error].name()));
-                self.cell.fail_next_append = Some(errors[error]);
+                self.coordinator.fail_next_append = Some(errors[error]);
             }
             TestStep::FailOver => {
                 self.append_to_script("fail-over");
-                self.cell.resign();
-                self.cell.become_leader();
+                self.coordinator.resign();
+                self.coordinator.become_leader();
             }
             TestStep::Hold { target: operation, release } => self.hold_or_release(operation, release),
             TestStep::Compact { tombstones } => {
                 self.append_to_script(if tombstones { "compact tombstones" } else { "compact" });
-                self.cell.compact(tombstones);
+                self.coordinator.compact(tombstones);
             }
         }
         self.process_outputs();
@@ -278,17 +278,17 @@ impl PropertyHarness {
         let name = ["commits", "appends", "load"][target];
         self.append_to_script(&format!("{} {name}", if release { "release" } else { "hold" }));
         match (target, release) {
-            (0, false) => self.cell.hold_commits = true,
-            (1, false) => self.cell.hold_appends = true,
-            (2, false) => self.cell.hold_load = true,
-            (0, true) => self.cell.release_commits(),
-            (1, true) => self.cell.release_appends(),
-            _ => self.cell.release_load(),
+            (0, false) => self.coordinator.hold_commits = true,
+            (1, false) => self.coordinator.hold_appends = true,
+            (2, false) => self.coordinator.hold_load = true,
+            (0, true) => self.coordinator.release_commits(),
+            (1, true) => self.coordinator.release_appends(),
+            _ => self.coordinator.release_load(),
         }
     }
 
     fn process_outputs(&mut self) {
-        for output in std::mem::take(&mut self.cell.outputs) {
+        for output in std::mem::take(&mut self.coordinator.outputs) {
             match output {
                 ShardOutput::Reply(token, reply) => {
                     let pending = self.pending.remove(&token).expect("each request gets only one reply");
@@ -351,20 +351,20 @@ impl PropertyHarness {
     /// Removes all faults and lets every timeout expire. Then asserts liveness (O43): every request has
     /// received a reply, every group is empty, and only the offset expiration timer remains.
     fn quiesce(&mut self) {
-        self.cell.fail_next_append = None;
-        self.cell.release_load();
-        self.cell.release_appends();
-        self.cell.release_commits();
+        self.coordinator.fail_next_append = None;
+        self.coordinator.release_load();
+        self.coordinator.release_appends();
+        self.coordinator.release_commits();
         self.process_outputs();
         // Two hours exceed the sum of all timeouts.
-        self.cell.advance_ms(2 * 3_600_000);
+        self.coordinator.advance_ms(2 * 3_600_000);
         self.process_outputs();
         assert!(self.pending.is_empty(), "every request has received a reply");
-        assert_eq!(self.cell.shard.deferred_reply_count(), 0);
-        assert_eq!(self.cell.shard.timer_count(), 1, "only the offset expiration timer remains");
-        let volatile = self.cell.shard.volatile().expect("active");
-        for group_id in volatile.group_ids() {
-            assert_eq!(volatile.group(group_id).expect("listed").state().name(), "Empty");
+        assert_eq!(self.coordinator.shard.deferred_reply_count(), 0);
+        assert_eq!(self.coordinator.shard.timer_count(), 1, "only the offset expiration timer remains");
+        let volatile = self.coordinator.shard.volatile().expect("active");
+        for group_id in volatile.classic_group_ids() {
+            assert_eq!(volatile.classic_group(group_id).expect("listed").state().name(), "Empty");
         }
     }
 }

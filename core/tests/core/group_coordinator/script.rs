@@ -19,13 +19,13 @@ use highwater_core::coordinator::group::GroupConfig;
 use highwater_core::ids::Token;
 use highwater_protocol::ErrorCode;
 
-use super::cell::{ShardHarness, ShardOutput};
+use super::harness::{ShardHarness, ShardOutput};
 use super::text::{self, ScriptArgs};
 
 /// Executes the commands of a text script against a group coordinator, and prints each reply with the label
 /// that the script gave to its request.
 struct ScriptRunner {
-    cell: ShardHarness,
+    coordinator: ShardHarness,
     labels: SortedMap<Token, String>,
     last_token: u64,
     last_uuid: u8,
@@ -49,53 +49,53 @@ fn parse_config(args: &ScriptArgs<'_>) -> GroupConfig {
 impl ScriptRunner {
     fn new(config: GroupConfig) -> Self {
         let shard = ShardConfig { append_bytes_max: config.append_bytes_max, ..ShardConfig::default() };
-        let mut cell = ShardHarness::new(config, shard);
-        cell.become_leader();
-        Self { cell, labels: SortedMap::new(), last_token: 0, last_uuid: 0 }
+        let mut coordinator = ShardHarness::new(config, shard);
+        coordinator.become_leader();
+        Self { coordinator, labels: SortedMap::new(), last_token: 0, last_uuid: 0 }
     }
 
     fn execute(&mut self, line: &str) {
         let (label, line) = line.split_once(": ").unwrap_or(("", line));
-        let mut words = line.split_whitespace();
-        let command = words.next().expect("a line has a command");
-        let words = ScriptArgs::new(words);
-        if let Some(request) = text::parse_request(command, &words, self.last_uuid + 1) {
+        let mut args = line.split_whitespace();
+        let command = args.next().expect("a line has a command");
+        let args = ScriptArgs::new(args);
+        if let Some(request) = text::parse_request(command, &args, self.last_uuid + 1) {
             // Only a new member consumes a UUID, so member ids are numbered consecutively.
-            self.last_uuid += u8::from(command == "join" && !words.has("member"));
+            self.last_uuid += u8::from(command == "join" && !args.has("member"));
             self.last_token += 1;
             self.labels.insert(Token(self.last_token), label.to_owned());
-            return self.cell.request(Token(self.last_token), request);
+            return self.coordinator.request(Token(self.last_token), request);
         }
         let is_hold = command == "hold";
-        match (command, words.positional(0)) {
-            ("config", _) => *self = Self::new(parse_config(&words)),
-            ("advance", ms) => self.cell.advance_ms(ms.parse().expect("milliseconds")),
-            ("jump-wall", ms) => self.cell.jump_wall_ms(ms.parse().expect("milliseconds")),
+        match (command, args.positional(0)) {
+            ("config", _) => *self = Self::new(parse_config(&args)),
+            ("advance", ms) => self.coordinator.advance_ms(ms.parse().expect("milliseconds")),
+            ("jump-wall", ms) => self.coordinator.jump_wall_ms(ms.parse().expect("milliseconds")),
             ("lead" | "fail-over", _) => {
                 if command == "fail-over" {
-                    self.cell.resign();
+                    self.coordinator.resign();
                 }
-                self.cell.become_leader();
+                self.coordinator.become_leader();
             }
-            ("resign", _) => self.cell.resign(),
-            ("hold", "commits") => self.cell.hold_commits = is_hold,
-            ("hold", "appends") => self.cell.hold_appends = is_hold,
-            ("hold", "load") => self.cell.hold_load = is_hold,
-            ("release", "commits") => self.cell.release_commits(),
-            ("release", "appends") => self.cell.release_appends(),
-            ("release", "load") => self.cell.release_load(),
+            ("resign", _) => self.coordinator.resign(),
+            ("hold", "commits") => self.coordinator.hold_commits = is_hold,
+            ("hold", "appends") => self.coordinator.hold_appends = is_hold,
+            ("hold", "load") => self.coordinator.hold_load = is_hold,
+            ("release", "commits") => self.coordinator.release_commits(),
+            ("release", "appends") => self.coordinator.release_appends(),
+            ("release", "load") => self.coordinator.release_load(),
             ("fail-append", name) => {
                 let error = ErrorCode::ALL.iter().find(|error| error.name() == name).expect("an error");
-                self.cell.fail_next_append = Some(*error);
+                self.coordinator.fail_next_append = Some(*error);
             }
-            ("compact", tombstones) => self.cell.compact(!tombstones.is_empty()),
+            ("compact", tombstones) => self.coordinator.compact(!tombstones.is_empty()),
             _ => panic!("no such command: {line}"),
         }
     }
 
     fn drain_output(&mut self) -> String {
         let mut text = String::new();
-        for output in self.cell.outputs.drain(..) {
+        for output in self.coordinator.outputs.drain(..) {
             let line = match output {
                 ShardOutput::Appended(record) => format!("append {}", text::format_record(&record)),
                 ShardOutput::Event(event) => format!("! {}", shorten_member_ids(&event)),

@@ -107,7 +107,7 @@ fn fixture_with_unreported_warm_up() -> (AssignedGroupFixture, [StreamThread; 2]
 fn a_task_moves_after_a_timeout_if_the_member_reports_no_offsets() {
     let (mut fixture, mut threads) = fixture_with_unreported_warm_up();
     assert_eq!(settle(&mut fixture, &mut threads), "01// //1");
-    fixture.cell.advance_ms(2000);
+    fixture.coordinator.advance_ms(2000);
     assert_eq!(settle(&mut fixture, &mut threads), "0// 1//");
 }
 

@@ -52,7 +52,7 @@ impl<'a> ScriptArgs<'a> {
     }
 
     /// Returns the positional arguments of the script line after the first, which is the group id.
-    fn rest(&self) -> impl Iterator<Item = &'a str> {
+    fn positional_after_group_id(&self) -> impl Iterator<Item = &'a str> {
         self.positional.iter().skip(1).copied()
     }
 }
@@ -165,7 +165,7 @@ pub(crate) fn parse_request(command: &str, args: &ScriptArgs<'_>, uuid: u8) -> O
                 group_instance_id: args.text("instance"),
                 protocol_type: Some(args.text("type").unwrap_or_else(|| "consumer".to_owned())),
                 protocol_name: Some(args.text("protocol").unwrap_or_else(|| "range".to_owned())),
-                assignments: args.rest().map(assignment).collect(),
+                assignments: args.positional_after_group_id().map(assignment).collect(),
             };
             GroupRequest::SyncGroup(args.number("v", 5), request)
         }
@@ -189,7 +189,7 @@ pub(crate) fn parse_request(command: &str, args: &ScriptArgs<'_>, uuid: u8) -> O
                     reason: args.text("reason"),
                 }
             };
-            request.members = args.rest().map(identity).collect();
+            request.members = args.positional_after_group_id().map(identity).collect();
             if version < 3 {
                 request.member_id = request.members.remove(0).member_id;
             }

@@ -70,14 +70,14 @@ fn select_node(cluster: &QuorumCluster, n: u8) -> BrokerId {
 
 /// Applies `action` to the cluster. `value` is the record value if the action is a proposal.
 pub(crate) fn apply_action(cluster: &mut QuorumCluster, action: QuorumAction, value: u64) {
-    let at = |cluster: &QuorumCluster, n: u8| match cluster.network.len() {
+    let target = |cluster: &QuorumCluster, n: u8| match cluster.network.len() {
         0 => None,
         len => Some(usize::from(n) % len),
     };
     match action {
         QuorumAction::Deliver(n) => {
-            if let Some(at) = at(cluster, n) {
-                cluster.deliver(at);
+            if let Some(target) = target(cluster, n) {
+                cluster.deliver(target);
             }
         }
         QuorumAction::DeliverMany(n) => {
@@ -88,13 +88,13 @@ pub(crate) fn apply_action(cluster: &mut QuorumCluster, action: QuorumAction, va
             }
         }
         QuorumAction::Duplicate(n) => {
-            if let Some(at) = at(cluster, n) {
-                cluster.duplicate(at);
+            if let Some(target) = target(cluster, n) {
+                cluster.duplicate(target);
             }
         }
         QuorumAction::Drop(n) => {
-            if let Some(at) = at(cluster, n) {
-                cluster.network.remove(at);
+            if let Some(target) = target(cluster, n) {
+                cluster.network.remove(target);
             }
         }
         QuorumAction::TimeOut(n) => cluster.time_out(select_node(cluster, n)),
@@ -103,8 +103,8 @@ pub(crate) fn apply_action(cluster: &mut QuorumCluster, action: QuorumAction, va
         QuorumAction::Crash(n, is_power_loss) => cluster.crash(select_node(cluster, n), is_power_loss),
         QuorumAction::Restart(n) => cluster.restart(select_node(cluster, n)),
         QuorumAction::Propose(n) => {
-            let at = cluster.leader().filter(|_| n % 4 != 0).map_or(select_node(cluster, n), BrokerId);
-            cluster.propose(at, value);
+            let target = cluster.leader().filter(|_| n % 4 != 0).map_or(select_node(cluster, n), BrokerId);
+            cluster.propose(target, value);
         }
         QuorumAction::Snapshot(n) => cluster.take_snapshot(select_node(cluster, n)),
         QuorumAction::LinkDown(a, b) => {
@@ -121,14 +121,14 @@ pub(crate) fn apply_action(cluster: &mut QuorumCluster, action: QuorumAction, va
         }
         QuorumAction::Heal => cluster.disconnected.clear(),
         QuorumAction::AddVoter(a, b) => {
-            let at = cluster.leader().map_or(select_node(cluster, a), BrokerId);
+            let target = cluster.leader().map_or(select_node(cluster, a), BrokerId);
             let new = select_node(cluster, b);
-            cluster.add_voter_within(at, key(new.0), Duration::from_secs(1));
+            cluster.add_voter_within(target, key(new.0), Duration::from_secs(1));
         }
         QuorumAction::RemoveVoter(a, b) => {
-            let at = cluster.leader().map_or(select_node(cluster, a), BrokerId);
+            let target = cluster.leader().map_or(select_node(cluster, a), BrokerId);
             let removed = select_node(cluster, b);
-            cluster.remove_voter(at, key(removed.0));
+            cluster.remove_voter(target, key(removed.0));
         }
     }
 }

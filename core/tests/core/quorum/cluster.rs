@@ -159,7 +159,7 @@ pub(crate) struct InFlightMessage {
 /// The oracles' model of the cluster: the leaders, votes and log contents seen so far on all nodes, across
 /// restarts. The invariant checks compare each node with it.
 #[derive(Debug, Default)]
-struct GroundTruth {
+struct OracleState {
     leaders: SortedMap<LeaderEpoch, ReplicaKey>,
     votes: SortedMap<(ReplicaKey, LeaderEpoch), ReplicaKey>,
     /// The hash of the log up to and including each batch, keyed by the batch's end offset and leader epoch.
@@ -176,7 +176,7 @@ pub(crate) struct QuorumCluster {
     pub(crate) now: Instant,
     /// The directed links, as `(from, to)`, on which all messages are dropped.
     pub(crate) disconnected: highwater_core::sorted::SortedSet<(BrokerId, BrokerId)>,
-    ground_truth: GroundTruth,
+    oracle_state: OracleState,
     restarts: u64,
     seed: u64,
     last_token: u64,
@@ -212,7 +212,7 @@ impl QuorumCluster {
             network: Vec::new(),
             now: Instant::from_nanos(1_000_000_000),
             disconnected: highwater_core::sorted::SortedSet::new(),
-            ground_truth: GroundTruth::default(),
+            oracle_state: OracleState::default(),
             restarts: 0,
             seed,
             last_token: 0,
@@ -310,19 +310,21 @@ impl QuorumCluster {
     /// Removes the in-flight message at `index` from the network, and delivers it. The message is lost if its
     /// link is disconnected or its recipient is down.
     pub(crate) fn deliver(&mut self, index: usize) {
-        let packet = self.network.remove(index);
-        self.receive(packet);
+        let in_flight = self.network.remove(index);
+        self.receive(in_flight);
     }
 
     /// Delivers a copy of the in-flight message at `index`. The original remains in flight.
     pub(crate) fn duplicate(&mut self, index: usize) {
-        let packet = self.network[index].clone();
-        self.receive(packet);
+        let in_flight = self.network[index].clone();
+        self.receive(in_flight);
     }
 
-    fn receive(&mut self, packet: InFlightMessage) {
-        if self.nodes.contains_key(&packet.to) && !self.disconnected.contains(&(packet.from.id, packet.to)) {
-            let InFlightMessage { from, to, message, payload } = packet;
+    fn receive(&mut self, in_flight: InFlightMessage) {
+        if self.nodes.contains_key(&in_flight.to)
+            && !self.disconnected.contains(&(in_flight.from.id, in_flight.to))
+        {
+            let InFlightMessage { from, to, message, payload } = in_flight;
             self.input(to, QuorumInput::Received { from, message, payload });
         }
     }
@@ -361,7 +363,7 @@ impl QuorumCluster {
     pub(crate) fn wipe(&mut self, id: BrokerId, directory: u8, bootstrap: VoterSet) {
         self.crash(id, true);
         self.nodes.remove(&id);
-        self.network.retain(|packet| packet.from.id != id);
+        self.network.retain(|in_flight| in_flight.from.id != id);
         self.add_node(ReplicaKey { id, directory_id: DirectoryId([directory; 16]) }, bootstrap);
     }
 
@@ -487,7 +489,7 @@ impl QuorumCluster {
 
     /// Delivers messages and completes vote writes until none is pending. Unlike [`QuorumCluster::settle`],
     /// leaves log flushes pending.
-    pub(crate) fn settle_unsynced(&mut self) {
+    pub(crate) fn settle_without_flushing(&mut self) {
         let ids: Vec<BrokerId> = self.nodes.keys().copied().collect();
         for _ in 0..100_000 {
             let is_idle =
@@ -518,7 +520,7 @@ impl QuorumCluster {
     }
 
     fn record_vote(&mut self, from: ReplicaKey, epoch: LeaderEpoch, to: ReplicaKey) {
-        let first_vote = *self.ground_truth.votes.entry((from, epoch)).or_insert(to);
+        let first_vote = *self.oracle_state.votes.entry((from, epoch)).or_insert(to);
         assert_eq!(first_vote, to, "{from} votes once in epoch {epoch}");
     }
 
@@ -537,11 +539,11 @@ impl QuorumCluster {
         let is_visible = |stored: &&StoredBatch| stored.batch.header.next_offset() <= visible_end;
         for stored in node.disk.log.iter().filter(is_visible) {
             let position = (stored.batch.header.next_offset(), stored.batch.header.leader_epoch);
-            let known = *self.ground_truth.prefix_hashes.entry(position).or_insert(stored.prefix_hash);
+            let known = *self.oracle_state.prefix_hashes.entry(position).or_insert(stored.prefix_hash);
             assert_eq!(known, stored.prefix_hash, "log matching at {position:?} on {id}");
         }
         if matches!(machine.role(), QuorumRole::Leader(_)) {
-            let leader = *self.ground_truth.leaders.entry(machine.epoch()).or_insert(node.key);
+            let leader = *self.oracle_state.leaders.entry(machine.epoch()).or_insert(node.key);
             assert_eq!(leader, node.key, "one leader in epoch {}", machine.epoch());
             self.check_leader(id);
         }
@@ -551,9 +553,9 @@ impl QuorumCluster {
     fn check_leader(&self, id: BrokerId) {
         let node = &self.nodes[&id];
         let machine = node.machine.as_ref().expect("the caller checked that the node is running");
-        let newest = self.ground_truth.leaders.last_key_value().map(|(epoch, _)| *epoch);
+        let newest = self.oracle_state.leaders.last_key_value().map(|(epoch, _)| *epoch);
         if newest == Some(machine.epoch()) {
-            for (end, prefix_hash) in self.ground_truth.committed.range(node.disk.start().end..) {
+            for (end, prefix_hash) in self.oracle_state.committed.range(node.disk.start().end..) {
                 assert_eq!(
                     node.disk.prefix_hash_at(*end),
                     Some(*prefix_hash),
@@ -563,12 +565,12 @@ impl QuorumCluster {
         }
         // After a restart, a leader's high watermark can lag behind the true commit offset.
         let committed_end =
-            self.ground_truth.committed.last_key_value().map_or(Offset::ZERO, |(end, _)| *end);
+            self.oracle_state.committed.last_key_value().map_or(Offset::ZERO, |(end, _)| *end);
         let high_watermark = machine.high_watermark().max(committed_end);
         let (mut history, _) = node.disk.voter_history(&node.bootstrap);
         let mut changes = 0;
-        while history.changed_at().is_some_and(|at| at >= high_watermark) {
-            history.truncate(history.changed_at().expect("the loop condition checked it"));
+        while history.last_change_offset().is_some_and(|at| at >= high_watermark) {
+            history.truncate(history.last_change_offset().expect("the loop condition checked it"));
             changes += 1;
         }
         assert!(changes <= 1, "at most one voter change is uncommitted on leader {id}");
@@ -581,14 +583,14 @@ impl QuorumCluster {
         assert_eq!(node.committed, through, "every commit is reported as an effect");
         let prefix_hash = node.disk.prefix_hash_at(through);
         assert!(prefix_hash.is_some(), "commits end at batch boundaries");
-        for (end, known) in self.ground_truth.committed.range(node.disk.start().end..=through) {
+        for (end, known) in self.oracle_state.committed.range(node.disk.start().end..=through) {
             assert_eq!(
                 node.disk.prefix_hash_at(*end),
                 Some(*known),
                 "node {id} has the committed log up to {end}"
             );
         }
-        let newest = self.ground_truth.committed.last_key_value().map_or(Offset::ZERO, |(end, _)| *end);
+        let newest = self.oracle_state.committed.last_key_value().map_or(Offset::ZERO, |(end, _)| *end);
         if through <= newest {
             return;
         }
@@ -617,7 +619,7 @@ impl QuorumCluster {
         for stored in &node.disk.log {
             let end = stored.batch.header.next_offset();
             if end <= through {
-                self.ground_truth.committed.entry(end).or_insert(stored.prefix_hash);
+                self.oracle_state.committed.entry(end).or_insert(stored.prefix_hash);
             }
         }
     }

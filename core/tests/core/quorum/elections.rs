@@ -123,7 +123,7 @@ fn a_leader_without_a_majority_resigns() {
 }
 
 #[test]
-pub(crate) fn a_leader_without_fetches_stops_counting_as_followed_well_before_it_resigns() {
+pub(crate) fn a_leader_without_fetches_loses_its_lease_well_before_it_resigns() {
     let (mut cluster, leader) = cluster_with_leader(3);
     for _ in 0..50 {
         cluster.run(Duration::from_millis(100));
@@ -215,26 +215,32 @@ fn a_wiped_voter_rejoins_as_an_observer_despite_its_bootstrap_voters() {
 
 #[test]
 fn every_replica_tracks_how_stale_its_metadata_may_be() {
-    let silence = |cluster: &QuorumCluster, id: i32| cluster.machine(id).staleness(cluster.now);
+    let staleness = |cluster: &QuorumCluster, id: i32| cluster.machine(id).staleness(cluster.now);
     for is_survivor_leader in [true, false] {
         let (mut cluster, leader) = cluster_with_leader(3);
-        assert!((1..=3).all(|id| silence(&cluster, id) < SECOND), "all nodes are in contact");
+        assert!((1..=3).all(|id| staleness(&cluster, id) < SECOND), "all nodes are in contact");
         let survivor = if is_survivor_leader { leader } else { leader % 3 + 1 };
         for id in (1..=3).filter(|id| *id != survivor) {
             cluster.crash(BrokerId(id), false);
         }
         cluster.run(SECOND * 20);
-        let silent = silence(&cluster, survivor);
-        assert!(silent > SECOND * 19 && silent <= SECOND * 21, "{silent:?}");
+        let survivor_staleness = staleness(&cluster, survivor);
+        assert!(
+            survivor_staleness > SECOND * 19 && survivor_staleness <= SECOND * 21,
+            "{survivor_staleness:?}"
+        );
         for id in (1..=3).filter(|id| *id != survivor) {
             cluster.restart(BrokerId(id));
         }
         cluster.run(SECOND * 5);
-        assert!((1..=3).all(|id| silence(&cluster, id) < SECOND), "the restarted nodes are in contact again");
+        assert!(
+            (1..=3).all(|id| staleness(&cluster, id) < SECOND),
+            "the restarted nodes are in contact again"
+        );
     }
     let mut single_voter = QuorumCluster::new(1, 0, 1);
     single_voter.run(SECOND * 20);
-    assert_eq!(silence(&single_voter, 1), Duration::ZERO, "a sole voter's metadata is never stale");
+    assert_eq!(staleness(&single_voter, 1), Duration::ZERO, "a sole voter's metadata is never stale");
 }
 
 #[test]

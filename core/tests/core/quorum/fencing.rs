@@ -48,11 +48,11 @@ impl FencingFixture {
     /// Builds a request for the vote of node `self.follower` in the next epoch, from a candidate whose log is
     /// identical to that node's.
     fn vote_request(&self) -> VoteRequest {
-        let to = key(self.follower).directory_id;
+        let voter_directory_id = key(self.follower).directory_id;
         VoteRequest {
             epoch: self.epoch.next(),
             is_pre_vote: false,
-            to,
+            voter_directory_id,
             end: self.end,
             last_epoch: self.epoch,
         }
@@ -166,7 +166,10 @@ pub(crate) fn a_granted_vote_counts_only_in_the_round_that_requested_it() {
 #[test]
 pub(crate) fn a_leader_of_an_older_epoch_is_not_followed() {
     let mut fixture = FencingFixture::new();
-    let begin = BeginEpoch { epoch: fixture.previous_epoch(), to: key(fixture.follower).directory_id };
+    let begin = BeginEpoch {
+        epoch: fixture.previous_epoch(),
+        voter_directory_id: key(fixture.follower).directory_id,
+    };
     fixture.send(fixture.other_follower, fixture.follower, QuorumMessage::BeginEpoch(begin));
     assert_eq!(fixture.cluster.machine(fixture.follower).leader(), Some(key(fixture.leader)));
     let (reply, records) = fixture.next_fetch_reply();
@@ -272,7 +275,7 @@ pub(crate) fn a_truncation_reverts_every_voter_change_that_it_removes() {
     history.push(Offset(6), voters([1, 2, 4]));
     history.push(Offset(8), voters([1, 4]));
     history.truncate(Offset(6));
-    assert_eq!(history.changed_at(), Some(Offset(4)), "CQ-05");
+    assert_eq!(history.last_change_offset(), Some(Offset(4)), "CQ-05");
 }
 
 #[test]
@@ -306,7 +309,11 @@ fn a_follower_that_truncates_an_entire_epoch_fetches_immediately_and_drops_that_
     fixture.cluster.finish_flush(old);
     fixture.cluster.network.clear();
     let epoch = fixture.cluster.machine(old.0).epoch().next();
-    fixture.send(new, old.0, QuorumMessage::BeginEpoch(BeginEpoch { epoch, to: key(old.0).directory_id }));
+    fixture.send(
+        new,
+        old.0,
+        QuorumMessage::BeginEpoch(BeginEpoch { epoch, voter_directory_id: key(old.0).directory_id }),
+    );
     let next_fetch = |fixture: &mut FencingFixture| {
         fixture.cluster.finish_vote(old);
         fixture.cluster.finish_flush(old);
@@ -336,7 +343,10 @@ fn a_follower_that_truncates_an_entire_epoch_fetches_immediately_and_drops_that_
 #[test]
 fn a_vote_request_for_another_directory_is_rejected_and_logged() {
     let mut fixture = FencingFixture::new();
-    let request = VoteRequest { to: key(fixture.other_follower).directory_id, ..fixture.vote_request() };
+    let request = VoteRequest {
+        voter_directory_id: key(fixture.other_follower).directory_id,
+        ..fixture.vote_request()
+    };
     let effects = fixture.effects_of(QuorumMessage::Vote(request.clone()), Bytes::new());
     assert!(effects.iter().any(|it| matches!(it, QuorumEffect::Log(QuorumEvent::VoteForReplacedDisk(_)))));
     assert!(!fixture.request_vote(fixture.other_follower, request));
@@ -347,7 +357,7 @@ fn a_vote_request_for_another_directory_is_rejected_and_logged() {
 fn begin_epoch_is_logged_only_if_it_addresses_another_directory() {
     let mut fixture = FencingFixture::new();
     for (addressee, is_logged) in [(fixture.follower, false), (fixture.other_follower, true)] {
-        let begin = BeginEpoch { epoch: fixture.epoch, to: key(addressee).directory_id };
+        let begin = BeginEpoch { epoch: fixture.epoch, voter_directory_id: key(addressee).directory_id };
         let effects = fixture.effects_of(QuorumMessage::BeginEpoch(begin), Bytes::new());
         assert_eq!(
             effects.iter().any(|it| matches!(it, QuorumEffect::Log(QuorumEvent::ForeignDirectory(_)))),

@@ -84,7 +84,8 @@ pub(crate) fn a_second_recovery_of_the_same_quorum_does_not_supersede_the_first(
     let mut cluster = recovered_cluster();
     cluster.run(SECOND * 30);
     let announce = |epoch| {
-        let message = QuorumMessage::BeginEpoch(BeginEpoch { epoch, to: key(1).directory_id });
+        let message =
+            QuorumMessage::BeginEpoch(BeginEpoch { epoch, voter_directory_id: key(1).directory_id });
         QuorumInput::Received { from: key(2), message, payload: Default::default() }
     };
     cluster.input(BrokerId(1), announce(survivor_epoch(2)));

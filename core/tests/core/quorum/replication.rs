@@ -128,7 +128,7 @@ pub(crate) fn records_of_an_older_epoch_commit_only_with_a_record_of_the_current
     cluster.restart(BrokerId(witness));
     while cluster.leader() != Some(old) {
         cluster.time_out(BrokerId(old));
-        cluster.settle_unsynced();
+        cluster.settle_without_flushing();
     }
     // The witness appends the old record and the first record of the new epoch, but does not flush them yet.
     cluster.finish_flush(BrokerId(old));

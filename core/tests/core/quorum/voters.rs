@@ -164,7 +164,7 @@ pub(crate) fn no_change_before_a_commit_of_the_leaders_own_epoch() {
     while cluster.leader().is_none() {
         for id in (1..=3).filter(|id| *id != old) {
             cluster.time_out(BrokerId(id));
-            cluster.settle_unsynced();
+            cluster.settle_without_flushing();
         }
     }
     let new = cluster.leader().expect("just elected");

@@ -58,7 +58,7 @@ struct RunStats {
     decisions: u64,
     lost_decisions: u64,
     quorum_epochs: i64,
-    partitions: EventCounts,
+    partition_events: EventCounts,
 }
 
 /// The system under test: a quorum, and the partition whose controller decisions the quorum commits.
@@ -98,9 +98,9 @@ impl QuorumAndPartition {
             }
             // Forced timeouts skip ahead in time and would depose every leader, so allow only 1 in 16. The
             // quorum's own tests cover them.
-            TestAction::Quorum(QuorumAction::TimeOut(n)) if n % 16 != 0 => self.make_progress(),
+            TestAction::Quorum(QuorumAction::TimeOut(n)) if n % 16 != 0 => self.run_fault_free_step(),
             TestAction::Quorum(action) => apply_action(&mut self.quorum, action, 0),
-            TestAction::Progress(times) => (0..times).for_each(|_| self.make_progress()),
+            TestAction::Progress(times) => (0..times).for_each(|_| self.run_fault_free_step()),
             TestAction::Partition(kind, choice) => self.partition.step(op_from_bytes(kind, choice)),
         }
         for decision in self.partition.take_decisions() {
@@ -115,7 +115,7 @@ impl QuorumAndPartition {
         self.apply_committed();
     }
 
-    fn make_progress(&mut self) {
+    fn run_fault_free_step(&mut self) {
         let recipient = self.quorum.network.first().map(|recipient| recipient.to);
         if let Some(to) = recipient {
             self.quorum.deliver(0);
@@ -123,10 +123,10 @@ impl QuorumAndPartition {
             self.quorum.finish_flush(to);
             return;
         }
-        let busy = |node: &&crate::quorum::cluster::QuorumNode| {
+        let has_pending_write = |node: &&crate::quorum::cluster::QuorumNode| {
             node.pending_vote.is_some() || node.pending_flush.is_some()
         };
-        let first_busy = self.quorum.nodes.values().find(busy).map(|node| node.key.id);
+        let first_busy = self.quorum.nodes.values().find(has_pending_write).map(|node| node.key.id);
         if let Some(id) = first_busy {
             self.quorum.finish_vote(id);
             self.quorum.finish_flush(id);
@@ -181,7 +181,7 @@ fn run(cases: u32) -> RunStats {
         let epochs =
             system.quorum.nodes.values().filter_map(|node| Some(i64::from(node.disk.vote?.epoch.0))).max();
         system.stats.quorum_epochs = epochs.unwrap_or_default();
-        system.stats.partitions = system.partition.counts;
+        system.stats.partition_events = system.partition.counts;
         stats.borrow_mut().add(&system.stats);
         Ok(())
     });
@@ -201,7 +201,7 @@ fn invariants_hold_for_a_million_steps() {
     println!("{} steps in {:.0} s: {stats:?}", stats.steps, started.elapsed().as_secs_f64());
     assert!(stats.steps >= STEPS_MIN, "the test must run at least {STEPS_MIN} steps");
     let EventCounts { acked, elections, truncations, data_losses, isr_changes, isr_rejections } =
-        stats.partitions;
+        stats.partition_events;
     let min_count =
         [acked, elections, truncations, data_losses, isr_changes, isr_rejections].into_iter().min();
     assert!(min_count > Some(100), "an event occurs too rarely: {stats:?}");
@@ -217,6 +217,6 @@ impl RunStats {
         self.decisions += other.decisions;
         self.lost_decisions += other.lost_decisions;
         self.quorum_epochs += other.quorum_epochs;
-        self.partitions.add(&other.partitions);
+        self.partition_events.add(&other.partition_events);
     }
 }

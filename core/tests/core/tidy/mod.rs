@@ -306,11 +306,11 @@ fn every_code_is_explained() {
 /// Returns the oracle codes (such as O7 and L2) and known-bug codes (such as CQ-11) that occur in `text`.
 fn codes(text: &str) -> impl Iterator<Item = &str> {
     text.split(|c: char| !c.is_ascii_alphanumeric() && c != '-' && c != '_').filter(|token| {
-        let letters = token.bytes().take_while(u8::is_ascii_uppercase).count();
-        let (letters, number) = token.split_at(letters);
-        let number = match letters {
+        let prefix = token.bytes().take_while(u8::is_ascii_uppercase).count();
+        let (prefix, number) = token.split_at(prefix);
+        let number = match prefix {
             "O" | "L" => Some(number).filter(|number| (1..=2).contains(&number.len())),
-            _ if letters.len() == 2 => number.strip_prefix('-').filter(|number| number.len() == 2),
+            _ if prefix.len() == 2 => number.strip_prefix('-').filter(|number| number.len() == 2),
             _ => None,
         };
         number.is_some_and(|number| number.bytes().all(|byte| byte.is_ascii_digit()))

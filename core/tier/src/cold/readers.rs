@@ -64,12 +64,12 @@ impl ReaderScheduler {
         }
     }
 
-    pub(super) fn enqueue(&mut self, ticket: QueueTicket, key: CacheKey, source: GetTarget) {
+    pub(super) fn enqueue(&mut self, ticket: QueueTicket, key: CacheKey, target: GetTarget) {
         let reader = self.0.entry(ticket.reader).or_default();
         if reader.queue.is_empty() {
             reader.waiting_since = reader.last_read_at;
         }
-        reader.queue.insert((ticket.number, key), source);
+        reader.queue.insert((ticket.number, key), target);
     }
 
     pub(super) fn dequeue(&mut self, ticket: QueueTicket, key: CacheKey) -> Option<GetTarget> {
@@ -102,8 +102,8 @@ impl ReaderScheduler {
         limit: usize,
     ) -> Option<(QueueTicket, CacheKey, usize)> {
         let reader = self.0.get(&id)?;
-        let (&(number, key), source) = reader.queue.first_key_value()?;
-        let (bytes, charged_bytes) = (source.reservation_bytes(limit), cache.bytes_charged_to(id));
+        let (&(number, key), target) = reader.queue.first_key_value()?;
+        let (bytes, charged_bytes) = (target.reservation_bytes(limit), cache.bytes_charged_to(id));
         let is_idle = reader.has_new_block && now.since(reader.last_read_at) >= READER_IDLE_TIMEOUT;
         let exceeds_share = key.level == CacheKey::BLOCK
             && charged_bytes > 0
@@ -114,7 +114,7 @@ impl ReaderScheduler {
     /// Selects the next store request to send, and returns its queue position, cache key and size. Among the
     /// queue heads that may be sent now, it prefers the reader that holds the fewest bytes, and then the oldest
     /// request.
-    pub(super) fn next(
+    pub(super) fn select_next(
         &self,
         now: Instant,
         cache: &ColdReadCache,

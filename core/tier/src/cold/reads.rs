@@ -425,15 +425,15 @@ impl ColdReads {
     fn dispatch_requests(&mut self, now: Instant) {
         let limit = self.settings.memory_bytes;
         while self.requests_in_flight < self.settings.gets_max.max(1)
-            && let Some((ticket, key, bytes)) = self.readers.next(now, &self.cache, limit)
+            && let Some((ticket, key, bytes)) = self.readers.select_next(now, &self.cache, limit)
         {
             if self.throttled_until > now {
                 self.retry_at = Some(self.throttled_until);
                 return;
             }
             if !self.cache.evict_to_fit(now, ticket.reader, bytes, limit, EvictionRank::Index) {
-                let holds_no_blocks = self.cache.bytes_charged_to(ticket.reader) == 0;
-                self.memory_stalled_since = holds_no_blocks.then(|| self.memory_stalled_since.unwrap_or(now));
+                let has_no_blocks = self.cache.bytes_charged_to(ticket.reader) == 0;
+                self.memory_stalled_since = has_no_blocks.then(|| self.memory_stalled_since.unwrap_or(now));
                 let poll_at = now + self.memory_poll_interval;
                 self.retry_at = Some(self.retry_at.map_or(poll_at, |planned| planned.min(poll_at)));
                 return;
@@ -487,7 +487,7 @@ impl ColdReads {
     ) {
         let ColdSettings { memory_bytes, block_bytes, .. } = self.settings;
         let has_queued_requests = self.readers.has_queued_requests(reader)
-            || self.readers.next(now, &self.cache, memory_bytes).is_some();
+            || self.readers.select_next(now, &self.cache, memory_bytes).is_some();
         // The last quarter of each limit is reserved for reads that would otherwise have to wait.
         let [limit, share] =
             [memory_bytes, readers::reader_memory_limit(memory_bytes)].map(|bytes| bytes - bytes / 4);
@@ -529,8 +529,8 @@ impl ColdReads {
 
     /// Handles the response to a GET request: caches the data and resumes the reads that wait for them. If the
     /// request failed, those reads fail or are woken to retry. Then sends further queued requests.
-    pub fn handle_response(&mut self, now: Instant, loaded: ColdGetResponse) {
-        let ColdGetResponse { key, object, lease, read_bytes, content } = loaded;
+    pub fn handle_response(&mut self, now: Instant, response: ColdGetResponse) {
+        let ColdGetResponse { key, object, lease, read_bytes, content } = response;
         self.requests_in_flight -= 1;
         self.read_bytes += read_bytes as u64;
         if key.level > CacheKey::FOOTER {

@@ -200,12 +200,13 @@ pub async fn plan(
     let examined = parallel::try_join_all(examinations.into_iter().map(Box::pin)).await?;
 
     let mut plan = RestorePlan::default();
-    let mut evidence = torn::TornTransactionDetector::default();
+    let mut torn_detector = torn::TornTransactionDetector::default();
     let mut partitions: SortedMap<TopicId, Vec<RestoredPartition>> = SortedMap::new();
     for (job, examined) in jobs.iter().zip(examined) {
-        let ExaminationResult { pointer, repairs, damage, lowered, writers, transactions } = examined;
+        let ExaminationResult { pointer, repairs, damage, lowered, producer_activity, transactions } =
+            examined;
         plan.damage.extend(damage);
-        evidence.add(job, transactions, writers);
+        torn_detector.add(job, transactions, producer_activity);
         if &*job.topic.name == TRANSACTIONS_TOPIC {
             continue;
         }
@@ -221,7 +222,7 @@ pub async fn plan(
         let restored = RestoredPartition { leader_epoch: first_epoch(job), pointer };
         partitions.entry(job.topic.id).or_default().push(restored);
     }
-    plan.torn = evidence.into_torn_transactions();
+    plan.torn = torn_detector.into_torn_transactions();
     plan.restoration.conditions.old_defaults = image.known_defaults();
     plan.restoration.conditions.now = Some(options.now);
 

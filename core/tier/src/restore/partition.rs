@@ -51,7 +51,7 @@ pub(super) struct ExaminationResult {
     pub(super) repairs: Vec<(ObjectName, Vec<Bytes>)>,
     pub(super) damage: Vec<DamagedObject>,
     pub(super) lowered: Vec<LoweredOffset>,
-    pub(super) writers: Vec<ProducerActivity>,
+    pub(super) producer_activity: Vec<ProducerActivity>,
     /// The replayed transaction log, if the partition belongs to `__transaction_state`; otherwise empty.
     pub(super) transactions: TransactionLog,
 }
@@ -137,7 +137,7 @@ impl PartitionExamination<'_> {
         for (id, producer) in manifest.producer_snapshot.producers.iter() {
             let ends_in_committed_txn = producer.open_transaction.is_some()
                 && open.iter().any(|open| open.producer.id == id && open.marker == TransactionMarker::Commit);
-            self.result.writers.push(ProducerActivity {
+            self.result.producer_activity.push(ProducerActivity {
                 id,
                 last_write_at: producer.last_timestamp,
                 ends_in_committed_txn,

@@ -62,8 +62,8 @@ pub(super) struct TransactionLog {
 /// A transaction that may be restored in only some of its partitions, with its start time and the partitions
 /// that may lack its records.
 struct AtRiskTransaction {
-    started: Timestamp,
-    may_lack: Vec<(String, PartitionIndex)>,
+    started_at: Timestamp,
+    may_lack_records: Vec<(String, PartitionIndex)>,
 }
 
 impl TransactionLog {
@@ -106,28 +106,29 @@ impl TransactionLog {
 /// an ongoing transaction.
 fn assess_risk(
     state: &TransactionLogValue,
-    decided: Timestamp,
+    decided_at: Timestamp,
     image: &MetadataImage,
 ) -> Option<AtRiskTransaction> {
-    let started = Timestamp(state.transaction_start_timestamp_ms);
-    let mut may_have = Vec::new();
-    let mut may_lack = Vec::new();
+    let started_at = Timestamp(state.transaction_start_timestamp_ms);
+    let mut may_have_records = Vec::new();
+    let mut may_lack_records = Vec::new();
     for written in state.transaction_partitions.iter().flatten() {
         let Some(topic) = image.topic_by_id(TopicId(written.topic_id.0)) else { continue };
         for index in written.partition_ids.iter().copied().map(PartitionIndex) {
             let pointer = image.pointer(TopicPartition { topic_id: topic.id, partition: index });
-            if pointer.is_some_and(|pointer| pointer.uploaded_at >= started) {
-                may_have.push((topic.name.to_string(), index));
+            if pointer.is_some_and(|pointer| pointer.uploaded_at >= started_at) {
+                may_have_records.push((topic.name.to_string(), index));
             }
             // A marker carries the broker's time. If a partition contains the marker, neither its upload time
             // nor its largest timestamp is before the decision.
-            if pointer.is_none_or(|pointer| pointer.uploaded_at.min(pointer.max_timestamp) < decided) {
-                may_lack.push((topic.name.to_string(), index));
+            if pointer.is_none_or(|pointer| pointer.uploaded_at.min(pointer.max_timestamp) < decided_at) {
+                may_lack_records.push((topic.name.to_string(), index));
             }
         }
     }
-    let is_torn = may_have.iter().any(|having| may_lack.iter().any(|lacking| lacking != having));
-    is_torn.then_some(AtRiskTransaction { started, may_lack })
+    let is_torn =
+        may_have_records.iter().any(|having| may_lack_records.iter().any(|lacking| lacking != having));
+    is_torn.then_some(AtRiskTransaction { started_at, may_lack_records })
 }
 
 fn record_at_risk(
@@ -137,8 +138,8 @@ fn record_at_risk(
 ) {
     let producer_entry = torn.entry(producer_id).or_insert_with(|| TornTransaction::new(producer_id));
     producer_entry.transactions += 1;
-    producer_entry.since.get_or_insert(risk.started);
-    producer_entry.partitions.extend(risk.may_lack);
+    producer_entry.since.get_or_insert(risk.started_at);
+    producer_entry.partitions.extend(risk.may_lack_records);
 }
 
 /// A producer's latest activity in one partition, according to the producer snapshot in the partition's

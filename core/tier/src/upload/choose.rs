@@ -5,7 +5,7 @@ use super::download::DownloadJob;
 use super::expiry::{self, ExpiryJob};
 use super::producer_snapshot::{ProducerSnapshotJob, ReplicaInputJob};
 use super::proposal::{ProposalJob, VersionWriter};
-use super::request::{has_all_uploaded_records, has_hole_from};
+use super::request::{has_all_uploaded_records, has_lost_uploaded_records_from};
 use super::{
     DISK_POLL_INTERVAL, JobBackoff, UploadOverrides, UploaderContext, UploaderJob, UploaderJobKind,
     UploaderWakeup, first_offset_to_upload,
@@ -14,7 +14,7 @@ use highwater_core::coordinator::internal_topics::SCHEMAS_TOPIC_ID;
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset};
 use highwater_core::planted;
 use highwater_core::random::SplitMix64;
-use highwater_core::replica::{HighWatermarkStatus, Replica, ReplicaInput, ReplicaRole, TierNeed};
+use highwater_core::replica::{HighWatermarkStatus, Replica, ReplicaInput, ReplicaRole, RequiredDownload};
 use highwater_core::retention::{RetentionLimits, plan_retention};
 use highwater_core::tier::{ManifestPointer, PointerKind};
 use highwater_core::time::{Instant, Now};
@@ -161,8 +161,8 @@ impl JobSelector<'_> {
         let pointer = replica.pointer();
         let is_tiering_enabled = settings.is_tiered && generation.is_some() && pointer.has_records();
         let ends_safely = !log.was_cleaned() || pointer.end == replica.last_stable_offset();
-        let is_sound = replica.agrees_with_pointer() && !self.overrides.is_broken(pointer);
-        is_tiering_enabled && is_sound && ends_safely && self.settled_epoch().is_some()
+        let is_backup_intact = replica.matches_pointer() && !self.overrides.is_broken(pointer);
+        is_tiering_enabled && is_backup_intact && ends_safely && self.settled_epoch().is_some()
     }
 
     /// Returns a job that brings the replica in line with the data in the object store, if one is due. The job
@@ -171,19 +171,19 @@ impl JobSelector<'_> {
     fn sync_replica_job(&self) -> Option<Box<dyn UploaderJob>> {
         let replica = self.context.replica;
         let pointer = *replica.pointer();
-        match replica.tier_need() {
-            Some(TierNeed::ProducerSnapshot) => {
+        match replica.required_download() {
+            Some(RequiredDownload::ProducerSnapshot) => {
                 return Some(Box::new(ProducerSnapshotJob::new(replica, None)));
             }
             // The records are lost in the store too. Only a restore waits for an operator to put the objects
             // back.
-            Some(TierNeed::Batches(_))
+            Some(RequiredDownload::Batches(_))
                 if pointer.kind == PointerKind::Saved && self.overrides.is_broken(&pointer) =>
             {
                 let empty_download = ReplicaInput::Downloaded { batches: Vec::new(), is_last: true };
                 return Some(Box::new(ReplicaInputJob::new(replica, empty_download)));
             }
-            Some(TierNeed::Batches(_)) => return Some(Box::new(DownloadJob::new(replica))),
+            Some(RequiredDownload::Batches(_)) => return Some(Box::new(DownloadJob::new(replica))),
             None => {}
         }
         let is_contiguous_with_disk = pointer.is_tiered() && replica.local_start() <= pointer.end;
@@ -203,7 +203,7 @@ impl JobSelector<'_> {
     fn local_deletion_offset(&self) -> Option<Offset> {
         let UploaderContext { replica, settings, log, ageing_time, is_disk_nearly_full, .. } = *self.context;
         let (pointer, mut limits) = (replica.pointer(), settings.local_retention?);
-        if !pointer.is_tiered() || !pointer.has_records() || !replica.agrees_with_pointer() {
+        if !pointer.is_tiered() || !pointer.has_records() || !replica.matches_pointer() {
             return None;
         }
         if self.overrides.is_broken(pointer) {
@@ -252,8 +252,10 @@ impl JobSelector<'_> {
             plan.preserve_uploaded = should_repair && !self.overrides.discard_cold_records;
             return Some(Box::new(UploadJob::new(self.now, self.context, writer, plan)));
         }
-        let (from, until) =
-            (first_offset_to_upload(replica), until.min(self.lag_bound().max(self.overrides.flush_until)));
+        let (from, until) = (
+            first_offset_to_upload(replica),
+            until.min(self.copy_lag_bound().max(self.overrides.flush_until)),
+        );
         if pointer.has_records() && from != pointer.end {
             // The log start offset has passed the pointer's end, so the pointer must be updated first.
             return None;
@@ -275,12 +277,12 @@ impl JobSelector<'_> {
     fn is_backup_outdated(&self) -> bool {
         let UploaderContext { replica, log, .. } = *self.context;
         let pointer = replica.pointer();
-        if !replica.agrees_with_pointer() {
+        if !replica.matches_pointer() {
             // The epoch of the last uploaded record may have been lost with that record. The backup is then the
             // only copy.
-            return !has_hole_from(replica, pointer.end.plus(-1));
+            return !has_lost_uploaded_records_from(replica, pointer.end.plus(-1));
         }
-        if has_hole_from(replica, replica.log_start()) {
+        if has_lost_uploaded_records_from(replica, replica.log_start()) {
             return false;
         }
         // Chunks before the start offset would distort the comparison, so wait until expiry has removed them.
@@ -292,7 +294,7 @@ impl JobSelector<'_> {
 
     /// Returns the offset up to which `remote.copy.lag.*` allows records to be uploaded. Returns the log's next
     /// offset if no lag is configured, the disk is nearly full, or the log has been compacted.
-    fn lag_bound(&self) -> Offset {
+    fn copy_lag_bound(&self) -> Offset {
         let UploaderContext { replica, settings, log, ageing_time, is_disk_nearly_full, .. } = *self.context;
         let is_lag_applicable = |_: &RetentionLimits| !is_disk_nearly_full && !log.was_cleaned();
         let Some(limits) = settings.copy_lag.filter(is_lag_applicable) else { return replica.next_offset() };
@@ -319,20 +321,20 @@ impl JobSelector<'_> {
             return false;
         }
         // The active segment starts where the last closed segment ends.
-        let finished_end = log.segments().last().map_or(from, |active| active.base_offset);
+        let active_segment_start = log.segments().last().map_or(from, |active| active.base_offset);
         // Upload schemas without delay, because a restored record cannot be read without its schema.
         let has_schemas = replica.partition().topic_id == SCHEMAS_TOPIC_ID;
         let interval = if has_schemas { Duration::ZERO } else { settings.interval };
         let remaining_wait = time_to_upload(replica, interval, self.now);
-        let has_finished_segment = from < finished_end && finished_end <= until;
-        let is_released = settings.copy_lag.is_some()
+        let has_closed_segment = from < active_segment_start && active_segment_start <= until;
+        let is_upload_forced = settings.copy_lag.is_some()
             || from < self.overrides.flush_until
             || self.is_past_local_retention(from);
-        if ready_bytes >= chunk_bytes || has_finished_segment || remaining_wait.is_zero() || is_released {
+        if ready_bytes >= chunk_bytes || has_closed_segment || remaining_wait.is_zero() || is_upload_forced {
             return true;
         }
         self.wake_at(self.now.mono + remaining_wait);
-        if finished_end > until {
+        if active_segment_start > until {
             self.wake_soon();
         }
         // The last stable offset trails the log end, so using the exact remainder would wake the uploader for

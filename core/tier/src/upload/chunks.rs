@@ -143,7 +143,7 @@ impl UploadJob {
         if from >= until || !should_continue {
             return self.write_manifest(context);
         }
-        let lost = context.replica.lost().ranges().iter().copied().find(|lost| lost.next > from);
+        let lost = context.replica.lost_offsets().ranges().iter().copied().find(|lost| lost.next > from);
         match lost {
             Some(lost) if lost.first <= from => self.handle_lost_range(context, lost),
             _ => {

@@ -9,7 +9,7 @@ use crate::sealed::FormatError;
 use bytes::Bytes;
 use highwater_core::batch::{StampedBatch, parse_replicated_batches};
 use highwater_core::ids::{Offset, TopicPartition};
-use highwater_core::replica::{LeaderEpochIndex, Replica, ReplicaInput, TierNeed};
+use highwater_core::replica::{LeaderEpochIndex, Replica, ReplicaInput, RequiredDownload};
 use highwater_core::tier::{ManifestPointer, PointerKind};
 use highwater_core::time::Now;
 use std::collections::VecDeque;
@@ -107,7 +107,7 @@ impl DownloadJob {
 impl UploaderJob for DownloadJob {
     fn next_step(&mut self, now: Now, context: &UploaderContext<'_>) -> JobStep {
         let replica = context.replica;
-        let Some(TierNeed::Batches(from)) = replica.tier_need() else { return JobStep::Done };
+        let Some(RequiredDownload::Batches(from)) = replica.required_download() else { return JobStep::Done };
         if replica.log_end() < from || from < self.pointer.start {
             return JobStep::Wait(now.mono + DISK_POLL_INTERVAL);
         }

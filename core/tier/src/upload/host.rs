@@ -119,7 +119,7 @@ impl UploaderTask {
 ///
 /// The caller must also run it when the partition's manifest pointer, the replica's role, the log start offset,
 /// the settings or the ownership of the store change, when a segment is closed, when the replica [needs data
-/// from the store](Replica::tier_need), and every `remote.log.manager.task.interval.ms`. An unnecessary run is
+/// from the store](Replica::required_download), and every `remote.log.manager.task.interval.ms`. An unnecessary run is
 /// harmless.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct UploaderWakeup {

@@ -83,10 +83,11 @@ impl UploadRequest {
 /// Returns whether the local log contains every record that the store should contain, so that a full re-upload
 /// would lose nothing.
 pub(super) fn has_all_uploaded_records(replica: &Replica) -> bool {
-    replica.log_start() == replica.local_start() && !has_hole_from(replica, replica.log_start())
+    replica.log_start() == replica.local_start()
+        && !has_lost_uploaded_records_from(replica, replica.log_start())
 }
 
 /// Returns whether the local disk has lost records at or after `from` that were already uploaded.
-pub(super) fn has_hole_from(replica: &Replica, from: Offset) -> bool {
-    replica.lost().ranges().iter().any(|lost| lost.next > from && lost.first < replica.pointer().end)
+pub(super) fn has_lost_uploaded_records_from(replica: &Replica, from: Offset) -> bool {
+    replica.lost_offsets().ranges().iter().any(|lost| lost.next > from && lost.first < replica.pointer().end)
 }

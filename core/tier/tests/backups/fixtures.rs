@@ -26,11 +26,11 @@ pub(crate) const DELAY: Duration = Duration::from_millis(DELAY_MS as u64);
 #[derive(Debug, Default)]
 pub(crate) struct StoreFaults {
     /// If set, the store's listings omit the objects whose names contain this substring.
-    pub(crate) unlisted: Option<&'static str>,
+    pub(crate) unlisted_substring: Option<&'static str>,
     /// Whether a conditional PUT takes effect but returns an error, as if its response were lost.
     pub(crate) drop_put_responses: bool,
     /// If set, the store rejects the deletion of objects whose names contain this substring.
-    pub(crate) locked: Option<String>,
+    pub(crate) undeletable_substring: Option<String>,
     /// The name and body of an object that another client writes just before the store handles the next DELETE.
     pub(crate) concurrent_write: Option<(String, Bytes)>,
 }
@@ -78,7 +78,11 @@ impl Store for FaultyStore {
         if let Some((name, body)) = faults.concurrent_write.take() {
             self.write(&name, body);
         }
-        if faults.locked.as_ref().is_some_and(|locked| name.contains(locked)) {
+        if faults
+            .undeletable_substring
+            .as_ref()
+            .is_some_and(|undeletable_substring| name.contains(undeletable_substring))
+        {
             return Box::pin(ready(Err(StoreError::new(StoreErrorKind::Rejected, "locked"))));
         }
         self.objects.delete(name)
@@ -87,9 +91,9 @@ impl Store for FaultyStore {
     /// Lists the objects under `prefix`, except those that an injected fault hides. Returns at most seven names
     /// per page, so that every caller must handle pagination.
     fn list(&self, prefix: &str, after: Option<&str>) -> StoreFuture<Vec<ListedObject>> {
-        let unlisted = self.faults.lock().unlisted;
+        let unlisted_substring = self.faults.lock().unlisted_substring;
         let page = run_ready(self.objects.list(prefix, after)).unwrap().into_iter();
-        let visible = page.filter(|listed| unlisted.is_none_or(|part| !listed.name.contains(part)));
+        let visible = page.filter(|listed| unlisted_substring.is_none_or(|part| !listed.name.contains(part)));
         Box::pin(ready(Ok(visible.take(7).collect())))
     }
 }

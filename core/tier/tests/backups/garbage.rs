@@ -90,7 +90,7 @@ fn unknown_names_and_locked_objects_are_retained() {
     let locked = cluster.store.names(TOPICS_PREFIX).into_iter().next().unwrap();
     let others = [format!("{locked}.bak"), "topics/README".to_owned(), "metadata/0000-1-1".to_owned()];
     others.iter().for_each(|name| cluster.store.write(name, Bytes::new()));
-    cluster.store.faults.lock().locked = Some(locked.clone());
+    cluster.store.faults.lock().undeletable_substring = Some(locked.clone());
     cluster.delete_topic(1);
 
     assert_eq!(cluster.collect_garbage_after_delay().skipped, 1);
@@ -104,7 +104,7 @@ fn unknown_names_and_locked_objects_are_retained() {
 #[test]
 fn a_backup_that_cannot_be_deleted_keeps_its_objects() {
     let mut cluster = cluster_with_uploads(3);
-    cluster.store.faults.lock().locked = Some(cluster.back_up().to_string());
+    cluster.store.faults.lock().undeletable_substring = Some(cluster.back_up().to_string());
     cluster.delete_topic(1);
     cluster.back_up();
     cluster.advance_ms(DELAY_MS);
@@ -185,7 +185,7 @@ fn a_restored_topic_survives_a_listing_that_misses_its_hold() {
     cluster.restore_topic(1, &chosen);
     let uncommitted = cluster.write_objects(1, false);
 
-    cluster.store.faults.lock().unlisted = Some("restored-");
+    cluster.store.faults.lock().unlisted_substring = Some("restored-");
     cluster.advance_ms(DELAY_MS);
     assert!(cluster.collect_garbage().unwrap().objects > 0);
     cluster.propose(uncommitted);
@@ -216,8 +216,8 @@ impl RandomWorkload {
         let exists = self.cluster.image.partition(partition(topic)).is_some();
         match self.random_below(20) {
             0..=4 if exists => {
-                let expires = self.random_below(4) == 0;
-                self.uncommitted_uploads.push(self.cluster.write_objects(topic, expires));
+                let expire_older = self.random_below(4) == 0;
+                self.uncommitted_uploads.push(self.cluster.write_objects(topic, expire_older));
             }
             5..=8 if !self.uncommitted_uploads.is_empty() => {
                 let index = self.random_below(self.uncommitted_uploads.len());

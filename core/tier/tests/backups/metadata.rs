@@ -132,23 +132,23 @@ fn the_newest_backup_before_a_time_is_chosen_in_metadata_order() {
 fn a_backup_is_due_each_interval_in_which_the_metadata_changed() {
     let mut cluster = ModelCluster::owning_new_store();
     let wall = cluster.now;
-    let at = |seconds| Now { mono: Instant::ZERO + Duration::from_secs(seconds), wall };
+    let time_at = |seconds| Now { mono: Instant::ZERO + Duration::from_secs(seconds), wall };
     let mut schedule = BackupSchedule::default();
-    assert!(schedule.is_due(at(0), MINUTE, 0, &cluster.image));
-    schedule.record_written(at(0).mono, cluster.back_up());
-    assert!(!schedule.is_due(at(600), MINUTE, 0, &cluster.image), "nothing has changed");
+    assert!(schedule.is_due(time_at(0), MINUTE, 0, &cluster.image));
+    schedule.record_written(time_at(0).mono, cluster.back_up());
+    assert!(!schedule.is_due(time_at(600), MINUTE, 0, &cluster.image), "nothing has changed");
 
-    let set_back = Now { wall: wall.minus_ms(3_600_000), ..at(600) };
+    let set_back = Now { wall: wall.minus_ms(3_600_000), ..time_at(600) };
     assert!(schedule.is_due(set_back, MINUTE, 0, &cluster.image), "the backup is from the future");
 
     cluster.create_topic(1);
-    assert!(!schedule.is_due(at(59), MINUTE, 0, &cluster.image));
-    assert!(schedule.is_due(at(60), MINUTE, 0, &cluster.image));
+    assert!(!schedule.is_due(time_at(59), MINUTE, 0, &cluster.image));
+    assert!(schedule.is_due(time_at(60), MINUTE, 0, &cluster.image));
 
     assert!(
-        !schedule.is_due(at(60), MINUTE, 1, &cluster.image),
+        !schedule.is_due(time_at(60), MINUTE, 1, &cluster.image),
         "the restore has only written its ownership marker"
     );
     cluster.image.replay(&Record::Restored { generation: 1 });
-    assert!(schedule.is_due(at(60), MINUTE, 1, &cluster.image));
+    assert!(schedule.is_due(time_at(60), MINUTE, 1, &cluster.image));
 }

@@ -55,7 +55,7 @@ fn markers_missing_from_a_listing_are_found() {
     let old = ModelCluster::owning_new_store();
     ModelCluster::with_store(&old.store, 2).take_ownership(1);
     ModelCluster::with_store(&old.store, 3).take_ownership(2);
-    old.store.faults.lock().unlisted = Some(MARKERS_PREFIX);
+    old.store.faults.lock().unlisted_substring = Some(MARKERS_PREFIX);
     for seen_generation in [None, Some(0)] {
         assert!(
             matches!(ownership_status(&old, seen_generation), OwnershipStatus::Foreign(marker) if marker.generation == 2)

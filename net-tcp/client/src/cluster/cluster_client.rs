@@ -100,11 +100,11 @@ impl ClusterClient {
     pub(crate) fn waits(&self) -> Vec<Wait> {
         let mut state = self.state();
         let mut waits = state.waits.snapshot();
-        state.watches.retain(|(_, watch)| !watch.is_closed());
-        waits.extend(state.watches.iter().filter_map(|(address, watch)| {
+        state.connection_monitors.retain(|(_, watch)| !watch.is_closed());
+        waits.extend(state.connection_monitors.iter().filter_map(|(address, watch)| {
             let (key, since) = watch.oldest_in_flight()?;
-            let what = Awaited::Answer(address.clone(), key);
-            Some(Wait { what, time: since.elapsed(), why: ClientError::TimedOut })
+            let awaited = Awaited::Answer(address.clone(), key);
+            Some(Wait { what: awaited, time: since.elapsed(), why: ClientError::TimedOut })
         }));
         waits.sort_by_key(|wait| std::cmp::Reverse(wait.time));
         waits
@@ -453,8 +453,8 @@ impl ClusterClient {
                 let mut state = self.state();
                 state.unreachable_since = None;
                 state.unresponsive.remove(address);
-                state.watches.retain(|(_, watch)| !watch.is_closed());
-                state.watches.push((address.clone(), connection.monitor()));
+                state.connection_monitors.retain(|(_, watch)| !watch.is_closed());
+                state.connection_monitors.push((address.clone(), connection.monitor()));
                 Ok(connection)
             }
             Err(error) => {

@@ -38,7 +38,7 @@ pub(super) struct ClusterState {
     pub(super) waits: WaitTracker,
     /// Weak handles to all connections, including dedicated ones, for reporting which responses the client is
     /// waiting for.
-    pub(super) watches: Vec<(BrokerAddress, ConnectionMonitor)>,
+    pub(super) connection_monitors: Vec<(BrokerAddress, ConnectionMonitor)>,
 }
 
 impl ClusterState {

@@ -12,8 +12,8 @@ const LINE_BYTES: usize = 48;
 /// Replaces the key store and the trust store in `settings` with unencrypted PEM text, and removes their
 /// passwords. An error message names the setting and the file at fault.
 pub fn inline_stores(settings: &mut ConfigMap) -> Result<(), String> {
-    let trusted = CertificateStore::load(ListenerSettings::fixed(settings, ""), &TRUST_STORE)?;
-    let identity = CertificateStore::load(ListenerSettings::fixed(settings, ""), &KEY_STORE)?;
+    let trusted = CertificateStore::load(ListenerSettings::from_static_config(settings, ""), &TRUST_STORE)?;
+    let identity = CertificateStore::load(ListenerSettings::from_static_config(settings, ""), &KEY_STORE)?;
     settings.retain(|name, _| {
         !TRUST_STORE.contains(name) && !KEY_STORE.contains(name) && name != "ssl.key.password"
     });

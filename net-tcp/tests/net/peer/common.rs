@@ -103,7 +103,7 @@ impl TestNodeConfig {
         let identity = self.identity();
         let address = PeerAddress { host: bound.ip().to_string(), port: bound.port() };
         let cluster_id = self.cluster_id.map(str::to_owned);
-        let parts = TcpPeersConfig {
+        let peers_config = TcpPeersConfig {
             local: LocalPeer { identity, cluster_id, address: Some(address.clone()) },
             handler: Arc::downgrade(&recorder) as Weak<dyn PeerHandler>,
             control: Handle::current(),
@@ -112,7 +112,7 @@ impl TestNodeConfig {
             options: self.options,
             counters: counters.clone(),
         };
-        let transport = TcpPeers::start(parts, dial, Some(listener));
+        let transport = TcpPeers::start(peers_config, dial, Some(listener));
         TestNode { id: identity.id, identity, address, transport, counters, events, _recorder: recorder }
     }
 }

@@ -19,7 +19,7 @@ impl Page<'_> {
         let help = "High watermark of the metadata log";
         self.gauge("highwater_quorum_high_watermark", help, status.high_watermark.0)?;
         let help = "Time since this node last had the newest metadata; above 2, figures about other nodes may be old";
-        let age = node.controller().silence().as_secs_f64();
+        let age = node.controller().metadata_age().as_secs_f64();
         self.gauge("highwater_metadata_age_seconds", help, age)?;
         let end = status.voters.iter().filter_map(|voter| voter.log_end).max().unwrap_or_default();
         let lag = |voter: &ReplicaStatus| Some(end.0 - voter.log_end?.0);

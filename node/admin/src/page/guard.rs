@@ -136,7 +136,7 @@ impl Guard {
                 "authentication failed at the web UI: the password from {from} is wrong"
             );
         }
-        WRONG_PASSWORD_DELAY * guesses.attempts.delay_multiplier(now, from, "", is_wrong)
+        WRONG_PASSWORD_DELAY * guesses.attempts.record_attempt(now, from, "", is_wrong)
     }
 
     /// Whether whoever has connected may ask at all.

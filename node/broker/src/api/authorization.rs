@@ -50,17 +50,17 @@ pub(crate) use highwater_core::security::Operation;
 pub(crate) struct BrokerAccess {
     node: Arc<Node>,
     /// The name of the request's API, for log messages.
-    request: &'static str,
+    api_name: &'static str,
     permissions: Option<Arc<ConnectionPermissions>>,
 }
 
 impl BrokerAccess {
     pub(super) const fn new(
         node: Arc<Node>,
-        request: &'static str,
+        api_name: &'static str,
         permissions: Option<Arc<ConnectionPermissions>>,
     ) -> Self {
-        Self { node, request, permissions }
+        Self { node, api_name, permissions }
     }
 
     /// Whether ACLs restrict the client. If not, every check succeeds.
@@ -72,7 +72,7 @@ impl BrokerAccess {
     /// this to filter resources that the client did not name, such as the list of all topics.
     pub(super) fn is_allowed(&self, operation: Operation, resource: Resource<'_>) -> bool {
         self.permissions.as_ref().is_none_or(|permissions| {
-            tracing::trace!("{} needs {}:{}", self.request, resource.0.name(), operation.name());
+            tracing::trace!("{} needs {}:{}", self.api_name, resource.0.name(), operation.name());
             permissions.is_allowed(operation, resource)
         })
     }
@@ -83,7 +83,7 @@ impl BrokerAccess {
         else {
             return Ok(());
         };
-        permissions.report_denial(self.request, operation, resource);
+        permissions.report_denial(self.api_name, operation, resource);
         Err(resource.0.authorization_error())
     }
 
@@ -132,7 +132,7 @@ impl BrokerAccess {
     /// individual resources.
     pub(super) fn with_cluster_override(&self, operation: Operation) -> Self {
         let permissions = self.permissions.clone().filter(|_| !self.is_allowed(operation, Resource::CLUSTER));
-        Self::new(self.node.clone(), self.request, permissions)
+        Self::new(self.node.clone(), self.api_name, permissions)
     }
 
     /// Authorizes `operation` on the topic and returns its local partition, or the error code that Kafka would
@@ -258,16 +258,16 @@ impl BrokerAccess {
         self.node.fetch_bytes_max()
     }
 
-    pub(super) fn fetches(&self) -> &Arc<FetchSessionRegistry> {
-        self.node.fetches()
+    pub(super) fn fetch_sessions(&self) -> &Arc<FetchSessionRegistry> {
+        self.node.fetch_sessions()
     }
 
     pub(super) fn presence(&self) -> &BrokerPresence {
         self.node.presence()
     }
 
-    pub(super) fn scratches(&self) -> &ScratchPool {
-        self.node.scratches()
+    pub(super) fn scratch_pool(&self) -> &ScratchPool {
+        self.node.scratch_pool()
     }
 
     pub(super) fn features(&self) -> BrokerFeatures {
@@ -298,7 +298,7 @@ impl BrokerAccess {
     /// broker session timeouts).
     pub(super) fn is_isolated(&self) -> bool {
         let session_ms = self.broker_config().broker_session_timeout_ms.unsigned_abs();
-        self.node.controller().silence().as_millis() > 3 * u128::from(session_ms)
+        self.node.controller().metadata_age().as_millis() > 3 * u128::from(session_ms)
     }
 
     /// Whether this broker holds its lease, which guarantees that the controller has not moved the broker's
@@ -324,7 +324,7 @@ impl BrokerAccess {
 
     /// Whether another broker leads `partition`, or an in-sync replica on a healthy disk could take over once
     /// the controller learns that this broker's disk is full.
-    pub(super) fn can_hand_over(&self, partition: &Partition) -> bool {
+    pub(super) fn has_alternative_leader(&self, partition: &Partition) -> bool {
         self.node.image().has_alternative_leader(partition.id(), self.node.id())
     }
 
@@ -424,7 +424,7 @@ impl<'a> RequestCall<'a> {
         let client: CreationRequester<'_> =
             (&self.conn.info, self.caller.principal(), self.caller.client_id().cloned());
         let responder = self.responder;
-        self.broker.node.creations().create_then(&client, names, move || respond(responder));
+        self.broker.node.auto_topic_creator().create_then(&client, names, move || respond(responder));
     }
 
     /// Returns a closure that creates the missing internal topics of a streams group in the background, on the
@@ -434,9 +434,10 @@ impl<'a> RequestCall<'a> {
         let (principal, client_id) = (self.caller.principal().to_owned(), self.caller.client_id().cloned());
         move |topics| {
             if !topics.is_empty() {
-                let creations = node.creations().clone();
-                node.jobs()
-                    .submit(move || creations.create_streams_topics(&(&conn, &principal, client_id), topics));
+                let auto_topic_creator = node.auto_topic_creator().clone();
+                node.jobs().submit(move || {
+                    auto_topic_creator.create_streams_topics(&(&conn, &principal, client_id), topics)
+                });
             }
         }
     }
@@ -471,7 +472,7 @@ impl<'a> MetadataAccess<'a> {
     /// Returns how stale the metadata image may be: the time since this node was last in contact with a working
     /// metadata quorum.
     pub(super) fn age(self) -> Duration {
-        self.0.controller().silence()
+        self.0.controller().metadata_age()
     }
 
     /// Queries the partitions' leaders for each backlog, that is, the records that a group has not finished in
@@ -481,7 +482,7 @@ impl<'a> MetadataAccess<'a> {
         backlogs: Vec<(TopicPartition, BacklogOffsets)>,
         callback: impl FnOnce(Vec<Option<PartitionBacklog>>) + Send + 'static,
     ) {
-        query_backlogs(self.0.shares().states(), (self.0.view(), self.0.shell()), backlogs, callback);
+        query_backlogs(self.0.shares().state_client(), (self.0.view(), self.0.shell()), backlogs, callback);
     }
 
     /// Has the controller run `plan`, which computes a request's metadata records and response. Sends the
@@ -618,7 +619,7 @@ impl<'a> ClusterAccess<'a> {
         let node = self.0;
         let InternalTopicSettings { partitions, replication_factor, configs } =
             topic.settings(&node.broker_config());
-        let creations = node.creations().clone();
+        let auto_topic_creator = node.auto_topic_creator().clone();
         node.controller().submit(
             |controller| {
                 let configs: Vec<_> = configs.iter().map(|(name, value)| (*name, value.as_str())).collect();
@@ -634,7 +635,7 @@ impl<'a> ClusterAccess<'a> {
             move |planned: Result<Result<(), ErrorCode>, _>| match planned {
                 Ok(created) => {
                     if let Err(code) = created {
-                        creations.log_creation_failure(topic.name, code.name());
+                        auto_topic_creator.log_creation_failure(topic.name, code.name());
                     }
                     respond(responder);
                 }

@@ -30,7 +30,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 /// The first librdkafka version, as (major, minor), that drops brokers which Metadata no longer lists.
-const DROPS_BROKERS_SINCE: (u32, u32) = (2, 10);
+const FIRST_AFFECTED_VERSION: (u32, u32) = (2, 10);
 
 /// How long Metadata responses keep listing a fenced broker to transactional producers of librdkafka 2.10 or
 /// later, which can hang if their group coordinator disappears from the list. Kafka lists a dead broker for the
@@ -66,7 +66,7 @@ fn library_version(version: &str) -> Option<(u32, u32)> {
 /// because the bugs cost more than the workarounds.
 fn is_affected_version(name: &str, version: &str) -> bool {
     is_librdkafka(name, version)
-        && library_version(version).is_none_or(|number| number >= DROPS_BROKERS_SINCE)
+        && library_version(version).is_none_or(|number| number >= FIRST_AFFECTED_VERSION)
 }
 
 /// The per-connection state of the librdkafka workarounds.

@@ -256,7 +256,9 @@ impl NodeService {
         if let Some(session) = &mut conn.state.session
             && let Some((reply, delay)) = session.intercept(response_header, &body, received_at)
         {
-            if let Some(principal) = session.authenticated().map(|proven| proven.principal.as_str().into()) {
+            if let Some(principal) =
+                session.authenticated().map(|authenticated| authenticated.principal.as_str().into())
+            {
                 conn.state.set_principal(&self.node, &conn.info, principal);
             }
             let (replies, clock) = (replies.clone(), self.node.clock().clone());
@@ -270,11 +272,11 @@ impl NodeService {
             return;
         }
         let caller = Caller::new(&conn.state.principal, header.client_id.clone(), self.node.throttles());
-        let timed = caller.start_handler_timer();
+        let handler_timer = caller.start_handler_timer();
         let latency = self.node.request_latencies().for_api(key);
         let stopwatch = latency.map(|latency| Stopwatch::started_at(latency, received_at));
         let mut responder = Responder::new(replies, slot, response_header)
-            .with_handler_time(timed.clone())
+            .with_handler_time(handler_timer.clone())
             .with_stopwatch(stopwatch);
         if conn.state.permissions.is_some()
             && !self.node.security().has_current_metadata()
@@ -289,8 +291,8 @@ impl NodeService {
                 responder.with_audit(conn.state.audit.start_line(actor, &raw, Some(&self.node.image())));
         }
         serve(&self.node, conn, caller, &raw, received_at, responder);
-        if let Some(timed) = timed {
-            timed.stop();
+        if let Some(handler_timer) = handler_timer {
+            handler_timer.stop();
         }
     }
 }
@@ -355,7 +357,7 @@ fn serve(
                 return call.responder.reject(starting::close_reason(node.controller().active_controller()));
             }
             if (is_planned_by_controller(key) || key == ApiKey::DescribeConfigs)
-                && let Some(rejection) = request_limits::rejection(node, &body)
+                && let Some(rejection) = request_limits::limit_violation(node, &body)
             {
                 return call.responder.reject_all(&raw.body, &rejection);
             }

@@ -37,7 +37,7 @@ const MAX_TIMESTAMP: i64 = -3;
 /// How long a ListOffsets request without a timestamp search waits for the object store. Such a request needs
 /// the store only to report the age of a record, which is Highwater's own extension. The wait is short because
 /// the caller is interactive.
-const AGE_WAIT_MAX: Duration = Duration::from_secs(1);
+const AGE_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Handles ListOffsets: responds with the offset for each requested timestamp. A request that searches by
 /// timestamp or needs a record's age runs on a read worker, which may block on the disk. Other requests
@@ -48,7 +48,7 @@ pub(super) fn list(call: RequestCall<'_>, request: ListOffsetsRequest) {
         requested().any(|requested| requested.timestamp >= 0 || requested.timestamp == MAX_TIMESTAMP);
     let needs_disk = has_search || requested().any(|requested| requested.age_at >= 0);
     let deadline = match (has_search, request.timeout_ms) {
-        (false, _) => call.received_at + AGE_WAIT_MAX,
+        (false, _) => call.received_at + AGE_LOOKUP_TIMEOUT,
         (true, timeout_ms @ 1..) => call.deadline(timeout_ms),
         (true, _) => call.received_at + call.broker.broker_config().tiering.list_offsets_timeout,
     };
@@ -212,7 +212,7 @@ impl ListOffsetsJob {
             })
             .transpose()?
             .unzip();
-        let written = backlog.and_then(|backlog| backlog.oldest_timestamp);
+        let oldest_timestamp = backlog.and_then(|backlog| backlog.oldest_timestamp);
         let tiers = request.include_tiers.then(|| {
             partition_tiers(&partition, &broker.metadata().image(), &broker.broker_config().tiering)
         });
@@ -221,7 +221,8 @@ impl ListOffsetsJob {
             timestamp: listed.timestamp.0,
             offset: listed.offset.0,
             leader_epoch: listed.leader_epoch.0,
-            age_ms: written.map_or(-1, |written| (broker.clock().timestamp().0 - written.0).max(0)),
+            age_ms: oldest_timestamp
+                .map_or(-1, |oldest_timestamp| (broker.clock().timestamp().0 - oldest_timestamp.0).max(0)),
             left: backlog.map_or(-1, |backlog| backlog.records),
             share: share_stats(broker, &request.share_group, partition.id()).into_iter().collect(),
             tiers: Vec::from_iter(tiers.flatten()),
@@ -250,9 +251,9 @@ impl ListOffsetsJob {
     fn park(self, waker: &Arc<ListOffsetsWaker>) {
         let mut state = waker.0.lock();
         if !std::mem::replace(&mut state.is_timer_armed, true) {
-            let timed: Weak<dyn DeadlineHandler> =
+            let deadline_handler: Weak<dyn DeadlineHandler> =
                 Arc::downgrade(&(waker.clone() as Arc<dyn DeadlineHandler>));
-            self.broker.timers().arm(self.deadline, timed);
+            self.broker.timers().arm(self.deadline, deadline_handler);
         }
         if state.is_expired {
             drop(state);
@@ -335,9 +336,9 @@ fn share_stats(
     group: &str,
     partition: TopicPartition,
 ) -> Option<SharePartitionFigures> {
-    let cell = (!group.is_empty() && broker.is_allowed(Describe, Resource::group(group)))
+    let share_partition = (!group.is_empty() && broker.is_allowed(Describe, Resource::group(group)))
         .then(|| broker.shares().existing_cell(group, partition))??;
-    cell.stats().map(|stats| told_figures(&stats))
+    share_partition.stats().map(|stats| told_figures(&stats))
 }
 
 /// Whether ListOffsets `version` supports `timestamp`. The special timestamps were added over time: -3 in

@@ -123,8 +123,9 @@ fn voter_change_error(error: VoterChangeError, id: i32) -> (ErrorCode, String) {
 
 /// Whether the request's `cluster_id` names a different cluster than this one.
 fn is_other_cluster(broker: &BrokerAccess, cluster_id: Option<&String>) -> bool {
-    cluster_id
-        .is_some_and(|requested| broker.metadata().image().cluster_id().is_some_and(|own| own != requested))
+    cluster_id.is_some_and(|requested| {
+        broker.metadata().image().cluster_id().is_some_and(|local| local != requested)
+    })
 }
 
 /// Whether a node id and a directory id are valid as a voter's key.
@@ -181,9 +182,9 @@ pub(super) fn add_voter(call: RequestCall<'_>, request: AddRaftVoterRequest) {
     if let Some(fault) = cluster.controller().voter_reachability_error(BrokerId(id), &endpoints) {
         return responder.send(&error_response(ErrorCode::InvalidRequest, Some(fault)));
     }
-    let wait = catch_up_timeout(call.broker, request.timeout_ms);
+    let timeout = catch_up_timeout(call.broker, request.timeout_ms);
     let voter = Voter { directory_id: DirectoryId(request.voter_directory_id.0), endpoints };
-    cluster.controller().add_voter(BrokerId(id), voter, wait, move |result| {
+    cluster.controller().add_voter(BrokerId(id), voter, timeout, move |result| {
         let response = match result {
             Ok(()) => AddRaftVoterResponse::default(),
             Err(error) => {

@@ -19,7 +19,7 @@ const DESCRIBED_RESOURCES_MAX: usize = 100_000;
 
 /// Returns a `PolicyViolation` rejection if `request` exceeds its limit on partitions or resources, and
 /// otherwise `None`.
-pub(super) fn rejection(node: &Node, request: &RequestBody) -> Option<RequestRejection> {
+pub(super) fn limit_violation(node: &Node, request: &RequestBody) -> Option<RequestRejection> {
     let (count, limit, verb, noun) = match request {
         RequestBody::CreateTopics(request) => {
             let default_partitions = node.broker_config().num_partitions;

@@ -11,7 +11,7 @@ use highwater_core::ids::BrokerId;
 use highwater_protocol::{ApiKey, RequestBody};
 
 /// The prefix of the software name that Highwater's commands and client library send in ApiVersions.
-const OWN_SOFTWARE: &str = "highwater";
+const HIGHWATER_SOFTWARE_PREFIX: &str = "highwater";
 
 /// Whether a starting broker serves this request before the controller has unfenced it. For any other request,
 /// the broker closes the connection, because its metadata may be stale.
@@ -20,7 +20,8 @@ pub(super) fn is_allowed_during_startup(key: ApiKey, request: &RequestBody) -> b
         // Other clients would consider the broker ready, and their next requests would fail. Old clients send
         // no software name.
         RequestBody::ApiVersions(request) => {
-            request.client_software_name.is_empty() || request.client_software_name.starts_with(OWN_SOFTWARE)
+            request.client_software_name.is_empty()
+                || request.client_software_name.starts_with(HIGHWATER_SOFTWARE_PREFIX)
         }
         // A client that requests the metadata's age knows that the response may be stale.
         RequestBody::Metadata(request) => request.include_age,

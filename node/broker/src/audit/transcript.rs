@@ -51,14 +51,14 @@ impl MessageTranscript {
         body: &Bytes,
         image: Option<&MetadataImage>,
     ) -> Result<Self, DecodeError> {
-        let mut transcriber = Transcriber { image, ..Transcriber::new(api, version, body) };
+        let mut transcriber = MessageTranscriber { image, ..MessageTranscriber::new(api, version, body) };
         transcriber.transcribe_value(&api.request)?;
         Ok(transcriber.transcript)
     }
 
     /// Transcribes a response. `frame` starts with the response header.
     pub(super) fn from_response(api: &Api, version: i16, frame: &Bytes) -> Result<Self, DecodeError> {
-        let mut transcriber = Transcriber::new(api, version, frame);
+        let mut transcriber = MessageTranscriber::new(api, version, frame);
         let _correlation_id = transcriber.reader.i32()?;
         transcriber.skip_tagged_fields()?;
         transcriber.transcribe_value(&api.response)?;
@@ -67,7 +67,7 @@ impl MessageTranscript {
 }
 
 /// Decodes a message field by field according to its schema, and builds its [`MessageTranscript`].
-struct Transcriber<'a> {
+struct MessageTranscriber<'a> {
     reader: Reader<'a>,
     version: i16,
     is_flexible: bool,
@@ -76,11 +76,11 @@ struct Transcriber<'a> {
     /// The value of the latest field called `name`. A setting's name precedes its value, and decides whether
     /// the value is hidden.
     last_name: &'a str,
-    codes_read: usize,
+    error_codes_read: usize,
     transcript: MessageTranscript,
 }
 
-impl<'a> Transcriber<'a> {
+impl<'a> MessageTranscriber<'a> {
     fn new(api: &Api, version: i16, bytes: &'a Bytes) -> Self {
         Self {
             reader: Reader::new(bytes),
@@ -89,7 +89,7 @@ impl<'a> Transcriber<'a> {
             image: None,
             is_in_omitted_field: false,
             last_name: "",
-            codes_read: 0,
+            error_codes_read: 0,
             transcript: MessageTranscript::default(),
         }
     }
@@ -133,7 +133,7 @@ impl<'a> Transcriber<'a> {
     }
 
     fn transcribe_struct(&mut self, schema: &Schema) -> Result<(), DecodeError> {
-        let codes_before = self.codes_read;
+        let codes_before = self.error_codes_read;
         let was_omitted = self.is_in_omitted_field;
         let mut own_code = None;
         self.put(&'{');
@@ -155,7 +155,7 @@ impl<'a> Transcriber<'a> {
         self.put(&'}');
         // A successful outer error code does not imply success for nested parts that have their own error
         // codes.
-        let is_innermost = self.codes_read == codes_before + 1;
+        let is_innermost = self.error_codes_read == codes_before + 1;
         self.transcript.has_success |= is_innermost && own_code == Some(ErrorCode::None);
         self.skip_tagged_fields()
     }
@@ -209,7 +209,7 @@ impl<'a> Transcriber<'a> {
 
     fn transcribe_error_code(&mut self) -> Result<ErrorCode, DecodeError> {
         let code = self.reader.error_code()?;
-        self.codes_read += 1;
+        self.error_codes_read += 1;
         if code.is_error() && !self.transcript.errors.contains(&code) {
             self.transcript.errors.push(code);
         }

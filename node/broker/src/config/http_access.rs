@@ -47,7 +47,7 @@ impl HttpAccess {
         listeners: Vec<String>,
         needs_login: bool,
     ) -> Self {
-        let own = ListenerSettings::fixed(fixed, port);
+        let own = ListenerSettings::from_static_config(fixed, port);
         // A port has only one trust store, so prefer that of a listener for applications to that of the
         // inter-broker listener.
         let is_for_brokers = |name: &str| {
@@ -167,7 +167,7 @@ mod tests {
         }
         let listeners = protocols.split(',').map(|pair| pair[..1].to_owned()).collect();
         let access = HttpAccess::from_config(&fixed, "SCHEMAS", listeners, true);
-        let methods = access.auth_methods(ListenerSettings::fixed(&fixed, "SCHEMAS"));
+        let methods = access.auth_methods(ListenerSettings::from_static_config(&fixed, "SCHEMAS"));
         (methods.credentials.concat(), methods.certified_credentials.concat(), methods.accepts_certificate)
     }
 

@@ -121,7 +121,7 @@ impl ListenerAccessTable {
         let mut authenticating_listeners = 0;
         for listener in &config.listeners {
             let required_credentials =
-                describe_required_credentials(ListenerSettings::fixed(fixed, &listener.name));
+                describe_required_credentials(ListenerSettings::from_static_config(fixed, &listener.name));
             authenticating_listeners += usize::from(required_credentials.is_some());
             rows.push(client_row(fixed, listener, required_credentials));
         }
@@ -235,7 +235,7 @@ fn client_row(
     listener: &super::Listener,
     required_credentials: Option<String>,
 ) -> PortAccess {
-    let has_tls = ListenerSettings::fixed(fixed, &listener.name).protocol().has_tls;
+    let has_tls = ListenerSettings::from_static_config(fixed, &listener.name).protocol().has_tls;
     acl_governed_row(
         fixed,
         PortKind::Clients(listener.name.clone()),
@@ -253,7 +253,7 @@ fn http_row(
     tls_setting: &str,
 ) -> PortAccess {
     let has_tls = fixed.get(tls_setting).is_some_and(|value| value == "true");
-    let settings = ListenerSettings::fixed(fixed, access.port);
+    let settings = ListenerSettings::from_static_config(fixed, access.port);
     let methods = access.auth_methods(settings);
     let needs_certificate = has_tls && settings.client_auth() == ClientAuth::Required;
     let required_credentials = if needs_certificate && methods.accepts_certificate {
@@ -340,7 +340,7 @@ fn ui_users(fixed: &ConfigMap, listeners: Vec<String>) -> Option<HttpAccess> {
     // requests client certificates only if its own `ssl.client.auth` enables that.
     let access =
         HttpAccess { port: ADMIN_LISTENER, needs_login: true, listeners, trust_store_listener: None };
-    let methods = access.auth_methods(ListenerSettings::fixed(fixed, ADMIN_LISTENER));
+    let methods = access.auth_methods(ListenerSettings::from_static_config(fixed, ADMIN_LISTENER));
     let has_login_method =
         !methods.credentials.is_empty() || (admin_has_tls(fixed) && methods.uses_certificates());
     has_login_method.then_some(access)

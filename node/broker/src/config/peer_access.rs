@@ -96,7 +96,7 @@ impl KafkaListener<'_> {
     };
 
     fn has_key(self, fixed: &ConfigMap) -> bool {
-        let settings = ListenerSettings::fixed(fixed, self.name);
+        let settings = ListenerSettings::from_static_config(fixed, self.name);
         settings.text("ssl.keystore.location").or_else(|| settings.text("ssl.keystore.key")).is_some()
     }
 
@@ -108,7 +108,7 @@ impl KafkaListener<'_> {
             _ => Hash::Sha512,
         };
         configured.into_iter().chain(Mechanism::ALL).find_map(|mechanism| {
-            let entry = ListenerSettings::fixed(fixed, self.name)
+            let entry = ListenerSettings::from_static_config(fixed, self.name)
                 .with_mechanism(mechanism)
                 .text("sasl.jaas.config")?;
             let options = jaas::options(entry).ok()?;
@@ -124,7 +124,7 @@ impl KafkaListener<'_> {
 
 pub(super) fn controller_listener(fixed: &ConfigMap) -> Option<KafkaListener<'_>> {
     let name = split_list(effective(fixed, "controller.listener.names")?).next()?;
-    let protocol = ListenerSettings::fixed(fixed, name).protocol();
+    let protocol = ListenerSettings::from_static_config(fixed, name).protocol();
     Some(KafkaListener { name, protocol, mechanism_setting: "sasl.mechanism.controller.protocol" })
 }
 
@@ -132,7 +132,7 @@ pub(super) fn controller_listener(fixed: &ConfigMap) -> Option<KafkaListener<'_>
 /// `security.inter.broker.protocol`; if both are set here, both apply.
 pub(super) fn broker_listeners(fixed: &ConfigMap) -> Vec<KafkaListener<'_>> {
     let by_name = effective(fixed, "inter.broker.listener.name")
-        .map(|name| (name, ListenerSettings::fixed(fixed, name).protocol()));
+        .map(|name| (name, ListenerSettings::from_static_config(fixed, name).protocol()));
     let by_protocol = effective(fixed, "security.inter.broker.protocol")
         .and_then(|name| Some((name, SecurityProtocol::of(name).ok()?)));
     let configured = by_name.into_iter().chain(by_protocol);

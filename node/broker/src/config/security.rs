@@ -19,7 +19,7 @@ pub(super) fn prepare_sasl(
     listeners: &[Listener],
     java_properties: &ConfigMap,
 ) -> Result<(), String> {
-    let has_sasl = |name: &&String| ListenerSettings::fixed(fixed, name).protocol().has_sasl;
+    let has_sasl = |name: &&String| ListenerSettings::from_static_config(fixed, name).protocol().has_sasl;
     let client_listeners = Vec::from_iter(listeners.iter().map(|listener| &listener.name).filter(has_sasl));
     let mut peer_listeners = Vec::from_iter(fixed.contains_key(LOGIN).then(|| PEER_LISTENER.to_owned()));
     for listener in
@@ -30,7 +30,7 @@ pub(super) fn prepare_sasl(
         }
     }
     for name in client_listeners.iter().copied().chain(&peer_listeners) {
-        let plain = ListenerSettings::fixed(fixed, name).with_mechanism(Mechanism::Plain);
+        let plain = ListenerSettings::from_static_config(fixed, name).with_mechanism(Mechanism::Plain);
         let (None, Some(path)) = (plain.find("sasl.jaas.config"), plain.text(JAAS_FILE)) else { continue };
         let in_file = |reason: String| format!("the JAAS file {path}: {reason}");
         match jaas_section(path, name, java_properties).map_err(in_file)? {
@@ -42,7 +42,7 @@ pub(super) fn prepare_sasl(
         }
     }
     for name in client_listeners {
-        ListenerSettings::fixed(fixed, name)
+        ListenerSettings::from_static_config(fixed, name)
             .check_sasl()
             .map_err(|reason| format!("listener {name}: {reason}"))?;
     }
@@ -76,7 +76,7 @@ pub(super) fn check_secrets(fixed: &ConfigMap) -> Result<(), String> {
 /// although a client listener protects SASL credentials with TLS.
 fn cleartext_credential_warnings(config: &NodeConfig) -> Vec<String> {
     let encrypts_credentials = config.listeners.iter().any(|listener| {
-        let protocol = ListenerSettings::fixed(&config.fixed, &listener.name).protocol();
+        let protocol = ListenerSettings::from_static_config(&config.fixed, &listener.name).protocol();
         protocol.has_sasl && protocol.has_tls
     });
     let mut warnings = Vec::new();
@@ -98,7 +98,7 @@ pub(super) fn warnings(config: &NodeConfig) -> Vec<String> {
     let mut warnings = Vec::from_iter(config.access.warning());
     let peer_access = &config.access.nodes;
     if peer_access.login != EnforcementLevel::None && peer_access.account.is_none() {
-        let entry = ListenerSettings::fixed(&config.fixed, &peer_access.login_listener)
+        let entry = ListenerSettings::from_static_config(&config.fixed, &peer_access.login_listener)
             .override_name("sasl.jaas.config");
         warnings.push(format!(
             "nodes must authenticate to each other by SASL, but this one has no account, so it cannot join others: set \

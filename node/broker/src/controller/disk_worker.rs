@@ -3,7 +3,7 @@
 
 use super::ControllerCell;
 use super::vote_file::VoteState;
-use crate::runtime::background::{Worker, WorkerNotifier};
+use crate::runtime::background::{BackgroundWorker, WorkerNotifier};
 use crate::storage::log::FlushJob;
 use highwater_core::quorum::VoteRecord;
 use std::sync::Weak;
@@ -35,7 +35,7 @@ impl QuorumDiskWorker {
     }
 }
 
-impl Worker for QuorumDiskWorker {
+impl BackgroundWorker for QuorumDiskWorker {
     fn run_once(&self) -> Option<Duration> {
         let cell = self.cell.upgrade()?;
         while let Some(work) = cell.take_disk_work() {

@@ -6,7 +6,7 @@ use highwater_core::batch;
 use highwater_core::cell::quorum::MetadataDecodeError;
 use highwater_core::ids::Offset;
 use highwater_core::metadata::RecordError;
-use highwater_core::quorum::ScanError;
+use highwater_core::quorum::QuorumLogScanError;
 use std::{fmt, io};
 
 /// An error that makes the metadata log unusable. It is fatal, because the node has no other record of what it
@@ -78,11 +78,11 @@ impl From<MetadataDecodeError> for MetadataError {
     }
 }
 
-impl From<ScanError> for MetadataError {
-    fn from(error: ScanError) -> Self {
+impl From<QuorumLogScanError> for MetadataError {
+    fn from(error: QuorumLogScanError) -> Self {
         match error {
-            ScanError::Epochs(offset) => Self::Epochs(offset),
-            ScanError::Control(offset) => Self::Control(offset),
+            QuorumLogScanError::EpochDecreased(offset) => Self::Epochs(offset),
+            QuorumLogScanError::UnreadableControlBatch(offset) => Self::Control(offset),
         }
     }
 }

@@ -26,7 +26,7 @@ impl MetadataLog for MetadataFiles {
     type Error = MetadataError;
 
     fn is_busy(&self) -> bool {
-        self.log.pending().is_some()
+        self.log.pending_append_id().is_some()
     }
 
     fn end(&self) -> Offset {

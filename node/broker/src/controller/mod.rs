@@ -186,7 +186,7 @@ impl StartingController {
         let mut state = recovery::open(setup, &mut repairs)?;
         // A sole voter campaigns, stores its vote if necessary, and becomes the leader.
         for _ in 0..SOLE_VOTER_STEPS_MAX {
-            if !state.cell.quorum().is_sole_voter() || state.cell.is_leading() {
+            if !state.cell.quorum().is_sole_voter() || state.cell.is_leader() {
                 break;
             }
             let output = match state.pending_vote.take() {
@@ -207,7 +207,7 @@ impl StartingController {
 
     /// Whether this node already leads the quorum, as its sole voter, and so can plan changes during startup.
     pub(crate) const fn is_leading(&self) -> bool {
-        self.state.cell.is_leading()
+        self.state.cell.is_leader()
     }
 
     /// Returns this node's identity in the quorum: its node id and directory id.
@@ -349,14 +349,14 @@ impl ControllerCell {
 
     /// Whether this node leads the quorum and its followers were in contact so recently that no other node can
     /// be the leader.
-    pub fn is_followed(&self) -> bool {
+    pub fn has_leader_lease(&self) -> bool {
         let now = self.shell.control_clock().mono();
         self.cell.lock().is_ok_and(|state| state.cell.quorum().has_leader_lease(now))
     }
 
     /// Returns how long this node may have been missing new metadata; up to a second is normal. See
     /// [`Quorum::staleness`]. Returns `Duration::MAX` if the lock is poisoned.
-    pub fn silence(&self) -> Duration {
+    pub fn metadata_age(&self) -> Duration {
         let now = self.shell.control_clock().mono();
         self.cell.lock().map_or(Duration::MAX, |state| state.cell.quorum().staleness(now))
     }
@@ -364,7 +364,7 @@ impl ControllerCell {
     /// Returns how long this node may have been missing new metadata, or `None` if that is less than the two
     /// seconds after which its metadata count as stale.
     pub fn staleness(&self) -> Option<Duration> {
-        Some(self.silence()).filter(|silence| *silence >= STALE_AFTER)
+        Some(self.metadata_age()).filter(|age| *age >= STALE_AFTER)
     }
 
     /// Returns the metadata quorum's status as this node knows it, or `None` if the lock is poisoned.

@@ -114,10 +114,10 @@ impl ControllerState {
     /// cover it; its completion notifies the worker again. The quorum requests another flush whenever one falls
     /// short of the log's end, so without these checks the worker would spin and never stop with its node.
     pub(super) fn take_flush_request(&mut self) -> bool {
-        if self.files.log.poisoned().is_some() {
+        if self.files.log.poison_cause().is_some() {
             self.needs_flush = false;
         }
-        self.files.log.pending().is_none() && std::mem::take(&mut self.needs_flush)
+        self.files.log.pending_append_id().is_none() && std::mem::take(&mut self.needs_flush)
     }
 
     /// Reports to the quorum how far the metadata log is flushed, which may commit records.

@@ -26,13 +26,13 @@ impl ControllerCell {
         let now = self.shell.control_clock().mono();
         let Ok(state) = self.cell.lock() else { return SortedSet::new() };
         let quorum = state.cell.quorum();
-        let (me, is_voter, is_active) = (quorum.local_key(), quorum.is_voter(), quorum.is_active());
+        let (local_key, is_voter, is_active) = (quorum.local_key(), quorum.is_voter(), quorum.is_active());
         let voters = quorum.describe(now).voters;
         let image = state.cell.controller().image().clone();
         drop(state);
         let is_missing = |voter: &&ReplicaStatus| {
             let id = voter.replica.id;
-            if id == me.id {
+            if id == local_key.id {
                 !is_voter
             } else if is_active {
                 voter.caught_up_at.is_none_or(|at| at + VOTER_LAG_MAX < now)

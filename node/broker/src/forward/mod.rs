@@ -181,7 +181,7 @@ struct DeferredResponse {
 struct ForwarderState {
     pending: PendingRequests<PendingForward>,
     deferred: Vec<DeferredResponse>,
-    alarm: ArmedDeadline,
+    armed_deadline: ArmedDeadline,
 }
 
 /// Forwards the administrative requests of this node's clients to the active controller. On the active
@@ -230,7 +230,7 @@ impl Forwarder {
             cell: CellLock::new(ForwarderState {
                 pending: PendingRequests::new(seed),
                 deferred: Vec::new(),
-                alarm: ArmedDeadline::default(),
+                armed_deadline: ArmedDeadline::default(),
             }),
         });
         let (me, peers) = (&forwarder.me, &forwarder.shell.peers);
@@ -367,7 +367,7 @@ impl Forwarder {
     fn arm_timer(&self, state: &mut ForwarderState) {
         let pending = state.pending.values().map(|pending| pending.next_send_at.min(pending.expires_at));
         let deferred = state.deferred.iter().map(|deferred| deferred.apply_deadline);
-        if let Some(next) = state.alarm.arm(pending.chain(deferred).min()) {
+        if let Some(next) = state.armed_deadline.arm(pending.chain(deferred).min()) {
             let me: Weak<dyn DeadlineHandler> = self.me.clone();
             self.shell.timers.arm(next, me);
         }
@@ -548,7 +548,7 @@ impl LinkWatcher for Forwarder {
 impl DeadlineHandler for Forwarder {
     fn on_deadline(&self, at: Instant) {
         if let Ok(mut state) = self.cell.lock() {
-            state.alarm.on_fired(at);
+            state.armed_deadline.on_fired(at);
         }
         self.process_pending();
         self.send_ready_responses();

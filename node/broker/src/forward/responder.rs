@@ -118,8 +118,8 @@ impl Responder {
     pub(crate) fn is_client(&self) -> bool {
         match &self.target {
             ResponseTarget::Client { .. } => true,
-            ResponseTarget::WithDeadline(timed_responder) => {
-                timed_responder.with_responder(Self::is_client).unwrap_or(false)
+            ResponseTarget::WithDeadline(deadline_responder) => {
+                deadline_responder.with_responder(Self::is_client).unwrap_or(false)
             }
             ResponseTarget::Peer(_) | ResponseTarget::Node(_) => false,
         }
@@ -129,11 +129,12 @@ impl Responder {
     /// `deadline`.
     pub(crate) fn with_deadline(mut self, deadline: Instant, body: Bytes, timers: &Timers) -> Self {
         let (header, handler_time) = (self.header, self.handler_time.take());
-        let timed_responder = Arc::new(DeadlineResponder::new(self, body, deadline));
-        let timed: Weak<dyn DeadlineHandler> = Arc::downgrade(&timed_responder) as Weak<dyn DeadlineHandler>;
-        timers.arm(deadline, timed);
+        let deadline_responder = Arc::new(DeadlineResponder::new(self, body, deadline));
+        let deadline_handler: Weak<dyn DeadlineHandler> =
+            Arc::downgrade(&deadline_responder) as Weak<dyn DeadlineHandler>;
+        timers.arm(deadline, deadline_handler);
         Self {
-            target: ResponseTarget::WithDeadline(timed_responder),
+            target: ResponseTarget::WithDeadline(deadline_responder),
             header,
             handler_time,
             stopwatch: None,
@@ -144,15 +145,15 @@ impl Responder {
     /// Returns the instant at which the request times out, or `None` if it has no deadline.
     pub(crate) fn deadline(&self) -> Option<Instant> {
         match &self.target {
-            ResponseTarget::WithDeadline(timed_responder) => Some(timed_responder.deadline()),
+            ResponseTarget::WithDeadline(deadline_responder) => Some(deadline_responder.deadline()),
             _ => None,
         }
     }
 
     /// Responds with REQUEST_TIMED_OUT now. Does nothing if the request has no deadline.
     pub(crate) fn time_out(self) {
-        if let ResponseTarget::WithDeadline(timed_responder) = self.target {
-            timed_responder.time_out();
+        if let ResponseTarget::WithDeadline(deadline_responder) = self.target {
+            deadline_responder.time_out();
         }
     }
 
@@ -229,8 +230,8 @@ impl Responder {
     pub fn is_closed(&self) -> bool {
         match &self.target {
             ResponseTarget::Client { replies, .. } => replies.is_closed(),
-            ResponseTarget::WithDeadline(timed_responder) => {
-                timed_responder.with_responder(Self::is_closed).unwrap_or(true)
+            ResponseTarget::WithDeadline(deadline_responder) => {
+                deadline_responder.with_responder(Self::is_closed).unwrap_or(true)
             }
             ResponseTarget::Peer(_) | ResponseTarget::Node(_) => false,
         }
@@ -248,8 +249,8 @@ impl Responder {
             ResponseTarget::Client { .. } => self.reject(NotController.to_string()),
             ResponseTarget::Node(callback) => (callback.0)(Err(InternalRequestError::NotController)),
             ResponseTarget::Peer(peer) => peer.not_controller(),
-            ResponseTarget::WithDeadline(timed_responder) => {
-                timed_responder.take().into_iter().for_each(Self::not_controller);
+            ResponseTarget::WithDeadline(deadline_responder) => {
+                deadline_responder.take().into_iter().for_each(Self::not_controller);
             }
         }
     }
@@ -301,8 +302,8 @@ impl Responder {
             ResponseTarget::Peer(peer) if parts.is_empty() => peer.send_response(head, throttle),
             ResponseTarget::Peer(peer) => peer.reject("answers with records are not forwarded".to_owned()),
             ResponseTarget::Node(callback) => (callback.0)(Ok(head)),
-            ResponseTarget::WithDeadline(timed_responder) => {
-                if let Some(responder) = timed_responder.take() {
+            ResponseTarget::WithDeadline(deadline_responder) => {
+                if let Some(responder) = deadline_responder.take() {
                     responder.send_parts(head, parts, throttle);
                 }
             }
@@ -316,7 +317,7 @@ impl Responder {
             ResponseTarget::Client { replies, slot } => {
                 replies.reply(slot, Reply::none().throttled(throttle));
             }
-            ResponseTarget::WithDeadline(timed_responder) => timed_responder
+            ResponseTarget::WithDeadline(deadline_responder) => deadline_responder
                 .take()
                 .into_iter()
                 .for_each(|responder| responder.finish_without_response(throttle)),
@@ -333,8 +334,8 @@ impl Responder {
             ResponseTarget::Node(callback) => {
                 (callback.0)(Err(InternalRequestError::Rejected(reason.into())));
             }
-            ResponseTarget::WithDeadline(timed_responder) => {
-                if let Some(responder) = timed_responder.take() {
+            ResponseTarget::WithDeadline(deadline_responder) => {
+                if let Some(responder) = deadline_responder.take() {
                     responder.reject(reason);
                 }
             }

@@ -9,11 +9,11 @@ use std::sync::Arc;
 
 /// The maximum number of partition checkpoints in one write to the `MetaStore`, the node's key-value store of
 /// rebuildable state.
-const SNAPSHOTS_PER_BATCH: usize = 1000;
+const CHECKPOINTS_PER_BATCH: usize = 1000;
 
 /// The key under which the node's key-value store (`MetaStore`) holds the wall-clock time at which the node was
 /// last running. The next start compares it with the clock to detect a jump.
-pub const TIME_KEY: &[u8] = b"clock/counted";
+pub const LAST_RUN_TIME_KEY: &[u8] = b"clock/counted";
 
 /// The checkpoints of a node's partitions, stored in the node's key-value store (`MetaStore`). Each holds a
 /// partition's producer state and leader epochs, so that the next start need not replay the entire log.
@@ -30,7 +30,7 @@ impl Checkpoints {
 
     /// Returns the partition's last checkpoint, or `None` if it is missing or unreadable.
     pub(crate) fn get(&self, id: TopicPartition) -> Option<ReplicaCheckpoint> {
-        match self.store.get(&snapshot_key(id)) {
+        match self.store.get(&checkpoint_key(id)) {
             Ok(bytes) => ReplicaCheckpoint::decode(&bytes?),
             Err(error) => {
                 tracing::warn!(%error, "a checkpoint is unreadable; the log is read instead");
@@ -41,7 +41,7 @@ impl Checkpoints {
 
     /// Removes a partition's checkpoint, because its log was recreated or deleted.
     pub(crate) fn remove(&self, id: TopicPartition) {
-        let put: Put = (snapshot_key(id), None);
+        let put: Put = (checkpoint_key(id), None);
         if let Err(error) = self.store.put_batch(&[put]) {
             tracing::debug!(%error, "a deleted partition's checkpoint stays until it is overwritten");
         }
@@ -51,11 +51,11 @@ impl Checkpoints {
     /// Writes them in batches, because each write may wait for the disk. A failed write is only logged.
     pub(crate) fn put<'a>(&self, partitions: impl Iterator<Item = &'a Arc<Partition>>) {
         let mut puts = partitions.filter_map(|partition| {
-            let snapshot = partition.checkpoint().ok()??;
-            Some((snapshot_key(partition.id()), Some(snapshot.encode())))
+            let checkpoint = partition.checkpoint().ok()??;
+            Some((checkpoint_key(partition.id()), Some(checkpoint.encode())))
         });
         loop {
-            let batch: Vec<Put> = puts.by_ref().take(SNAPSHOTS_PER_BATCH).collect();
+            let batch: Vec<Put> = puts.by_ref().take(CHECKPOINTS_PER_BATCH).collect();
             if batch.is_empty() {
                 return;
             }
@@ -68,7 +68,7 @@ impl Checkpoints {
     /// Returns the wall-clock time at which the node was last running. Returns `None` if the time is missing or
     /// unreadable; the node then trusts its wall clock without checking it for a jump.
     pub(crate) fn last_run_time(&self) -> Option<Timestamp> {
-        let stored = self.store.get(TIME_KEY);
+        let stored = self.store.get(LAST_RUN_TIME_KEY);
         let bytes = stored
             .inspect_err(|error| tracing::warn!(%error, "the time of the last stop is unreadable"))
             .ok()??;
@@ -77,7 +77,7 @@ impl Checkpoints {
 
     /// Stores `time` as the time at which the node was last running.
     pub(crate) fn put_last_run_time(&self, time: Timestamp) {
-        let put: Put = (TIME_KEY.to_vec(), Some(time.0.to_be_bytes().to_vec()));
+        let put: Put = (LAST_RUN_TIME_KEY.to_vec(), Some(time.0.to_be_bytes().to_vec()));
         if let Err(error) = self.store.put_batch(&[put]) {
             tracing::debug!(%error, "failed to store the current time; the next start may overestimate the downtime");
         }
@@ -92,7 +92,7 @@ impl Checkpoints {
 }
 
 /// Returns the `MetaStore` key of a partition's checkpoint.
-fn snapshot_key(id: TopicPartition) -> Vec<u8> {
+fn checkpoint_key(id: TopicPartition) -> Vec<u8> {
     let mut key = b"replica/".to_vec();
     key.extend_from_slice(&id.topic_id.0);
     key.extend_from_slice(&id.partition.0.to_be_bytes());

@@ -19,7 +19,7 @@ use std::sync::{Arc, Weak};
 
 /// The log cleaner's progress through the current round over all compacted logs. It is empty between rounds.
 #[derive(Debug, Default)]
-pub(crate) struct Cleaner {
+pub(crate) struct LogCleaner {
     /// The partitions that the current round of compaction, which visits every compacted log, has yet to visit.
     pending: VecDeque<Weak<Partition>>,
     pass: Option<CompactionPass>,
@@ -32,7 +32,7 @@ struct CompactionPass {
     cleaning: CleaningPass,
 }
 
-impl Cleaner {
+impl LogCleaner {
     /// Whether a round of compaction over all compacted logs is in progress.
     pub(crate) fn is_busy(&self) -> bool {
         self.pass.is_some() || !self.pending.is_empty()
@@ -108,13 +108,13 @@ impl CompactionPass {
     /// Compacts about `step_bytes` of the log, and returns whether the compaction pass is complete. Holds the
     /// partition's lock only to swap segments, not while reading and writing.
     fn step(&mut self, partition: &Partition, step_bytes: u64) -> Result<bool, LogError> {
-        let broken = |broken: CellPoisoned| LogError::Poisoned { cause: broken.to_string() };
+        let poisoned = |poisoned: CellPoisoned| LogError::Poisoned { cause: poisoned.to_string() };
         match self.cleaning.step(step_bytes)? {
             CleaningStep::More => Ok(false),
             CleaningStep::Done => Ok(true),
             CleaningStep::Swap => {
-                partition.forget_aborted(self.cleaning.take_removable_markers()).map_err(broken)?;
-                partition.with_log(|log| log.swap_cleaned(&mut self.cleaning)).map_err(broken)??;
+                partition.forget_aborted(self.cleaning.take_removable_markers()).map_err(poisoned)?;
+                partition.with_log(|log| log.swap_cleaned(&mut self.cleaning)).map_err(poisoned)??;
                 Ok(false)
             }
         }
@@ -178,7 +178,7 @@ impl Partition {
         conditions: CompactionConditions,
     ) -> Result<Option<CleaningPass>, CellPoisoned> {
         self.with_replica_and_log(|replica, log| {
-            if !replica.lost().is_empty() {
+            if !replica.lost_offsets().is_empty() {
                 // A record that the lost records had superseded may now be the newest remaining one for its
                 // key.
                 return None;
@@ -195,11 +195,11 @@ impl Partition {
             // An offline replica may still have the records that a transaction marker ends or a tombstone
             // deletes. A clock that has jumped can neither set a delete horizon nor show that one has passed.
             let are_all_in_sync = conditions.are_all_in_sync(replica);
-            let drops_markers = conditions.is_clock_trusted && are_all_in_sync;
-            let drops_tombstones =
+            let can_remove_markers = conditions.is_clock_trusted && are_all_in_sync;
+            let can_remove_tombstones =
                 conditions.is_clock_trusted && guard!(TombstoneWaitsForAll, are_all_in_sync);
-            let transactions = CleanerTransactionState::new(aborted, drops_markers);
-            Some(cleaning.with_transactions(transactions).with_tombstone_removal(drops_tombstones))
+            let transactions = CleanerTransactionState::new(aborted, can_remove_markers);
+            Some(cleaning.with_transactions(transactions).with_tombstone_removal(can_remove_tombstones))
         })
     }
 }

@@ -74,7 +74,7 @@ impl ClockJumpMonitor {
             return;
         }
         let wall = clock.timestamp();
-        let delayed = partitions.iter().filter(|partition| would_delete(partition, wall)).count();
+        let delayed = partitions.iter().filter(|partition| has_expired_records_at(partition, wall)).count();
         if delayed > 0 {
             self.is_delay_logged = true;
             tracing::warn!(
@@ -93,7 +93,7 @@ pub(super) fn store_time(context: &MaintenanceContext) {
     context.checkpoints.put_last_run_time(context.shell.clock.time_to_persist());
 }
 
-fn would_delete(partition: &Partition, wall: Timestamp) -> bool {
+fn has_expired_records_at(partition: &Partition, wall: Timestamp) -> bool {
     let has_expired = partition.with_replica_and_log(|replica, log| {
         replica.leader_epoch().is_some() && log.retention_log_start(replica.high_watermark(), wall).is_some()
     });

@@ -57,7 +57,7 @@ impl DiskMonitor {
                 if !monitor.view.partition_table().disk_full_partitions().is_empty()
                     && !is_reopening.swap(true, Ordering::AcqRel)
                 {
-                    monitor.reopen(is_reopening.clone());
+                    monitor.submit_reopen_job(is_reopening.clone());
                 }
                 let fault = match (stall.is_stalled, spare_space.has_free_space()) {
                     (true, _) => Some(DiskFault::Stalled),
@@ -70,9 +70,9 @@ impl DiskMonitor {
     }
 
     fn check_for_stall(&self, image: &MetadataImage, stall: &mut StallDetector) {
-        let waits = self.data_dir.spare_space().in_flight_ops();
+        let in_flight_ops = self.data_dir.spare_space().in_flight_ops();
         let limit = self.view.broker_config().maintenance.disk_stall_timeout;
-        let waited = POLL_INTERVAL * waits.poll();
+        let waited = POLL_INTERVAL * in_flight_ops.poll();
         let was_stalled = stall.is_stalled;
         stall.observe(waited, limit);
         self.counters.is_disk_stalled.store(stall.is_stalled, Ordering::Relaxed);
@@ -87,7 +87,7 @@ impl DiskMonitor {
             tracing::info!(%dir, "the disk is responsive again");
         }
         let is_stuck = waited >= limit;
-        waits.set_stalling_node(is_stuck && self.may_report(image));
+        in_flight_ops.set_stalling_node(is_stuck && self.can_report(image));
         // The active controller's replies depend on the worker that opens logs and writes snapshots.
         if is_stuck && self.controller.is_active() && self.controller.voters().iter().count() > 1 {
             tracing::warn!("this node resigns as the active controller, because its disk is stalled");
@@ -97,7 +97,7 @@ impl DiskMonitor {
 
     /// Submits a job that reopens the logs that failed for lack of disk space. The job clears `is_reopening`,
     /// which limits the queue to one such job.
-    fn reopen(&self, is_reopening: Arc<AtomicBool>) {
+    fn submit_reopen_job(&self, is_reopening: Arc<AtomicBool>) {
         let replicas = Arc::downgrade(&self.replicas);
         self.shell.jobs.submit(move || {
             if let Some(replicas) = replicas.upgrade() {
@@ -109,14 +109,14 @@ impl DiskMonitor {
 
     /// Whether reporting a full or stalled disk to the controller is useful: the cluster's feature level
     /// supports such reports, and there are other brokers to move leaders to.
-    fn may_report(&self, image: &MetadataImage) -> bool {
+    fn can_report(&self, image: &MetadataImage) -> bool {
         image.supports_disk_health() && !is_only_broker(image, self.view.id())
     }
 
     fn report(&self, image: &MetadataImage, fault: Option<DiskFault>) {
         let Some(broker_epoch) = self.membership.epoch() else { return };
-        let is_registered = image.broker(self.view.id()).is_some_and(|own| own.epoch == broker_epoch);
-        if !is_registered || !self.may_report(image) {
+        let is_registered = image.broker(self.view.id()).is_some_and(|broker| broker.epoch == broker_epoch);
+        if !is_registered || !self.can_report(image) {
             return;
         }
         let reopened = self.replicas.pending_health_reports(image);

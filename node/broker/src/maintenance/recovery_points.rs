@@ -11,7 +11,7 @@
 
 use crate::maintenance::worker::MaintenanceContext;
 use crate::partition::{LogGrowth, Partition};
-use crate::storage::disk::Writeback;
+use crate::storage::disk::WritebackWorker;
 use crate::storage::log::FileRegion;
 use highwater_core::ids::Offset;
 use highwater_core::time::Instant;
@@ -152,7 +152,7 @@ impl RecoveryPointAdvancer {
 
     /// Starts the writeback of the next part of a log, if the device's queue has space or the wait for space
     /// has reached `QUEUE_WAIT_MAX`. After the log's last part, requests a sync of the log.
-    fn write_back_next_part(&mut self, writeback: &Writeback, now: Instant) {
+    fn write_back_next_part(&mut self, writeback: &WritebackWorker, now: Instant) {
         let Some(writing) = self.writing.front_mut() else { return };
         if let Some(region) = writing.regions.front_mut() {
             if writeback.is_queue_full() && now.since(self.writeback_started_at) < QUEUE_WAIT_MAX {
@@ -169,7 +169,7 @@ impl RecoveryPointAdvancer {
             writing.regions.pop_front_if(|region| region.len == 0);
         }
         if let Some(PendingWriteback { partition: weak, .. }) =
-            self.writing.pop_front_if(|done| done.regions.is_empty())
+            self.writing.pop_front_if(|log| log.regions.is_empty())
             && let Some(partition) = weak.upgrade()
             && let Some(growth) = partition.growth()
         {
@@ -190,8 +190,8 @@ mod tests {
     /// `growths[i]` bytes before poll `i`, or `None` if it is never flushed. Each record counts as one byte.
     fn first_flush_poll(growths: &[u64]) -> Option<usize> {
         let (mut stage, mut bytes) = (FlushStage::INITIAL, 0);
-        growths.iter().position(|more| {
-            bytes += more;
+        growths.iter().position(|growth| {
+            bytes += growth;
             match stage.decide(LogGrowth { end: Offset(bytes as i64), flushed: Offset::ZERO, bytes }, 10) {
                 FlushDecision::Wait(next) => stage = next,
                 decision => return decision == FlushDecision::Flush,
@@ -210,9 +210,10 @@ mod tests {
     #[test]
     fn flush_invalidated_by_truncation_is_requested_again() {
         let flushing = |polls| FlushStage::Flushing { through: Offset(100), polls };
-        let at = |flushed| LogGrowth { end: Offset(120), flushed: Offset(flushed), bytes: 0 };
-        assert_eq!(flushing(0).decide(at(100), 10), FlushDecision::StorePoint);
-        assert_eq!(flushing(0).decide(at(99), 10), FlushDecision::Wait(flushing(1)));
-        assert_eq!(flushing(BUSY_POLLS).decide(at(99), 10), FlushDecision::Flush);
+        let growth_with_flushed =
+            |flushed| LogGrowth { end: Offset(120), flushed: Offset(flushed), bytes: 0 };
+        assert_eq!(flushing(0).decide(growth_with_flushed(100), 10), FlushDecision::StorePoint);
+        assert_eq!(flushing(0).decide(growth_with_flushed(99), 10), FlushDecision::Wait(flushing(1)));
+        assert_eq!(flushing(BUSY_POLLS).decide(growth_with_flushed(99), 10), FlushDecision::Flush);
     }
 }

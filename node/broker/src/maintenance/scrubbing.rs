@@ -6,7 +6,7 @@
 //! are not cached in memory.
 
 use crate::partition::{Partition, PartitionShell};
-use crate::runtime::background::{Worker, WorkerNotifier};
+use crate::runtime::background::{BackgroundWorker, WorkerNotifier};
 use crate::storage::integrity::IntegrityStats;
 use crate::storage::log::{LogError, SegmentScrub};
 use crate::view::NodeView;
@@ -54,7 +54,7 @@ impl Scrubber {
     }
 }
 
-impl Worker for Scrubber {
+impl BackgroundWorker for Scrubber {
     fn run_once(&self) -> Option<Duration> {
         let config = self.view.broker_config();
         let rate = u64::try_from(config.scrub_bytes_per_second).unwrap_or(0);

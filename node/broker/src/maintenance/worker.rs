@@ -6,12 +6,12 @@
 //! partitions that have work pending.
 
 use crate::maintenance::checkpoints::Checkpoints;
-use crate::maintenance::cleaning::Cleaner;
+use crate::maintenance::cleaning::LogCleaner;
 use crate::maintenance::clock_jumps::{ClockJumpMonitor, store_time};
 use crate::maintenance::recovery_points::RecoveryPointAdvancer;
 use crate::partition::{Partition, PartitionShell};
 use crate::registration::BrokerMembership;
-use crate::runtime::background::Worker;
+use crate::runtime::background::BackgroundWorker;
 use crate::storage::log::{DataDir, DeletedLog};
 use crate::view::NodeView;
 use highwater_core::sync::Mutex;
@@ -62,7 +62,7 @@ struct MaintenanceState {
     recovery_points: RecoveryPointAdvancer,
     deleted_logs: DeletedLogQueue,
     expired_segments: ExpiredSegments,
-    cleaner: Cleaner,
+    cleaner: LogCleaner,
     clock_jumps: ClockJumpMonitor,
     is_disk_low: bool,
     /// Whether the worker's notifier has been registered to fire when the disk becomes full.
@@ -78,7 +78,7 @@ impl MaintenanceWorker {
     }
 }
 
-impl Worker for MaintenanceWorker {
+impl BackgroundWorker for MaintenanceWorker {
     fn run_once(&self) -> Option<Duration> {
         let mut state = self.state.lock();
         Some(state.run_due_tasks(&self.context))
@@ -89,11 +89,11 @@ impl MaintenanceState {
     fn run_due_tasks(&mut self, context: &MaintenanceContext) -> Duration {
         let config = context.view.broker_config();
         let now = context.shell.clock.mono();
-        let checkpoint_interval = interval(i64::from(config.log_flush_checkpoint_interval_ms));
+        let checkpoint_interval = positive_duration(i64::from(config.log_flush_checkpoint_interval_ms));
         let checkpoint_interval = checkpoint_interval.min(CHECKPOINT_INTERVAL_MAX);
         self.clock_jumps.poll(context, checkpoint_interval);
-        let initial = interval(config.log_initial_task_delay_ms);
-        let retention_interval = interval(config.log_retention_check_interval_ms);
+        let initial = positive_duration(config.log_initial_task_delay_ms);
+        let retention_interval = positive_duration(config.log_retention_check_interval_ms);
         if *self.retention_at.get_or_insert(now + initial) <= now {
             let partitions = context.view.partition_table().all();
             self.expired_segments.apply_retention(context, &partitions, now);
@@ -101,7 +101,7 @@ impl MaintenanceState {
             self.check_free_space(context);
             self.retention_at = Some(now + retention_interval);
         }
-        let backoff = interval(config.log_cleaner_backoff_ms);
+        let backoff = positive_duration(config.log_cleaner_backoff_ms);
         if *self.cleaning_at.get_or_insert(now + initial) <= now {
             let has_more = config.log_cleaner && self.cleaner.clean(context);
             let delay = if has_more { Duration::ZERO } else { backoff };
@@ -110,19 +110,19 @@ impl MaintenanceState {
         if *self.checkpoint_at.get_or_insert(now + checkpoint_interval) <= now {
             write_recovery_points(context);
             store_time(context);
-            checkpoint(context, &context.view.partition_table().all());
+            write_due_checkpoints(context, &context.view.partition_table().all());
             self.checkpoint_at = Some(now + checkpoint_interval);
         }
         let has_rolled = !context.shell.rolled.is_empty();
         if has_rolled && self.rolled_checkpoint_at <= now {
             let partitions: Vec<_> = context.shell.rolled.take().iter().filter_map(Weak::upgrade).collect();
-            checkpoint(context, &partitions);
+            write_due_checkpoints(context, &partitions);
             self.rolled_checkpoint_at = now + config.maintenance.checkpoint_interval_min;
         }
         let flushed = self.recovery_points.run_due_work(context, now);
         if !flushed.is_empty() {
             write_recovery_points(context);
-            checkpoint(context, &flushed);
+            write_due_checkpoints(context, &flushed);
         }
         self.deleted_logs.remove_due(context, now);
         self.expired_segments.remove_due(context, now);
@@ -212,7 +212,7 @@ impl ExpiredSegments {
         let mut next = None;
         self.partitions.retain(|partition| match partition.with_log(|log| log.delete_due_segments(wall)) {
             Ok(Ok(Some(due))) => {
-                let at = now + interval(due.ms_since(wall));
+                let at = now + positive_duration(due.ms_since(wall));
                 next = Some(next.map_or(at, |next: Instant| next.min(at)));
                 true
             }
@@ -248,10 +248,10 @@ impl DeletedLogQueue {
     /// delay is the broker's `log.segment.delete.delay.ms`, because the topic's own setting may no longer
     /// exist. A failed removal is retried after the same delay.
     fn remove_due(&mut self, context: &MaintenanceContext, now: Instant) {
-        let later = now + interval(context.view.broker_config().log_delete_delay_ms);
+        let delayed_until = now + positive_duration(context.view.broker_config().log_delete_delay_ms);
         for DeletedLog { dir, may_have_readers } in context.data_dir.take_deleted() {
             self.pending.push_back(PendingRemoval {
-                remove_at: if may_have_readers { later } else { now },
+                remove_at: if may_have_readers { delayed_until } else { now },
                 dir,
                 has_failed: false,
             });
@@ -262,7 +262,7 @@ impl DeletedLogQueue {
                 if !log.has_failed {
                     tracing::warn!(dir = %log.dir.display(), %error, "failed to remove the files of a deleted topic; will retry");
                 }
-                self.pending.push_back(PendingRemoval { remove_at: later, has_failed: true, ..log });
+                self.pending.push_back(PendingRemoval { remove_at: delayed_until, has_failed: true, ..log });
             }
         }
     }
@@ -274,7 +274,7 @@ impl DeletedLogQueue {
 }
 
 /// Converts a setting in milliseconds into a duration of at least 1 ms.
-fn interval(ms: i64) -> Duration {
+fn positive_duration(ms: i64) -> Duration {
     Duration::from_millis(u64::try_from(ms).unwrap_or(0).max(1))
 }
 
@@ -291,7 +291,7 @@ fn write_recovery_points(context: &MaintenanceContext) -> bool {
 
 /// Stores and flushes the checkpoints that are due, which bounds how much the next start must read after a
 /// crash.
-fn checkpoint(context: &MaintenanceContext, partitions: &[Arc<Partition>]) {
+fn write_due_checkpoints(context: &MaintenanceContext, partitions: &[Arc<Partition>]) {
     context.checkpoints.put(partitions.iter().filter(|partition| partition.take_checkpoint_due()));
     context.checkpoints.flush();
 }

@@ -142,15 +142,15 @@ impl BrokerMirrorHost {
         offsets: GroupOffsets,
         done: oneshot::Sender<GroupCommitOutcome>,
     ) {
-        let serves_share_groups = image.level(SHARE_VERSION) > 0;
-        let copy = ShareOffsetCopier {
+        let are_share_groups_enabled = image.feature_level(SHARE_VERSION) > 0;
+        let copier = ShareOffsetCopier {
             coordinator: Arc::downgrade(coordinator),
             shares: self.shares.clone(),
             image,
         };
         tokio::spawn(async move {
-            let outcome = if serves_share_groups {
-                copy.copy(offsets).await
+            let outcome = if are_share_groups_enabled {
+                copier.copy(offsets).await
             } else {
                 Err(ErrorCode::UnsupportedVersion)
             };
@@ -165,9 +165,9 @@ impl TargetLogs for BrokerMirrorHost {
         self.partition(id)?.inspect(|replica, _| replica.copy_position()).ok()?
     }
 
-    fn apply(&self, id: TopicPartition, copied: CopyRequest) {
+    fn apply(&self, id: TopicPartition, request: CopyRequest) {
         if let Some(partition) = self.partition(id) {
-            partition.copy(copied);
+            partition.apply_copy_request(request);
         }
     }
 
@@ -221,7 +221,7 @@ impl MirrorHost for BrokerMirrorHost {
         self.id
     }
 
-    fn fixed(&self) -> &ConfigMap {
+    fn static_config(&self) -> &ConfigMap {
         &self.static_config
     }
 
@@ -279,9 +279,9 @@ impl MirrorHost for BrokerMirrorHost {
         if offsets.is_share {
             return self.copy_share_offsets(image, &partition, offsets, done);
         }
-        let send_outcome = move |copied: Result<CopyOffsetsOutcome, ErrorCode>| {
+        let send_outcome = move |result: Result<CopyOffsetsOutcome, ErrorCode>| {
             // The controller may have stopped waiting.
-            let _ = done.send(match copied {
+            let _ = done.send(match result {
                 Ok(CopyOffsetsOutcome::Accepted) => GroupCommitOutcome::Committed,
                 Ok(CopyOffsetsOutcome::ActiveInTarget) => GroupCommitOutcome::ActiveInTarget,
                 Err(code) => GroupCommitOutcome::Failed(code.code()),
@@ -305,14 +305,14 @@ impl MirrorHost for BrokerMirrorHost {
         let Some(partition) = self.partition(coordinator) else { return result };
         let (sender, receiver) = oneshot::channel();
         partition.request_coordinator(MirroredOffsets(topics.clone()), |groups| drop(sender.send(groups)));
-        let shares = ShareOffsetCopier {
+        let copier = ShareOffsetCopier {
             coordinator: Arc::downgrade(&partition),
             shares: self.shares.clone(),
             image: self.image(),
         };
         tokio::spawn(async move {
             let groups = async {
-                shares
+                copier
                     .fill_start_offsets(receiver.await.map_err(|_| ErrorCode::NotCoordinator)??, &topics)
                     .await
             };

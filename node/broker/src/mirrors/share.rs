@@ -157,7 +157,7 @@ impl ShareOffsetCopier {
             }
         }
         for (leader, keys) in by_leader {
-            shares.states().send_to_broker(leader, SharePeerRequest::OffsetsReset(keys), drop);
+            shares.state_client().send_to_broker(leader, SharePeerRequest::OffsetsReset(keys), drop);
         }
     }
 
@@ -178,7 +178,7 @@ impl ShareOffsetCopier {
     {
         let (sender, receiver) = oneshot::channel();
         if let Some(shares) = self.shares.upgrade() {
-            shares.states().request_state(request.into_request(), |reply| {
+            shares.state_client().request_state(request.into_request(), |reply| {
                 let result = reply
                     .and_then(|reply| Q::try_from_reply(reply).unwrap_or(Err(ErrorCode::UnknownServerError)));
                 drop(sender.send(result));

@@ -109,7 +109,8 @@ impl Partition {
     /// If the record at `offset` is lost on disk, or a read from the object store has just found it damaged or
     /// lost, returns the next readable offset. Otherwise returns `None`.
     pub(crate) fn readable_from(&self, offset: Offset) -> Option<Offset> {
-        let lost = self.with_replica_and_log(|replica, _| replica.lost().range_containing(offset)).ok()?;
+        let lost =
+            self.with_replica_and_log(|replica, _| replica.lost_offsets().range_containing(offset)).ok()?;
         let on_disk = lost.map(|lost| planted!(ReadableBehindDamage, lost.next.plus(1), lost.next));
         on_disk.or_else(|| self.shell.cold.with_reads(|reads, _| reads.next_readable_offset(self.id, offset)))
     }
@@ -123,12 +124,12 @@ impl Partition {
     /// the leader, the node's disk is stalled, and the ISR has another member.
     pub(crate) fn may_have_lost_leadership(&self) -> bool {
         self.spare_space.in_flight_ops().is_stalling_node()
-            && self.replication_stats().is_some_and(|leader| leader.isr > 1)
+            && self.replication_stats().is_some_and(|stats| stats.isr > 1)
     }
 
     /// Returns the reason why the damaged log was taken out of service, or a generic text if none was recorded.
     pub(super) fn damage_reason(&self) -> String {
-        let reason = self.with_log(|log| log.poisoned().map(str::to_owned)).ok().flatten();
+        let reason = self.with_log(|log| log.poison_cause().map(str::to_owned)).ok().flatten();
         reason.unwrap_or_else(|| "records are damaged".to_owned())
     }
 
@@ -142,10 +143,15 @@ impl Partition {
     ) -> Result<Option<ReadPlan>, Box<dyn std::error::Error>> {
         let plan = self.read_with_retry(|| {
             self.with_replica_and_log(|replica, log| {
-                if replica.lost().range_containing(*offset).is_some() {
+                if replica.lost_offsets().range_containing(*offset).is_some() {
                     return Ok(None);
                 }
-                let gap = replica.lost().ranges().iter().map(|lost| lost.first).find(|first| first > offset);
+                let gap = replica
+                    .lost_offsets()
+                    .ranges()
+                    .iter()
+                    .map(|lost| lost.first)
+                    .find(|first| first > offset);
                 log.read(*offset, log.config().step_bytes, gap.unwrap_or(end).min(end), true).map(Some)
             })
             .map(|plan| plan.and_then(|plan| plan.iter().try_for_each(ReadPlan::check).map(|()| plan)))
@@ -157,7 +163,7 @@ impl Partition {
             return Ok(Some(plan));
         }
         let lost = self.with_replica_and_log(|replica, _| {
-            replica.lost().ranges().iter().copied().find(|lost| lost.next > *offset)
+            replica.lost_offsets().ranges().iter().copied().find(|lost| lost.next > *offset)
         })?;
         let Some(lost) = lost else { return Ok(Some(ReadPlan::default())) };
         tracing::error!(

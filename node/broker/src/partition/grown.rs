@@ -59,7 +59,7 @@ impl Partition {
     pub(crate) fn growth(&self) -> Option<LogGrowth> {
         let state = self.cell.lock().ok()?;
         let log = &state.storage.log;
-        let is_healthy = log.poisoned().is_none() && !log.is_deleted() && !state.cell.has_failed();
+        let is_healthy = log.poison_cause().is_none() && !log.is_deleted() && !state.cell.has_failed();
         let bytes = state.storage.grown_bytes;
         is_healthy.then(|| LogGrowth { end: log.confirmed_end(), flushed: log.flushed_through(), bytes })
     }

@@ -43,7 +43,7 @@ use crate::runtime::time_slicing::TimeSlicedPool;
 use crate::runtime::timers::{DeadlineHandler, Timers};
 use crate::runtime::traffic::{TopicTraffic, TrafficByTopic};
 use crate::storage::disk::{OpId, SpareSpace};
-use crate::storage::flusher::{Flush, Flusher};
+use crate::storage::flusher::{FlushableLog, Flusher};
 use crate::storage::integrity::IntegrityStats;
 use crate::storage::log::{FlushJob, FlushTicket, Log, LogAccess, LogStartTicket};
 use crate::tiering::UploadQueue;
@@ -318,7 +318,7 @@ impl Partition {
         if state.storage.take_growth(self.shell.grown.bytes_min()) {
             self.shell.grown.push(self.me.clone());
         }
-        if state.storage.tier.take_request(state.cell.replica(), || self.shell.upload_queue.has_store()) {
+        if state.storage.tier.take_run_request(state.cell.replica(), || self.shell.upload_queue.has_store()) {
             self.shell.upload_queue.enqueue(self.me.clone());
         }
         if let Some(load_id) = state.cell.coordinators_mut().start_load()
@@ -348,9 +348,9 @@ impl Partition {
         image: &MetadataImage,
     ) -> Result<(), CellPoisoned> {
         let inactive = || image.inactive_replicas(self.id, state);
-        self.step(|cell, now| {
-            cell.cell.apply_partition_state(now, broker, state, inactive);
-            cell.storage.tier.wake();
+        self.step(|locked, now| {
+            locked.cell.apply_partition_state(now, broker, state, inactive);
+            locked.storage.tier.request_run();
         })
     }
 
@@ -363,7 +363,7 @@ impl Partition {
             state.cell.handle_input(now, ReplicaInput::Configure(settings));
             let coordinator_config = || crate::partition::settings::coordinator_config(broker, &config);
             state.cell.coordinators_mut().update_retention(coordinator_config);
-            state.storage.tier.wake();
+            state.storage.tier.request_run();
         })
     }
 
@@ -406,7 +406,7 @@ impl Partition {
             };
             tokens.into_iter().enumerate().map(reply_or_wait).collect()
         });
-        replies.unwrap_or_else(|broken| vec![Some(into_produce_result(Err(broken))); count])
+        replies.unwrap_or_else(|poisoned| vec![Some(into_produce_result(Err(poisoned))); count])
     }
 
     /// Submits a request whose reply is a produce result to the replica, and returns the result. Returns `None`
@@ -465,8 +465,8 @@ impl Partition {
     /// Does nothing if the oldest records are only in the object store, because they must expire there first.
     pub fn apply_retention(&self, now: Timestamp) -> Result<bool, CellPoisoned> {
         self.step(|state, step_now| {
-            let before = state.cell.replica().log_start();
-            if before < state.cell.replica().local_start() {
+            let old_start = state.cell.replica().log_start();
+            if old_start < state.cell.replica().local_start() {
                 // The oldest records are in the object store, and the uploader must expire those first.
                 return false;
             }
@@ -474,7 +474,7 @@ impl Partition {
             if let Some(log_start) = new_start {
                 state.cell.handle_input(step_now, ReplicaInput::Retain { log_start });
             }
-            state.cell.replica().log_start() > before
+            state.cell.replica().log_start() > old_start
         })
     }
 
@@ -620,8 +620,8 @@ impl Partition {
 }
 
 impl LogAccess for Partition {
-    fn inspect_log<R>(&self, look: impl FnOnce(&Log) -> R) -> Option<R> {
-        self.inspect(|_, log| look(log)).ok()
+    fn inspect_log<R>(&self, inspect: impl FnOnce(&Log) -> R) -> Option<R> {
+        self.inspect(|_, log| inspect(log)).ok()
     }
 }
 
@@ -632,25 +632,25 @@ impl DeadlineHandler for Partition {
     }
 }
 
-impl Flush for Partition {
+impl FlushableLog for Partition {
     fn flush_job(&self) -> Option<FlushJob> {
         let mut state = self.cell.lock().ok()?;
         state.storage.start_flush()
     }
 
-    fn on_flushed(&self, note: &FlushTicket, result: io::Result<()>) {
-        let _ = self.step(|state, now| state.flushed(now, note, result));
+    fn on_flushed(&self, ticket: &FlushTicket, result: io::Result<()>) {
+        let _ = self.step(|state, now| state.handle_flush_result(now, ticket, result));
     }
 
     fn log_start_ticket(&self) -> Option<LogStartTicket> {
         self.cell.lock().ok().map(|mut state| state.storage.take_log_start_to_persist())
     }
 
-    fn on_log_start_persisted(&self, note: &LogStartTicket) {
-        let _ = self.step(|state, now| state.log_start_persisted(now, note));
+    fn on_log_start_persisted(&self, ticket: &LogStartTicket) {
+        let _ = self.step(|state, now| state.handle_log_start_persisted(now, ticket));
     }
 
     fn on_append_completed(&self, id: OpId, result: io::Result<()>) {
-        let _ = self.step(|state, now| state.appended(now, id, result));
+        let _ = self.step(|state, now| state.handle_append_result(now, id, result));
     }
 }

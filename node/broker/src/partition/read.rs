@@ -88,12 +88,12 @@ impl Partition {
     /// if it is larger (KIP-74). Verifies the batches, so the call may block on the disk.
     pub fn fetch(
         &self,
-        from: ConsumerFetchParams,
+        params: ConsumerFetchParams,
         bytes_max: usize,
         at_least_one_batch: bool,
     ) -> Result<PlannedFetch, ErrorCode> {
         self.read_with_retry(|| {
-            let planned = self.plan_fetch(from, bytes_max, at_least_one_batch)?;
+            let planned = self.plan_fetch(params, bytes_max, at_least_one_batch)?;
             Ok(planned.and_then(|fetched| fetched.plan.check().map(|()| fetched)))
         })
     }
@@ -101,35 +101,35 @@ impl Partition {
     /// Like [`Partition::fetch`], but the caller must verify the plan's batches before it sends them.
     pub(crate) fn fetch_unchecked(
         &self,
-        from: ConsumerFetchParams,
+        params: ConsumerFetchParams,
         bytes_max: usize,
         at_least_one_batch: bool,
     ) -> Result<PlannedFetch, ErrorCode> {
-        self.read_with_retry(|| self.plan_fetch(from, bytes_max, at_least_one_batch))
+        self.read_with_retry(|| self.plan_fetch(params, bytes_max, at_least_one_batch))
     }
 
     /// Plans a fetch without verifying the batches. The outer error comes from the replica, and the inner error
     /// from the log.
     fn plan_fetch(
         &self,
-        from: ConsumerFetchParams,
+        params: ConsumerFetchParams,
         bytes_max: usize,
         at_least_one_batch: bool,
     ) -> Result<Result<PlannedFetch, LogError>, ErrorCode> {
         let state = self.cell.lock()?;
-        let bounds = state.cell.replica().fetch_bounds(from)?;
+        let bounds = state.cell.replica().fetch_bounds(params)?;
         if bounds.diverging.is_some() {
             return Ok(Ok(PlannedFetch::empty(bounds)));
         }
         let replica = state.cell.replica();
-        if from.offset < replica.local_start() {
+        if params.offset < replica.local_start() {
             return Ok(Ok(PlannedFetch {
                 cold: ColdLog::from_replica(replica).map(Box::new),
                 ..PlannedFetch::empty(bounds)
             }));
         }
-        let (end, aborted) = replica.read_end_and_aborted(from, &bounds);
-        let mut plan = state.storage.log.read(from.offset, bytes_max, end, at_least_one_batch);
+        let (end, aborted) = replica.read_end_and_aborted(params, &bounds);
+        let mut plan = state.storage.log.read(params.offset, bytes_max, end, at_least_one_batch);
         if matches!(plan, Err(LogError::OutOfRange { .. })) && replica.pointer().is_tiered() {
             // The replica has the offset, but its files have not caught up yet. OFFSET_OUT_OF_RANGE would make
             // the client reset its position.

@@ -46,7 +46,7 @@ impl Partition {
     /// Passes a mirror's request to change the log, such as an append of batches from the source cluster, to
     /// the target partition's leader. The replica ignores the request if its leader epoch or log end offset no
     /// longer match.
-    pub(crate) fn copy(&self, request: CopyRequest) {
+    pub(crate) fn apply_copy_request(&self, request: CopyRequest) {
         // A partition that has panicked is no longer a leader.
         let _ = self.step(|state, now| state.cell.handle_input(now, ReplicaInput::Copy(request)));
     }

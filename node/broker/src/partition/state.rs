@@ -53,22 +53,22 @@ impl LockedPartitionState {
         fetched: LeaderFetchResult,
         deliveries: &mut PartitionDeliveries,
     ) -> ReplicateOutcome {
-        let delivered = self.cell.replicate(now, fetched, &mut self.storage, deliveries);
+        let outcome = self.cell.replicate(now, fetched, &mut self.storage, deliveries);
         #[cfg(debug_assertions)]
         self.cell.assert_invariants();
-        delivered
+        outcome
     }
 
     /// Notifies the replica that the log start offset in `ticket` has been persisted. Does nothing if the log
     /// was truncated or deleted after the ticket was issued.
-    pub(super) fn log_start_persisted(&mut self, now: Now, note: &LogStartTicket) {
-        if self.storage.log.is_log_start_ticket_valid(note) {
-            self.cell.handle_input(now, ReplicaInput::LogStartPersisted { through: note.start });
+    pub(super) fn handle_log_start_persisted(&mut self, now: Now, ticket: &LogStartTicket) {
+        if self.storage.log.is_log_start_ticket_valid(ticket) {
+            self.cell.handle_input(now, ReplicaInput::LogStartPersisted { through: ticket.start });
         }
     }
 
-    pub(super) fn flushed(&mut self, now: Now, note: &FlushTicket, result: io::Result<()>) {
-        match self.storage.log.complete_flush(note, result) {
+    pub(super) fn handle_flush_result(&mut self, now: Now, ticket: &FlushTicket, result: io::Result<()>) {
+        match self.storage.log.complete_flush(ticket, result) {
             Ok(through) => self.cell.handle_input(now, ReplicaInput::Flushed { through }),
             Err(error) => {
                 let message = "syncing the log failed; the partition goes offline";
@@ -79,7 +79,7 @@ impl LockedPartitionState {
     }
 
     /// Passes the result of an asynchronous append on a slow disk to the log, and then to the replica.
-    pub(super) fn appended(&mut self, now: Now, id: OpId, result: io::Result<()>) {
+    pub(super) fn handle_append_result(&mut self, now: Now, id: OpId, result: io::Result<()>) {
         let outcome = self.storage.complete_append(id, result);
         self.cell.handle_append_result(now, outcome);
     }
@@ -91,7 +91,7 @@ impl LockedPartitionState {
         // The replica is removed before its log is deleted, and no further step may follow the deletion.
         let is_removed = matches!(replica.role(), ReplicaRole::Offline(OfflineReason::Deleted));
         let is_served = !self.cell.has_failed() && !is_removed && !self.storage.log.is_deleted();
-        let lost = if is_served { replica.lost().ranges() } else { &[] };
+        let lost = if is_served { replica.lost_offsets().ranges() } else { &[] };
         if lost == self.lost {
             return None;
         }

@@ -139,7 +139,7 @@ impl PartitionStorage {
     pub(super) fn start_flush(&mut self) -> Option<FlushJob> {
         self.is_flush_queued = false;
         let scope = std::mem::replace(&mut self.flush_scope, FlushScope::Sealed);
-        if self.log.pending().is_some() {
+        if self.log.pending_append_id().is_some() {
             // The range to sync is unknown while an append is pending. The append's completion enqueues the
             // partition again.
             match scope {
@@ -163,7 +163,7 @@ impl PartitionStorage {
                 self.is_sealed_flush_requested |= appended.has_rolled;
                 self.has_unreported_roll |= appended.has_rolled;
                 if appended.has_rolled {
-                    self.tier.wake();
+                    self.tier.request_run();
                 }
                 LogResult::Done(appended.end)
             }
@@ -269,7 +269,7 @@ impl cell::PartitionLog for PartitionStorage {
         // On a leader, the requester of the change persists the log start offset itself, before any response is
         // sent.
         self.is_log_start_dirty |= !is_leader;
-        self.tier.wake();
+        self.tier.request_run();
         LogResult::Done(false)
     }
 

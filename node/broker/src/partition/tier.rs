@@ -63,7 +63,7 @@ enum UploaderRunState {
 }
 
 impl TierState {
-    pub(super) const fn wake(&mut self) {
+    pub(super) const fn request_run(&mut self) {
         self.has_unseen_changes = true;
     }
 
@@ -77,8 +77,8 @@ impl TierState {
     /// That is the case if the uploader is idle, has changes to examine, and the partition may use an object
     /// store. Calls `has_store`, which checks whether the node has an object store, only if the replica's own
     /// state does not decide that.
-    pub(super) fn take_request(&mut self, replica: &Replica, has_store: impl FnOnce() -> bool) -> bool {
-        let needs_store = replica.tier_need().is_some();
+    pub(super) fn take_run_request(&mut self, replica: &Replica, has_store: impl FnOnce() -> bool) -> bool {
+        let needs_store = replica.required_download().is_some();
         self.has_unseen_changes |= needs_store && !self.needed_store;
         self.needed_store = needs_store;
         if !self.has_unseen_changes || self.run_state != UploaderRunState::Idle {
@@ -94,7 +94,7 @@ impl TierState {
     }
 
     fn sample_stable_offset(&mut self, replica: &Replica, now: Instant) {
-        let (stable, pending) = (replica.last_stable_offset(), first_offset_to_upload(replica));
+        let (stable, upload_start) = (replica.last_stable_offset(), first_offset_to_upload(replica));
         if std::mem::take(&mut self.was_idle)
             && let Some((_, at)) = self.stable_offset_samples.back_mut()
         {
@@ -102,7 +102,7 @@ impl TierState {
         }
         self.stable_offset_samples.retain(|(offset, _)| *offset < stable);
         self.stable_offset_samples.push_back((stable, now));
-        while self.stable_offset_samples.get(1).is_some_and(|(offset, _)| *offset <= pending) {
+        while self.stable_offset_samples.get(1).is_some_and(|(offset, _)| *offset <= upload_start) {
             self.stable_offset_samples.pop_front();
         }
         if self.stable_offset_samples.len() > STABLE_OFFSET_SAMPLES_MAX {
@@ -148,13 +148,13 @@ impl Partition {
         // A partition that has panicked does not take part in tiering.
         let _ = self.step(|state, now| {
             state.cell.handle_input(now, input);
-            state.storage.tier.wake();
+            state.storage.tier.request_run();
         });
     }
 
     /// Schedules a run of the partition's uploader.
     pub(crate) fn wake_uploader(&self) {
-        let _ = self.step(|state, _| state.storage.tier.wake());
+        let _ = self.step(|state, _| state.storage.tier.request_run());
     }
 
     /// Requests that the leader upload all records below its last stable offset. `manifest_to_replace`
@@ -168,16 +168,16 @@ impl Partition {
         let requested = self.step(|state, _| {
             let replica = state.cell.replica();
             replica.leader_epoch()?;
-            let (manifest_to_replace, gives_up_cold) = manifest_to_replace
+            let (manifest_to_replace, discard_cold_records) = manifest_to_replace
                 .map_or((None, false), |(manifest, discard_cold)| (Some(manifest), discard_cold));
             let request = UploadRequest {
                 manifest_to_replace,
-                discard_cold_records: gives_up_cold,
+                discard_cold_records,
                 ..UploadRequest::for_stable_records(replica)
             };
             let tier = &mut state.storage.tier;
             tier.request = Some(tier.request.map_or(request, |earlier| earlier.merge(request)));
-            tier.wake();
+            tier.request_run();
             Some(request)
         });
         requested.ok().flatten()
@@ -240,10 +240,10 @@ impl Partition {
         let task = uploader.next_task(now, &context);
         storage.tier.is_rewriting = uploader.is_rewriting();
         storage.tier.sample_stable_offset(replica, now.mono);
-        if let UploaderTask::Sleep(rest) = &task {
-            storage.tier.run_after_bytes = rest.after_bytes;
+        if let UploaderTask::Sleep(sleep) = &task {
+            storage.tier.run_after_bytes = sleep.after_bytes;
             storage.tier.was_idle =
-                rest.after_bytes == Some(1) && first_offset_to_upload(replica) >= replica.log_end();
+                sleep.after_bytes == Some(1) && first_offset_to_upload(replica) >= replica.log_end();
         }
         Ok(task)
     }

@@ -69,7 +69,7 @@ impl Partition {
             });
         });
         if let Some((commit, on_response)) = pending {
-            on_response(commit.rejected(ErrorCode::NotCoordinator));
+            on_response(commit.into_error_reply(ErrorCode::NotCoordinator));
         }
     }
 
@@ -77,7 +77,7 @@ impl Partition {
     /// the offsets in `markers`. Forces a new checkpoint.
     pub(crate) fn forget_aborted(&self, markers: SortedSet<Offset>) -> Result<(), CellPoisoned> {
         self.step(|state, now| {
-            state.cell.handle_input(now, ReplicaInput::Cleaned(markers));
+            state.cell.handle_input(now, ReplicaInput::AbortedTransactionsCompacted(markers));
             state.invalidate_checkpoint();
         })
     }
@@ -106,14 +106,14 @@ impl TransactionRouter {
     /// called without any partition's lock, because a local destination handles the message synchronously.
     pub(super) fn send(&self, message: TxnMessage) {
         let Some(view) = self.view.upgrade() else { return };
-        let Some((leader, route)) = message.route(&view.image()) else { return };
+        let Some((leader, routed)) = message.route(&view.image()) else { return };
         if leader == view.id() {
-            return self.deliver(route);
+            return self.deliver(routed);
         }
         let _ = self.peers.send(
             leader,
             TrafficClass::Bulk,
-            Frame::new(FrameKind::Transaction, VERSION, route.encode()),
+            Frame::new(FrameKind::Transaction, VERSION, routed.encode()),
         );
     }
 
@@ -132,7 +132,7 @@ impl TransactionRouter {
 impl FrameHandler for TransactionRouter {
     fn received(&self, from: &PeerIdentity, frame: Frame) {
         match RoutedTxnMessage::decode(&frame.header).filter(|_| frame.version == VERSION) {
-            Some(route) => self.deliver(route),
+            Some(routed) => self.deliver(routed),
             None => tracing::warn!(
                 from = from.id.0,
                 version = frame.version,

@@ -14,7 +14,7 @@ pub fn over<D: Dial, L: Listen>(dial: D, listener: L) -> OpenPeers {
 pub fn over_with<D: Dial, L: Listen>(dial: D, listener: L, options: PeerOptions) -> OpenPeers {
     Box::new(move |setup: PeersSetup| {
         let PeersSetup { local, control, bulk, seed, handler, counters } = setup;
-        let parts = TcpPeersConfig { local, handler, control, bulk, seed, options, counters };
-        TcpPeers::start(parts, dial, Some(listener))
+        let config = TcpPeersConfig { local, handler, control, bulk, seed, options, counters };
+        TcpPeers::start(config, dial, Some(listener))
     })
 }

@@ -55,7 +55,7 @@ struct MembershipState {
     /// Whether the broker sends requests to the active controller. `false` as long as a self-registered broker
     /// is the only one in the cluster.
     uses_controller: bool,
-    alarm: ArmedDeadline,
+    armed_deadline: ArmedDeadline,
 }
 
 /// This process's membership in the cluster as a broker. It registers with the active controller, sends
@@ -111,7 +111,7 @@ impl BrokerMembership {
             machine,
             out: Outbox::new(),
             uses_controller: epoch.is_none(),
-            alarm: ArmedDeadline::default(),
+            armed_deadline: ArmedDeadline::default(),
         };
         let membership = Arc::new_cyclic(|me: &Weak<Self>| Self {
             id,
@@ -187,7 +187,7 @@ impl BrokerMembership {
                 state.uses_controller |= !is_standalone;
                 true
             },
-            LifecycleInput::Applied(offset),
+            LifecycleInput::MetadataApplied(offset),
         );
         if self.producer_ids.discard_below(image.producer_id_floor()) {
             self.refill_producer_ids();
@@ -271,7 +271,7 @@ impl BrokerMembership {
     /// Notifies the registration state machine, which reports failed logs to the controller, that this node no
     /// longer hosts a replica of `partition`.
     pub(crate) fn replica_removed(&self, partition: TopicPartition) {
-        self.drive(|_| true, LifecycleInput::Removed(partition));
+        self.drive(|_| true, LifecycleInput::ReplicaRemoved(partition));
     }
 
     /// Whether this broker can hand over its leaderships in a controlled shutdown. `false` without the broker
@@ -324,7 +324,7 @@ impl BrokerMembership {
 
     fn arm_timer(&self, state: &mut MembershipState) {
         let next = state.machine.next_timeout();
-        if let Some(next) = state.alarm.arm(next) {
+        if let Some(next) = state.armed_deadline.arm(next) {
             let me: Weak<dyn DeadlineHandler> = self.me.clone();
             self.shell.control_timers.arm(next, me);
         }
@@ -442,7 +442,7 @@ impl DeadlineHandler for BrokerMembership {
         let now = self.shell.control_clock().now();
         let Ok(mut guard) = self.cell.lock() else { return };
         let state = &mut *guard;
-        state.alarm.on_fired(at);
+        state.armed_deadline.on_fired(at);
         if state.machine.next_timeout().is_some_and(|next| next <= now.mono) {
             state.machine.handle_timeout(now, &mut state.out);
         }

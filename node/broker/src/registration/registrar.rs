@@ -24,7 +24,7 @@ use highwater_core::metadata::{
     BrokerState, CommittedMetadata, ExpiredSession, MetadataImage, Record, SessionLimits,
 };
 use highwater_core::registration::handler::{
-    BrokerSessionTracker, ControllerTask, RegistrationResult, RequestingBroker,
+    BrokerSessionTracker, ControllerTask, PlannedBrokerResult, ReceivedBrokerRequest,
 };
 use highwater_core::time::Instant;
 use highwater_core::transport::{Frame, FrameKind, LinkEvent, PeerIdentity, TrafficClass};
@@ -137,7 +137,7 @@ impl BrokerRegistrar {
             // Update the limits before replying to the broker that announced a longer timeout, because the
             // reply grants it a lease of that length.
             let limits = self.limits(&image);
-            self.with_tracker(|tracker| tracker.sessions().configure(limits));
+            self.with_tracker(|tracker| tracker.sessions_mut().configure(limits));
             self.reconsider_elections();
         }
         if self.controller.is_active() && self.controller.should_log(committed) {
@@ -174,11 +174,11 @@ impl BrokerRegistrar {
         Some(result)
     }
 
-    fn handle_request(&self, requester: RequestingBroker) {
+    fn handle_request(&self, requester: ReceivedBrokerRequest) {
         let Some(image) = self.controller.committed_image() else { return };
         let now = self.shell.control_clock().mono();
         let is_alive = self
-            .with_tracker(|tracker| requester.record_heartbeat(now, tracker.sessions(), &image))
+            .with_tracker(|tracker| requester.record_heartbeat(now, tracker.sessions_mut(), &image))
             .unwrap_or(false);
         let (me, planner) = (self.me.clone(), requester.clone());
         self.controller.submit(
@@ -191,12 +191,13 @@ impl BrokerRegistrar {
         );
     }
 
-    fn reply(&self, requester: &RequestingBroker, outcome: Result<RegistrationResult, NotController>) {
+    fn reply(&self, requester: &ReceivedBrokerRequest, outcome: Result<PlannedBrokerResult, NotController>) {
         let Some(image) = self.controller.committed_image() else { return };
         let now = self.shell.control_clock().mono();
-        let is_followed = self.controller.is_followed();
-        let reply = self
-            .with_tracker(|tracker| requester.reply(now, tracker.sessions(), (&image, is_followed), outcome));
+        let is_followed = self.controller.has_leader_lease();
+        let reply = self.with_tracker(|tracker| {
+            requester.reply(now, tracker.sessions_mut(), (&image, is_followed), outcome)
+        });
         let Some(reply) = reply else { return };
         let broker = requester.from.0;
         let is_registration = matches!(requester.request.body, BrokerRequestBody::Register(_));
@@ -306,7 +307,7 @@ impl FrameHandler for BrokerRegistrar {
                 "a request of another process than the one that sent it is dropped"
             );
         }
-        let requester = RequestingBroker { from: from.id, request: Arc::new(request) };
+        let requester = ReceivedBrokerRequest { from: from.id, request: Arc::new(request) };
         if self.controller.is_active() {
             self.controller_changed();
             self.handle_request(requester);
@@ -321,7 +322,7 @@ impl LinkWatcher for BrokerRegistrar {
         let Some(image) = self.controller.committed_image() else { return };
         let now = self.shell.control_clock().mono();
         self.with_tracker(|tracker| {
-            tracker.sessions().sync_registrations(&image);
+            tracker.sessions_mut().sync_registrations(&image);
             tracker.handle_link_event(now, peer, link);
         });
     }
@@ -336,7 +337,7 @@ impl DeadlineHandler for BrokerRegistrar {
         if self.controller.is_active() {
             let interval = rebalance_interval(&self.view.broker_config());
             while let Some(task) =
-                self.cell.lock().ok().and_then(|mut tracker| tracker.next_task(now, interval))
+                self.cell.lock().ok().and_then(|mut tracker| tracker.take_due_task(now, interval))
             {
                 match task {
                     ControllerTask::Fence(expired) => self.fence(expired),

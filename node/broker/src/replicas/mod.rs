@@ -233,7 +233,7 @@ impl LocalReplicas {
             })
         };
         let open = |keep_damaged| {
-            let opening = PartitionOpener {
+            let opener = PartitionOpener {
                 data_dir: &self.data_dir,
                 shell: &self.shell,
                 broker: self.view.id(),
@@ -246,7 +246,7 @@ impl LocalReplicas {
                 coordinators: coordinators(),
                 keep_damaged,
             };
-            opening.open()
+            opener.open()
         };
         let opened = open(false).or_else(|error| match self.has_last_copy(id) && error.is_corruption() {
             true => open(true).inspect(|opened| self.report_lost_records(opened, &error)).map_err(|_| error),

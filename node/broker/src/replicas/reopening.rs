@@ -40,7 +40,7 @@ impl LocalReplicas {
             let Some(state) = image.partition(id) else { continue };
             let is_last_replica = state.isr.contains(&local_id) || state.elr.contains(&local_id);
             let is_failure_committed =
-                image.is_failed(id, local_id) && (!is_last_replica || image.supports_disk_health());
+                image.is_replica_failed(id, local_id) && (!is_last_replica || image.supports_disk_health());
             // The only broker of a cluster reports no failures and has no followers, so it need not wait for
             // the controller.
             if !is_failure_committed && !is_only_broker(&image, local_id) {

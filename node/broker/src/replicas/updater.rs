@@ -132,31 +132,31 @@ impl LogOpenStats {
 /// Counts the local partitions by the role that a metadata update gave them, for a summary in the node's log.
 #[derive(Debug, Default)]
 struct RoleChangeCounts {
-    leading: usize,
-    leaderless: usize,
-    following_by_leader: SortedMap<BrokerId, usize>,
+    leader_count: usize,
+    leaderless_count: usize,
+    follower_counts_by_leader: SortedMap<BrokerId, usize>,
 }
 
 impl RoleChangeCounts {
     fn record(&mut self, local_id: BrokerId, state: &PartitionState) {
         match state.leader {
-            Some(leader) if leader == local_id => self.leading += 1,
-            Some(leader) => *self.following_by_leader.entry(leader).or_default() += 1,
-            None => self.leaderless += 1,
+            Some(leader) if leader == local_id => self.leader_count += 1,
+            Some(leader) => *self.follower_counts_by_leader.entry(leader).or_default() += 1,
+            None => self.leaderless_count += 1,
         }
     }
 
     fn log_summary(&self) {
-        if self.leading > 0 {
-            tracing::info!("now leading {}", format_partition_count(self.leading));
+        if self.leader_count > 0 {
+            tracing::info!("now leading {}", format_partition_count(self.leader_count));
         }
-        for (leader, partitions) in &self.following_by_leader {
+        for (leader, partitions) in &self.follower_counts_by_leader {
             tracing::info!("now following broker {leader} in {}", format_partition_count(*partitions));
         }
-        if self.leaderless > 0 {
+        if self.leaderless_count > 0 {
             tracing::warn!(
                 "no leader for {} on this broker: reads and writes are unavailable",
-                format_partition_count(self.leaderless)
+                format_partition_count(self.leaderless_count)
             );
         }
     }

@@ -67,7 +67,7 @@ impl ColdReads {
         read: io::Result<Bytes>,
     ) -> Vec<FetchSlot> {
         if self.in_flight.remove(&reply.partition).is_some() {
-            self.ready.insert(reply.partition, (position(reply), read));
+            self.ready.insert(reply.partition, (follower_position(reply), read));
         }
         self.recount_bytes();
         std::mem::take(&mut self.queued)
@@ -78,7 +78,7 @@ impl ColdReads {
     pub(super) fn take(&mut self, reply: &PartitionFetchReply) -> Option<io::Result<Bytes>> {
         let (read_position, read) = self.ready.remove(&reply.partition)?;
         self.recount_bytes();
-        (read_position == position(reply)).then_some(read)
+        (read_position == follower_position(reply)).then_some(read)
     }
 
     /// Discards a partition's completed disk read, because the follower no longer fetches the partition or
@@ -102,7 +102,7 @@ impl ColdReads {
     }
 }
 
-const fn position(reply: &PartitionFetchReply) -> FollowerPosition {
+const fn follower_position(reply: &PartitionFetchReply) -> FollowerPosition {
     (reply.leader_epoch, reply.offset)
 }
 

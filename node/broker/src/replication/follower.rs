@@ -67,11 +67,11 @@ impl FetcherCell {
     pub(super) fn new(replication: Weak<Replication>, leader: BrokerId, view: &NodeView) -> Arc<Self> {
         let machine = ReplicaFetcher::new(fetcher_config(&view.broker_config()), view.broker_epoch(), 0);
         let cell = cell::FetcherCell::new(machine);
-        let inner = FetcherCellState { cell, wake_at: None, throttled_until: Instant::ZERO };
+        let state = FetcherCellState { cell, wake_at: None, throttled_until: Instant::ZERO };
         Arc::new(Self {
             replication,
             leader,
-            cell: CellLock::new(inner),
+            cell: CellLock::new(state),
             pending_changes: Mutex::default(),
             notifier: Notify::new(),
         })
@@ -79,7 +79,7 @@ impl FetcherCell {
 
     /// Returns the number of partitions that this fetcher replicates.
     pub(super) fn partition_count(&self) -> usize {
-        self.cell.lock().map_or(0, |inner| inner.cell.fetcher().partition_count())
+        self.cell.lock().map_or(0, |state| state.cell.fetcher().partition_count())
     }
 
     /// Queues a change to the set of fetched partitions, and wakes the fetcher's task, which passes it to the
@@ -94,25 +94,25 @@ impl FetcherCell {
     pub(super) fn handle_registration(&self) {
         let Some(replication) = self.replication.upgrade() else { return };
         let Some(view) = replication.view() else { return };
-        self.input(&replication, FetcherInput::Registered(view.broker_epoch()));
+        self.handle_input(&replication, FetcherInput::Registered(view.broker_epoch()));
         self.wake_if_deadline_earlier();
     }
 
     /// Resumes the throttled partitions after the throttle's configuration has changed.
-    pub(super) fn resume(&self) {
+    pub(super) fn resume_throttled(&self) {
         let Some(replication) = self.replication.upgrade() else { return };
-        if let Ok(mut inner) = self.cell.lock() {
-            inner.throttled_until = Instant::ZERO;
+        if let Ok(mut state) = self.cell.lock() {
+            state.throttled_until = Instant::ZERO;
         }
-        self.input(&replication, FetcherInput::Resume);
+        self.handle_input(&replication, FetcherInput::Resume);
         self.wake_if_deadline_earlier();
     }
 
     pub(super) fn handle_link_event(&self, link: LinkEvent) {
         let Some(replication) = self.replication.upgrade() else { return };
         match link {
-            LinkEvent::Up => self.input(&replication, FetcherInput::LinkUp),
-            LinkEvent::Reset => self.input(&replication, FetcherInput::LinkReset),
+            LinkEvent::Up => self.handle_input(&replication, FetcherInput::LinkUp),
+            LinkEvent::Reset => self.handle_input(&replication, FetcherInput::LinkReset),
             LinkEvent::Refused => {}
         }
         self.wake_if_deadline_earlier();
@@ -133,35 +133,35 @@ impl FetcherCell {
     /// sends the resulting fetches. Returns its next deadline, or `None` if it has none or has panicked.
     fn poll(&self, replication: &Replication) -> Option<Instant> {
         let mut pending_changes = std::mem::take(&mut *self.pending_changes.lock());
-        self.throttle(replication, &mut pending_changes);
+        self.pause_throttled_partitions(replication, &mut pending_changes);
         if !pending_changes.is_empty() {
-            self.input(replication, FetcherInput::Changed(pending_changes));
+            self.handle_input(replication, FetcherInput::Changed(pending_changes));
         }
         let now = replication.clock.now();
         let is_due = {
-            let mut inner = self.cell.lock().ok()?;
-            inner.cell.handle_timeout(now)
+            let mut state = self.cell.lock().ok()?;
+            state.cell.handle_timeout(now)
         };
         if is_due {
             self.run_tasks(replication);
         }
-        let mut inner = self.cell.lock().ok()?;
-        inner.wake_at = inner.cell.fetcher().next_timeout();
-        inner.wake_at
+        let mut state = self.cell.lock().ok()?;
+        state.wake_at = state.cell.fetcher().next_timeout();
+        state.wake_at
     }
 
     /// Wakes the fetcher's task if the next timeout of the [`ReplicaFetcher`] is earlier than the deadline
     /// until which the task sleeps, so that the task does not miss it.
     fn wake_if_deadline_earlier(&self) {
-        let Ok(inner) = self.cell.lock() else { return };
-        if let Some(next) = inner.cell.fetcher().next_timeout()
-            && inner.wake_at.is_none_or(|at| next < at)
+        let Ok(state) = self.cell.lock() else { return };
+        if let Some(next) = state.cell.fetcher().next_timeout()
+            && state.wake_at.is_none_or(|at| next < at)
         {
             self.notifier.notify_one();
         }
     }
 
-    fn input(&self, replication: &Replication, input: FetcherInput) {
+    fn handle_input(&self, replication: &Replication, input: FetcherInput) {
         self.step(replication, input, &[]);
         self.run_tasks(replication);
     }
@@ -170,8 +170,8 @@ impl FetcherCell {
     /// reply. The resulting sends and deliveries are only queued, under the same lock and with their batches,
     /// so that any thread can run them with `run_tasks`.
     fn step(&self, replication: &Replication, input: FetcherInput, payload: &[Bytes]) {
-        if let Ok(mut inner) = self.cell.lock() {
-            inner.cell.handle_input(replication.clock.now(), input, payload);
+        if let Ok(mut state) = self.cell.lock() {
+            state.cell.handle_input(replication.clock.now(), input, payload);
         }
     }
 
@@ -209,7 +209,7 @@ impl FetcherCell {
                 }
             }
             if has_delivered {
-                self.throttle(replication, &mut outcomes);
+                self.pause_throttled_partitions(replication, &mut outcomes);
                 self.step(replication, FetcherInput::Changed(outcomes), &[]);
             }
         }
@@ -219,29 +219,29 @@ impl FetcherCell {
     /// the topic's list of throttled followers. In-sync replicas count too, because the limit applies to the
     /// total.
     fn count_throttled(&self, replication: &Replication, partition: TopicPartition, bytes: usize) {
-        if replication.throttles.following.is_limited()
+        if replication.throttles.follower.is_limited()
             && replication.view().is_some_and(|view| throttle::is_follower_listed(&view, partition))
         {
-            replication.throttles.following.record(replication.clock.mono(), bytes);
+            replication.throttles.follower.record(replication.clock.mono(), bytes);
         }
     }
 
     /// If the follower quota is exhausted, appends changes that pause the throttled partitions that are out of
     /// sync (KIP-73).
-    fn throttle(&self, replication: &Replication, changes: &mut Vec<FetchPartitionChange>) {
-        let following = &replication.throttles.following;
-        if !following.is_limited() {
+    fn pause_throttled_partitions(&self, replication: &Replication, changes: &mut Vec<FetchPartitionChange>) {
+        let follower_throttle = &replication.throttles.follower;
+        if !follower_throttle.is_limited() {
             return;
         }
         let now = replication.clock.mono();
-        let (Err(until), Some(view)) = (following.admit(now, 0), replication.view()) else { return };
+        let (Err(until), Some(view)) = (follower_throttle.admit(now, 0), replication.view()) else { return };
         let changed: SortedSet<_> = changes.iter().map(FetchPartitionChange::partition).collect();
         let mut followed = SortedSet::new();
-        if let Ok(mut inner) = self.cell.lock()
-            && inner.throttled_until <= now
+        if let Ok(mut state) = self.cell.lock()
+            && state.throttled_until <= now
         {
-            inner.throttled_until = until;
-            followed.extend(inner.cell.fetcher().followed());
+            state.throttled_until = until;
+            followed.extend(state.cell.fetcher().followed_partitions());
         }
         followed.extend(&changed);
         for partition in followed {
@@ -292,13 +292,13 @@ impl FetcherCell {
         let bytes: usize = batches.iter().map(batch::StampedBatch::size_bytes).sum();
         replication.counters.bytes_in.fetch_add(bytes as u64, Relaxed);
         self.count_throttled(replication, partition, bytes);
-        let Ok(delivered) = replica.replicate(cell::to_replicated(self.leader, reply, batches)) else {
+        let Ok(outcome) = replica.replicate(cell::to_replicated(self.leader, reply, batches)) else {
             return Some(FetchPartitionChange::Unfollow { partition });
         };
-        if let ReplicateOutcome::InvalidBatches(fault) = delivered {
+        if let ReplicateOutcome::InvalidBatches(fault) = outcome {
             self.log_append_error(partition, &fault);
         }
-        Some(delivered.to_partition_change(partition, self.leader))
+        Some(outcome.to_partition_change(partition, self.leader))
     }
 
     fn log_append_error(&self, partition: TopicPartition, fault: &dyn std::fmt::Display) {
@@ -346,9 +346,9 @@ impl Drop for TaskPermit<'_> {
     /// the other partitions continue to replicate.
     fn drop(&mut self) {
         if self.is_acquired
-            && let Ok(mut inner) = self.cell.lock()
+            && let Ok(mut state) = self.cell.lock()
         {
-            inner.cell.stop_draining();
+            state.cell.stop_draining();
         }
     }
 }

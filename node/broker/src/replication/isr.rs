@@ -96,9 +96,9 @@ impl IsrProposalSender {
         }
         let image = view.image();
         let Some(topic) = image.topic_by_id(partition.topic_id) else { return };
-        let left = without(before, after).map(|broker| IsrEvent::Left { broker });
-        let joined = without(after, before).map(|broker| IsrEvent::Joined { broker });
-        for event in left.chain(joined) {
+        let departures = without(before, after).map(|broker| IsrEvent::Left { broker });
+        let additions = without(after, before).map(|broker| IsrEvent::Joined { broker });
+        for event in departures.chain(additions) {
             self.event_logger.record(event, &topic.name, partition.partition);
         }
     }

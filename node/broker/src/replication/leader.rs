@@ -279,15 +279,15 @@ impl ReplicaSessionHost for LocalSessionHost<'_> {
     }
 
     fn throttled_until(&mut self, partition: TopicPartition) -> Option<Instant> {
-        let leading = &self.replication.throttles.leading;
+        let leader_throttle = &self.replication.throttles.leader;
         let is_listed =
             |replica: Arc<Partition>| throttle::is_leader_listed(self.view, &replica.config(), partition);
         self.is_throttled =
-            leading.is_limited() && self.view.partition_table().get(partition).is_some_and(is_listed);
+            leader_throttle.is_limited() && self.view.partition_table().get(partition).is_some_and(is_listed);
         if !self.is_throttled || throttle::is_in_sync(self.view, partition, self.session.follower) {
             return None;
         }
-        leading.admit(self.replication.clock.mono(), self.throttled_bytes).err()
+        leader_throttle.admit(self.replication.clock.mono(), self.throttled_bytes).err()
     }
 
     fn serve(&mut self, request: &SessionPartitionRequest) -> FollowerRead<PlannedBatches, FollowerWatch> {
@@ -330,7 +330,7 @@ impl ReplicaSessionHost for LocalSessionHost<'_> {
                 let bytes = part.size();
                 self.replication.counters.bytes_out.fetch_add(bytes, Relaxed);
                 if batches.is_throttled {
-                    self.replication.throttles.leading.record(self.replication.clock.mono(), bytes as usize);
+                    self.replication.throttles.leader.record(self.replication.clock.mono(), bytes as usize);
                 }
                 BatchLoadResult::Ready(part, bytes as u32)
             }

@@ -111,8 +111,8 @@ impl Replication {
                 counters: ReplicationCounters::default(),
             }
         });
-        let (reports, clock) = (replication.isr.event_logger.clone(), replication.clock.clone());
-        replication.spawn(async move { reports.run(&clock).await });
+        let (event_logger, clock) = (replication.isr.event_logger.clone(), replication.clock.clone());
+        replication.spawn(async move { event_logger.run(&clock).await });
         replication
     }
 
@@ -124,7 +124,7 @@ impl Replication {
             let fetchers: Vec<_> = self.fetchers.lock().values().cloned().collect();
             let sessions: Vec<_> = self.sessions.lock().values().cloned().collect();
             sessions.iter().for_each(|session| session.resume_throttled());
-            fetchers.iter().for_each(|fetcher| fetcher.resume());
+            fetchers.iter().for_each(|fetcher| fetcher.resume_throttled());
         }
     }
 
@@ -221,7 +221,7 @@ impl Replication {
     /// Each pair holds the bytes that counted against the limit, and the number of times that replicas were
     /// delayed.
     pub fn throttle_totals(&self) -> [(u64, u64); 2] {
-        [self.throttles.leading.totals(), self.throttles.following.totals()]
+        [self.throttles.leader.totals(), self.throttles.follower.totals()]
     }
 
     /// Returns the number of partitions that this broker fetches, and the number that followers fetch from it,

@@ -17,9 +17,9 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 #[derive(Debug)]
 pub(super) struct ReplicationThrottles {
     /// Limits the bytes that local leaders send to followers.
-    pub(super) leading: ReplicationThrottle,
+    pub(super) leader: ReplicationThrottle,
     /// Limits the bytes that local followers fetch from leaders.
-    pub(super) following: ReplicationThrottle,
+    pub(super) follower: ReplicationThrottle,
 }
 
 /// The rate limit and counters for one direction of replication: sending as a leader, or fetching as a
@@ -47,16 +47,16 @@ impl ReplicationThrottles {
             delay_count: AtomicU64::new(0),
         };
         Self {
-            leading: throttle("leader.replication.throttled.rate"),
-            following: throttle("follower.replication.throttled.rate"),
+            leader: throttle("leader.replication.throttled.rate"),
+            follower: throttle("follower.replication.throttled.rate"),
         }
     }
 
     /// Applies the limits from the broker configuration. Returns whether either limit has changed.
     pub(super) fn configure(&self, settings: &BrokerConfig) -> bool {
         let sides = [
-            (&self.leading, settings.leader_throttled_rate),
-            (&self.following, settings.follower_throttled_rate),
+            (&self.leader, settings.leader_throttled_rate),
+            (&self.follower, settings.follower_throttled_rate),
         ];
         let mut has_changed = false;
         for (throttle, rate) in sides {

@@ -83,7 +83,7 @@ fn local_backlog(
     let first_batch = first_batch_from(partition, first);
     if !has_gaps(partition, first_batch.as_ref()) {
         let records = cold_offsets + unfinished.count_within(first, end);
-        return PartitionBacklog { end, records, oldest_timestamp: first_batch.map(written_at) };
+        return PartitionBacklog { end, records, oldest_timestamp: first_batch.map(first_record_timestamp) };
     }
     let partition_budget = (*read_budget / READ_BUDGET_DIVISOR).max(PARTITION_READS_MIN);
     let (mut count, mut reads) = (RecordCounter::with_unscanned(cold_offsets), partition_budget);
@@ -92,8 +92,8 @@ fn local_backlog(
     }
     *read_budget = read_budget.saturating_sub(partition_budget - reads);
     let records = count.records();
-    let oldest = count.first.or(first_batch).filter(|_| records > 0);
-    PartitionBacklog { end, records, oldest_timestamp: oldest.map(written_at) }
+    let oldest = count.first_batch.or(first_batch).filter(|_| records > 0);
+    PartitionBacklog { end, records, oldest_timestamp: oldest.map(first_record_timestamp) }
 }
 
 /// A background task that computes a group's backlog (its unfinished records) in partitions that this broker
@@ -160,7 +160,7 @@ impl<F: FnOnce(Vec<Option<PartitionBacklog>>) + Send + 'static> TimeSlicedTask f
 /// (its unfinished records) in each. `on_complete` receives the backlogs in the same order, with `None` where
 /// there is no leader, or the leader failed or did not reply in time.
 pub fn query_backlogs(
-    states: &ShareStateClient,
+    share_client: &ShareStateClient,
     (view, shell): (&NodeView, &PartitionShell),
     requested: Vec<(TopicPartition, BacklogOffsets)>,
     on_complete: impl FnOnce(Vec<Option<PartitionBacklog>>) + Send + 'static,
@@ -179,7 +179,7 @@ pub fn query_backlogs(
             let leader_partitions: Vec<_> = indices.iter().map(|index| requested[*index].clone()).collect();
             let collector_handle = collector.clone();
             let request = SharePeerRequest::Backlog(leader_partitions.clone());
-            states.send_to_broker(*leader, request, move |reply| {
+            share_client.send_to_broker(*leader, request, move |reply| {
                 collector_handle.complete(
                     indices.into_iter().zip(backlogs_from_reply(&leader_partitions, reply)).collect(),
                 );
@@ -240,7 +240,7 @@ pub(crate) fn first_batch_from(partition: &Partition, mut from: Offset) -> Optio
 }
 
 /// Returns the timestamp of the first record of a batch.
-fn written_at(batch: BatchHeader) -> Timestamp {
+fn first_record_timestamp(batch: BatchHeader) -> Timestamp {
     match batch.attributes.timestamp_type() {
         TimestampType::LogAppendTime => batch.max_timestamp,
         TimestampType::CreateTime => batch.base_timestamp,

@@ -22,7 +22,7 @@ pub(super) struct RecordCounter {
     /// The number of offsets whose batch headers were not scanned, so that their records must be estimated.
     unscanned: i64,
     /// The header of the first batch that contains a consumable record.
-    pub(super) first: Option<BatchHeader>,
+    pub(super) first_batch: Option<BatchHeader>,
 }
 
 impl RecordCounter {
@@ -107,7 +107,7 @@ impl RecordCounter {
             self.skipped += records;
         } else if records > 0 {
             self.records += records;
-            self.first.get_or_insert(*batch);
+            self.first_batch.get_or_insert(*batch);
         }
     }
 
@@ -132,7 +132,7 @@ mod tests {
     #[test]
     fn unscanned_offsets_are_extrapolated_from_scanned_ones() {
         let count = |records, skipped, unscanned| {
-            RecordCounter { records, skipped, unscanned, first: None }.records()
+            RecordCounter { records, skipped, unscanned, first_batch: None }.records()
         };
         assert_eq!(count(600, 600, 0), 600);
         assert_eq!(count(600, 600, 1000), 1100);

@@ -68,8 +68,8 @@ impl<A: PartialResponse> ResponseCollector<A> {
     /// The owners of the outstanding parts keep the collector alive; the timer holds only a weak reference.
     pub(crate) fn start_until(self: Arc<Self>, response: A, deadline: Instant, timers: &Timers) {
         if self.install_response(response) {
-            let timed: Weak<dyn DeadlineHandler> = Arc::downgrade(&(self as Arc<dyn DeadlineHandler>));
-            timers.arm(deadline, timed);
+            let handler: Weak<dyn DeadlineHandler> = Arc::downgrade(&(self as Arc<dyn DeadlineHandler>));
+            timers.arm(deadline, handler);
         }
     }
 

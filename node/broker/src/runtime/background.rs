@@ -22,7 +22,7 @@ const PARALLEL_THREADS_MAX: usize = 32;
 const SCHEDULING_DELAYS_MS: [u64; 5] = [12, 1, 4, 1, 1];
 
 /// A background job that is run repeatedly, and sleeps between runs.
-pub trait Worker: Send + Sync + 'static {
+pub trait BackgroundWorker: Send + Sync + 'static {
     /// Does the pending work, and returns how long to sleep unless notified. `None` sleeps until the next
     /// notification.
     fn run_once(&self) -> Option<Duration>;
@@ -98,7 +98,7 @@ impl Workers {
         self,
         clock: &Clock,
         name: &str,
-        worker: Arc<dyn Worker>,
+        worker: Arc<dyn BackgroundWorker>,
         notifier: &WorkerNotifier,
     ) -> WorkerHandle {
         clock.notify_on_skip(notifier);
@@ -174,7 +174,7 @@ pub fn for_each<T: Sync>(items: &[T], work: impl Fn(&T) + Sync) {
 }
 
 /// Starts a worker on its own thread. `name` is the thread name that operators see, and is limited to 15 bytes.
-pub fn start(name: &str, worker: Arc<dyn Worker>, notifier: &WorkerNotifier) -> WorkerHandle {
+pub fn start(name: &str, worker: Arc<dyn BackgroundWorker>, notifier: &WorkerNotifier) -> WorkerHandle {
     let stopping = Arc::new(AtomicBool::new(false));
     let (stop, thread_notifier) = (stopping.clone(), notifier.clone());
     let body = move || {
@@ -189,7 +189,7 @@ pub fn start(name: &str, worker: Arc<dyn Worker>, notifier: &WorkerNotifier) -> 
     WorkerHandle(WorkerJoinHandle::Thread { thread, stopping, notifier: notifier.clone() })
 }
 
-async fn run_on_task(clock: Clock, worker: Arc<dyn Worker>, notifier: WorkerNotifier) {
+async fn run_on_task(clock: Clock, worker: Arc<dyn BackgroundWorker>, notifier: WorkerNotifier) {
     for delay in SCHEDULING_DELAYS_MS.into_iter().cycle() {
         clock.sleep(Duration::from_millis(delay)).await;
         let deadline = worker.run_once().map(|duration| clock.mono() + duration);

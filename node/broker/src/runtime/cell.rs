@@ -23,8 +23,8 @@ pub struct CellLock<T> {
 #[derive(Debug)]
 pub struct CellLockGuard<'a, T> {
     guard: MutexGuard<'a, T>,
-    _mark: mark::CellLockMarker,
-    _essential: Option<vital::EssentialCellMarker>,
+    _lock_marker: lock_marker::CellLockMarker,
+    _essential: Option<essential_marker::EssentialCellMarker>,
 }
 
 /// The error from locking a [`CellLock`] whose previous holder panicked, so that the state machine inside can
@@ -50,12 +50,12 @@ impl<T> CellLock<T> {
     /// # Errors
     /// [`CellPoisoned`] if a thread has panicked while it held the lock.
     pub fn lock(&self) -> Result<CellLockGuard<'_, T>, CellPoisoned> {
-        let mark = mark::CellLockMarker::acquire();
+        let marker = lock_marker::CellLockMarker::acquire();
         let guard = self.inner.lock().map_err(|_| CellPoisoned)?;
         Ok(CellLockGuard {
             guard,
-            _mark: mark,
-            _essential: (!self.is_nonessential).then(vital::EssentialCellMarker::acquire),
+            _lock_marker: marker,
+            _essential: (!self.is_nonessential).then(essential_marker::EssentialCellMarker::acquire),
         })
     }
 }
@@ -83,7 +83,7 @@ impl<T> DerefMut for CellLockGuard<'_, T> {
 /// Whether this thread holds the [`CellLock`] of a state machine that is essential to the node, in which case a
 /// panic must stop the node.
 pub fn is_holding_essential_cell() -> bool {
-    vital::is_held()
+    essential_marker::is_held()
 }
 
 /// Asserts in debug builds that this thread holds a [`CellLock`]. Used for an `operation` that must happen in
@@ -91,7 +91,7 @@ pub fn is_holding_essential_cell() -> bool {
 #[track_caller]
 pub(crate) fn assert_held(operation: &str) {
     assert!(
-        mark::is_held() != Some(false),
+        lock_marker::is_held() != Some(false),
         "{operation} after the unlock, where another thread can overtake"
     );
 }
@@ -99,10 +99,10 @@ pub(crate) fn assert_held(operation: &str) {
 /// Makes this thread call `pause` each time it releases a [`CellLock`], so that a test can let other threads
 /// overtake it. Has no effect in release builds.
 pub fn pause_after_unlocks(pause: fn()) {
-    mark::set_pause(pause);
+    lock_marker::set_pause(pause);
 }
 
-mod vital {
+mod essential_marker {
     use std::cell::Cell;
 
     thread_local! {
@@ -135,7 +135,7 @@ mod vital {
 }
 
 #[cfg(debug_assertions)]
-mod mark {
+mod lock_marker {
     use std::cell::Cell;
 
     thread_local! {
@@ -177,7 +177,7 @@ mod mark {
 }
 
 #[cfg(not(debug_assertions))]
-mod mark {
+mod lock_marker {
     /// Returns `None`, because release builds do not track whether a thread holds a `CellLock`.
     pub(super) const fn is_held() -> Option<bool> {
         None
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn thread_reports_whether_it_holds_an_essential_cell() {
+    fn is_holding_essential_cell_is_true_only_under_an_essential_lock() {
         let (nonessential, essential) = (CellLock::nonessential(1), CellLock::new(2));
         let is_essential = |cell: &CellLock<i32>| {
             let _guard = cell.lock();

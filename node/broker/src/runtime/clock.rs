@@ -22,11 +22,11 @@ pub struct Clock {
     start: tokio::time::Instant,
     /// The [`FastForward`] that advances this clock, and the time that it had already skipped when the clock
     /// started. `None` in production.
-    forward: Option<(FastForward, Duration)>,
+    fast_forward: Option<(FastForward, Duration)>,
     /// Whether the monotonic time ignores the time that tests skip with a [`FastForward`]; see
     /// [`Clock::steady`].
     is_steady: bool,
-    wall_error: Option<WallError>,
+    wall_offset: Option<WallClockOffset>,
     jump_detector: Arc<Mutex<ClockJumpDetector>>,
 }
 
@@ -34,9 +34,9 @@ pub struct Clock {
 /// monotonic clock.
 #[doc(hidden)]
 #[derive(Clone, Debug, Default)]
-pub struct WallError(Arc<AtomicI64>);
+pub struct WallClockOffset(Arc<AtomicI64>);
 
-impl WallError {
+impl WallClockOffset {
     /// Sets the wall clock `ahead_ms` milliseconds ahead of the true time, or behind it if the value is
     /// negative.
     pub fn set(&self, ahead_ms: i64) {
@@ -45,7 +45,7 @@ impl WallError {
 
     /// Returns `clock` with this offset applied to its wall clock.
     pub fn apply_to(&self, clock: Clock) -> Clock {
-        Clock { wall_error: Some(self.clone()), ..clock }.with_fresh_jump_detector()
+        Clock { wall_offset: Some(self.clone()), ..clock }.with_fresh_jump_detector()
     }
 }
 
@@ -64,7 +64,8 @@ impl FastForward {
     /// Creates a clock that [`FastForward::advance`] moves forward, for a node that starts now. Its wall time
     /// includes all time skipped so far.
     pub fn clock(&self) -> Clock {
-        Clock { forward: Some((self.clone(), self.skipped())), ..Clock::start() }.with_fresh_jump_detector()
+        Clock { fast_forward: Some((self.clone(), self.skipped())), ..Clock::start() }
+            .with_fresh_jump_detector()
     }
 
     /// Moves all clocks created by this [`FastForward`] forward by `by`. Deadlines within the skipped time
@@ -89,9 +90,9 @@ impl Clock {
             Arc::new(Mutex::new(ClockJumpDetector::new(Now { mono: Instant::ZERO, wall: Self::wall() })));
         Self {
             start: tokio::time::Instant::now(),
-            forward: None,
+            fast_forward: None,
             is_steady: false,
-            wall_error: None,
+            wall_offset: None,
             jump_detector,
         }
     }
@@ -122,26 +123,26 @@ impl Clock {
     /// Returns all time that a test has skipped with this clock's [`FastForward`], including before this clock
     /// started. Zero in production.
     fn total_skipped(&self) -> Duration {
-        self.forward.as_ref().map_or(Duration::ZERO, |(forward, _)| forward.skipped())
+        self.fast_forward.as_ref().map_or(Duration::ZERO, |(fast_forward, _)| fast_forward.skipped())
     }
 
     /// Returns the part of `total_skipped`, the time that a test has fast-forwarded, that applies to the
     /// monotonic time: the part since this clock started, or zero if `is_steady` is set.
     fn skipped_since_start(&self, total_skipped: Duration) -> Duration {
-        let forward = self.forward.as_ref().filter(|_| !self.is_steady);
-        forward.map_or(Duration::ZERO, |(_, skipped_at_start)| total_skipped - *skipped_at_start)
+        let fast_forward = self.fast_forward.as_ref().filter(|_| !self.is_steady);
+        fast_forward.map_or(Duration::ZERO, |(_, skipped_at_start)| total_skipped - *skipped_at_start)
     }
 
     /// Returns the current monotonic time and wall time.
     pub fn now(&self) -> Now {
-        self.now_after(self.total_skipped())
+        self.now_with_skips(self.total_skipped())
     }
 
     /// Returns the monotonic time and wall time, both based on one reading `total_skipped` of the time that a
     /// test has fast-forwarded. With two readings, an advance in between would look like a wall clock jump.
-    fn now_after(&self, total_skipped: Duration) -> Now {
+    fn now_with_skips(&self, total_skipped: Duration) -> Now {
         let mono = Instant::ZERO + self.start.elapsed() + self.skipped_since_start(total_skipped);
-        Now { mono, wall: self.wall_after(total_skipped) }
+        Now { mono, wall: self.wall_with_skips(total_skipped) }
     }
 
     /// Returns the current monotonic time.
@@ -151,12 +152,12 @@ impl Clock {
 
     /// Returns the current wall time.
     pub fn timestamp(&self) -> Timestamp {
-        self.wall_after(self.total_skipped())
+        self.wall_with_skips(self.total_skipped())
     }
 
-    fn wall_after(&self, total_skipped: Duration) -> Timestamp {
-        let error = self.wall_error.as_ref().map_or(0, |error| error.0.load(Ordering::Relaxed));
-        Timestamp(Self::wall().0.saturating_add(millis(total_skipped)).saturating_add(error))
+    fn wall_with_skips(&self, total_skipped: Duration) -> Timestamp {
+        let offset_ms = self.wall_offset.as_ref().map_or(0, |offset_ms| offset_ms.0.load(Ordering::Relaxed));
+        Timestamp(Self::wall().0.saturating_add(millis(total_skipped)).saturating_add(offset_ms))
     }
 
     /// Returns the time against which ages are measured, for example for retention. This is the wall time,
@@ -184,7 +185,9 @@ impl Clock {
     pub(crate) fn time_to_persist(&self) -> Timestamp {
         let jump_detector = self.jump_detector.lock();
         let total_skipped = self.total_skipped();
-        jump_detector.expected_wall_time(self.now_after(total_skipped).mono).minus_ms(millis(total_skipped))
+        jump_detector
+            .expected_wall_time(self.now_with_skips(total_skipped).mono)
+            .minus_ms(millis(total_skipped))
     }
 
     /// Compares the wall clock at startup with `last`, the [`Clock::time_to_persist`] of the node's previous
@@ -193,7 +196,7 @@ impl Clock {
     pub(crate) fn restore(&self, last: Timestamp, gap_max: Duration) -> Option<ClockJump> {
         let total_skipped = self.total_skipped();
         let last = Timestamp(last.0.saturating_add(millis(total_skipped)));
-        self.jump_detector.lock().restore(self.now_after(total_skipped), last, gap_max)
+        self.jump_detector.lock().restore(self.now_with_skips(total_skipped), last, gap_max)
     }
 
     /// Returns the system's wall time, or 0 before 1970. For clients and commands; a node uses
@@ -206,8 +209,8 @@ impl Clock {
     /// result is at most one day from now.
     pub fn deadline(&self, at: Instant) -> tokio::time::Instant {
         // A deadline of "never" must not overflow the platform's clock.
-        const FAR: Duration = Duration::from_secs(86_400);
-        let ahead = at.since(self.mono()).min(FAR);
+        const WAIT_MAX: Duration = Duration::from_secs(86_400);
+        let ahead = at.since(self.mono()).min(WAIT_MAX);
         tokio::time::Instant::now() + ahead
     }
 
@@ -215,7 +218,7 @@ impl Clock {
     pub async fn sleep_until(&self, at: Instant) {
         loop {
             // Subscribe to skips before reading the time, so that no skip in between is missed.
-            let skip = self.forward.as_ref().map(|(forward, _)| forward.skips.notified());
+            let skip = self.fast_forward.as_ref().map(|(fast_forward, _)| fast_forward.skips.notified());
             let sleep = tokio::time::sleep_until(self.deadline(at));
             match skip {
                 None => sleep.await,
@@ -250,8 +253,8 @@ impl Clock {
     /// Registers `notifier` to be notified whenever a test advances this clock with a [`FastForward`], because
     /// a sleeping worker thread would not notice.
     pub(super) fn notify_on_skip(&self, notifier: &WorkerNotifier) {
-        if let Some((forward, _)) = &self.forward {
-            forward.workers.lock().push(notifier.downgrade());
+        if let Some((fast_forward, _)) = &self.fast_forward {
+            fast_forward.workers.lock().push(notifier.downgrade());
         }
     }
 }

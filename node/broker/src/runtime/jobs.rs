@@ -1,7 +1,7 @@
 //! A queue for jobs that may block on a device, such as loads, checkpoints and removals. No caller waits for a
 //! job while it holds a lock.
 
-use crate::runtime::background::{Worker, WorkerNotifier};
+use crate::runtime::background::{BackgroundWorker, WorkerNotifier};
 use highwater_core::sync::Mutex;
 use std::collections::VecDeque;
 use std::fmt;
@@ -23,7 +23,7 @@ impl fmt::Debug for JobQueue {
 }
 
 impl JobQueue {
-    /// Creates an empty queue. The caller must start it as a [`Worker`] with [`JobQueue::notifier`].
+    /// Creates an empty queue. The caller must start it as a [`BackgroundWorker`] with [`JobQueue::notifier`].
     pub fn new() -> Self {
         Self::default()
     }
@@ -50,7 +50,7 @@ impl JobQueue {
     }
 }
 
-impl Worker for JobQueue {
+impl BackgroundWorker for JobQueue {
     fn run_once(&self) -> Option<Duration> {
         while let Some(job) = { self.pending.lock().pop_front() } {
             job();

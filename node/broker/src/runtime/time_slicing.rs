@@ -148,7 +148,7 @@ impl TimeSliceWorker {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::background::Worker;
+    use crate::runtime::background::BackgroundWorker;
     use crate::runtime::clock::FastForward;
     use highwater_core::sync::Mutex;
 

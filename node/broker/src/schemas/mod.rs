@@ -285,7 +285,7 @@ impl SchemaRegistryService {
             return Err(RegistryApiError::new(RegistryErrorCode::NotPermitted, message));
         }
         let _reservation = self.admit(call)?;
-        let cached = if request.is_lookup_by_id() { self.cached(call) } else { None };
+        let cached = if request.is_lookup_by_id() { self.cached_response(call) } else { None };
         let deadline = self.clock.mono() + if cached.is_some() { CACHED_CALL_TIMEOUT } else { CALL_TIMEOUT };
         self.wait_for_current_metadata(deadline).await?;
         if request.is_cluster_id_query() {
@@ -407,7 +407,7 @@ impl SchemaRegistryService {
 
     /// Returns the cached response to a schema lookup, if there is one and the current ACLs allow the client to
     /// describe the schema's topic.
-    fn cached(&self, call: &SchemaCall) -> Option<RegistryResponse> {
+    fn cached_response(&self, call: &SchemaCall) -> Option<RegistryResponse> {
         let response = self.cache.lock().get(&call.target)?;
         let topic = response.cacheable_for_topic.as_deref()?;
         self.permissions(call).allows(Operation::Describe, Resource::topic(topic)).then_some(response)

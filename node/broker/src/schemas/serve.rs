@@ -77,7 +77,7 @@ impl SchemaRegistryService {
         request: &Arc<RegistryRequest>,
     ) -> Result<RegistryResponse, AttemptFailure> {
         // An isolated controller cannot know whether its successor has created the topic.
-        if !self.controller.is_followed() {
+        if !self.controller.has_leader_lease() {
             return Err(AttemptFailure::NotApplied);
         }
         let is_empty = |controller: &Controller| {

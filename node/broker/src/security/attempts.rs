@@ -26,7 +26,7 @@ impl FailedAuthAttempts {
     /// must be delayed. The multiple is 0 for a success without recent failures. Otherwise it starts at 1 and
     /// doubles with each earlier consecutive failure, up to 16. A success after a failure is delayed too;
     /// otherwise the delay itself would reveal a failure.
-    pub fn delay_multiplier(&mut self, now: Instant, host: IpAddr, user: &str, has_failed: bool) -> u32 {
+    pub fn record_attempt(&mut self, now: Instant, host: IpAddr, user: &str, has_failed: bool) -> u32 {
         if now.since(self.rotated_at) >= GENERATION_DURATION || self.newer.len() >= CLIENTS_MAX {
             (self.older, self.rotated_at) = (std::mem::take(&mut self.newer), now);
         }
@@ -46,9 +46,8 @@ mod tests {
     #[test]
     fn only_repeated_failures_increase_the_delay() {
         let mut attempts = FailedAuthAttempts::default();
-        let mut delays = |user, has_failed| {
-            attempts.delay_multiplier(Instant::ZERO, [10, 0, 0, 1].into(), user, has_failed)
-        };
+        let mut delays =
+            |user, has_failed| attempts.record_attempt(Instant::ZERO, [10, 0, 0, 1].into(), user, has_failed);
         assert_eq!([true; 6].map(|has_failed| delays("ada", has_failed)), [1, 2, 4, 8, 16, 16]);
         assert_eq!([delays("bob", false), delays("ada", false), delays("ada", false)], [0, 16, 0]);
     }

@@ -5,7 +5,7 @@
 //! expires or is revoked like the authentication of a Kafka connection.
 
 use super::NodeSecurity;
-use super::revocation::{Account, AccountStatus};
+use super::revocation::{AccountStatus, AuthenticatedAccount};
 use crate::config::{HTTP_LISTENER, HttpAccess};
 use crate::runtime::time_slicing::{TaskAborted, TimeSlicedPool, TimeSlicedTask};
 use highwater_core::metadata::MetadataImage;
@@ -127,8 +127,8 @@ impl NodeSecurity {
     /// Returns the SASL mechanisms whose passwords and tokens an HTTP port accepts.
     pub fn mechanisms_over_http(&self, access: &HttpAccess) -> Vec<Mechanism> {
         let image = self.view.image();
-        let proofs = access.auth_methods(self.settings(&image, access.port));
-        let listeners = proofs.credentials.iter().chain(&proofs.certified_credentials);
+        let auth_methods = access.auth_methods(self.settings(&image, access.port));
+        let listeners = auth_methods.credentials.iter().chain(&auth_methods.certified_credentials);
         listeners.flat_map(|listener| self.settings(&image, listener).mechanisms()).collect()
     }
 
@@ -142,30 +142,30 @@ impl NodeSecurity {
         client: &HttpClient,
         credentials: Option<HttpCredentials>,
     ) -> Result<HttpLogin, RegistryApiError> {
-        let proofs = access.auth_methods(self.settings(&self.view.image(), access.port));
-        let mut listeners = proofs.credentials.clone();
+        let auth_methods = access.auth_methods(self.settings(&self.view.image(), access.port));
+        let mut listeners = auth_methods.credentials.clone();
         if client.certificate_user.is_some() {
-            listeners.extend(&proofs.certified_credentials);
+            listeners.extend(&auth_methods.certified_credentials);
         }
         match (credentials, &client.certificate_user) {
             (Some(credentials), _) if !listeners.is_empty() => {
                 self.verify_http_credentials(pool, access, &listeners, client.host, credentials).await
             }
-            (_, Some(user)) if proofs.accepts_certificate => Ok(HttpLogin::for_user(user)),
+            (_, Some(user)) if auth_methods.accepts_certificate => Ok(HttpLogin::for_user(user)),
             _ if !access.needs_login => Ok(HttpLogin::permanent(ANONYMOUS.into())),
-            _ if proofs.is_empty() => {
+            _ if auth_methods.is_empty() => {
                 let message = format!("This port admits {}.", access.locked_out_description());
                 Err(RegistryApiError::new(RegistryErrorCode::Unauthenticated, message))
             }
             _ => {
                 let mut sentences = vec![format!(
                     "This port needs the credentials of a broker user: {}.",
-                    proofs.description()
+                    auth_methods.description()
                 )];
                 if !listeners.is_empty() {
                     sentences.push("Send a password as Basic, or a token as Bearer.".to_owned());
                 }
-                if client.certificate_user.is_none() && proofs.uses_certificates() {
+                if client.certificate_user.is_none() && auth_methods.uses_certificates() {
                     let port = access.port.to_ascii_lowercase();
                     let setting = format!("highwater.{port}.tls");
                     sentences.push(if self.view.static_config().get(&setting).is_some_and(|value| value == "true") {
@@ -214,7 +214,7 @@ impl NodeSecurity {
             },
         };
         let clock = self.view.clock().steady();
-        let delay_multiplier = self.failed_attempts.lock().delay_multiplier(
+        let delay_multiplier = self.failed_attempts.lock().record_attempt(
             self.view.clock().mono(),
             host,
             claimed_user,
@@ -245,12 +245,15 @@ impl NodeSecurity {
         offered: &[(&str, Mechanism)],
         user: &str,
         password: &str,
-    ) -> Result<Account, String> {
+    ) -> Result<AuthenticatedAccount, String> {
         let mut hashes = SortedSet::new();
         for (listener, mechanism) in offered {
             match mechanism {
-                Mechanism::Plain if self.is_plain_user(image, listener, user, password) => {
-                    return Ok(Account::Plain { listener: (*listener).into(), user: user.to_owned() });
+                Mechanism::Plain if self.is_valid_plain_password(image, listener, user, password) => {
+                    return Ok(AuthenticatedAccount::Plain {
+                        listener: (*listener).into(),
+                        user: user.to_owned(),
+                    });
                 }
                 Mechanism::Scram(hash) => drop(hashes.insert(*hash)),
                 Mechanism::Plain | Mechanism::OAuthBearer => {}
@@ -266,7 +269,7 @@ impl NodeSecurity {
             })
         };
         if let Some((hash, _)) = accounts.iter().find(|account| is_cached(*account)) {
-            return Ok(Account::Scram { hash: *hash, user: user.to_owned() });
+            return Ok(AuthenticatedAccount::Scram { hash: *hash, user: user.to_owned() });
         }
         for account in &accounts {
             let (sender, is_correct) = oneshot::channel();
@@ -280,14 +283,20 @@ impl NodeSecurity {
             });
             if let (Ok(true), Some(credential)) = (is_correct.await, credential(account)) {
                 self.verified_passwords.lock().insert(account.clone(), (credential.clone(), digest));
-                return Ok(Account::Scram { hash: account.0, user: user.to_owned() });
+                return Ok(AuthenticatedAccount::Scram { hash: account.0, user: user.to_owned() });
             }
         }
         Err("the user name or the password is wrong".to_owned())
     }
 
-    fn is_plain_user(&self, image: &MetadataImage, listener: &str, user: &str, password: &str) -> bool {
-        let realm = AuthenticationContext {
+    fn is_valid_plain_password(
+        &self,
+        image: &MetadataImage,
+        listener: &str,
+        user: &str,
+        password: &str,
+    ) -> bool {
+        let context = AuthenticationContext {
             settings: self.settings(image, listener).with_mechanism(Mechanism::Plain),
             security: image.security(),
             bearer_validator: None,
@@ -296,7 +305,7 @@ impl NodeSecurity {
         };
         let message = format!("\0{user}\0{password}");
         matches!(
-            SaslExchange::new(Mechanism::Plain).step(realm, message.as_bytes()),
+            SaslExchange::new(Mechanism::Plain).step(context, message.as_bytes()),
             Ok(SaslStep::Authenticated(_))
         )
     }

@@ -26,7 +26,7 @@ use highwater_core::security::sasl::Mechanism;
 use highwater_core::security::{Authorizer, ListenerSettings, jaas};
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
-use revocation::{Account, AccountStatus, ActiveAccounts};
+use revocation::{AccountStatus, ActiveAccounts, AuthenticatedAccount};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -84,7 +84,7 @@ impl NodeSecurity {
 
     /// Registers an account with which a client has authenticated, and returns the revocation flag that all its
     /// connections share. The flag is set when the account is removed, or at once if it no longer exists.
-    fn register_account(&self, account: Account) -> Arc<AccountStatus> {
+    fn register_account(&self, account: AuthenticatedAccount) -> Arc<AccountStatus> {
         let mut active_accounts = self.active_accounts.lock();
         // The account may have been removed since its password was checked.
         if self.account_exists_in(&self.view.image())(&account) {
@@ -97,18 +97,21 @@ impl NodeSecurity {
 
     /// Returns a predicate that tests whether a SCRAM user, PLAIN user or unexpired delegation token exists in
     /// `image`.
-    fn account_exists_in<'a>(&'a self, image: &'a MetadataImage) -> impl FnMut(&Account) -> bool + 'a {
+    fn account_exists_in<'a>(
+        &'a self,
+        image: &'a MetadataImage,
+    ) -> impl FnMut(&AuthenticatedAccount) -> bool + 'a {
         let mut jaas_options: SortedMap<Arc<str>, ConfigMap> = SortedMap::new();
         move |account| match account {
-            Account::Scram { hash, user } => {
+            AuthenticatedAccount::Scram { hash, user } => {
                 image.security().credentials.contains_key(&(*hash, user.clone()))
             }
-            Account::Token { id } => image
+            AuthenticatedAccount::Token { id } => image
                 .security()
                 .tokens
                 .get(id)
                 .is_some_and(|token| self.view.clock().now().wall < token.expires),
-            Account::Plain { listener, user } => {
+            AuthenticatedAccount::Plain { listener, user } => {
                 let options = jaas_options.entry(listener.clone()).or_insert_with(|| {
                     let entry = self
                         .settings(image, listener)

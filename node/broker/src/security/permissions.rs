@@ -57,13 +57,13 @@ impl ConnectionPermissions {
         }
         let kind = planted!(DecisionForOneKind, ResourceType::Topic, resource.0);
         let decisions = cache.decisions.entry((kind, operation)).or_default();
-        if let Some(allows) = decisions.get(resource.1) {
-            return *allows;
+        if let Some(is_allowed) = decisions.get(resource.1) {
+            return *is_allowed;
         }
-        let allows = self.authorizer.decide(acls, self.subject(), operation, resource).is_allowed();
-        decisions.insert(resource.1.into(), allows);
+        let is_allowed = self.authorizer.decide(acls, self.subject(), operation, resource).is_allowed();
+        decisions.insert(resource.1.into(), is_allowed);
         cache.bytes += DECISION_OVERHEAD_BYTES + resource.1.len();
-        allows
+        is_allowed
     }
 
     /// Whether `acls`, which are not in force yet, would allow the operation on the cluster.

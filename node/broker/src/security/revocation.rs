@@ -10,7 +10,7 @@ use std::sync::{Arc, Weak};
 /// The PLAIN user, SCRAM user or delegation token with which a client has authenticated. A password change
 /// leaves the account the same, so that a rotation does not disconnect running clients.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Account {
+pub(super) enum AuthenticatedAccount {
     /// A PLAIN user in the JAAS configuration of a listener.
     Plain {
         listener: Arc<str>,
@@ -25,7 +25,7 @@ pub(super) enum Account {
     },
 }
 
-impl Account {
+impl AuthenticatedAccount {
     /// Returns the account that a successful authentication used. Returns `None` for OAUTHBEARER, whose session
     /// ends when its token expires.
     pub(super) fn for_mechanism(
@@ -64,10 +64,10 @@ impl AccountStatus {
 /// The accounts that have authenticated connections, each with the revocation flag that those connections
 /// share.
 #[derive(Debug, Default)]
-pub(super) struct ActiveAccounts(SortedMap<Account, Weak<AccountStatus>>);
+pub(super) struct ActiveAccounts(SortedMap<AuthenticatedAccount, Weak<AccountStatus>>);
 
 impl ActiveAccounts {
-    pub(super) fn register(&mut self, account: Account) -> Arc<AccountStatus> {
+    pub(super) fn register(&mut self, account: AuthenticatedAccount) -> Arc<AccountStatus> {
         let shared = self.0.entry(account).or_default();
         shared.upgrade().unwrap_or_else(|| {
             let status = Arc::default();
@@ -78,7 +78,7 @@ impl ActiveAccounts {
 
     /// Revokes the accounts for which `exists` returns `false`, and removes them and all accounts without
     /// connections from the map.
-    pub(super) fn revoke_unless(&mut self, mut exists: impl FnMut(&Account) -> bool) {
+    pub(super) fn revoke_unless(&mut self, mut exists: impl FnMut(&AuthenticatedAccount) -> bool) {
         self.0.retain(|account, status| match status.upgrade() {
             Some(status) if !exists(account) => {
                 status.revoke();

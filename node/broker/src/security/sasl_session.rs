@@ -1,7 +1,7 @@
 //! Handles SaslHandshake (17) and SaslAuthenticate (36) on a SASL listener, and decides which other requests
 //! may pass (KIP-43, KIP-152, KIP-368).
 
-use super::revocation::{Account, AccountStatus};
+use super::revocation::{AccountStatus, AuthenticatedAccount};
 use super::{NodeSecurity, STALE_METADATA_REASON};
 use bytes::Bytes;
 use highwater_client::random_text;
@@ -191,7 +191,7 @@ impl SaslSession {
             .bearer_validators
             .lock()
             .get(&*self.conn.listener)
-            .is_some_and(|bearers| !bearers.has_keys())
+            .is_some_and(|bearer_validator| !bearer_validator.has_keys())
     }
 
     fn handle_authenticate(
@@ -202,16 +202,16 @@ impl SaslSession {
     ) -> (Reply, Duration) {
         let (security, listener, mechanism) =
             (self.security.clone(), self.conn.listener.clone(), exchange.mechanism);
-        let (image, now, bearers) = (
+        let (image, now, bearer_validator) = (
             security.view.image(),
             security.view.clock().now(),
             security.bearer_validators.lock().get(&*listener).cloned(),
         );
         let settings = security.settings(&image, &listener).with_mechanism(mechanism);
-        let realm = AuthenticationContext {
+        let context = AuthenticationContext {
             settings,
             security: image.security(),
-            bearer_validator: bearers.as_deref(),
+            bearer_validator: bearer_validator.as_deref(),
             now: now.wall,
             nonce: &random_text(),
         };
@@ -223,7 +223,7 @@ impl SaslSession {
                     .auth_bytes
             }
         };
-        let result = match exchange.step(realm, &message) {
+        let result = match exchange.step(context, &message) {
             Ok(SaslStep::Challenge(challenge)) => {
                 self.state = SaslState::Authenticating(exchange);
                 return (self.exchange_reply(header, challenge, 0), Duration::ZERO);
@@ -238,7 +238,7 @@ impl SaslSession {
             }
             Err(failure) => Err(failure),
         };
-        let delay_multiplier = security.failed_attempts.lock().delay_multiplier(
+        let delay_multiplier = security.failed_attempts.lock().record_attempt(
             now.mono,
             self.conn.peer.ip(),
             &exchange.user,
@@ -262,7 +262,8 @@ impl SaslSession {
         );
         tracing::debug!(peer = %self.conn.peer, principal = authenticated.principal, mechanism = mechanism.name(), "authenticated");
         let reply = self.exchange_reply(header, authenticated.message.clone(), lifetime_ms.unwrap_or(0));
-        let account = Account::for_mechanism(mechanism, &listener, &exchange.user, authenticated.is_token);
+        let account =
+            AuthenticatedAccount::for_mechanism(mechanism, &listener, &exchange.user, authenticated.is_token);
         self.account_status = account.map(|account| security.register_account(account));
         self.authenticated = Some((mechanism, authenticated));
         (reply, delay)

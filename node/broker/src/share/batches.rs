@@ -134,8 +134,8 @@ pub(super) fn locations_of_acquired(
     let mut locations: Vec<BatchLocation> = Vec::new();
     let mut acquired = acquired.iter().peekable();
     for batch in batches {
-        while acquired.next_if(|run| run.last < batch.first).is_some() {}
-        if acquired.peek().is_none_or(|run| run.first > batch.last) {
+        while acquired.next_if(|range| range.last < batch.first).is_some() {}
+        if acquired.peek().is_none_or(|range| range.first > batch.last) {
             continue;
         }
         match (locations.last_mut(), &batch.location) {

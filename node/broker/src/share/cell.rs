@@ -52,7 +52,7 @@ pub(crate) struct ShareCell {
     leader_epoch: LeaderEpoch,
     partition: Arc<Partition>,
     shares: Weak<ShareService>,
-    states: Arc<ShareStateClient>,
+    state_client: Arc<ShareStateClient>,
     shell: Arc<PartitionShell>,
     cell: CellLock<ShareCellState>,
     /// The reference time and progress of the by-timestamp search for the group's start offset. `Some` only
@@ -61,7 +61,7 @@ pub(crate) struct ShareCell {
 }
 
 /// The batches that are available to a share fetch in one partition, before it acquires any records.
-pub(crate) struct ShareFetchView {
+pub(crate) struct AvailableBatches {
     /// The offset from which the log was read, or `None` if no record can be acquired now.
     offset: Option<Offset>,
     /// The offset up to which the partition is readable.
@@ -77,7 +77,7 @@ impl std::fmt::Debug for ShareCell {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.cell.lock() {
             Ok(state) => state.fmt(f),
-            Err(broken) => broken.fmt(f),
+            Err(poisoned) => poisoned.fmt(f),
         }
     }
 }
@@ -99,7 +99,7 @@ impl ShareCell {
             leader_epoch,
             partition,
             shares: shares.weak_self.clone(),
-            states: shares.states.clone(),
+            state_client: shares.state_client.clone(),
             shell: shares.shell.clone(),
             cell: CellLock::nonessential(state),
             start_offset_search: Mutex::default(),
@@ -129,7 +129,7 @@ impl ShareCell {
     pub(super) fn claim(&self) {
         let Ok(request) = self.cell.lock().map(|state| state.claim_request()) else { return };
         let me = self.weak_self.clone();
-        self.states.request_state(request, move |reply| {
+        self.state_client.request_state(request, move |reply| {
             let Some(me) = me.upgrade() else { return };
             match ShareClaimOutcome::from_reply(reply) {
                 ShareClaimOutcome::Granted(persisted) => me.start_serving(&persisted),
@@ -143,7 +143,7 @@ impl ShareCell {
     }
 
     fn retry_claim(&self) {
-        if !self.end_if_superseded() {
+        if !self.close_if_superseded() {
             self.step(ShareCellState::schedule_claim_retry);
         }
     }
@@ -151,7 +151,7 @@ impl ShareCell {
     /// Closes the share partition if its partition has a newer leader epoch or no longer exists, and returns
     /// whether it did. Called before retries, because without members' requests nothing else would detect an
     /// election.
-    fn end_if_superseded(&self) -> bool {
+    fn close_if_superseded(&self) -> bool {
         let is_replaced = self.shares.upgrade().is_some_and(|shares| {
             shares
                 .view
@@ -160,7 +160,7 @@ impl ShareCell {
                 .is_none_or(|state| state.leader_epoch > self.leader_epoch)
         });
         if is_replaced {
-            self.end(ErrorCode::NotLeaderOrFollower);
+            self.close(ErrorCode::NotLeaderOrFollower);
         }
         is_replaced
     }
@@ -213,87 +213,91 @@ impl ShareCell {
         records_max: usize,
         bytes_max: usize,
         at_least_one_batch: bool,
-    ) -> Result<ShareFetchView, ErrorCode> {
+    ) -> Result<AvailableBatches, ErrorCode> {
         let now = self.shell.clock.now();
-        let empty_view = ShareFetchView {
+        let empty = AvailableBatches {
             offset: None,
             end: Offset::ZERO,
             batches: Vec::new(),
             bytes: 0,
             pending_cold_read: None,
         };
-        let (at, isolation) = match self.cell.lock()?.status(now) {
-            ShareCellStatus::Serving(Some(at), isolation) => (at, isolation),
-            ShareCellStatus::Serving(None, _) | ShareCellStatus::Claiming => return Ok(empty_view),
+        let (offset, isolation) = match self.cell.lock()?.status(now) {
+            ShareCellStatus::Serving(Some(offset), isolation) => (offset, isolation),
+            ShareCellStatus::Serving(None, _) | ShareCellStatus::Claiming => return Ok(empty),
             ShareCellStatus::Closed(code) => return Err(code),
         };
-        let from = ConsumerFetchParams {
-            offset: at,
+        let params = ConsumerFetchParams {
+            offset,
             current_leader_epoch: Some(self.leader_epoch),
             last_fetched_epoch: None,
             isolation,
             allow_follower: false,
         };
-        let fetched = match self.partition.fetch(from, bytes_max, at_least_one_batch) {
+        let fetched = match self.partition.fetch(params, bytes_max, at_least_one_batch) {
             Ok(fetched) => fetched,
-            Err(ErrorCode::OffsetOutOfRange) => return self.handle_out_of_range(at, empty_view),
-            Err(ErrorCode::CorruptMessage) if self.try_skip_lost(at) => {
+            Err(ErrorCode::OffsetOutOfRange) => return self.handle_out_of_range(offset, empty),
+            Err(ErrorCode::CorruptMessage) if self.try_skip_lost(offset) => {
                 return self.peek(records_max, bytes_max, at_least_one_batch);
             }
             Err(code) => {
                 let code = if is_deposed(code) { ErrorCode::NotLeaderOrFollower } else { code };
-                self.end(code);
+                self.close(code);
                 return Err(code);
             }
         };
-        let base_view =
-            ShareFetchView { offset: Some(at), end: fetched.bounds.watch_offset(isolation), ..empty_view };
+        let base =
+            AvailableBatches { offset: Some(offset), end: fetched.bounds.watch_offset(isolation), ..empty };
         if let Some(log) = &fetched.cold {
             let limit = ReadLimit { bytes_max, at_least_one_batch };
             let range = ColdReadRange {
-                offset: at,
+                offset,
                 until: fetched.bounds.end,
                 offsets_max: records_max,
                 isolation,
                 limit,
             };
-            return Ok(self.peek_cold(log, &range, base_view));
+            return Ok(self.peek_cold(log, &range, base));
         }
-        let scanned = scan_local_batches(&fetched, at, records_max).map_err(|error| {
+        let scanned = scan_local_batches(&fetched, offset, records_max).map_err(|error| {
             tracing::error!(topic = %self.partition.topic(), partition = self.key.partition.partition.0, %error, "reading for a share group failed");
             ErrorCode::KafkaStorageError
         })?;
-        Ok(self.build_view(scanned, fetched.plan.bytes_available, base_view))
+        Ok(self.build_available_batches(scanned, fetched.plan.bytes_available, base))
     }
 
-    fn peek_cold(&self, log: &ColdLog, range: &ColdReadRange, empty_view: ShareFetchView) -> ShareFetchView {
-        let at = range.offset;
+    fn peek_cold(&self, log: &ColdLog, range: &ColdReadRange, base: AvailableBatches) -> AvailableBatches {
+        let offset = range.offset;
         match self.partition.read_cold(log, range) {
             Ok(batches) => {
                 // A read from the object store stops at the end of its block, so waiting would not add data.
                 // Report the full limit as available.
                 let available_bytes = batches.bytes.len().max(range.limit.bytes_max);
-                return self.build_view(scan_cold_batches(&batches, at), available_bytes, empty_view);
+                return self.build_available_batches(
+                    scan_cold_batches(&batches, offset),
+                    available_bytes,
+                    base,
+                );
             }
             Err(ColdReadError::Pending(goal)) => {
-                return ShareFetchView { pending_cold_read: Some(goal), ..empty_view };
+                return AvailableBatches { pending_cold_read: Some(goal), ..base };
             }
             Err(ColdReadError::Unavailable) => {} // The object store raises its own alarm.
-            Err(ColdReadError::Lost { next }) => self.skip_lost_range(at, next),
-            Err(ColdReadError::Damaged { next }) => self.log_blocked_by_damaged_object(at, next),
+            Err(ColdReadError::Lost { next }) => self.skip_lost_range(offset, next),
+            Err(ColdReadError::Damaged { next }) => self.log_blocked_by_damaged_object(offset, next),
         }
-        empty_view
+        base
     }
 
     /// Logs that the group is blocked by a damaged or missing object. Only an operator may skip such records:
     /// the object may be restored, and with a misconfigured bucket every object appears to be missing.
-    fn log_blocked_by_damaged_object(&self, at: Offset, next: Offset) {
+    fn log_blocked_by_damaged_object(&self, offset: Offset, next: Offset) {
         let (group, topic, partition) =
             (&self.key.group_id, self.partition.topic(), self.key.partition.partition.0);
         if let Some(suppressed) = self.shell.should_log(format!("damaged object before {group}")) {
             tracing::error!(
                 group, %topic, partition, suppressed,
-                "a share group waits at offset {at}, whose object in the store is damaged or missing: put the object back, or \
+                "a share group waits at offset {offset}, whose object in the store is damaged or missing: put the object back, or \
                  reset the group's offset to {next}"
             );
         }
@@ -301,12 +305,12 @@ impl ShareCell {
 
     /// Returns `base` with the scanned batches and their byte count. Also reports the offset ranges without
     /// records to the share partition's state machine, so that it never delivers them.
-    fn build_view(
+    fn build_available_batches(
         &self,
         ScannedBatches { batches, missing }: ScannedBatches,
         available_bytes: usize,
-        empty_view: ShareFetchView,
-    ) -> ShareFetchView {
+        base: AvailableBatches,
+    ) -> AvailableBatches {
         if !missing.is_empty() {
             self.step(|state, now| {
                 missing.into_iter().for_each(|(first, last)| {
@@ -315,25 +319,27 @@ impl ShareCell {
             });
         }
         let bytes = if batches.is_empty() { 0 } else { available_bytes };
-        ShareFetchView { batches, bytes, ..empty_view }
+        AvailableBatches { batches, bytes, ..base }
     }
 
-    /// Skips the corrupt records at `at`, as if compaction had removed them. Returns `false` if no later offset
+    /// Skips the corrupt records at `offset`, as if compaction had removed them. Returns `false` if no later offset
     /// is readable.
-    fn try_skip_lost(&self, at: Offset) -> bool {
-        let Some(next) = self.partition.readable_from(at).filter(|next| *next > at) else { return false };
-        self.skip_lost_range(at, next);
+    fn try_skip_lost(&self, offset: Offset) -> bool {
+        let Some(next) = self.partition.readable_from(offset).filter(|next| *next > offset) else {
+            return false;
+        };
+        self.skip_lost_range(offset, next);
         true
     }
 
-    fn skip_lost_range(&self, at: Offset, next: Offset) {
+    fn skip_lost_range(&self, offset: Offset, next: Offset) {
         let last = next.plus(-1);
         let (topic, partition) = (self.partition.topic(), self.key.partition.partition.0);
         tracing::error!(
-            %topic, partition, group = %self.key.group_id, first = at.0, last = last.0,
+            %topic, partition, group = %self.key.group_id, first = offset.0, last = last.0,
             "a share group skips records that are damaged on disk"
         );
-        self.step(|state, now| state.handle_input(now, SharePartitionInput::Missing(at, last)));
+        self.step(|state, now| state.handle_input(now, SharePartitionInput::Missing(offset, last)));
     }
 
     /// Returns an empty result for a fetch whose `offset` is outside the log. If the log now starts after
@@ -341,14 +347,14 @@ impl ShareCell {
     /// records.
     fn handle_out_of_range(
         &self,
-        at: Offset,
-        empty_view: ShareFetchView,
-    ) -> Result<ShareFetchView, ErrorCode> {
+        offset: Offset,
+        base: AvailableBatches,
+    ) -> Result<AvailableBatches, ErrorCode> {
         let (high_watermark, log_start) = self.partition.watermarks()?;
-        if at < log_start {
+        if offset < log_start {
             self.step(|state, now| state.handle_input(now, SharePartitionInput::LogStart(log_start)));
         }
-        Ok(ShareFetchView { offset: Some(at), end: high_watermark, ..empty_view })
+        Ok(AvailableBatches { offset: Some(offset), end: high_watermark, ..base })
     }
 
     /// Acquires records for the member `holder` from the batches that [`ShareCell::peek`] found. Returns the
@@ -356,32 +362,37 @@ impl ShareCell {
     pub(crate) fn acquire(
         &self,
         holder: HolderId,
-        view: &ShareFetchView,
+        available: &AvailableBatches,
         limits: AcquireLimits,
     ) -> (Vec<AcquiredRange>, Vec<BatchLocation>) {
-        if view.batches.is_empty() {
+        if available.batches.is_empty() {
             return (Vec::new(), Vec::new());
         }
-        let batches = view.batches.iter().map(|batch| (batch.first, batch.last)).collect();
+        let batches = available.batches.iter().map(|batch| (batch.first, batch.last)).collect();
         let acquired =
             self.step(|state, now| state.acquire(now, holder, batches, limits)).unwrap_or_default();
-        let locations = locations_of_acquired(&view.batches, &acquired);
+        let locations = locations_of_acquired(&available.batches, &acquired);
         (acquired, locations)
     }
 
     /// Registers `fetch` to be woken when there is more to acquire than in `available`, the result of its last
     /// [`ShareCell::peek`]. Returns `false`, without registering it, if the next acquirable offset has changed
     /// since then, or the share partition is closed or poisoned.
-    pub(crate) fn wait(&self, fetch: Weak<dyn WakeTarget>, index: usize, view: &ShareFetchView) -> bool {
+    pub(crate) fn wait(
+        &self,
+        fetch: Weak<dyn WakeTarget>,
+        index: usize,
+        available: &AvailableBatches,
+    ) -> bool {
         let now = self.shell.clock.now();
         let is_waiting = self.cell.lock().is_ok_and(|mut state| {
             let me = fetch.clone();
             let is_other = |(fetch, _): &WaitingShareFetch| fetch.strong_count() > 0 && !fetch.ptr_eq(&me);
-            state.add_waiting_fetch(now, (fetch, index), (view.offset, view.end), is_other)
+            state.add_waiting_fetch(now, (fetch, index), (available.offset, available.end), is_other)
         });
         if is_waiting {
             self.watch();
-            if let Some(goal) = view.pending_cold_read {
+            if let Some(goal) = available.pending_cold_read {
                 self.watch_store(goal);
             }
         }
@@ -395,7 +406,7 @@ impl ShareCell {
         }
         let watcher = Arc::new(StoreWatcher(self.weak_self.clone()));
         if let Err(code) = self.partition.watch_store(goal, PartitionWaiter::Fetch(watcher, 0)) {
-            self.end(code);
+            self.close(code);
         }
     }
 
@@ -407,7 +418,7 @@ impl ShareCell {
         let Some((number, beyond, isolation)) = request else { return };
         let watcher = Arc::new(PartitionWatcher { cell: self.weak_self.clone(), number });
         let Ok(token) = self.partition.watch(beyond, isolation, PartitionWaiter::Fetch(watcher, 0)) else {
-            return self.end(ErrorCode::KafkaStorageError);
+            return self.close(ErrorCode::KafkaStorageError);
         };
         if !self.cell.lock().is_ok_and(|mut state| state.register_watch(number, token)) {
             self.partition.cancel_wait(token);
@@ -439,10 +450,10 @@ impl ShareCell {
 
     fn has_more(&self) -> bool {
         let now = self.shell.clock.now();
-        let Ok(view) = self.cell.lock().map(|state| state.status(now)) else { return true };
-        match view {
-            ShareCellStatus::Serving(Some(at), _) => {
-                self.partition.watermarks().is_ok_and(|(end, _)| at < end)
+        let Ok(status) = self.cell.lock().map(|state| state.status(now)) else { return true };
+        match status {
+            ShareCellStatus::Serving(Some(offset), _) => {
+                self.partition.watermarks().is_ok_and(|(end, _)| offset < end)
             }
             ShareCellStatus::Serving(None, _) | ShareCellStatus::Claiming => false,
             ShareCellStatus::Closed(_) => true,
@@ -502,7 +513,7 @@ impl ShareCell {
 
     /// Closes this share partition and unregisters it from the [`ShareService`], unless it is closed already.
     /// Waiting requests fail with `code`.
-    pub(super) fn end(&self, code: ErrorCode) {
+    pub(super) fn close(&self, code: ErrorCode) {
         if self.step(|state, _| state.close(code)) != Some(true) {
             return;
         }
@@ -520,9 +531,9 @@ impl ShareCell {
         let (result, has_task_permit, is_unused) = {
             let mut state = self.cell.lock().ok()?;
             let result = step(&mut state, now);
-            if let Some(at) = state.deadline_to_arm() {
+            if let Some(deadline) = state.deadline_to_arm() {
                 let me: Weak<dyn DeadlineHandler> = self.weak_self.clone();
-                self.shell.timers.arm(at, me);
+                self.shell.timers.arm(deadline, me);
             }
             (result, state.try_start_draining(), state.is_unused())
         };
@@ -550,7 +561,7 @@ impl ShareCell {
             ShareTask::Acknowledged(on_result, result) => on_result(result),
             ShareTask::Store(revision, request) => {
                 let me = self.weak_self.clone();
-                self.states.request_state(request, move |reply| {
+                self.state_client.request_state(request, move |reply| {
                     if let Some(me) = me.upgrade() {
                         me.handle_write_reply(revision, reply);
                     }
@@ -564,7 +575,7 @@ impl ShareCell {
 
     fn handle_write_reply(&self, revision: StateRevision, reply: Result<ShareStateReply, ErrorCode>) {
         if let Some(Err(code)) = self.step(|state, now| state.handle_write_result(now, revision, reply)) {
-            self.end(code);
+            self.close(code);
         }
     }
 
@@ -577,7 +588,7 @@ impl ShareCell {
     }
 
     fn write_dead_letters(&self, requests: Vec<DeadLetterRequest>) {
-        if self.end_if_superseded() {
+        if self.close_if_superseded() {
             return;
         }
         let Some(shares) = self.shares.upgrade() else { return };
@@ -588,7 +599,7 @@ impl ShareCell {
         dead_letters::write(&shares, &source, &self.config(), &requests, move |outcome| {
             let Some(me) = me.upgrade() else { return };
             match outcome {
-                Err(DeadLetterError::Deposed) => return me.end(ErrorCode::NotLeaderOrFollower),
+                Err(DeadLetterError::Deposed) => return me.close(ErrorCode::NotLeaderOrFollower),
                 Err(DeadLetterError::ColdReadPending(goal)) => {
                     return me.retry_dead_letters_when_loaded(goal, requested);
                 }
@@ -624,7 +635,7 @@ impl ShareCell {
     fn retry_dead_letters_when_loaded(&self, goal: ColdReadGoal, requests: Vec<DeadLetterRequest>) {
         let watcher = Arc::new(DeadLetterReadWatcher { cell: self.weak_self.clone(), requests });
         if let Err(code) = self.partition.watch_store(goal, PartitionWaiter::Fetch(watcher, 0)) {
-            self.end(code);
+            self.close(code);
         }
     }
 
@@ -716,8 +727,8 @@ impl WakeTarget for DeadLetterReadWatcher {
 }
 
 impl DeadlineHandler for ShareCell {
-    fn on_deadline(&self, at: Instant) {
-        if self.step(|state, now| state.handle_timeout(now, at)) == Some(true) {
+    fn on_deadline(&self, deadline: Instant) {
+        if self.step(|state, now| state.handle_timeout(now, deadline)) == Some(true) {
             self.claim();
         }
     }

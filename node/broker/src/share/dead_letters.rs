@@ -54,7 +54,7 @@ pub(super) enum DeadLetterError {
     NoLeader(String),
     /// The dead-letter topic is compacted, but the dead letters have no keys, because their records have none
     /// or are not copied.
-    NoKey { topic: String, copies_record: bool },
+    NoKey { topic: String, should_copy_record: bool },
     /// The leader of the dead-letter partition rejected the batch or did not reply.
     Rejected(String, ErrorCode),
     /// A dead letter exceeds the size limit of the dead-letter topic.
@@ -87,8 +87,8 @@ impl fmt::Display for DeadLetterError {
             Self::Uncommitted => f.write_str("their records are not known to be committed yet"),
             Self::ColdReadPending(_) => f.write_str("their records are on their way from the object store"),
             Self::NoLeader(topic) => write!(f, "their partition of topic {topic} has no leader"),
-            Self::NoKey { topic, copies_record } => {
-                let reason = if *copies_record {
+            Self::NoKey { topic, should_copy_record } => {
+                let reason = if *should_copy_record {
                     "their records have none"
                 } else {
                     "errors.deadletterqueue.copy.record.enable is false"
@@ -158,11 +158,11 @@ pub(super) fn write(
     };
     let topic = config.dead_letter_topic.clone().unwrap_or_default();
     if is_missing_keys {
-        let result = Err(DeadLetterError::NoKey { topic, copies_record: config.should_copy_record });
+        let result = Err(DeadLetterError::NoKey { topic, should_copy_record: config.should_copy_record });
         return on_result(Ok(DeadLetterWriteOutcome { requests, count, skipped, result, remaining }));
     }
     let request = SharePeerRequest::DeadLetters { partition: target, batch };
-    shares.states.send_to_broker(leader, request, move |reply| {
+    shares.state_client.send_to_broker(leader, request, move |reply| {
         let result = match reply {
             Ok(SharePeerReply::DeadLetters(Ok(()))) => Ok(()),
             Ok(SharePeerReply::DeadLetters(Err(
@@ -223,7 +223,7 @@ fn prepare(
         skipped: 0,
         bytes_max: usize::try_from(topic_config.message_bytes_max.min(topic_config.segment_bytes))
             .unwrap_or(0),
-        copies_record: config.should_copy_record,
+        should_copy_record: config.should_copy_record,
         needs_keys: topic_config.cleanup_policy.compact,
         is_missing_keys: false,
         now: shares.shell.clock.now().wall,
@@ -280,7 +280,7 @@ struct DeadLetterBatchBuilder<'a> {
     count: u64,
     skipped: u64,
     bytes_max: usize,
-    copies_record: bool,
+    should_copy_record: bool,
     /// Whether the dead-letter topic is compacted, and therefore requires keys.
     needs_keys: bool,
     /// Whether the topic requires keys and the dead letters in this batch have none.
@@ -294,13 +294,14 @@ impl DeadLetterBatchBuilder<'_> {
     /// full or the topic would accept only one of them.
     fn add(&mut self, request: &DeadLetterRequest, (record, codec): (&Record, Codec)) -> bool {
         let (topic, partition, group_id) = self.origin;
-        let given_up = FailedRecord { topic, partition, record, group_id };
-        let headers = dead_letter_headers(given_up, self.copies_record, request, self.target_topic, self.now);
+        let failed_record = FailedRecord { topic, partition, record, group_id };
+        let headers =
+            dead_letter_headers(failed_record, self.should_copy_record, request, self.target_topic, self.now);
         let Some(headers) = headers else {
             self.skipped += 1;
             return true;
         };
-        let (key, value) = match self.copies_record {
+        let (key, value) = match self.should_copy_record {
             true => (record.key.as_deref(), record.value.as_deref()),
             false => (None, None),
         };
@@ -348,25 +349,26 @@ fn read(
     last: Offset,
     mut add_record: impl FnMut(&Record, Codec) -> bool,
 ) -> Result<Option<Offset>, DeadLetterError> {
-    let failed =
+    let read_error =
         |reason: &dyn fmt::Display| DeadLetterError::Failed(format!("the records cannot be read: {reason}"));
     // A fetch always returns at least one complete batch, even if it is larger than `step_bytes`.
     let step_bytes =
-        source.partition.with_log(|log| log.config().step_bytes).map_err(|reason| failed(&reason))?;
+        source.partition.with_log(|log| log.config().step_bytes).map_err(|reason| read_error(&reason))?;
     let mut next = first;
     while next <= last {
-        let from = ConsumerFetchParams {
+        let params = ConsumerFetchParams {
             offset: next,
             current_leader_epoch: Some(source.leader_epoch),
             last_fetched_epoch: None,
             isolation: Isolation::ReadUncommitted,
             allow_follower: false,
         };
-        let fetched = match source.partition.fetch(from, step_bytes, true) {
+        let fetched = match source.partition.fetch(params, step_bytes, true) {
             Ok(fetched) => fetched,
             // Records that retention has deleted need no dead letter.
             Err(ErrorCode::OffsetOutOfRange) => {
-                let (_, log_start) = source.partition.watermarks().map_err(|code| failed(&code.name()))?;
+                let (_, log_start) =
+                    source.partition.watermarks().map_err(|code| read_error(&code.name()))?;
                 if log_start <= next {
                     return Ok(None);
                 }
@@ -376,31 +378,31 @@ fn read(
             // Records that are damaged on disk get no dead letter, because there is nothing left to copy.
             Err(code @ ErrorCode::CorruptMessage) => {
                 let readable = source.partition.readable_from(next);
-                next = readable.ok_or_else(|| failed(&code.name()))?;
+                next = readable.ok_or_else(|| read_error(&code.name()))?;
                 continue;
             }
             // The partition may also have been removed from this broker.
             Err(code) if is_deposed(code) || code == ErrorCode::UnknownTopicOrPartition => {
                 return Err(DeadLetterError::Deposed);
             }
-            Err(code) => return Err(failed(&code.name())),
+            Err(code) => return Err(read_error(&code.name())),
         };
         let bytes = match &fetched.cold {
-            None => fetched.plan.read().map_err(|error| failed(&error))?,
+            None => fetched.plan.read().map_err(|error| read_error(&error))?,
             Some(log) => {
                 let range = ColdReadRange {
                     offset: next,
                     until: fetched.bounds.end.min(last.plus(1)),
                     offsets_max: usize::MAX,
-                    isolation: from.isolation,
+                    isolation: params.isolation,
                     limit: ReadLimit { bytes_max: step_bytes, at_least_one_batch: true },
                 };
                 match source.partition.read_cold(log, &range) {
                     Ok(batches) => batches.bytes,
                     Err(ColdReadError::Pending(goal)) => return Err(DeadLetterError::ColdReadPending(goal)),
-                    Err(ColdReadError::Unavailable) => return Err(failed(&"the object store fails")),
+                    Err(ColdReadError::Unavailable) => return Err(read_error(&"the object store fails")),
                     Err(ColdReadError::Damaged { .. }) => {
-                        return Err(failed(&"their object in the store is damaged or missing"));
+                        return Err(read_error(&"their object in the store is damaged or missing"));
                     }
                     Err(ColdReadError::Lost { next: readable }) => {
                         next = readable;
@@ -415,8 +417,8 @@ fn read(
         {
             if !header.attributes.is_control() {
                 let codec = header.attributes.codec().unwrap_or(Codec::None);
-                for record in batch::records(&batch).map_err(|error| failed(&error))? {
-                    let record = record.map_err(|error| failed(&error))?;
+                for record in batch::records(&batch).map_err(|error| read_error(&error))? {
+                    let record = record.map_err(|error| read_error(&error))?;
                     if (next..=last).contains(&record.offset) && !add_record(&record, codec) {
                         return Ok(Some(record.offset));
                     }
@@ -466,19 +468,19 @@ pub(super) fn store(
 
 /// Requests the creation of the dead-letter topic, without waiting. The caller retries its write later.
 fn create_topic(shares: &ShareService, name: &str, source: &Partition) {
-    let largest = source.config().message_bytes_max.saturating_add(DEAD_LETTER_OVERHEAD_BYTES);
+    let message_bytes_max = source.config().message_bytes_max.saturating_add(DEAD_LETTER_OVERHEAD_BYTES);
     // Match the source's replication factor, so that a dead letter survives the same failures as its record.
     let image = shares.view.image();
     let replicas = image.partition(source.id()).map_or(1, |state| state.replicas.len());
-    let active = image.brokers().filter(|(_, broker)| broker.is_active()).count();
+    let active_broker_count = image.brokers().filter(|(_, broker)| broker.is_active()).count();
     shares.topic_creator.create_topic(
         name,
-        i16::try_from(replicas.min(active)).unwrap_or(1),
+        i16::try_from(replicas.min(active_broker_count)).unwrap_or(1),
         &[
             ("errors.deadletterqueue.group.enable", "true"),
             // Retain dead letters indefinitely, so that they are still there when an operator reads them.
             ("retention.ms", "-1"),
-            ("max.message.bytes", &largest.to_string()),
+            ("max.message.bytes", &message_bytes_max.to_string()),
         ],
     );
 }

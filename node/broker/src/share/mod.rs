@@ -11,7 +11,7 @@ mod dead_letters;
 mod state_client;
 
 pub(crate) use batches::{BatchHeaderReader as RegionHeaders, BatchLocation};
-pub(crate) use cell::{ShareCell, ShareFetchView};
+pub(crate) use cell::{AvailableBatches, ShareCell};
 pub(crate) use highwater_core::share::told_figures;
 pub(crate) use state_client::ShareStateClient;
 
@@ -39,7 +39,7 @@ pub struct ShareService {
     view: Arc<NodeView>,
     topic_creator: Arc<AutoTopicCreator>,
     counters: Arc<NodeCounters>,
-    states: Arc<ShareStateClient>,
+    state_client: Arc<ShareStateClient>,
     inner: Mutex<SessionsAndCells>,
 }
 
@@ -53,7 +53,7 @@ impl SessionsAndCells {
     /// Whether `cell` is the share partition that is currently registered for its group and partition, and has
     /// been neither replaced nor removed.
     fn is_current(&self, cell: &ShareCell) -> bool {
-        self.cells.get(cell.key()).is_some_and(|known| std::ptr::eq(&raw const **known, cell))
+        self.cells.get(cell.key()).is_some_and(|cached_cell| std::ptr::eq(&raw const **cached_cell, cell))
     }
 }
 
@@ -74,7 +74,7 @@ impl ShareService {
     ) -> Arc<Self> {
         Arc::new_cyclic(|weak_self: &Weak<Self>| Self {
             weak_self: weak_self.clone(),
-            states: ShareStateClient::new(shell.clone(), view.clone(), weak_self.clone(), seed),
+            state_client: ShareStateClient::new(shell.clone(), view.clone(), weak_self.clone(), seed),
             shell,
             view,
             topic_creator,
@@ -84,8 +84,8 @@ impl ShareService {
     }
 
     /// Returns the client for the share coordinators.
-    pub const fn states(&self) -> &Arc<ShareStateClient> {
-        &self.states
+    pub const fn state_client(&self) -> &Arc<ShareStateClient> {
+        &self.state_client
     }
 
     /// Returns the number of share sessions and the number of share partitions. A partition counts once for
@@ -146,12 +146,12 @@ impl ShareService {
         let Some(EndedShareSession { group_id, holder, used_partitions }) = ended else { return };
         for partition in used_partitions {
             let key = ShareKey { group_id: group_id.clone(), partition };
-            let (cell, is_read) = {
+            let (cell, is_in_use) = {
                 let inner = self.inner.lock();
                 (inner.cells.get(&key).cloned(), inner.sessions.is_partition_in_use(&group_id, partition))
             };
             if let Some(cell) = cell {
-                cell.release(holder, !is_read);
+                cell.release(holder, !is_in_use);
             }
         }
     }
@@ -176,8 +176,8 @@ impl ShareService {
             return Err(ErrorCode::NotLeaderOrFollower);
         }
         let key = ShareKey { group_id: group_id.to_owned(), partition };
-        let known = self.inner.lock().cells.get(&key).cloned();
-        if let Some(cell) = known.filter(|cell| cell.is_valid_for(state.leader_epoch)) {
+        let cached_cell = self.inner.lock().cells.get(&key).cloned();
+        if let Some(cell) = cached_cell.filter(|cell| cell.is_valid_for(state.leader_epoch)) {
             cell.mark_in_use();
             return Ok(cell);
         }
@@ -188,7 +188,7 @@ impl ShareService {
         let cell = ShareCell::new(key.clone(), state.leader_epoch, led_partition, self, config);
         let previous = self.inner.lock().cells.insert(key, cell.clone());
         if let Some(previous) = previous {
-            previous.end(ErrorCode::NotLeaderOrFollower);
+            previous.close(ErrorCode::NotLeaderOrFollower);
         }
         cell.claim();
         Ok(cell)
@@ -199,12 +199,12 @@ impl ShareService {
     /// than an acknowledgement.
     pub(crate) fn lock_duration(&self, group_id: &str) -> Duration {
         let first = ShareKey { group_id: group_id.to_owned(), partition: TopicPartition::default() };
-        let known = {
+        let cached_cell = {
             let inner = self.inner.lock();
             let cell = inner.cells.range(first..).next().filter(|(key, _)| key.group_id == group_id);
             cell.map(|(_, cell)| cell.clone())
         };
-        match known {
+        match cached_cell {
             Some(cell) => cell.config().lock_duration,
             None => self.view.share_group_config(group_id).lock_duration,
         }
@@ -260,7 +260,7 @@ impl ShareService {
     pub(crate) fn invalidate_cell(&self, key: &ShareKey) {
         let cell = self.inner.lock().cells.get(key).cloned();
         if let Some(cell) = cell {
-            cell.end(ErrorCode::NotLeaderOrFollower);
+            cell.close(ErrorCode::NotLeaderOrFollower);
         }
     }
 }

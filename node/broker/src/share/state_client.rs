@@ -57,7 +57,7 @@ struct ScheduledRetry {
     on_reply: StateReplyCallback,
 }
 
-struct ClientState {
+struct OutstandingRequests {
     pending: PendingRequests<PendingPeerRequest>,
     retries: Vec<ScheduledRetry>,
     alarm: ArmedDeadline,
@@ -70,7 +70,7 @@ pub struct ShareStateClient {
     shell: Arc<PartitionShell>,
     view: Arc<NodeView>,
     shares: Weak<ShareService>,
-    cell: CellLock<ClientState>,
+    cell: CellLock<OutstandingRequests>,
 }
 
 impl fmt::Debug for ShareStateClient {
@@ -86,23 +86,23 @@ impl ShareStateClient {
         shares: Weak<ShareService>,
         seed: u64,
     ) -> Arc<Self> {
-        let state = ClientState {
+        let state = OutstandingRequests {
             pending: PendingRequests::new(seed),
             retries: Vec::new(),
             alarm: ArmedDeadline::default(),
         };
-        let states = Arc::new_cyclic(|me: &Weak<Self>| Self {
+        let client = Arc::new_cyclic(|me: &Weak<Self>| Self {
             weak_self: me.clone(),
             shell,
             view,
             shares,
             cell: CellLock::new(state),
         });
-        let me = &states.weak_self;
-        states.shell.peers.register_handler(FrameKind::ShareState, me.clone());
-        states.shell.peers.register_handler(FrameKind::ShareStateReply, me.clone());
-        states.shell.peers.watch_links(me.clone());
-        states
+        let me = &client.weak_self;
+        client.shell.peers.register_handler(FrameKind::ShareState, me.clone());
+        client.shell.peers.register_handler(FrameKind::ShareStateReply, me.clone());
+        client.shell.peers.watch_links(me.clone());
+        client
     }
 
     /// Sends a request to the share coordinator of its group. `on_reply` receives the reply, either immediately
@@ -203,7 +203,7 @@ impl ShareStateClient {
         }
     }
 
-    fn arm(&self, state: &mut ClientState) {
+    fn arm(&self, state: &mut OutstandingRequests) {
         let deadlines = state.pending.values().map(|deadlines| deadlines.deadline);
         if let Some(next) =
             state.alarm.arm(deadlines.chain(state.retries.iter().map(|retry| retry.retry_at)).min())
@@ -309,18 +309,18 @@ fn request_local_coordinator(
         (Some(partition), Ok(request)) => {
             partition.request_coordinator_raw::<ShareStateCoordinator>(request, on_reply);
         }
-        (None, Ok(request)) => on_reply(request.rejected(ErrorCode::NotCoordinator)),
+        (None, Ok(request)) => on_reply(request.into_rejection(ErrorCode::NotCoordinator)),
         (_, Err(rejection)) => on_reply(rejection),
     }
 }
 
 impl FrameHandler for ShareStateClient {
     fn received(&self, from: &PeerIdentity, frame: Frame) {
-        let (is_known, kind) = (frame.version == VERSION, frame.kind);
+        let (is_known_version, kind) = (frame.version == VERSION, frame.kind);
         let decoded = match kind {
-            FrameKind::ShareState if is_known => ShareRequestEnvelope::decode(&frame.header)
+            FrameKind::ShareState if is_known_version => ShareRequestEnvelope::decode(&frame.header)
                 .map(|request| self.handle_request(from.id, request)),
-            FrameKind::ShareStateReply if is_known => ShareReplyEnvelope::decode(&frame.header)
+            FrameKind::ShareStateReply if is_known_version => ShareReplyEnvelope::decode(&frame.header)
                 .map(|(correlation, reply)| self.complete_request(correlation, Ok(reply))),
             _ => None,
         };

@@ -176,8 +176,8 @@ fn check_named_controllers(
         && is_only_broker(image, local_id);
     let is_named_with_others = config.initial_controllers.len() > 1
         && config.initial_controllers.iter().any(|controller| controller.id == local_id);
-    let is_survivor = image.pending_voters().next().is_some();
-    if !has_bootstrapped_alone || !is_named_with_others || is_survivor {
+    let is_quorum_survivor = image.pending_voters().next().is_some();
+    if !has_bootstrapped_alone || !is_named_with_others || is_quorum_survivor {
         return Ok(());
     }
     Err(StartError::Roles(format!(
@@ -195,8 +195,8 @@ fn warn_if_controllers_ignored(config: &NodeSetup, starting_controller: &Startin
     let is_self_named = config.initial_controllers.iter().any(|controller| controller.id == config.node_id);
     // The survivor of a lost quorum is still configured with the lost voters, and its directory is the only
     // remaining copy.
-    let is_survivor = starting_controller.image().pending_voters().next().is_some();
-    let wants_to_join = starting_controller.is_leading() && !is_self_named && !is_survivor;
+    let is_quorum_survivor = starting_controller.image().pending_voters().next().is_some();
+    let wants_to_join = starting_controller.is_leading() && !is_self_named && !is_quorum_survivor;
     if wants_to_join && let Some(cluster_id) = starting_controller.image().cluster_id() {
         tracing::warn!(
             "the data directory {} belongs to cluster {cluster_id}, whose only controller is this node: --initial-controllers \

@@ -8,7 +8,7 @@
 //! disk while any operation is pending, and delivers the results to the logs' owners. Operations on real files
 //! are never pending.
 
-use crate::runtime::background::{Worker, WorkerNotifier};
+use crate::runtime::background::{BackgroundWorker, WorkerNotifier};
 use crate::storage::disk::{Completion, Disk, OpId, Submitted};
 use crate::storage::log::{FlushJob, FlushTicket, LogStartTicket, RecoveryPoints};
 use highwater_core::sorted::SortedMap;
@@ -25,7 +25,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The flusher's interface to the owner of a log, such as a partition: provides the work to sync, and receives
 /// the results.
-pub trait Flush: Send + Sync {
+pub trait FlushableLog: Send + Sync {
     /// Returns the syncs that the log needs, or `None` if it needs none. After this call, the next append must
     /// enqueue the log with the flusher again.
     fn flush_job(&self) -> Option<FlushJob>;
@@ -67,18 +67,18 @@ pub struct Flusher {
 
 /// The logs that wait for the flusher, in order of arrival.
 #[derive(Default)]
-struct FlushQueue(Vec<Arc<dyn Flush>>);
+struct FlushQueue(Vec<Arc<dyn FlushableLog>>);
 
 /// The appends and syncs that the disk has not completed yet, each with the log that waits for the result.
 #[derive(Default)]
 struct PendingDiskOps {
-    appends: SortedMap<OpId, Arc<dyn Flush>>,
+    appends: SortedMap<OpId, Arc<dyn FlushableLog>>,
     syncs: SortedMap<OpId, InFlightFlush>,
 }
 
 /// A flush job that waits for one pending sync. It resumes at `next_target` when that sync completes.
 struct InFlightFlush {
-    cell: Arc<dyn Flush>,
+    log: Arc<dyn FlushableLog>,
     job: FlushJob,
     next_target: usize,
 }
@@ -96,7 +96,7 @@ impl std::fmt::Debug for FlushQueue {
 }
 
 impl Flusher {
-    /// Creates a flusher with empty queues. The caller must start its [`Worker`] with [`Flusher::notifier`].
+    /// Creates a flusher with empty queues. The caller must start its [`BackgroundWorker`] with [`Flusher::notifier`].
     pub fn new(disk: Arc<dyn Disk>, recovery_points: Arc<RecoveryPoints>) -> Self {
         Self {
             disk,
@@ -114,10 +114,10 @@ impl Flusher {
     }
 
     /// Enqueues a log for a sync. The caller must ensure that the log is in the queue at most once.
-    pub fn request_flush(&self, cell: Arc<dyn Flush>) {
+    pub fn request_flush(&self, log: Arc<dyn FlushableLog>) {
         let mut sync_queue = self.sync_queue.lock();
         let was_empty = sync_queue.0.is_empty();
-        sync_queue.0.push(cell);
+        sync_queue.0.push(log);
         drop(sync_queue);
         if was_empty {
             self.notifier.notify();
@@ -126,35 +126,33 @@ impl Flusher {
 
     /// Enqueues a log whose start offset must be persisted. The flusher calls
     /// [`FlushableLog::on_log_start_persisted`] afterwards.
-    pub(crate) fn request_log_start_persist(&self, cell: Arc<dyn Flush>) {
-        self.log_start_queue.lock().0.push(cell);
+    pub(crate) fn request_log_start_persist(&self, log: Arc<dyn FlushableLog>) {
+        self.log_start_queue.lock().0.push(log);
         self.notifier.notify();
     }
 
     /// Writes the recovery points file if any queued log has a start offset to persist. Returns `true` if the
     /// write failed and must be retried.
     fn persist_log_starts(&self) -> bool {
-        let cells = std::mem::take(&mut self.log_start_queue.lock().0);
-        let tickets: Vec<_> = cells
-            .into_iter()
-            .filter_map(|cell| cell.log_start_ticket().map(|ticket| (cell, ticket)))
-            .collect();
+        let logs = std::mem::take(&mut self.log_start_queue.lock().0);
+        let tickets: Vec<_> =
+            logs.into_iter().filter_map(|log| log.log_start_ticket().map(|ticket| (log, ticket))).collect();
         if tickets.is_empty() {
             return false;
         }
         if let Err(error) = self.recovery_points.write() {
             tracing::error!(%error, "failed to persist log start offsets; will retry");
             let mut log_start_queue = self.log_start_queue.lock();
-            log_start_queue.0.extend(tickets.into_iter().map(|(cell, _)| cell));
+            log_start_queue.0.extend(tickets.into_iter().map(|(log, _)| log));
             return true;
         }
-        tickets.iter().for_each(|(cell, ticket)| cell.on_log_start_persisted(ticket));
+        tickets.iter().for_each(|(log, ticket)| log.on_log_start_persisted(ticket));
         false
     }
 
     /// Registers the pending append `id`, so that the flusher delivers its result to `log`.
-    pub fn track_pending_append(&self, id: OpId, cell: Arc<dyn Flush>) {
-        self.pending_ops().appends.insert(id, cell);
+    pub fn track_pending_append(&self, id: OpId, log: Arc<dyn FlushableLog>) {
+        self.pending_ops().appends.insert(id, log);
         self.notifier.notify();
     }
 
@@ -175,23 +173,21 @@ impl Flusher {
         if self.has_no_pending_ops() {
             return false;
         }
-        let mut outcomes = Vec::new();
-        self.disk.completions(&mut outcomes);
+        let mut completions = Vec::new();
+        self.disk.completions(&mut completions);
         let mut has_synced_sealed = false;
-        for Completion { id, result } in outcomes {
+        for Completion { id, result } in completions {
             let append = self.pending_ops().appends.remove(&id);
-            if let Some(cell) = append {
-                cell.on_append_completed(id, result);
+            if let Some(log) = append {
+                log.on_append_completed(id, result);
                 continue;
             }
             let sync = self.pending_ops().syncs.remove(&id);
             match (sync, result) {
-                (Some(InFlightFlush { cell, job, next_target }), Ok(())) => {
-                    has_synced_sealed |= self.sync(cell, job, next_target)
+                (Some(InFlightFlush { log, job, next_target }), Ok(())) => {
+                    has_synced_sealed |= self.sync(log, job, next_target)
                 }
-                (Some(InFlightFlush { cell, job, .. }), Err(error)) => {
-                    cell.on_flushed(&job.ticket, Err(error))
-                }
+                (Some(InFlightFlush { log, job, .. }), Err(error)) => log.on_flushed(&job.ticket, Err(error)),
                 // No log waits for this operation.
                 (None, _) => {}
             }
@@ -202,36 +198,36 @@ impl Flusher {
     /// Syncs the job's files and directories from index `next_target` on, and reports the result to `log`. If a
     /// sync is pending, saves the job to resume later. Returns whether the job succeeded and included sealed
     /// segments.
-    fn sync(&self, cell: Arc<dyn Flush>, job: FlushJob, next_target: usize) -> bool {
+    fn sync(&self, log: Arc<dyn FlushableLog>, job: FlushJob, next_target: usize) -> bool {
         for (index, target) in job.targets.iter().enumerate().skip(next_target) {
             match target.sync(&*self.disk) {
                 Submitted::Done(Ok(())) => {}
                 Submitted::Done(Err(error)) => {
-                    cell.on_flushed(&job.ticket, Err(error));
+                    log.on_flushed(&job.ticket, Err(error));
                     return false;
                 }
                 Submitted::Pending(id) => {
-                    self.pending_ops().syncs.insert(id, InFlightFlush { cell, job, next_target: index + 1 });
+                    self.pending_ops().syncs.insert(id, InFlightFlush { log, job, next_target: index + 1 });
                     return false;
                 }
             }
         }
-        cell.on_flushed(&job.ticket, Ok(()));
+        log.on_flushed(&job.ticket, Ok(()));
         job.has_sealed_segments
     }
 }
 
-impl Worker for Flusher {
+impl BackgroundWorker for Flusher {
     fn run_once(&self) -> Option<Duration> {
         let mut has_synced_sealed = self.deliver_completions();
         loop {
-            let cells = std::mem::take(&mut self.sync_queue.lock().0);
-            if cells.is_empty() {
+            let logs = std::mem::take(&mut self.sync_queue.lock().0);
+            if logs.is_empty() {
                 break;
             }
-            for cell in cells {
-                if let Some(job) = cell.flush_job() {
-                    has_synced_sealed |= self.sync(cell, job, 0);
+            for log in logs {
+                if let Some(job) = log.flush_job() {
+                    has_synced_sealed |= self.sync(log, job, 0);
                 }
             }
         }

@@ -281,7 +281,7 @@ impl BackupRequests {
     async fn run_backup(&self, request: BackupRequest) {
         match self.back_up(&request).await {
             Some(gaps) => {
-                drop(self.with_job(request.id, |job| job.reply = BackupControlReply::BackedUp(gaps)))
+                self.with_job(request.id, |job| job.reply = BackupControlReply::BackedUp(gaps));
             }
             None => {
                 // After a delay, forget the failed job, so that the next repeated request starts it again.
@@ -324,7 +324,7 @@ impl BackupRequests {
     }
 
     /// Returns the objects that the last audit found missing and that no upload has replaced since.
-    pub(super) fn missing(&self, image: &MetadataImage) -> Vec<MissingObject> {
+    pub(super) fn missing_objects(&self, image: &MetadataImage) -> Vec<MissingObject> {
         still_missing(image, &self.broken_pointers.lock())
     }
 
@@ -332,7 +332,9 @@ impl BackupRequests {
         let mut lost = garbage::audit(&*self.maintenance.bucket.store()?, image).await.ok()?;
         // Garbage collection may have deleted a manifest that was replaced during the audit.
         let current_image = self.maintenance.view.image();
-        lost.retain(|entry| entry.object.kind != ObjectKind::Manifest || is_current(&current_image, entry));
+        lost.retain(|entry| {
+            entry.object.kind != ObjectKind::Manifest || is_still_broken(&current_image, entry)
+        });
         for broken in &mut lost {
             tracing::error!(object = %broken.object, "the object store has lost an object; a broker that still has its records on disk will upload them again");
             self.maintenance.bucket.count_damage();
@@ -501,7 +503,7 @@ fn partition_name(image: &MetadataImage, id: TopicPartition) -> Option<String> {
 }
 
 fn still_missing(image: &MetadataImage, lost: &[garbage::BrokenPointer]) -> Vec<MissingObject> {
-    let missing = lost.iter().filter(|entry| is_current(image, entry)).filter_map(|entry| {
+    let missing = lost.iter().filter(|entry| is_still_broken(image, entry)).filter_map(|entry| {
         Some(MissingObject {
             partition: partition_name(image, entry.object.partition)?,
             object: entry.object.to_string(),
@@ -514,7 +516,7 @@ fn still_missing(image: &MetadataImage, lost: &[garbage::BrokenPointer]) -> Vec<
 /// Whether the loss that an audit recorded in `broken` still affects the partition: the metadata still names
 /// the same manifest (the list of its uploaded objects), or, unless the manifest itself is the lost object, a
 /// later manifest that extends it.
-fn is_current(image: &MetadataImage, broken: &garbage::BrokenPointer) -> bool {
+fn is_still_broken(image: &MetadataImage, broken: &garbage::BrokenPointer) -> bool {
     image.pointer(broken.object.partition).is_some_and(|current| {
         let is_successor = current.is_tiered()
             && current.start <= broken.pointer.start

@@ -124,11 +124,11 @@ impl BackupWriter<'_> {
         image: Arc<MetadataImage>,
         now: Timestamp,
     ) -> Result<Option<BackupName>, StoreError> {
-        let lacks_lease = match self.maintenance.bucket.lease() {
+        let is_lease_missing = match self.maintenance.bucket.lease() {
             Some(lease) => lease.generation != generation || lease.is_lost(store).await?,
             None => image.supports_store_lease(),
         };
-        if lacks_lease || ownership::is_superseded(store, generation).await? {
+        if is_lease_missing || ownership::is_superseded(store, generation).await? {
             self.maintenance.bucket.recheck_ownership();
             return Ok(None);
         }

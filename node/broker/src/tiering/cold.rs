@@ -113,8 +113,8 @@ impl ColdReader {
     /// were closed.
     fn close_stalled(&self) -> usize {
         let now = self.clock.mono();
-        let lacks_memory_for = self.state.lock().reads.memory_stall_duration(now);
-        if lacks_memory_for < MEMORY_STALL_MAX {
+        let stall_duration = self.state.lock().reads.memory_stall_duration(now);
+        if stall_duration < MEMORY_STALL_MAX {
             0
         } else {
             self.unsent.close_older_than(now - MEMORY_STALL_MAX)

@@ -42,7 +42,10 @@ impl BackupRequests {
                 // the cluster can send one.
                 let _guard = self.status_lock.lock().await;
                 let status = status(&self.maintenance, &image).await?;
-                Ok(BackupControlReply::Status(BackupOverview { missing: self.missing(&image), ..status }))
+                Ok(BackupControlReply::Status(BackupOverview {
+                    missing: self.missing_objects(&image),
+                    ..status
+                }))
             }
             BackupControlRequest::BackUp(request) => match bucket.fault_message() {
                 // Waiting is futile, because only an operator can resolve this.
@@ -142,7 +145,7 @@ fn topics_ahead(saved: &MetadataImage, current: &MetadataImage) -> Vec<String> {
 async fn reclaim(
     maintenance: &StoreMaintenance,
     image: &MetadataImage,
-    after: Option<u32>,
+    expected_generation: Option<u32>,
     should_execute: bool,
 ) -> Result<BackupControlReply, CommandError> {
     let store = maintenance.bucket.reopen_unguarded()?;
@@ -157,9 +160,9 @@ async fn reclaim(
     let current_generation = newest.map(|(generation, _)| generation);
     // `recover-quorum` without any metadata preserves the cluster id, but loses the store mark, the cluster's
     // random identity in the store.
-    let has_our_id = report.marker.as_ref().is_some_and(|(_, id)| *id == owner.cluster_id);
+    let has_same_cluster_id = report.marker.as_ref().is_some_and(|(_, id)| *id == owner.cluster_id);
     report.is_unrelated =
-        !report.is_owned && !has_our_id && !ownership::can_reclaim(&*store, &owner, image).await?;
+        !report.is_owned && !has_same_cluster_id && !ownership::can_reclaim(&*store, &owner, image).await?;
     if report.is_owned || report.is_unrelated {
         return Ok(BackupControlReply::Owner(report));
     }
@@ -169,7 +172,7 @@ async fn reclaim(
         report.newest_backup_at = Some(foreign_backup.name.time);
         report.topics_ahead = topics_ahead(&foreign_backup.image, image);
     }
-    if !should_execute || current_generation != after {
+    if !should_execute || current_generation != expected_generation {
         return Ok(BackupControlReply::Owner(report));
     }
     let backup_generation = backups.last().map(|name| name.generation);

@@ -59,7 +59,7 @@ enum LeaseState {
 }
 
 /// The state of the task that acquires and renews the store's lease.
-struct Leaseholder {
+struct LeaseTask {
     maintenance: StoreMaintenance,
     random: SplitMix64,
     scope: Option<LeaseScope>,
@@ -75,7 +75,7 @@ struct Leaseholder {
 pub(super) async fn hold_lease(maintenance: StoreMaintenance, seed: u64) {
     let clock = maintenance.clock().steady();
     let (random, bucket) = (SplitMix64::new(seed), maintenance.bucket.clone());
-    let mut holder = Leaseholder {
+    let mut task = LeaseTask {
         maintenance,
         random,
         scope: None,
@@ -85,13 +85,13 @@ pub(super) async fn hold_lease(maintenance: StoreMaintenance, seed: u64) {
     };
     loop {
         // A failed request raises the object store alarm, and the next step retries.
-        let _ = holder.step().await;
-        let interval = holder.interval();
-        let delay = match holder.state {
+        let _ = task.step().await;
+        let interval = task.interval();
+        let delay = match task.state {
             LeaseState::Holding(..) | LeaseState::Lost => interval,
             LeaseState::Acquiring | LeaseState::Waiting(_) => interval.min(POLL_INTERVAL),
         };
-        let until = holder.scope.map(|_| clock.mono() + delay);
+        let until = task.scope.map(|_| clock.mono() + delay);
         clock.before(until, bucket.lease_notifier.notified()).await;
     }
 }
@@ -105,7 +105,7 @@ pub(super) async fn release(maintenance: &StoreMaintenance) {
     }
 }
 
-impl Leaseholder {
+impl LeaseTask {
     fn interval(&self) -> Duration {
         lease::renewal_interval(self.maintenance.view.broker_config().tiering.backup_interval)
     }

@@ -49,10 +49,10 @@ impl StoreMaintenance {
 
     /// Spawns the object store tasks for ownership, the lease, audits, metadata backups and garbage collection.
     /// They sleep without a timer while no store is configured. `seeds` must be different in each process.
-    pub(super) fn start(self, requests: Arc<BackupRequests>, random: [u64; 2]) -> [JoinHandle<()>; 5] {
+    pub(super) fn start(self, requests: Arc<BackupRequests>, seeds: [u64; 2]) -> [JoinHandle<()>; 5] {
         [
-            tokio::spawn(monitor_ownership(self.clone(), random[0])),
-            tokio::spawn(hold_lease(self.clone(), random[1])),
+            tokio::spawn(monitor_ownership(self.clone(), seeds[0])),
+            tokio::spawn(hold_lease(self.clone(), seeds[1])),
             tokio::spawn(run_audits(requests)),
             tokio::spawn(write_backups(self.clone())),
             tokio::spawn(run_garbage_collection(self)),

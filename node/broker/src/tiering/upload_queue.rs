@@ -102,7 +102,7 @@ impl UploadQueue {
 
 /// The number of semaphore permits that represent the entire upload memory or request limit. Each user acquires
 /// a fraction of them, because the limits' settings can change while permits are held.
-const SHARES: u32 = 1 << 16;
+const PERMITS_TOTAL: u32 = 1 << 16;
 
 /// The limits on memory, concurrent requests and bandwidth that all uploaders of a node share. Each limit
 /// serves its waiters in FIFO order.
@@ -116,19 +116,23 @@ pub(super) struct UploadLimits {
 
 impl UploadLimits {
     pub(super) fn new() -> Self {
-        let shares = || Arc::new(Semaphore::new(SHARES as usize));
-        Self { memory: shares(), requests: shares(), throttled_until: Mutex::new(Instant::ZERO) }
+        let new_semaphore = || Arc::new(Semaphore::new(PERMITS_TOTAL as usize));
+        Self {
+            memory: new_semaphore(),
+            requests: new_semaphore(),
+            throttled_until: Mutex::new(Instant::ZERO),
+        }
     }
 
     /// Waits for `bytes` of upload memory for one chunk. A chunk that exceeds the limit acquires all of the
     /// memory, and so is uploaded alone.
     pub(super) async fn acquire_memory(&self, bytes: usize, config: &TieringConfig) -> OwnedSemaphorePermit {
-        acquire_shares(&self.memory, bytes, config.upload_memory_bytes).await
+        acquire_fraction(&self.memory, bytes, config.upload_memory_bytes).await
     }
 
     /// Waits for a permit to send one more concurrent request to the store.
     pub(super) async fn acquire_request(&self, config: &TieringConfig) -> OwnedSemaphorePermit {
-        acquire_shares(&self.requests, 1, config.uploads_max).await
+        acquire_fraction(&self.requests, 1, config.uploads_max).await
     }
 
     /// Charges `bytes` to the upload rate limit (KIP-956), and returns the time at which they may be sent.
@@ -146,8 +150,8 @@ impl UploadLimits {
 
 /// Acquires the number of permits that corresponds to the fraction `part / total`, at least one and at most
 /// all.
-async fn acquire_shares(shares: &Arc<Semaphore>, part: usize, total: usize) -> OwnedSemaphorePermit {
-    let count = (part as u64).saturating_mul(SHARES.into()) / total.max(1) as u64;
-    let count = u32::try_from(count).unwrap_or(SHARES).clamp(1, SHARES);
-    shares.clone().acquire_many_owned(count).await.expect("the semaphore is never closed")
+async fn acquire_fraction(semaphore: &Arc<Semaphore>, part: usize, total: usize) -> OwnedSemaphorePermit {
+    let count = (part as u64).saturating_mul(PERMITS_TOTAL.into()) / total.max(1) as u64;
+    let count = u32::try_from(count).unwrap_or(PERMITS_TOTAL).clamp(1, PERMITS_TOTAL);
+    semaphore.clone().acquire_many_owned(count).await.expect("the semaphore is never closed")
 }

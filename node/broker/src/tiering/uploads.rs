@@ -8,7 +8,7 @@ use super::tasks::StoreTasks;
 use super::upload_queue::{UploadLimits, UploadQueue};
 use crate::partition::{Partition, PartitionShell, UploaderEnvironment};
 use crate::registration::BrokerMembership;
-use crate::runtime::background::{Worker, WorkerNotifier};
+use crate::runtime::background::{BackgroundWorker, WorkerNotifier};
 use crate::runtime::jobs::JobQueue;
 use crate::storage::log::DataDir;
 use crate::view::NodeView;
@@ -58,7 +58,7 @@ impl UploadDriver {
     }
 
     /// Returns the disk worker and its notifier. The node must start the worker.
-    pub(crate) fn worker(&self) -> (Arc<dyn Worker>, &WorkerNotifier) {
+    pub(crate) fn worker(&self) -> (Arc<dyn BackgroundWorker>, &WorkerNotifier) {
         (self.disk_jobs.clone(), self.disk_jobs.notifier())
     }
 

@@ -122,7 +122,7 @@ fn fill(log: &mut Log, end: i64) {
 }
 
 /// Reads the log once from `from`, checks each record's value, and returns the records' offsets.
-fn offsets(log: &Log, from: i64, bytes_max: usize, until: i64) -> Vec<i64> {
+fn read_offsets(log: &Log, from: i64, bytes_max: usize, until: i64) -> Vec<i64> {
     let plan = log.read(Offset(from), bytes_max, Offset(until), true).unwrap();
     let mut bytes = Vec::new();
     for region in &plan.regions {
@@ -176,14 +176,14 @@ fn appended_records_are_readable_from_any_offset_across_segments() {
     assert_eq!(log.segments().map(|s| s.bytes).sum::<u64>(), log.size_bytes());
     for from in 0..100 {
         let first = from / 2 * 2;
-        assert_eq!(offsets(&log, from, 1 << 20, 100), (first..100).collect::<Vec<_>>(), "from {from}");
+        assert_eq!(read_offsets(&log, from, 1 << 20, 100), (first..100).collect::<Vec<_>>(), "from {from}");
         assert_eq!(
-            offsets(&log, from, 1 << 20, 60),
+            read_offsets(&log, from, 1 << 20, 60),
             (first..60).collect::<Vec<_>>(),
             "below 60, from {from}"
         );
     }
-    assert_eq!(offsets(&log, 100, 1 << 20, 100), [0; 0]);
+    assert_eq!(read_offsets(&log, 100, 1 << 20, 100), [0; 0]);
     assert!(matches!(log.read(Offset(101), 1, Offset(101), true), Err(LogError::OutOfRange { .. })));
 }
 
@@ -204,7 +204,7 @@ fn large_reads_end_at_a_batch_boundary_and_miss_nothing() {
             assert!(plan.bytes <= bytes_max && plan.bytes_available <= bytes_max);
             let complete_bytes: usize = batch_sizes(&plan).sum();
             assert_eq!(plan.bytes, complete_bytes, "from {from}: no batch is split");
-            let found = offsets(&log, from, bytes_max, 16_000);
+            let found = read_offsets(&log, from, bytes_max, 16_000);
             let end = from + i64::try_from(found.len()).unwrap();
             assert_eq!(found, (from..end).collect::<Vec<_>>());
             if end < 16_000 {
@@ -215,7 +215,10 @@ fn large_reads_end_at_a_batch_boundary_and_miss_nothing() {
                 assert!(plan.bytes + (8 << 10) > bytes_max, "at most an index interval is left out");
             }
             // Interleave a read at a distant offset.
-            assert_eq!(offsets(&log, 16_000 - from / 2 * 2 - 2, 100, 16_000)[0], 16_000 - from / 2 * 2 - 2);
+            assert_eq!(
+                read_offsets(&log, 16_000 - from / 2 * 2 - 2, 100, 16_000)[0],
+                16_000 - from / 2 * 2 - 2
+            );
             (from, reads) = (end, reads + 1);
         }
         assert!(reads > 1);
@@ -227,7 +230,7 @@ fn first_batch_can_exceed_the_limit_on_request_and_later_batches_cannot() {
     let fixture = LogFixture::new(LogConfig::default());
     let (mut log, _) = fixture.open();
     fill(&mut log, 100);
-    assert_eq!(offsets(&log, 4, 1, 100), [4, 5], "a batch larger than the limit is returned complete");
+    assert_eq!(read_offsets(&log, 4, 1, 100), [4, 5], "a batch larger than the limit is returned complete");
     assert!(log.read(Offset(4), 1, Offset(100), false).unwrap().regions.is_empty());
     let plan = log.read(Offset(0), 500, Offset(100), true).unwrap();
     assert_eq!(plan.bytes, 500);
@@ -251,7 +254,7 @@ fn clean_restart_skips_recovery_and_resumes_at_the_log_end() {
     );
     assert_eq!(log.end(), Offset(100));
     fill(&mut log, 120);
-    assert_eq!(offsets(&log, 50, 1 << 20, 120), (50..120).collect::<Vec<_>>());
+    assert_eq!(read_offsets(&log, 50, 1 << 20, 120), (50..120).collect::<Vec<_>>());
 }
 
 #[test]
@@ -269,7 +272,7 @@ fn a_killed_process_loses_nothing_and_only_unflushed_bytes_are_read() {
     let (log, report) = fixture.open();
     assert_eq!(log.end(), Offset(100));
     assert!(report.bytes_read < unflushed_bytes + 1000, "{report:?}");
-    assert_eq!(offsets(&log, 0, 1 << 20, 100), (0..100).collect::<Vec<_>>());
+    assert_eq!(read_offsets(&log, 0, 1 << 20, 100), (0..100).collect::<Vec<_>>());
 }
 
 #[test]
@@ -286,7 +289,7 @@ fn torn_last_batch_is_truncated_and_reported() {
     assert_eq!((truncation.end, log.end()), (Offset(4), Offset(4)));
     assert_eq!(std::fs::metadata(&path).unwrap().len(), truncation.position);
     fill(&mut log, 8);
-    assert_eq!(offsets(&log, 0, 1 << 20, 8), (0..8).collect::<Vec<_>>());
+    assert_eq!(read_offsets(&log, 0, 1 << 20, 8), (0..8).collect::<Vec<_>>());
 }
 
 #[test]
@@ -356,7 +359,7 @@ fn lost_and_damaged_indexes_are_rebuilt() {
         let (log, report) = fixture.open();
         assert!(report.bytes_read > 0);
         for from in 0..100 {
-            assert_eq!(offsets(&log, from, 1 << 20, 100).first(), Some(&(from / 2 * 2)));
+            assert_eq!(read_offsets(&log, from, 1 << 20, 100).first(), Some(&(from / 2 * 2)));
         }
     }
 }
@@ -382,7 +385,7 @@ fn truncated_log_ends_at_a_batch_boundary_and_continues_in_a_new_epoch() {
     while log.end().0 < 70 {
         append(&mut log, 1, &[1]).unwrap();
     }
-    assert_eq!(offsets(&log, 40, 1 << 20, 70), (40..70).collect::<Vec<_>>());
+    assert_eq!(read_offsets(&log, 40, 1 << 20, 70), (40..70).collect::<Vec<_>>());
     fixture.crash(log);
     let (mut log, report) = fixture.open();
     assert_eq!((log.end(), report.truncated_tail), (Offset(70), None));
@@ -464,7 +467,7 @@ fn grouped_appends_produce_the_same_files_as_single_appends() {
             (remaining, writes) = (&remaining[count..], writes + 1);
         }
         assert!(writes < batches.len() && single_log.segments().len() > 2, "{writes} writes");
-        assert_eq!(offsets(&grouped_log, 75, 1 << 20, 80), offsets(&single_log, 75, 1 << 20, 80));
+        assert_eq!(read_offsets(&grouped_log, 75, 1 << 20, 80), read_offsets(&single_log, 75, 1 << 20, 80));
         single_fixture.close(single_log);
         grouped_fixture.close(grouped_log);
         let contents = |fixture: &LogFixture| {
@@ -556,7 +559,7 @@ fn retention_deletes_entire_old_segments_and_the_log_start_survives_a_crash() {
     assert_eq!((log.log_start(), log.end()), (Offset(100), Offset(100)), "offsets are never reused");
     assert_eq!(fixture.files().iter().filter(|f| f.ends_with(".log")).count(), 1);
     append(&mut log, 0, &[1]).unwrap();
-    assert_eq!(offsets(&log, 100, 1 << 20, 101), [100]);
+    assert_eq!(read_offsets(&log, 100, 1 << 20, 101), [100]);
 }
 
 #[test]
@@ -681,7 +684,7 @@ fn many_logs_work_with_few_file_descriptors() {
         }
         assert!(context.files.len() <= 16);
     }
-    assert!(logs.iter().all(|log| offsets(log, 0, 1000, 3) == [0, 1, 2]));
+    assert!(logs.iter().all(|log| read_offsets(log, 0, 1000, 3) == [0, 1, 2]));
     assert_eq!(dir.logs().unwrap().len(), 100);
 }
 
@@ -765,9 +768,9 @@ fn sealed_segment_of_another_partition_is_rejected_on_read() {
         let cause = corruption_message(read(Offset(from)));
         assert!(cause.contains("are not those that were appended here"), "{cause}");
     }
-    assert_eq!(offsets(&log, 0, 1 << 20, second.base.0), (0..second.base.0).collect::<Vec<_>>());
+    assert_eq!(read_offsets(&log, 0, 1 << 20, second.base.0), (0..second.base.0).collect::<Vec<_>>());
     let third = second.end.0;
-    assert_eq!(offsets(&log, third, 1 << 20, 100), (third..100).collect::<Vec<_>>());
+    assert_eq!(read_offsets(&log, third, 1 << 20, 100), (third..100).collect::<Vec<_>>());
 }
 
 #[test]

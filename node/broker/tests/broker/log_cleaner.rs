@@ -46,15 +46,15 @@ fn open(root: &std::path::Path, config: LogConfig) -> (DataDir, Log) {
 }
 
 /// Appends one batch with a record for each key and value in `pairs`.
-fn put(log: &mut Log, codec: Codec, pairs: &[(&str, Option<&str>)]) {
+fn append_records(log: &mut Log, codec: Codec, pairs: &[(&str, Option<&str>)]) {
     let mut builder = BatchBuilder::new(codec);
     for (key, value) in pairs {
         builder.push(Timestamp(1), Some(key.as_bytes()), value.map(str::as_bytes), &[]);
     }
-    put_batch(log, builder);
+    append_batch(log, builder);
 }
 
-fn put_batch(log: &mut Log, builder: BatchBuilder) {
+fn append_batch(log: &mut Log, builder: BatchBuilder) {
     let batch = stamp(&builder.build(), log.end(), LeaderEpoch(0), None);
     let appended = log.append(&batch.header, batch.head(), batch.rest(), Timestamp(0));
     assert!(matches!(appended, Submitted::Done(Ok(_))));
@@ -120,14 +120,14 @@ fn newest_record_of_each_key_is_retained_at_its_offset() {
         for round in 0..10 {
             let value = format!("round {round}");
             let value = value.as_str();
-            put(
+            append_records(
                 &mut log,
                 codec,
                 &[("a", Some(value)), ("b", Some(value)), ("once", Some("x"))][..2 + usize::from(round == 3)],
             );
         }
         log.roll(Timestamp(0)).unwrap();
-        put(&mut log, codec, &[("a", Some("active"))]);
+        append_records(&mut log, codec, &[("a", Some("active"))]);
         let end = log.end();
         let before = log.read(Offset(0), 1 << 20, end, true).unwrap();
         let all = decode_records(&before.regions);
@@ -160,9 +160,9 @@ fn reads_start_at_the_next_retained_record() {
     let root = tempfile::tempdir().unwrap();
     let (_dir, mut log) = open(root.path(), compacted_config());
     for _ in 0..30 {
-        put(&mut log, Codec::None, &[("k", Some("v"))]);
+        append_records(&mut log, Codec::None, &[("k", Some("v"))]);
     }
-    put(&mut log, Codec::None, &[("active", Some("v"))]);
+    append_records(&mut log, Codec::None, &[("active", Some("v"))]);
     log.roll(Timestamp(0)).unwrap();
     assert!(clean(&mut log, 0));
     for from in 0..30 {
@@ -176,8 +176,8 @@ fn reads_start_at_the_next_retained_record() {
 fn tombstone_removes_its_key_and_expires_after_delete_retention() {
     let root = tempfile::tempdir().unwrap();
     let (_dir, mut log) = open(root.path(), compacted_config());
-    put(&mut log, Codec::None, &[("gone", Some("1")), ("kept", Some("2"))]);
-    put(&mut log, Codec::None, &[("gone", None)]);
+    append_records(&mut log, Codec::None, &[("gone", Some("1")), ("kept", Some("2"))]);
+    append_records(&mut log, Codec::None, &[("gone", None)]);
     log.roll(Timestamp(0)).unwrap();
     assert!(clean(&mut log, 5000));
     let keys = |log: &Log| contents(log).into_iter().map(|r| (r.0, r.1)).collect::<Vec<_>>();
@@ -187,7 +187,7 @@ fn tombstone_removes_its_key_and_expires_after_delete_retention() {
         "readers may still need the tombstone"
     );
     for (now, has_tombstone) in [(5999, true), (6000, false)] {
-        put(&mut log, Codec::None, &[("end", Some("x"))]);
+        append_records(&mut log, Codec::None, &[("end", Some("x"))]);
         log.roll(Timestamp(0)).unwrap();
         assert!(clean(&mut log, now));
         assert_eq!(keys(&log).iter().any(|(_, key)| key == "gone"), has_tombstone, "at {now}");
@@ -199,13 +199,13 @@ fn tombstone_removes_its_key_and_expires_after_delete_retention() {
 fn tombstone_neither_ages_nor_expires_while_a_replica_is_out_of_sync() {
     let root = tempfile::tempdir().unwrap();
     let (_dir, mut log) = open(root.path(), compacted_config());
-    put(&mut log, Codec::None, &[("gone", Some("1"))]);
-    put(&mut log, Codec::None, &[("gone", None)]);
+    append_records(&mut log, Codec::None, &[("gone", Some("1"))]);
+    append_records(&mut log, Codec::None, &[("gone", None)]);
     // The first pass with all replicas in sync sets the delete horizon, to 6000.
     for (now, are_all_in_sync, remaining) in
         [(0, false, 1), (5000, true, 1), (7000, false, 1), (7000, true, 0)]
     {
-        put(&mut log, Codec::None, &[("end", Some("x"))]);
+        append_records(&mut log, Codec::None, &[("end", Some("x"))]);
         log.roll(Timestamp(0)).unwrap();
         let cleaning = log.plan_cleaning(rules(&log), Timestamp(now)).unwrap();
         run_pass(&mut log, cleaning.with_tombstone_removal(are_all_in_sync));
@@ -218,7 +218,7 @@ fn records_at_or_above_the_bound_or_within_the_compaction_lag_are_not_compacted(
     let root = tempfile::tempdir().unwrap();
     let (_dir, mut log) = open(root.path(), LogConfig { compaction_lag_ms_min: 100, ..compacted_config() });
     for _ in 0..4 {
-        put(&mut log, Codec::None, &[("k", Some("v"))]);
+        append_records(&mut log, Codec::None, &[("k", Some("v"))]);
         log.roll(Timestamp(0)).unwrap();
     }
     assert!(!clean(&mut log, 100), "records with timestamp 1 are not old enough");
@@ -234,18 +234,18 @@ fn markers_and_last_producer_batches_are_retained() {
     let mut idempotent =
         BatchBuilder::new(Codec::None).idempotent(ProducerId(4), ProducerEpoch(1), Sequence(9));
     idempotent.push(Timestamp(1), Some(b"k"), Some(b"old"), &[]);
-    put_batch(&mut log, idempotent);
+    append_batch(&mut log, idempotent);
     let mut marker = BatchBuilder::new(Codec::None)
         .idempotent(ProducerId(5), ProducerEpoch(0), Sequence(-1))
         .transactional()
         .control();
     marker.push(Timestamp(1), Some(&[0, 0, 0, 1]), Some(&[0, 0, 0, 0, 0, 0]), &[]);
-    put_batch(&mut log, marker);
-    put(&mut log, Codec::None, &[("other", Some("old"))]);
-    put(&mut log, Codec::None, &[("k", Some("new")), ("other", Some("new"))]);
-    put(&mut log, Codec::None, &[("last", Some("old"))]);
+    append_batch(&mut log, marker);
+    append_records(&mut log, Codec::None, &[("other", Some("old"))]);
+    append_records(&mut log, Codec::None, &[("k", Some("new")), ("other", Some("new"))]);
+    append_records(&mut log, Codec::None, &[("last", Some("old"))]);
     log.roll(Timestamp(0)).unwrap();
-    put(&mut log, Codec::None, &[("last", Some("new"))]);
+    append_records(&mut log, Codec::None, &[("last", Some("new"))]);
     log.roll(Timestamp(0)).unwrap();
     let rules =
         CleaningRules { producer_batches: producers_of(&log).batches_to_keep(log.end()), ..rules(&log) };
@@ -263,8 +263,8 @@ fn append_sequenced_batches(log: &mut Log) -> Vec<BatchHeader> {
         let mut builder =
             BatchBuilder::new(Codec::None).idempotent(ProducerId(4), ProducerEpoch(1), Sequence(sequence));
         builder.push(Timestamp(1), Some(if sequence == 0 { b"a" } else { b"k" }), Some(b"old"), &[]);
-        put_batch(log, builder);
-        put(log, Codec::None, &[("k", Some("new"))]);
+        append_batch(log, builder);
+        append_records(log, Codec::None, &[("k", Some("new"))]);
         log.roll(Timestamp(0)).unwrap();
     }
     log.batches_from(Offset(0))
@@ -327,10 +327,10 @@ fn retained_empty_batch_has_no_codec() {
     let mut builder =
         BatchBuilder::new(Codec::Snappy).idempotent(ProducerId(7), ProducerEpoch(0), Sequence(0));
     builder.push(Timestamp(5), Some(b"a"), Some(b"old"), &[]);
-    put_batch(&mut log, builder);
-    put(&mut log, Codec::None, &[("a", Some("new"))]);
+    append_batch(&mut log, builder);
+    append_records(&mut log, Codec::None, &[("a", Some("new"))]);
     log.roll(Timestamp(0)).unwrap();
-    put(&mut log, Codec::None, &[("b", Some("active"))]);
+    append_records(&mut log, Codec::None, &[("b", Some("active"))]);
     let mut rules = rules(&log);
     rules.producer_batches = producers_of(&log).batches_to_keep(log.end());
     assert!(clean_with(&mut log, rules, 10_000));
@@ -352,7 +352,7 @@ fn log_at_or_below_the_dirty_ratio_is_not_compacted() {
     let config = LogConfig { dirty_billionths_min: 1_000_000_000, ..compacted_config() };
     let (_dir, mut log) = open(temp.path(), config);
     for _ in 0..20 {
-        put(&mut log, Codec::None, &[("a", Some("again and again"))]);
+        append_records(&mut log, Codec::None, &[("a", Some("again and again"))]);
     }
     assert!(!clean(&mut log, 10_000));
 }
@@ -363,7 +363,7 @@ fn more_keys_than_the_key_limit_need_several_passes() {
     let (_dir, mut log) = open(root.path(), compacted_config());
     for round in 0..3 {
         for key in 0..50 {
-            put(&mut log, Codec::None, &[(&format!("key {key}"), Some(&format!("{round}")))]);
+            append_records(&mut log, Codec::None, &[(&format!("key {key}"), Some(&format!("{round}")))]);
         }
     }
     log.roll(Timestamp(0)).unwrap();
@@ -383,11 +383,11 @@ fn small_segments_are_merged() {
     let root = tempfile::tempdir().unwrap();
     let (_dir, mut log) = open(root.path(), compacted_config());
     for _ in 0..20 {
-        put(&mut log, Codec::None, &[("k", Some("v"))]);
+        append_records(&mut log, Codec::None, &[("k", Some("v"))]);
         log.roll(Timestamp(0)).unwrap();
     }
     assert!(clean(&mut log, 0));
-    put(&mut log, Codec::None, &[("k", Some("v"))]);
+    append_records(&mut log, Codec::None, &[("k", Some("v"))]);
     log.roll(Timestamp(0)).unwrap();
     assert!(clean(&mut log, 0));
     assert!(log.segments().len() <= 3, "{:?}", log.segments().collect::<Vec<_>>());
@@ -398,7 +398,7 @@ fn compaction_output_is_discarded_after_a_concurrent_truncation() {
     let root = tempfile::tempdir().unwrap();
     let (_dir, mut log) = open(root.path(), compacted_config());
     for _ in 0..20 {
-        put(&mut log, Codec::None, &[("k", Some("v"))]);
+        append_records(&mut log, Codec::None, &[("k", Some("v"))]);
     }
     log.roll(Timestamp(0)).unwrap();
     let rules = rules(&log);

@@ -76,7 +76,7 @@ async fn listen() -> (TcpListen, u16) {
 }
 
 /// Starts three brokers under `dir`, and returns each with its client port.
-async fn start(dir: &Path) -> Vec<(Broker, u16)> {
+async fn start_brokers(dir: &Path) -> Vec<(Broker, u16)> {
     let peer_listeners = [listen().await, listen().await, listen().await];
     let voters: Vec<_> = (0..)
         .zip(&peer_listeners)
@@ -162,7 +162,7 @@ impl StressClient {
         }
     }
 
-    async fn create(mut self) {
+    async fn create_topic(mut self) {
         let topic = wire::CreatableTopic {
             name: TOPIC.into(),
             num_partitions: 1,
@@ -248,9 +248,9 @@ impl StressClient {
 }
 
 async fn stress(dir: &Path) {
-    let brokers = Arc::new(start(dir).await);
+    let brokers = Arc::new(start_brokers(dir).await);
     let client = || StressClient { brokers: brokers.clone(), connection: None };
-    client().create().await;
+    client().create_topic().await;
     let mut clients = JoinSet::new();
     for id in 0..PRODUCERS {
         clients.spawn(client().produce(ProducerId(id)));
@@ -291,7 +291,7 @@ fn correctness_does_not_depend_on_thread_order_after_an_unlock() {
 fn controller_with_blocked_jobs_grants_no_lease_to_a_fenced_broker() {
     let dir = tempfile::tempdir().unwrap();
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(6).enable_all().build().unwrap();
-    let brokers = runtime.block_on(start(dir.path()));
+    let brokers = runtime.block_on(start_brokers(dir.path()));
     let _guard = runtime.enter();
     let deadline = std::time::Instant::now() + TEST_TIMEOUT;
     let wait = |message: &str| {

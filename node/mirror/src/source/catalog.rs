@@ -69,30 +69,30 @@ impl SourceClient {
             let mut catalog = self.topics(selection, copied_topics).await?;
             self.add_settings(&mut catalog, previous, reread).await.map(|()| catalog)
         };
-        let rules = async {
-            let mut rules = SourceCatalog::default();
+        let non_topic_catalog = async {
+            let mut non_topic_catalog = SourceCatalog::default();
             if selection.copy_acls_and_quotas {
-                self.add_acls(selection, &mut rules).await?;
-                self.add_quotas(&mut rules).await?;
+                self.add_acls(selection, &mut non_topic_catalog).await?;
+                self.add_quotas(&mut non_topic_catalog).await?;
             } else {
-                rules.findings.push(MirrorFinding::new(
+                non_topic_catalog.findings.push(MirrorFinding::new(
                     FindingVerdict::Excluded,
                     "--no-acls leaves out ACLs and quotas.",
                 ));
-                self.note_hidden_groups(&mut rules).await?;
+                self.note_hidden_groups(&mut non_topic_catalog).await?;
             }
-            self.add_group_settings(selection, &mut rules).await.map(|()| rules)
+            self.add_group_settings(selection, &mut non_topic_catalog).await.map(|()| non_topic_catalog)
         };
-        let (topics, rules) = join(topics, rules).await;
-        let (mut catalog, rules) = (topics?, rules?);
-        catalog.missing_permissions.extend(rules.missing_permissions);
-        catalog.findings.extend(rules.findings);
-        catalog.listed_items += rules.listed_items;
+        let (topics, non_topic_catalog) = join(topics, non_topic_catalog).await;
+        let (mut catalog, non_topic_catalog) = (topics?, non_topic_catalog?);
+        catalog.missing_permissions.extend(non_topic_catalog.missing_permissions);
+        catalog.findings.extend(non_topic_catalog.findings);
+        catalog.listed_items += non_topic_catalog.listed_items;
         Ok(SourceCatalog {
-            acls: rules.acls,
-            excluded_acls: rules.excluded_acls,
-            quotas: rules.quotas,
-            group_settings: rules.group_settings,
+            acls: non_topic_catalog.acls,
+            excluded_acls: non_topic_catalog.excluded_acls,
+            quotas: non_topic_catalog.quotas,
+            group_settings: non_topic_catalog.group_settings,
             ..catalog
         })
     }
@@ -115,27 +115,28 @@ impl SourceClient {
             catalog.findings.push(MirrorFinding::new(FindingVerdict::Note, message));
         }
         let has_mirror_maker = listed_topics.keys().any(|name| is_mirror_maker_topic(name));
-        let choice = |name: &String| {
+        let decide_topic = |name: &String| {
             if copied_topics.contains(name) {
                 TopicDecision::Copied
             } else {
                 selection.decide_topic(name, has_mirror_maker)
             }
         };
-        let named = SortedSet::from_iter(selection.named_topics.iter().chain(copied_topics));
-        let hidden = Vec::from_iter(
-            named
+        let named_topics = SortedSet::from_iter(selection.named_topics.iter().chain(copied_topics));
+        let unlisted_topics = Vec::from_iter(
+            named_topics
                 .into_iter()
-                .filter(|it| !listed_topics.contains_key(*it) && choice(it) == TopicDecision::Copied)
+                .filter(|it| !listed_topics.contains_key(*it) && decide_topic(it) == TopicDecision::Copied)
                 .cloned(),
         );
-        if !hidden.is_empty() {
-            listed_topics
-                .extend(self.metadata(Some(&hidden), true).await?.topics.into_iter().filter_map(by_name));
+        if !unlisted_topics.is_empty() {
+            listed_topics.extend(
+                self.metadata(Some(&unlisted_topics), true).await?.topics.into_iter().filter_map(by_name),
+            );
         }
         for (name, topic) in listed_topics.into_iter().filter(|(_, topic)| !topic.is_internal) {
             catalog.listed_items += topic.partitions.len();
-            match choice(&name) {
+            match decide_topic(&name) {
                 TopicDecision::Copied => add_topic(&mut catalog, name, &topic),
                 other => catalog.findings.extend(other.finding(&name)),
             }

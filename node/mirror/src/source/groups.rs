@@ -264,7 +264,7 @@ fn share_resume_offset(
     let index = usize::try_from(described.partition_index).ok();
     match ends.zip(index).and_then(|(ends, index)| ends.partitions.get(index)) {
         Some(end) if described.lag == 0 && described.start_offset >= 0 => {
-            described.start_offset.max(end.stable.0)
+            described.start_offset.max(end.last_stable_offset.0)
         }
         _ => described.start_offset,
     }
@@ -280,7 +280,7 @@ fn share_acknowledged_count(
     let index = usize::try_from(described.partition_index).ok();
     match ends.zip(index).and_then(|(ends, index)| ends.partitions.get(index)) {
         Some(end) if described.lag != 0 && described.start_offset >= 0 => {
-            (end.end.0 - described.start_offset).saturating_sub(described.lag.max(0)).max(0)
+            (end.high_watermark.0 - described.start_offset).saturating_sub(described.lag.max(0)).max(0)
         }
         _ => 0,
     }
@@ -400,7 +400,11 @@ mod tests {
 
     #[test]
     fn only_a_share_group_without_lag_resumes_at_the_end_offset() {
-        let end = SourceEnd { leader_epoch: LeaderEpoch(0), end: Offset(120), stable: Offset(110) };
+        let end = SourceEnd {
+            leader_epoch: LeaderEpoch(0),
+            high_watermark: Offset(120),
+            last_stable_offset: Offset(110),
+        };
         let ends = SourceEnds { id: TopicId::ZERO, partitions: vec![end] };
         for (start_offset, lag, expected, acknowledged) in
             [(100, 0, 110, 0), (115, 0, 115, 0), (100, 1, 100, 19), (100, -1, 100, 20), (-1, 0, -1, 0)]

@@ -227,11 +227,12 @@ impl SourceClient {
         };
         for responses in join_all(by_leader.into_iter().map(query_leader)).await {
             let [stable, latest] = responses?;
-            apply_listed_offsets(&mut ends, stable, |end| &mut end.stable);
-            apply_listed_offsets(&mut ends, latest, |end| &mut end.end);
+            apply_listed_offsets(&mut ends, stable, |end| &mut end.last_stable_offset);
+            apply_listed_offsets(&mut ends, latest, |end| &mut end.high_watermark);
         }
         for topic in ends.values_mut() {
-            let is_unknown = |it: &SourceEnd| it.end < Offset::ZERO || it.stable < Offset::ZERO;
+            let is_unknown =
+                |it: &SourceEnd| it.high_watermark < Offset::ZERO || it.last_stable_offset < Offset::ZERO;
             if let Some(index) =
                 topic.as_ref().ok().and_then(|topic| topic.partitions.iter().position(is_unknown))
             {
@@ -307,8 +308,8 @@ fn plan_end_offset_requests(
         for partition in topic.partitions {
             partitions.push(SourceEnd {
                 leader_epoch: LeaderEpoch(partition.leader_epoch),
-                end: Offset(-1),
-                stable: Offset(-1),
+                high_watermark: Offset(-1),
+                last_stable_offset: Offset(-1),
             });
             if partition.leader_id < 0 {
                 continue;

@@ -223,8 +223,9 @@ async fn serve(
     let store_check = StoreCheck::run(config, !data_dir.join("meta").exists()).await?;
     let mut clients = ClientPorts::open(config).await?;
     let peers = PeerPort::open(config, control).await?;
-    let door =
-        PeerListener::new(peers.listener, control.clone()).map_err(CliError::new)?.with_keys(keys.clone());
+    let door = PeerListener::new(peers.listener, control.clone())
+        .map_err(CliError::new)?
+        .with_credentials(keys.clone());
     let listens_at = clients.bound.first().map(|(_, address)| *address);
     let admin = AdminPort::open(config, listens_at, args.page_port, log, &keys, open_files.admin).await?;
     let schemas = HttpListener::of_schemas(config, args.schemas_port).await?;

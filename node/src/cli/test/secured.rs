@@ -72,7 +72,7 @@ fn certify() -> Result<(TlsAcceptor, String), CliError> {
         ("ssl.keystore.certificate.chain", &own[own.find("-----BEGIN CERTIFICATE").unwrap_or_default()..]),
     ];
     let store = ConfigMap::from_iter(store.map(|(name, value)| (name.to_owned(), value.to_owned())));
-    let tls = TlsContext::load(ListenerSettings::fixed(&store, ""), TlsRole::Listener)
+    let tls = TlsContext::load(ListenerSettings::from_static_config(&store, ""), TlsRole::Listener)
         .map_err(|why| failed(&why))?;
     let acceptor = TlsAcceptor(Arc::new(move |stream| {
         let mut socket = MaybeTlsStream::accept(tls.clone(), stream);

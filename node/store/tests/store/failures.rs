@@ -112,15 +112,19 @@ fn uploads_are_not_hashed_and_share_connections() {
 
 #[test]
 fn conditional_write_uses_each_providers_header() {
-    let google = r#"{"disable_oauth": true, "private_key": "", "private_key_id": "", "client_email": ""}"#;
+    let google_key =
+        r#"{"disable_oauth": true, "private_key": "", "private_key_id": "", "client_email": ""}"#;
     for (url, status, code, condition) in [
         ("s3://records", 412, "PreconditionFailed", "if-none-match: *"),
         ("gs://records", 412, "PreconditionFailed", "x-goog-if-generation-match: 0"),
         ("az://records", 409, "BlobAlreadyExists", "if-none-match: *"),
     ] {
         let server = MockServer::responding_with(http_response(status, "", &error_xml(code)));
-        let settings =
-            StoreSettings { url: url.into(), google_credentials: Some(google.into()), ..settings(&server) };
+        let settings = StoreSettings {
+            url: url.into(),
+            google_credentials: Some(google_key.into()),
+            ..settings(&server)
+        };
         assert_eq!(
             error_kind(wait(open(&settings).put_new("claims/0", "ours".into()))),
             Some(Exists),

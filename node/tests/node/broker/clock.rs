@@ -3,7 +3,7 @@
 use super::client::{Client, FETCH_VERSION};
 use super::harness::PATIENCE;
 use highwater::broker::Broker;
-use highwater::clock::{Clock, FastForward, WallError};
+use highwater::clock::{Clock, FastForward, WallClockOffset};
 use highwater::disk::RealDisk;
 use highwater::meta_store::SledMeta;
 use highwater::node::{NodeSetup, Platform};
@@ -121,7 +121,8 @@ async fn are_kept(client: &Client) -> (bool, bool) {
 
 #[tokio::test]
 async fn a_wall_clock_that_jumps_deletes_nothing_for_an_hour() {
-    let (dir, time, error) = (tempfile::tempdir().unwrap(), FastForward::default(), WallError::default());
+    let (dir, time, error) =
+        (tempfile::tempdir().unwrap(), FastForward::default(), WallClockOffset::default());
     let (broker, client) = start_on(dir.path(), error.apply_to(time.clock())).await;
     client.create_topic("ancient", 1, &[]).await;
     client.create_topic("t", 1, &[("message.timestamp.type", "LogAppendTime")]).await;

@@ -56,9 +56,9 @@ pub(crate) fn run(root: &Path, options: &CoverageOptions) -> Result<()> {
         }
         capture_stdout(command.arg("--sources").args(SOURCES.map(|folder| root.join(folder))))
     };
-    let files = report::read(root, &export("lcov")?, &export("text")?)?;
-    print!("{}", report::list(root, &files)?);
-    print!("{}", report::table(&files));
+    let files = report::parse_exports(root, &export("lcov")?, &export("text")?)?;
+    print!("{}", report::format_unreached_by_module(root, &files)?);
+    print!("{}", report::format_table(&files));
     println!("{} runs", jobs.len());
     if failed.is_empty() {
         return Ok(());

@@ -37,7 +37,7 @@ struct ExportFile {
 
 /// Parses the exports of `llvm-cov`: line coverage comes from the lcov export, and untaken branches from the
 /// JSON export.
-pub(super) fn read(root: &Path, lcov: &str, json: &str) -> Result<CoverageByFile> {
+pub(super) fn parse_exports(root: &Path, lcov: &str, json: &str) -> Result<CoverageByFile> {
     let relative =
         |path: &str| Path::new(path).strip_prefix(root).unwrap_or(Path::new(path)).display().to_string();
     let mut files = CoverageByFile::new();
@@ -82,7 +82,7 @@ impl FileCoverage {
     }
 
     /// Formats one report line for each range of unreached lines and each untaken branch, in source order.
-    fn list(&self, path: &str, source: &str) -> String {
+    fn format_unreached(&self, path: &str, source: &str) -> String {
         let source: Vec<&str> = source.lines().collect();
         let text = |line: usize| source.get(line - 1).copied().unwrap_or_default();
         let mut entries = Vec::new();
@@ -108,11 +108,11 @@ fn module(path: &str) -> &str {
 }
 
 /// Formats all unreached lines and untaken branches, under a heading for each module.
-pub(super) fn list(root: &Path, files: &CoverageByFile) -> Result<String> {
+pub(super) fn format_unreached_by_module(root: &Path, files: &CoverageByFile) -> Result<String> {
     let mut list = String::new();
     let mut heading = "";
     for (path, file) in files {
-        let entries = file.list(path, &std::fs::read_to_string(root.join(path)).with_path(path)?);
+        let entries = file.format_unreached(path, &std::fs::read_to_string(root.join(path)).with_path(path)?);
         if !entries.is_empty() && module(path) != heading {
             heading = module(path);
             list += &format!("\n## {heading}\n");
@@ -136,7 +136,7 @@ impl CoverageTotals {
         self.branches_untaken += file.branches.len();
     }
 
-    fn row(&self, name: &str) -> String {
+    fn format_row(&self, name: &str) -> String {
         let Self { lines, reached, branches_untaken } = self;
         let percent = 100.0 * *reached as f64 / (*lines).max(1) as f64;
         format!("{name:<36}{lines:>7}{reached:>9}{percent:>7.1} %{branches_untaken:>20}\n")
@@ -145,22 +145,22 @@ impl CoverageTotals {
 
 /// Formats the coverage table: one row per module, and a combined row for the modules that contain decision
 /// logic (`DECISION_MODULES` and the tier crate).
-pub(super) fn table(files: &CoverageByFile) -> String {
+pub(super) fn format_table(files: &CoverageByFile) -> String {
     let mut modules: BTreeMap<&str, CoverageTotals> = BTreeMap::new();
-    let mut deciding = CoverageTotals::default();
+    let mut decision_totals = CoverageTotals::default();
     for (path, file) in files {
         modules.entry(module(path)).or_default().add(file);
         let core_module = module(path).strip_prefix("core/src/");
         if core_module.is_some_and(|name| DECISION_MODULES.contains(&name)) || path.starts_with(TIER_SOURCES)
         {
-            deciding.add(file);
+            decision_totals.add(file);
         }
     }
     let mut table = format!("\n{:<36}{:>7}{:>9}{:>29}\n", "module", "lines", "reached", "branches not taken");
-    table.extend(modules.iter().map(|(name, sum)| sum.row(name)));
+    table.extend(modules.iter().map(|(name, sum)| sum.format_row(name)));
     table
         + &format!("\ncore/src/{{{}}} and {TIER_SOURCES}\n", DECISION_MODULES.join(","))
-        + &deciding.row("together")
+        + &decision_totals.format_row("together")
 }
 
 #[cfg(test)]
@@ -173,12 +173,13 @@ mod tests {
         let json = r#"{"data": [{"files": [{"filename": "/w/core/src/quorum/log.rs", "segments": [
             [1, 1, 7, true, true, false], [2, 1, 0, true, true, false], [5, 1, 7, true, true, false],
             [5, 6, 0, true, true, false], [5, 8, 0, false, false, false]]}]}]}"#;
-        read(Path::new("/w"), lcov, json).expect("both exports are well-formed")
+        parse_exports(Path::new("/w"), lcov, json).expect("both exports are well-formed")
     }
 
     #[test]
     fn unreached_lines_are_joined_and_a_branch_is_listed_only_on_a_line_that_ran() {
-        let list = files()["core/src/quorum/log.rs"].list("log.rs", "a\n  b\n// c\nd\ne || f\ng\n");
+        let list =
+            files()["core/src/quorum/log.rs"].format_unreached("log.rs", "a\n  b\n// c\nd\ne || f\ng\n");
         assert_eq!(
             list,
             "log.rs:2-4: never run: b\nlog.rs:5:6: branch not taken: f\nlog.rs:6: never run: g\n"
@@ -186,8 +187,8 @@ mod tests {
     }
 
     #[test]
-    fn combined_total_counts_only_the_deciding_modules() {
-        let table = table(&files());
+    fn combined_total_counts_only_the_decision_modules() {
+        let table = format_table(&files());
         let last: Vec<_> = table.lines().last().expect("it has rows").split_whitespace().collect();
         assert_eq!(last, ["together", "5", "2", "40.0", "%", "1"]);
         assert!(table.contains("core/src/retention "), "{table}");

@@ -117,7 +117,7 @@ pub(crate) fn run(root: &Path, options: &MutantsOptions) -> Result<()> {
         }
     }
     let should_run_tests = options.tests.as_ref().is_none_or(|names| names != &["none"]);
-    if should_run_tests && !trial.alive().is_empty() {
+    if should_run_tests && !trial.surviving_mutants().is_empty() {
         for binary in test_binaries(&mutated.copy_dir, options)? {
             trial.run_stage(
                 &format!("tests of {}", binary.name),
@@ -143,16 +143,18 @@ fn build_mutated_copy(root: &Path, work_dir: &Path, options: &MutantsOptions) ->
     // rebuild.
     let list = work_dir.join("do-not-compile.txt");
     let listed = if list.exists() { fs::read_to_string(&list).with_path(&list)? } else { String::new() };
-    let mut dropped: BTreeSet<String> = listed.lines().map(str::to_owned).collect();
+    let mut uncompilable_names: BTreeSet<String> = listed.lines().map(str::to_owned).collect();
     let copy_dir = work_dir.join("tree");
     // Holds the fingerprint of the copy from which the simulators in `work_dir` were built.
     let stamp = work_dir.join("built.txt");
     loop {
-        candidates.retain(|mutant| !dropped.contains(&mutant.name));
+        candidates.retain(|mutant| !uncompilable_names.contains(&mutant.name));
         let sample = sample(&candidates, options)?;
         let fingerprint = tree.write(&copy_dir, &sample)?;
-        let built = format!("{fingerprint:016x}");
-        if !options.no_simulators && fs::read_to_string(&stamp).is_ok_and(|stamped| stamped == built) {
+        let fingerprint_hex = format!("{fingerprint:016x}");
+        if !options.no_simulators
+            && fs::read_to_string(&stamp).is_ok_and(|stamped| stamped == fingerprint_hex)
+        {
             return Ok(MutatedBuild {
                 simulators: Some(SimulatorBinaries::in_work_dir(&copy_dir, work_dir)),
                 copy_dir,
@@ -160,7 +162,7 @@ fn build_mutated_copy(root: &Path, work_dir: &Path, options: &MutantsOptions) ->
                 fingerprint,
             });
         }
-        eprintln!("building the copy {built} with {} mutants", sample.len());
+        eprintln!("building the copy {fingerprint_hex} with {} mutants", sample.len());
         let mut command = if options.no_simulators {
             options.test_build_command(&copy_dir)
         } else {
@@ -177,14 +179,14 @@ fn build_mutated_copy(root: &Path, work_dir: &Path, options: &MutantsOptions) ->
             fs::write(&stamp, "").with_path(&stamp)?;
             let simulators =
                 Some(SimulatorBinaries::copy_to_work_dir(&build.executables()?, &copy_dir, work_dir)?);
-            fs::write(&stamp, built).with_path(&stamp)?;
+            fs::write(&stamp, fingerprint_hex).with_path(&stamp)?;
             return Ok(MutatedBuild { copy_dir, sample, fingerprint, simulators });
         }
         for mutant in uncompilable {
             eprintln!("does not compile: {}", describe(mutant));
-            dropped.insert(mutant.name.clone());
+            uncompilable_names.insert(mutant.name.clone());
         }
-        fs::write(&list, dropped.iter().map(|name| format!("{name}\n")).collect::<String>())
+        fs::write(&list, uncompilable_names.iter().map(|name| format!("{name}\n")).collect::<String>())
             .with_path(&list)?;
     }
 }

@@ -50,7 +50,7 @@ pub(super) struct MutationTrial {
 }
 
 impl MutationTrial {
-    pub(super) fn alive(&self) -> Vec<usize> {
+    pub(super) fn surviving_mutants(&self) -> Vec<usize> {
         self.results
             .iter()
             .filter(|(_, result)| result.killed_by.is_none())
@@ -65,11 +65,11 @@ impl MutationTrial {
     /// are left out, and it is an error if all fail. Then runs each mutant in the jobs that it affects, until
     /// one fails or the time budget is spent.
     pub(super) fn run_stage(&mut self, name: &str, detector: MutantDetector, jobs: &[TestJob]) -> Result<()> {
-        let alive = self.alive();
-        if alive.is_empty() || jobs.is_empty() {
+        let survivors = self.surviving_mutants();
+        if survivors.is_empty() || jobs.is_empty() {
             return Ok(());
         }
-        eprintln!("{name}: {} runs without a mutant, then {} mutants", jobs.len(), alive.len());
+        eprintln!("{name}: {} runs without a mutant, then {} mutants", jobs.len(), survivors.len());
         let unmutated = in_parallel(self.threads, jobs, |job| self.journal.run_unmutated(job))?;
         let (passing, failing): (Vec<_>, Vec<_>) =
             jobs.iter().zip(&unmutated).partition(|(_, outcome)| outcome.has_passed);
@@ -80,8 +80,9 @@ impl MutationTrial {
         for (job, _) in failing {
             eprintln!("{} fails without a mutant, and is left out", job.name);
         }
-        let stage_results = in_parallel(self.threads, &alive, |mutant| self.try_to_kill(*mutant, &passing))?;
-        for (mutant, (runs, killed_by)) in alive.iter().zip(stage_results) {
+        let stage_results =
+            in_parallel(self.threads, &survivors, |mutant| self.try_to_kill(*mutant, &passing))?;
+        for (mutant, (runs, killed_by)) in survivors.iter().zip(stage_results) {
             let result = self.results.get_mut(mutant).expect("every surviving mutant has a result");
             let counts =
                 if detector == MutantDetector::Simulators { &mut result.seeds } else { &mut result.tests };

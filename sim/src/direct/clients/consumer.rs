@@ -6,8 +6,8 @@ use super::fetch_session::{FetchSession, RequestedPartitions};
 use crate::direct::env::SimEnv;
 use crate::direct::message::{FetchedPartition, SimRequest, SimResponse, partition_of};
 use crate::direct::network::EndpointId;
-use crate::direct::node::store::StoredBatch;
-use crate::direct::oracles::ground_truth::GroundTruth;
+use crate::direct::node::sim_log::StoredBatch;
+use crate::direct::oracles::oracle_state::OracleState;
 use crate::direct::queue::{MILLI, SimTime};
 use highwater_core::cell::ClientFetchReply;
 use highwater_core::error_code::ErrorCode;
@@ -44,7 +44,7 @@ pub(crate) struct FetchPosition {
 impl FetchPosition {
     /// Builds the fetch request entry for this position, addressed to the leader of `epoch`. Returns `None` if
     /// `epoch` is older than `min_leader_epoch`.
-    fn to_fetch_partition(
+    fn fetch_partition(
         &self,
         partition: TopicPartition,
         epoch: Option<LeaderEpoch>,
@@ -92,7 +92,7 @@ impl PartitionReader {
         let (now, mut by_leader) = (env.now, SortedMap::<EndpointId, RequestedPartitions>::new());
         for (partition, position) in self.positions.iter().filter(|(_, position)| position.retry_at <= now) {
             if let Some((leader, epoch)) = context.leader(*partition)
-                && let Some(requested) = position.to_fetch_partition(*partition, Some(epoch))
+                && let Some(requested) = position.fetch_partition(*partition, Some(epoch))
             {
                 by_leader.entry(leader).or_default().insert(*partition, requested);
             } else {
@@ -123,7 +123,7 @@ impl PartitionReader {
         for (read, result) in result.into_iter().flat_map(|reply| reply.results) {
             let requested = requested_partitions.get(&partition_of(&read));
             if requested != Some(&read) {
-                env.ground_truth.report_violation(
+                env.oracle_state.report_violation(
                     "O16",
                     format_args!("a session reads {read:?} but its client requested {requested:?}"),
                 );
@@ -145,20 +145,19 @@ impl PartitionReader {
     ) {
         let partition = partition_of(requested);
         let Some(position) = self.positions.get_mut(&partition) else { return };
-        if position.to_fetch_partition(partition, requested.current_leader_epoch).as_ref() != Some(requested)
-        {
+        if position.fetch_partition(partition, requested.current_leader_epoch).as_ref() != Some(requested) {
             return;
         }
         match result {
             Ok(fetched) => {
                 if let Some(damaged) = fetched.records.iter().find(|stored| stored.is_damaged) {
                     let offset = damaged.header().base_offset;
-                    env.ground_truth.report_violation(
+                    env.oracle_state.report_violation(
                         "O41",
                         format_args!("a consumer received damaged bytes at offset {offset}"),
                     );
                 }
-                env.totals.read += env.ground_truth.check_fetch(partition, position, &fetched);
+                env.totals.records_read += env.oracle_state.check_fetch(partition, position, &fetched);
                 if context.rng.happens(PAUSING_PERMILLE) {
                     position.retry_at = env.now + PAUSE;
                 }
@@ -166,7 +165,7 @@ impl PartitionReader {
             Err(code) => {
                 position.retry_at = env.now + PAUSE;
                 if code == ErrorCode::OffsetOutOfRange {
-                    env.ground_truth.check_out_of_range(partition, position);
+                    env.oracle_state.check_out_of_range(partition, position);
                 }
                 context.refresh_metadata(env);
             }
@@ -175,11 +174,11 @@ impl PartitionReader {
 
     /// Whether the position in every assigned partition has reached the high watermark in the oracles' model of
     /// the cluster.
-    pub(crate) fn has_read_all(&self, ground_truth: &GroundTruth) -> bool {
+    pub(crate) fn has_read_all(&self, oracle_state: &OracleState) -> bool {
         self.positions.iter().all(|(partition, position)| {
-            ground_truth
+            oracle_state
                 .partition(*partition)
-                .is_none_or(|partition_truth| position.offset >= partition_truth.high_watermark())
+                .is_none_or(|partition_model| position.offset >= partition_model.high_watermark())
         })
     }
 }
@@ -290,7 +289,7 @@ impl SimConsumer {
                     return;
                 };
                 match result {
-                    Ok((offset, epoch)) => env.ground_truth.check_latest_offset(partition, epoch, offset),
+                    Ok((offset, epoch)) => env.oracle_state.check_latest_offset(partition, epoch, offset),
                     Err(ErrorCode::OffsetNotAvailable) => {}
                     Err(_) => self.context.refresh_metadata(env),
                 }
@@ -300,7 +299,7 @@ impl SimConsumer {
     }
 }
 
-impl GroundTruth {
+impl OracleState {
     /// Checks a fetch result against the committed records, and advances `position`. The consumer must receive
     /// only committed batches (O2), no high watermark beyond the true one (O5), and skip no record (O16).
     /// Partitions that may lose records are exempt. Returns the number of records read.
@@ -310,17 +309,17 @@ impl GroundTruth {
         position: &mut FetchPosition,
         fetched: &FetchedPartition,
     ) -> u64 {
-        let Some(partition_truth) = self.partition(partition) else { return 0 };
+        let Some(partition_model) = self.partition(partition) else { return 0 };
         let mut records = 0;
         let mut result = Ok(());
-        if fetched.bounds.high_watermark > partition_truth.high_watermark() {
+        if fetched.bounds.high_watermark > partition_model.high_watermark() {
             result = Err((
                 "O5",
                 format!("a reader received the high watermark {}", fetched.bounds.high_watermark),
             ));
         }
         if let Some(end) = fetched.bounds.diverging.map(|diverging| diverging.end) {
-            if end < partition_truth.high_watermark().min(position.offset) {
+            if end < partition_model.high_watermark().min(position.offset) {
                 result = Err(("O2", format!("a reader at {} is sent back to {end}", position.offset)));
             }
             position.offset = position.offset.min(end);
@@ -330,7 +329,7 @@ impl GroundTruth {
             if base > position.offset && position.offset >= fetched.bounds.log_start {
                 result = Err(("O16", format!("a reader at {} received offset {base}", position.offset)));
             }
-            match partition_truth.committed_at(base) {
+            match partition_model.committed_at(base) {
                 Some(entry) if entry.prefix_hash == batch.prefix_hash => {}
                 Some(_) => result = Err(("O2", format!("a reader sees another batch at offset {base}"))),
                 None => result = Err(("O2", format!("a reader sees offset {base}, which is not committed"))),
@@ -340,12 +339,12 @@ impl GroundTruth {
             position.last_epoch = Some(batch.header().leader_epoch);
         }
         if let Err((oracle, message)) = result
-            && !partition_truth.may_lose_records
+            && !partition_model.may_lose_records
         {
             let message = format!(
                 "{}: {message}; the high watermark is {}",
-                partition_truth.name,
-                partition_truth.high_watermark()
+                partition_model.name,
+                partition_model.high_watermark()
             );
             self.report_violation(oracle, message);
         }
@@ -355,17 +354,17 @@ impl GroundTruth {
     /// Checks that an `OffsetOutOfRange` error is justified (O19): `position` is outside the committed log, or
     /// the partition may lose records. If so, resets the position to the log start.
     fn check_out_of_range(&mut self, partition: TopicPartition, position: &mut FetchPosition) {
-        let Some(partition_truth) = self.partition(partition) else { return };
-        if position.offset <= partition_truth.high_watermark()
-            && position.offset >= partition_truth.log_start
-            && !partition_truth.may_lose_records
+        let Some(partition_model) = self.partition(partition) else { return };
+        if position.offset <= partition_model.high_watermark()
+            && position.offset >= partition_model.log_start
+            && !partition_model.may_lose_records
         {
             let message =
-                format!("{}: offset {} is reported as out of range", partition_truth.name, position.offset);
+                format!("{}: offset {} is reported as out of range", partition_model.name, position.offset);
             self.report_violation("O19", message);
             return;
         }
-        position.offset = partition_truth.log_start.min(partition_truth.high_watermark());
+        position.offset = partition_model.log_start.min(partition_model.high_watermark());
         position.last_epoch = None;
     }
 
@@ -373,28 +372,28 @@ impl GroundTruth {
     /// watermark, or be lower than an offset returned in an earlier leader epoch. Partitions that may lose
     /// records are exempt.
     fn check_latest_offset(&mut self, partition: TopicPartition, epoch: LeaderEpoch, offset: Offset) {
-        let Some(partition_truth) = self.partitions.get_mut(&partition) else { return };
-        if offset > partition_truth.high_watermark() && !partition_truth.may_lose_records {
+        let Some(partition_model) = self.partitions.get_mut(&partition) else { return };
+        if offset > partition_model.high_watermark() && !partition_model.may_lose_records {
             let message = format!(
                 "{}: {offset} is reported as the latest offset, beyond the high watermark",
-                partition_truth.name
+                partition_model.name
             );
             self.report_violation("O5", message);
             return;
         }
         let earlier_max =
-            partition_truth.reported_latest_offsets.range(..epoch).map(|(_, offset)| *offset).max();
+            partition_model.reported_latest_offsets.range(..epoch).map(|(_, offset)| *offset).max();
         if let Some(earlier_max) = earlier_max.filter(|earlier_max| offset < *earlier_max)
-            && !partition_truth.may_lose_records
+            && !partition_model.may_lose_records
         {
             let message = format!(
                 "{}: the latest offset is {offset} after {earlier_max} in an earlier epoch",
-                partition_truth.name
+                partition_model.name
             );
             self.report_violation("O5", message);
             return;
         }
-        let reported = partition_truth.reported_latest_offsets.entry(epoch).or_insert(offset);
+        let reported = partition_model.reported_latest_offsets.entry(epoch).or_insert(offset);
         *reported = (*reported).max(offset);
     }
 }

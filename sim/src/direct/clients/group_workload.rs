@@ -64,7 +64,7 @@ impl GroupWorkloadClient {
         let Some(topics) = &self.topics else { return self.wait(env, 100 * MILLI) };
         let now = env.true_clock().mono;
         let admin_request = match self.actor.next_request(&mut MemberContext {
-            history: &mut env.ground_truth.memberships,
+            history: &mut env.oracle_state.memberships,
             topics,
             now,
         }) {
@@ -135,15 +135,15 @@ impl GroupWorkloadClient {
             env.true_clock().mono,
         );
         let code = self.actor.handle_reply(
-            &mut MemberContext { history: &mut env.ground_truth.memberships, topics, now },
+            &mut MemberContext { history: &mut env.oracle_state.memberships, topics, now },
             reply,
         );
         if code.is_error() {
             self.coordinator = None;
             self.context.refresh_metadata(env);
         }
-        if let Some((oracle, message)) = env.ground_truth.memberships.violation.take() {
-            env.ground_truth.report_violation(oracle, message);
+        if let Some((oracle, message)) = env.oracle_state.memberships.violation.take() {
+            env.oracle_state.report_violation(oracle, message);
         }
         let (from, to) = self.actor.delay_range_ms();
         let pause = self.context.rng.within(from, to) * MILLI;

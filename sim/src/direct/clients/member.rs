@@ -288,7 +288,7 @@ impl ClassicGroupMember {
             topics: Some(vec![topics]),
         };
         let request = self.send_to_coordinator(env, GroupRequest::OffsetFetch(request))?;
-        env.ground_truth.groups.record_fetch_sent(request, &self.group, &self.assigned);
+        env.oracle_state.groups.record_fetch_sent(request, &self.group, &self.assigned);
         Some(request)
     }
 
@@ -371,8 +371,8 @@ impl ClassicGroupMember {
     fn commit(&mut self, env: &mut SimEnv) {
         let offsets = self.offsets();
         if !offsets.is_empty() {
-            let id = env.ground_truth.groups.next_commit(self.generation);
-            env.ground_truth.groups.record_commit_sent(&self.group, id, &offsets);
+            let id = env.oracle_state.groups.next_commit(self.generation);
+            env.oracle_state.groups.record_commit_sent(&self.group, id, &offsets);
             self.send_commit(env, id, offsets);
         }
     }
@@ -385,7 +385,7 @@ impl ClassicGroupMember {
             && self.commit.is_none()
             && self.context.rng.happens(400)
         {
-            let id = env.ground_truth.groups.next_commit(generation);
+            let id = env.oracle_state.groups.next_commit(generation);
             self.send_commit(env, id, offsets);
         }
     }
@@ -417,7 +417,7 @@ impl ClassicGroupMember {
             env,
             format_args!("commits {offsets:?} in generation {generation}, request {request}"),
         );
-        let is_stale = env.ground_truth.groups.newest_generation(&self.group) > generation;
+        let is_stale = env.oracle_state.groups.newest_generation(&self.group) > generation;
         let sent_at = env.now;
         self.commit = Some(InFlightCommit { request, sent_at, id, offsets, is_stale });
     }
@@ -470,8 +470,8 @@ impl ClassicGroupMember {
                     env.totals.commits += 1;
                     let InFlightCommit { id, offsets, is_stale, .. } = commit;
                     let result =
-                        env.ground_truth.groups.record_commit_acked(&self.group, id, &offsets, is_stale);
-                    env.ground_truth.check_result(result);
+                        env.oracle_state.groups.record_commit_acked(&self.group, id, &offsets, is_stale);
+                    env.oracle_state.check_result(result);
                 }
                 self.handle_membership_error(env, if is_current { code } else { ErrorCode::None });
             }
@@ -506,13 +506,13 @@ impl ClassicGroupMember {
         self.assigned = synced.assignment.iter().map(|partition| i32::from(*partition)).collect();
         env.totals.generations += 1;
         self.record_key_event(env, format_args!("generation {}: owns {:?}", self.generation, self.assigned));
-        let result = env.ground_truth.groups.record_assignment(
+        let result = env.oracle_state.groups.record_assignment(
             &self.group,
             self.generation,
             &self.member_id,
             &self.assigned,
         );
-        env.ground_truth.check("O22", result);
+        env.oracle_state.check("O22", result);
         self.commit_stale_offsets(env);
         if self.assigned.is_empty() {
             self.phase = MemberPhase::Stable;
@@ -525,8 +525,8 @@ impl ClassicGroupMember {
         let partitions = fetched.topics.iter().flat_map(|topic| &topic.partitions);
         let read: Vec<_> = partitions.map(|p| (p.partition_index, p.committed_offset)).collect();
         self.record_key_event(env, format_args!("receives committed offsets {read:?}"));
-        let result = env.ground_truth.groups.check_fetched_offsets(id, &self.group, &read);
-        env.ground_truth.check("O20", result);
+        let result = env.oracle_state.groups.check_fetched_offsets(id, &self.group, &read);
+        env.oracle_state.check("O20", result);
     }
 
     fn on_start_offsets(&mut self, env: &mut SimEnv, fetched: &wire::OffsetFetchResponseGroup, retries: u32) {

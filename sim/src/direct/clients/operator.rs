@@ -2,7 +2,7 @@
 //! while the workload runs.
 
 use super::context::{ClientContext, REQUEST_TIMEOUT};
-use super::reshape::ReshapePlanner;
+use super::reconfiguration::ReconfigurationPlanner;
 use crate::direct::env::SimEnv;
 use crate::direct::message::{AdminRequest, SimRequest, SimResponse};
 use crate::direct::network::EndpointId;
@@ -29,8 +29,8 @@ pub(crate) struct ClusterOperator {
     in_flight: Option<(u64, SimTime)>,
     /// The operator's most recent request, if `reconfiguration_planner` chose it. That planner must be informed
     /// of the response.
-    reshaping: Option<AdminRequest>,
-    reshaper: ReshapePlanner,
+    reconfiguration: Option<AdminRequest>,
+    reconfiguration_planner: ReconfigurationPlanner,
     /// The node that receives the next request, because the operator believes it to be the active controller.
     controller: EndpointId,
     /// The probability, in permille, that a timer tick creates, deletes, grows or reconfigures a scratch topic.
@@ -140,15 +140,15 @@ impl ClusterOperator {
         mut setup: Vec<AdminRequest>,
         churn_permille: u32,
         leader_moves_permille: u32,
-        reshaper: ReshapePlanner,
+        reconfiguration_planner: ReconfigurationPlanner,
     ) -> Self {
         setup.reverse();
         Self {
             context,
             setup,
             in_flight: None,
-            reshaping: None,
-            reshaper,
+            reconfiguration: None,
+            reconfiguration_planner,
             controller: 0,
             churn_permille,
             leader_moves_permille,
@@ -170,7 +170,9 @@ impl ClusterOperator {
     /// Whether the operator has created the run's topics, has no request in flight, and has added back any
     /// quorum voter that it removed.
     pub(crate) fn is_finished(&self) -> bool {
-        self.in_flight.is_none() && self.setup.is_empty() && self.reshaper.is_done()
+        self.in_flight.is_none()
+            && self.setup.is_empty()
+            && self.reconfiguration_planner.has_no_removed_voter()
     }
 
     /// Reconnects to `node` after the connection broke. The requests that were in flight on it will time out.
@@ -191,7 +193,7 @@ impl ClusterOperator {
     }
 
     fn send_next_request(&mut self, env: &mut SimEnv) {
-        self.reshaping = None;
+        self.reconfiguration = None;
         let request = match self.setup.last() {
             Some(first) => Some(first.clone()),
             None => {
@@ -199,15 +201,18 @@ impl ClusterOperator {
                     self.plan_leader_move(env);
                 }
                 if self.moves.is_empty() {
-                    self.reshaping = self.plan_reshaping(env);
+                    self.reconfiguration = self.plan_reconfiguration(env);
                 }
-                self.moves.pop().or_else(|| self.reshaping.clone()).or_else(|| self.random_churn_request())
+                self.moves
+                    .pop()
+                    .or_else(|| self.reconfiguration.clone())
+                    .or_else(|| self.random_churn_request())
             }
         };
         if let Some(request) = request {
             let id = self.context.send_request(env, self.controller, SimRequest::Admin(Box::new(request)));
             self.in_flight = Some((id, env.now));
-            if let Some(AdminRequest::RemoveVoter(voter)) = self.reshaping
+            if let Some(AdminRequest::RemoveVoter(voter)) = self.reconfiguration
                 && self.context.rng.happens(300)
             {
                 // Simulate a second operator who does not wait for the first one's response.
@@ -222,16 +227,16 @@ impl ClusterOperator {
 
     /// Returns the next change of replicas, leaders, partitions or voters, if any. Once the operator is
     /// stopping, returns only the request that adds a removed quorum voter back.
-    fn plan_reshaping(&mut self, env: &mut SimEnv) -> Option<AdminRequest> {
+    fn plan_reconfiguration(&mut self, env: &mut SimEnv) -> Option<AdminRequest> {
         if self.is_stopping {
-            return self.reshaper.finish();
+            return self.reconfiguration_planner.restore_voter_request();
         }
-        if self.reshaper.is_disabled() {
+        if self.reconfiguration_planner.is_disabled() {
             return None;
         }
         self.context.refresh_metadata(env);
         let image = self.context.image().cloned()?;
-        self.reshaper.plan(&mut self.context.rng, &image)
+        self.reconfiguration_planner.plan(&mut self.context.rng, &image)
     }
 
     /// Sometimes queues the requests that move a leader of the main topic to another replica and back. That
@@ -290,9 +295,9 @@ impl ClusterOperator {
                 if self.in_flight.take_if(|(request_id, _)| *request_id == id).is_none() {
                     return;
                 }
-                if let Some(request) = self.reshaping.take() {
-                    self.reshaper.on_response(&request, code);
-                    env.totals.reshaped += u64::from(code == ErrorCode::None);
+                if let Some(request) = self.reconfiguration.take() {
+                    self.reconfiguration_planner.on_response(&request, code);
+                    env.totals.reconfigurations += u64::from(code == ErrorCode::None);
                     if env.trace.is_recording() {
                         env.trace.record_key_event(
                             env.now,
@@ -309,7 +314,7 @@ impl ClusterOperator {
                     // `TopicAlreadyExists` counts as success, because the response to an earlier attempt may
                     // have been lost.
                     ErrorCode::None | ErrorCode::TopicAlreadyExists => {
-                        env.totals.admin += 1;
+                        env.totals.admin_requests += 1;
                         self.setup.pop();
                         if !self.moves.is_empty() {
                             self.send_next_request(env);

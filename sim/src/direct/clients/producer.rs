@@ -6,7 +6,7 @@ use crate::direct::env::SimEnv;
 use crate::direct::message::{SimRequest, SimResponse};
 use crate::direct::network::EndpointId;
 use crate::direct::node::step_context::broker_of;
-use crate::direct::oracles::ground_truth::GroundTruth;
+use crate::direct::oracles::oracle_state::OracleState;
 use crate::direct::queue::{MILLI, SimTime};
 use highwater_core::batch::{BatchBuilder, Codec, ValidBatch};
 use highwater_core::error_code::ErrorCode;
@@ -69,7 +69,7 @@ pub(crate) struct SimProducer {
     context: ClientContext,
     mode: ProducerMode,
     topics: Vec<String>,
-    pace: SimTime,
+    batch_interval: SimTime,
     id: ProducerId,
     queues: SortedMap<TopicPartition, PartitionQueue>,
     /// The partition of each in-flight produce request, by request id.
@@ -82,13 +82,13 @@ impl SimProducer {
         context: ClientContext,
         mode: ProducerMode,
         topics: Vec<String>,
-        pace: SimTime,
+        batch_interval: SimTime,
     ) -> Self {
         Self {
             context,
             mode,
             topics,
-            pace,
+            batch_interval,
             id: ProducerId::NONE,
             queues: SortedMap::new(),
             in_flight: SortedMap::new(),
@@ -107,10 +107,10 @@ impl SimProducer {
     }
 
     /// Describes the oldest unacknowledged batch of each partition, for violation messages.
-    pub(crate) fn describe_pending(&self, ground_truth: &GroundTruth) -> String {
+    pub(crate) fn describe_pending(&self, oracle_state: &OracleState) -> String {
         let queue = |(partition, queue): (&TopicPartition, &PartitionQueue)| {
             let oldest = queue.pending.front()?;
-            let name = ground_truth.name_of(*partition);
+            let name = oracle_state.name_of(*partition);
             let (value, request, leader) = (oldest.value, oldest.request, self.context.leader(*partition));
             Some(format!(
                 "batch {value} for {name}, led by {leader:?}, request {request:?}, {} batches, retry {:?}",
@@ -134,8 +134,8 @@ impl SimProducer {
         if !self.is_stopping {
             self.create_batch(env);
         }
-        let jitter = self.context.rng.below(self.pace);
-        self.context.set_timer(env, self.pace / 2 + jitter);
+        let jitter = self.context.rng.below(self.batch_interval);
+        self.context.set_timer(env, self.batch_interval / 2 + jitter);
     }
 
     /// Creates a batch for a random partition and tries to send it. Creates none if the topic is unknown, or
@@ -279,8 +279,8 @@ impl SimProducer {
             );
         }
         if self.mode.acks == Acks::All {
-            env.totals.acked += u64::from(pending.batch.header().record_count.unsigned_abs());
-            env.ground_truth.check_acked(partition, produced.base_offset, pending.value);
+            env.totals.records_acked += u64::from(pending.batch.header().record_count.unsigned_abs());
+            env.oracle_state.check_acked(partition, produced.base_offset, pending.value);
         }
     }
 
@@ -319,25 +319,25 @@ impl SimProducer {
     ) {
         if env.trace.is_recording() {
             let message =
-                format!("a batch for {} is rejected: {}", env.ground_truth.name_of(partition), error.message);
+                format!("a batch for {} is rejected: {}", env.oracle_state.name_of(partition), error.message);
             env.trace.record_key_event(env.now, format_args!("client {}", self.context.endpoint), message);
         }
-        let is_excused = env.ground_truth.partition(partition).is_none_or(|partition_truth| {
-            partition_truth.may_lose_records || partition_truth.may_forget_producer(self.id)
+        let is_excused = env.oracle_state.partition(partition).is_none_or(|partition_model| {
+            partition_model.may_lose_records || partition_model.may_forget_producer(self.id)
         });
         // An unknown producer may start at any sequence number (KIP-360). If its first batch is rejected for
         // lack of replicas and its second is accepted, the first can never be appended (KAFKA-14359).
         let queue = self.queues.get(&partition);
-        let is_first =
+        let is_first_batch =
             queue.is_none_or(|queue| queue.pending.front().is_none_or(|oldest| oldest.number == 0));
         // A deposed leader that does not know of its replacement yet lacks the batches that the new leader
         // accepted.
         let is_newest_leader = rejected_by.is_some_and(|rejected_by| {
-            env.ground_truth.newest_leader(partition) == Some(broker_of(rejected_by as usize))
+            env.oracle_state.newest_leader(partition) == Some(broker_of(rejected_by as usize))
         });
-        if !is_excused && !is_first && is_newest_leader {
+        if !is_excused && !is_first_batch && is_newest_leader {
             let message = format!("a producer's next batch is rejected: {:?} {}", error.code, error.message);
-            env.ground_truth.report_violation("O3", message);
+            env.oracle_state.report_violation("O3", message);
         }
         self.id = ProducerId::NONE;
         self.queues.clear();
@@ -345,23 +345,23 @@ impl SimProducer {
     }
 }
 
-impl crate::direct::oracles::ground_truth::GroundTruth {
+impl crate::direct::oracles::oracle_state::OracleState {
     /// Checks O1: the batch identified by `value`, which was acknowledged at offset `base`, is committed at
     /// that offset. Partitions that may lose records are exempt.
     pub(crate) fn check_acked(&mut self, partition: TopicPartition, base: Offset, value: u64) {
-        let Some(partition_truth) = self.partition(partition) else { return };
-        let result = match partition_truth.committed_at(base) {
+        let Some(partition_model) = self.partition(partition) else { return };
+        let result = match partition_model.committed_at(base) {
             Some(entry) if entry.value == value => Ok(()),
             Some(entry) => Err(format!(
                 "{}: offset {base} was acknowledged for batch {value} and holds batch {}",
-                partition_truth.name, entry.value
+                partition_model.name, entry.value
             )),
             None => Err(format!(
                 "{}: batch {value} was acknowledged at offset {base}, where none is committed",
-                partition_truth.name
+                partition_model.name
             )),
         };
-        if !partition_truth.may_lose_records {
+        if !partition_model.may_lose_records {
             self.check("O1", result);
         }
     }

@@ -36,7 +36,7 @@ impl RegistryWorkloadClient {
         if let Some((_, node, _)) = self.in_flight {
             return self.on_disconnect(env, node);
         }
-        let Some(call) = self.actor.next_call(&mut env.ground_truth.schemas) else {
+        let Some(call) = self.actor.next_call(&mut env.oracle_state.schemas) else {
             return self.wake_at = SimTime::MAX;
         };
         let node = match self.context.leader(PARTITION) {
@@ -55,10 +55,10 @@ impl RegistryWorkloadClient {
 
     fn complete_call(&mut self, env: &mut SimEnv, call: RegistryCall, reply: Option<&RegistryResponse>) {
         env.trace.record_key_event(env.now, "registry", format_args!("{call:?}: {reply:?}"));
-        match self.actor.handle_response(&mut env.ground_truth.schemas, call, reply) {
+        match self.actor.handle_response(&mut env.oracle_state.schemas, call, reply) {
             Ok(true) => {}
             Ok(false) => self.context.refresh_metadata(env),
-            Err((oracle, message)) => env.ground_truth.report_violation(oracle, message),
+            Err((oracle, message)) => env.oracle_state.report_violation(oracle, message),
         }
         let pause = self.actor.delay_ms(env.now / MILLI) * MILLI;
         self.wait(env, pause);

@@ -25,7 +25,7 @@ const RECORDS_MAX: u64 = 200;
 
 /// A range of records that the member has acquired, with the acknowledgement type that it will send for them.
 #[derive(Clone, Copy, Debug)]
-struct AcquiredRun {
+struct AcquiredRecords {
     first: Offset,
     last: Offset,
     acquired_at: Instant,
@@ -35,8 +35,8 @@ struct AcquiredRun {
     leadership: Option<LeaderTerm>,
 }
 
-impl AcquiredRun {
-    const fn verdict(&self) -> Option<AcknowledgementOutcome> {
+impl AcquiredRecords {
+    const fn final_outcome(&self) -> Option<AcknowledgementOutcome> {
         match self.kind {
             AcknowledgementKind::Accept => Some(AcknowledgementOutcome::Accepted),
             AcknowledgementKind::Reject => Some(AcknowledgementOutcome::Rejected),
@@ -54,7 +54,7 @@ struct InFlightShareRequest {
     /// The actual leader and epoch of each partition when the request was sent, according to the oracles' model
     /// of the cluster.
     leaderships: SortedMap<TopicPartition, LeaderTerm>,
-    acknowledged: SortedMap<TopicPartition, Vec<AcquiredRun>>,
+    acknowledged: SortedMap<TopicPartition, Vec<AcquiredRecords>>,
 }
 
 /// A member's share session with one broker.
@@ -62,7 +62,7 @@ struct InFlightShareRequest {
 struct MemberShareSession {
     epoch: i32,
     in_flight: Option<InFlightShareRequest>,
-    pending_acks: SortedMap<TopicPartition, Vec<AcquiredRun>>,
+    pending_acks: SortedMap<TopicPartition, Vec<AcquiredRecords>>,
     /// The earliest time at which the member sends the session's next request.
     next_request_at: SimTime,
 }
@@ -134,19 +134,19 @@ impl ShareGroupMember {
         let should_merge = self.context.rng.happens(500);
         let acknowledgements = acknowledged
             .iter()
-            .map(|(partition, acquired)| (*partition, acknowledgements(acquired, should_merge)))
+            .map(|(partition, acquired)| (*partition, build_acknowledgements(acquired, should_merge)))
             .collect();
         for (partition, acquired) in &acknowledged {
             for acquired in acquired.iter().filter(|acquired| acquired.kind != AcknowledgementKind::Renew) {
-                env.ground_truth
+                env.oracle_state
                     .locks
                     .release((*partition, acquired.first, acquired.last), self.context.endpoint as usize);
             }
-            for acquired in acquired.iter().filter(|acquired| acquired.verdict().is_some()) {
+            for acquired in acquired.iter().filter(|acquired| acquired.final_outcome().is_some()) {
                 for offset in acquired.first.0..=acquired.last.0 {
                     let acknowledged_by =
                         (self.context.endpoint as usize, i32::from(broker) + 1, env.clock().mono);
-                    env.ground_truth.shares.record_ack_sent((*partition, Offset(offset)), acknowledged_by);
+                    env.oracle_state.shares.record_ack_sent((*partition, Offset(offset)), acknowledged_by);
                 }
             }
         }
@@ -154,7 +154,7 @@ impl ShareGroupMember {
         let records_max = self.context.rng.within(1, RECORDS_MAX) as usize;
         let limits = FetchLimits::draw(&mut self.context.rng);
         let request = ShareRequest { epoch, partitions, acknowledgements, records_max, limits };
-        let leaderships = env.ground_truth.leader_terms();
+        let leaderships = env.oracle_state.leader_terms();
         let sent = env.clock().mono;
         let id = self.context.send_request(env, broker, SimRequest::Share(Box::new(request)));
         if let Some(session) = self.sessions.get_mut(&broker) {
@@ -212,7 +212,7 @@ impl ShareGroupMember {
                 if acquired.kind == AcknowledgementKind::Renew
                     && partition_result.acknowledge_error == ErrorCode::None
                 {
-                    env.ground_truth.locks.record_lock(
+                    env.oracle_state.locks.record_lock(
                         (*partition, acquired.first, acquired.last),
                         acquired.leadership,
                         exchange,
@@ -246,12 +246,12 @@ impl ShareGroupMember {
         for offset in run.first.0..=run.last.0 {
             let count = i16::try_from(run.deliveries).unwrap_or(i16::MAX);
             let result =
-                env.ground_truth.shares.record_delivery((partition, Offset(offset)), exchange, count);
-            env.ground_truth.check_result(result);
+                env.oracle_state.shares.record_delivery((partition, Offset(offset)), exchange, count);
+            env.oracle_state.check_result(result);
         }
         let span = (partition, run.first, run.last);
-        let result = env.ground_truth.locks.check_delivery(span, exchange);
-        env.ground_truth.check("O32", result);
+        let result = env.oracle_state.locks.check_delivery(span, exchange);
+        env.oracle_state.check("O32", result);
         if let Some(pending_acks) =
             self.sessions.get_mut(&broker).and_then(|session| session.pending_acks.get_mut(&partition))
         {
@@ -269,7 +269,7 @@ impl ShareGroupMember {
             self.choose_acknowledgement(
                 broker,
                 partition,
-                AcquiredRun {
+                AcquiredRecords {
                     first,
                     last,
                     acquired_at: exchange.received,
@@ -288,7 +288,7 @@ impl ShareGroupMember {
         &mut self,
         broker: EndpointId,
         partition: TopicPartition,
-        acquired: AcquiredRun,
+        acquired: AcquiredRecords,
     ) {
         let kind = match self.context.rng.below(20) {
             _ if self.is_winding_down => AcknowledgementKind::Accept,
@@ -302,7 +302,7 @@ impl ShareGroupMember {
             let pending_acks = session.pending_acks.entry(partition).or_default();
             pending_acks.insert(
                 pending_acks.partition_point(|other| other.first < acquired.first),
-                AcquiredRun { kind, ..acquired },
+                AcquiredRecords { kind, ..acquired },
             );
         }
     }
@@ -310,9 +310,9 @@ impl ShareGroupMember {
 
 /// Builds the acknowledgements for acquired ranges. With `should_merge`, adjacent ranges form one
 /// acknowledgement with a type per record; otherwise each range has its own.
-fn acknowledgements(pending_acks: &[AcquiredRun], should_merge: bool) -> Vec<Acknowledgement> {
+fn build_acknowledgements(pending_acks: &[AcquiredRecords], should_merge: bool) -> Vec<Acknowledgement> {
     let mut all: Vec<Acknowledgement> = Vec::new();
-    for &AcquiredRun { first, last, kind, .. } in pending_acks {
+    for &AcquiredRecords { first, last, kind, .. } in pending_acks {
         let kinds = vec![kind; if should_merge { (last.0 - first.0 + 1) as usize } else { 1 }];
         match all.last_mut().filter(|previous| should_merge && previous.last.plus(1) == first) {
             Some(previous) => {
@@ -328,7 +328,7 @@ fn acknowledgements(pending_acks: &[AcquiredRun], should_merge: bool) -> Vec<Ack
 fn check_acknowledgement(
     env: &mut SimEnv,
     partition: TopicPartition,
-    acquired: &AcquiredRun,
+    acquired: &AcquiredRecords,
     exchange: ShareExchange,
     result: ErrorCode,
 ) {
@@ -336,24 +336,24 @@ fn check_acknowledgement(
         let record = (partition, Offset(offset));
         match result {
             ErrorCode::None => {
-                env.totals.shared += u64::from(acquired.verdict().is_some());
-                let check = env.ground_truth.shares.record_ack_confirmed(
+                env.totals.share_records_finished += u64::from(acquired.final_outcome().is_some());
+                let check = env.oracle_state.shares.record_ack_confirmed(
                     record,
                     acquired.acquired_at,
                     exchange,
-                    acquired.verdict(),
+                    acquired.final_outcome(),
                 );
                 // A deleted record counts as finished, so any acknowledgement of it is valid.
                 if env
-                    .ground_truth
+                    .oracle_state
                     .partition(partition)
-                    .is_none_or(|partition_truth| offset >= partition_truth.log_start.0)
+                    .is_none_or(|partition_model| offset >= partition_model.log_start.0)
                 {
-                    env.ground_truth.check("O32", check);
+                    env.oracle_state.check("O32", check);
                 }
             }
             // Another member had acquired the record by then.
-            ErrorCode::InvalidRecordState => env.ground_truth.shares.record_ack_rejected(record, &exchange),
+            ErrorCode::InvalidRecordState => env.oracle_state.shares.record_ack_rejected(record, &exchange),
             // The acknowledgement may have taken effect despite the error.
             _ => {}
         }

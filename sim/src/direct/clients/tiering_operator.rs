@@ -75,7 +75,7 @@ impl TieringOperator {
         self.context.refresh_metadata(env);
         if let Some(image) = self.context.image().cloned() {
             if image.topic(ARCHIVE_TOPIC).is_none() {
-                self.create_archive(env);
+                self.create_archive_topic(env);
             } else if self.context.rng.happens(self.request_permille) {
                 self.send_random_request(env, &image);
             }
@@ -83,7 +83,7 @@ impl TieringOperator {
         self.context.set_timer(env, TICK);
     }
 
-    fn create_archive(&mut self, env: &mut SimEnv) {
+    fn create_archive_topic(&mut self, env: &mut SimEnv) {
         let rng = &mut self.context.rng;
         let mut settings = draw_tiering_settings(rng);
         settings.push(*rng.pick(&[

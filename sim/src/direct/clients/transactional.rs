@@ -45,7 +45,7 @@ impl TransactionClient {
 
     fn run_next_step(&mut self, env: &mut SimEnv) {
         let now = env.true_clock().wall;
-        let wait = match self.actor.next_action(&mut env.ground_truth.transactions, now) {
+        let wait = match self.actor.next_action(&mut env.oracle_state.transactions, now) {
             None => return self.wake_at = SimTime::MAX,
             Some(TransactionAction::Sleep(ms)) => ms * MILLI,
             Some(TransactionAction::SendWithoutWaiting(request)) => {
@@ -85,9 +85,9 @@ impl TransactionClient {
         if result.is_err() {
             self.context.refresh_metadata(env);
         }
-        self.actor.handle_response(&mut env.ground_truth.transactions, request, result);
-        if let Some((oracle, message)) = env.ground_truth.transactions.violation.take() {
-            env.ground_truth.report_violation(oracle, message);
+        self.actor.handle_response(&mut env.oracle_state.transactions, request, result);
+        if let Some((oracle, message)) = env.oracle_state.transactions.violation.take() {
+            env.oracle_state.report_violation(oracle, message);
         }
         self.run_next_step(env);
     }

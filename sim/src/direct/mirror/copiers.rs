@@ -27,7 +27,7 @@ const SOURCE_REQUEST_TIMEOUT: SimTime = 2 * SECOND;
 #[derive(Debug)]
 enum SourceResponse {
     Metadata(Result<MetadataResponse, SourceError>),
-    Ends(BrokerId, Result<[ListOffsetsResponse; 2], SourceError>),
+    ListOffsets(BrokerId, Result<[ListOffsetsResponse; 2], SourceError>),
     Fetch(BrokerId, Result<FetchResponse, SourceError>),
 }
 
@@ -216,7 +216,7 @@ impl ProcessCopier {
                 RequestPhase::Inbound(SourceResponse::Metadata(response)) => {
                     self.copier.handle_metadata(now, response)
                 }
-                RequestPhase::Inbound(SourceResponse::Ends(broker, responses)) => {
+                RequestPhase::Inbound(SourceResponse::ListOffsets(broker, responses)) => {
                     self.copier.handle_list_offsets(now, &logs, broker, responses);
                 }
                 RequestPhase::Inbound(SourceResponse::Fetch(broker, response)) => {
@@ -269,7 +269,7 @@ impl SourceLink<'_> {
             SourceRequest::ListOffsets(broker, requests) => {
                 let ends = (*requests).map(|request| self.source.list_offsets(now, broker, &request));
                 let (at, responses) = self.transmit_response(now, ends);
-                (at, RequestPhase::Inbound(SourceResponse::Ends(broker, responses)))
+                (at, RequestPhase::Inbound(SourceResponse::ListOffsets(broker, responses)))
             }
             SourceRequest::Fetch(broker, request, _) => {
                 match self.source.start_fetch((self.node, broker), &request) {

@@ -20,7 +20,7 @@ use super::env::{START_WALL_MS, SimEnv};
 use super::message::SimEvent;
 use super::node::Node;
 use super::node::cell::SimPartitionCell;
-use super::oracles::ground_truth::OracleFailure;
+use super::oracles::oracle_state::OracleFailure;
 use super::queue::{MILLI, SimTime};
 use crate::shared::rng::Rng;
 use copiers::NodeCopiers;
@@ -124,10 +124,10 @@ impl MirrorSimulation {
     pub(crate) fn check_done(&self, env: &SimEnv, nodes: &[Node]) -> Result<(), OracleFailure> {
         if !self.writers.is_done() {
             let copy = env
-                .ground_truth
+                .oracle_state
                 .image
                 .topic(MIRRORED_TOPIC)
-                .and_then(|topic| env.ground_truth.image.mirrors().topic(topic.id));
+                .and_then(|topic| env.oracle_state.image.mirrors().topic(topic.id));
             return Err((
                 "L13",
                 format!(

@@ -91,7 +91,7 @@ impl MirrorOperator {
             let Some((command, Ok((records, notes)))) = planned else { return };
             if !records.is_empty() {
                 env.record_key_event(format_args!("plans `{command}` for the mirror: {notes:?}"));
-                env.totals.admin += 1;
+                env.totals.admin_requests += 1;
                 process.meta.submit(env, records, CommitWaiter::NoReply);
             } else if command == "promote" {
                 self.promotion_blockers = notes;

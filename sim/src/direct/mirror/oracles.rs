@@ -6,7 +6,7 @@ use super::source::{INITIAL_TOPIC_ID, SourceBatchId, SourceCluster, batch_id};
 use crate::direct::env::SimEnv;
 use crate::direct::node::Node;
 use crate::direct::node::cell::SimPartitionCell;
-use crate::direct::oracles::ground_truth::OracleFailure;
+use crate::direct::oracles::oracle_state::OracleFailure;
 use highwater_core::batch::{BatchContent, BatchHeader, TransactionMarker};
 use highwater_core::ids::{LeaderEpoch, Offset, TopicId};
 use highwater_core::metadata::MetadataImage;
@@ -39,7 +39,7 @@ impl MirrorOracles {
     /// match the source's (O77). On leaders, occasionally also checks that a `read_committed` consumer would
     /// see exactly the committed transactions (O78).
     pub(super) fn check_new_commits(&mut self, env: &mut SimEnv, nodes: &[Node], source: &SourceCluster) {
-        for (node, cell) in mirrored_cells(&env.ground_truth.image, nodes) {
+        for (node, cell) in mirrored_cells(&env.oracle_state.image, nodes) {
             let (epoch, end) =
                 (cell.replica().epochs().latest(), cell.replica().high_watermark().min(cell.log().end()));
             let from = match self.cursors.insert(cell.instance_id, (epoch, end)) {
@@ -47,13 +47,13 @@ impl MirrorOracles {
                 Some((previous_epoch, checked)) if previous_epoch == epoch && checked < end => checked,
                 _ => Offset::ZERO,
             };
-            env.ground_truth.check(
+            env.oracle_state.check(
                 "O77",
                 check_copied(cell, source, from, end).map_err(|reason| format_violation(node, cell, &reason)),
             );
             // The check of aborted transactions scans the log from its start, so run it only occasionally.
             if cell.replica().leader_epoch().is_some() && (from == Offset::ZERO || end.0 % 16 == 0) {
-                env.ground_truth.check(
+                env.oracle_state.check(
                     "O78",
                     check_committed_read(cell).map_err(|reason| format_violation(node, cell, &reason)),
                 );
@@ -70,7 +70,7 @@ pub(super) fn check_stops(
     source: &SourceCluster,
     reports: &PartitionReports,
 ) {
-    for (node, cell) in mirrored_cells(&env.ground_truth.image, nodes) {
+    for (node, cell) in mirrored_cells(&env.oracle_state.image, nodes) {
         let report = reports
             .get(&cell.id())
             .filter(|candidate| cell.replica().leader_epoch() == Some(candidate.leader_epoch));
@@ -78,14 +78,14 @@ pub(super) fn check_stops(
         let is_justified = match stop {
             Stop::Diverged(offset) => {
                 let first = cell.log().batches().nth(cell.log().position(*offset));
-                let name = first.map(|batch| batch_id(cell.id().partition.0, batch.header()));
-                name.is_none_or(|name| source.lost.contains(&name))
+                let id = first.map(|batch| batch_id(cell.id().partition.0, batch.header()));
+                id.is_none_or(|id| source.lost.contains(&id))
             }
             Stop::Recreated => source.topic_id != INITIAL_TOPIC_ID,
             Stop::Deleted | Stop::Unreadable(..) | Stop::Outdated(_) | Stop::Overtaken(_) => false,
         };
         if !is_justified {
-            env.ground_truth.report_violation(
+            env.oracle_state.report_violation(
                 "L13",
                 format_violation(node, cell, &format!("it has stopped, and it is not true that {stop}")),
             );
@@ -162,14 +162,14 @@ pub(super) fn audit(
     acked: &[SourceBatchId],
     is_failover: bool,
 ) -> Result<(), OracleFailure> {
-    for (node, cell) in mirrored_cells(&env.ground_truth.image, nodes) {
+    for (node, cell) in mirrored_cells(&env.oracle_state.image, nodes) {
         let (replica, partition) = (cell.replica(), cell.id().partition.0);
         let violation = |oracle, reason: String| Err((oracle, format_violation(node, cell, &reason)));
         let headers = || cell.log().batches().map(|batch| batch.header());
         let present = SortedSet::from_iter(headers().map(|batch| batch_id(partition, batch)));
 
-        let acked = Vec::from_iter(acked.iter().filter(|name| name.0 == partition));
-        if let Some(missing) = acked.iter().find(|name| !present.contains(**name)) {
+        let acked = Vec::from_iter(acked.iter().filter(|id| id.0 == partition));
+        if let Some(missing) = acked.iter().find(|id| !present.contains(**id)) {
             return violation("O80", format!("{missing:?} was acknowledged but is missing"));
         }
         let target_batches = headers()
@@ -201,7 +201,7 @@ pub(super) fn audit(
             return violation("O79", format!("it is promoted, and lacks {missing:?}"));
         }
     }
-    let partitions = env.ground_truth.image.topic(MIRRORED_TOPIC).map_or(0, |topic| topic.partitions.len());
+    let partitions = env.oracle_state.image.topic(MIRRORED_TOPIC).map_or(0, |topic| topic.partitions.len());
     if !is_failover && partitions != source.logs.len() {
         return Err((
             "O79",

@@ -3,7 +3,7 @@
 
 use super::MIRRORED_TOPIC;
 use crate::direct::env::{START_WALL_MS, SimEnv};
-use crate::direct::node::store::batch_bytes;
+use crate::direct::node::sim_log::batch_bytes;
 use crate::direct::queue::{MILLI, SimTime};
 use crate::shared::rng::Rng;
 use highwater_core::batch::{
@@ -301,8 +301,8 @@ impl SourceCluster {
         let end = |log: &SourceLog| {
             // A promotion only checks whether a transaction is open, so the exact last stable offset does not
             // matter.
-            let stable = log.end().plus(-(log.open_producers().count() as i64));
-            SourceEnd { leader_epoch: log.epoch, end: log.end(), stable }
+            let last_stable_offset = log.end().plus(-(log.open_producers().count() as i64));
+            SourceEnd { leader_epoch: log.epoch, high_watermark: log.end(), last_stable_offset }
         };
         SourceEnds { id: self.topic_id, partitions: self.logs.iter().map(end).collect() }
     }

@@ -47,7 +47,7 @@ impl PartitionWriter {
 
 impl TargetWriters {
     pub(super) fn step(&mut self, env: &mut SimEnv, nodes: &mut [Node]) {
-        let image = env.ground_truth.image.clone();
+        let image = env.oracle_state.image.clone();
         let Some(topic) = image.topic(MIRRORED_TOPIC) else { return };
         for partition in (self.writers.len() / PRODUCER_IDS.len()) as i32..topic.partition_count() {
             self.writers.extend(PRODUCER_IDS.map(|id| PartitionWriter {
@@ -88,7 +88,7 @@ impl TargetWriters {
         if writer.sequence == sequence {
             self.acked.push((writer.partition, offset, writer.batch().header().crc));
             writer.sequence = sequence.plus(1);
-            env.totals.acked += 1;
+            env.totals.records_acked += 1;
         }
     }
 

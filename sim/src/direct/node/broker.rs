@@ -16,7 +16,7 @@ use highwater_core::machine::{Machine, Outbox};
 use highwater_core::metadata::peer::{BrokerRequest, RegisterBroker};
 use highwater_core::metadata::{FORMAT_FEATURE, FORMAT_NEWEST, FeatureRange, announce_settings};
 use highwater_core::registration::handler::{
-    BrokerSessionTracker, ControllerTask, RegistrationResult, RequestingBroker,
+    BrokerSessionTracker, ControllerTask, PlannedBrokerResult, ReceivedBrokerRequest,
 };
 use highwater_core::registration::{self, BrokerLifecycle, LifecycleEffect, LifecycleInput};
 use highwater_core::time::Now;
@@ -30,7 +30,7 @@ pub(crate) struct SimBroker {
     incarnation: [u8; 16],
     lifecycle: BrokerLifecycle,
     outbox: Outbox<LifecycleEffect>,
-    alarm: WakeupTimer,
+    wakeup_timer: WakeupTimer,
     session_tracker: BrokerSessionTracker,
     heartbeats: HeartbeatHistory,
     /// The controller that was last reported to `BrokerLifecycle`, the state machine that registers this
@@ -66,7 +66,7 @@ impl SimBroker {
                 lifecycle_config(&config.broker),
             ),
             outbox: Outbox::new(),
-            alarm: WakeupTimer::default(),
+            wakeup_timer: WakeupTimer::default(),
             session_tracker: BrokerSessionTracker::default(),
             heartbeats: HeartbeatHistory::default(),
             controller: None,
@@ -98,10 +98,10 @@ impl SimBroker {
     /// Checks O48: the broker's lease ends before a controller may fence the broker, and a fenced broker holds
     /// no lease.
     pub(crate) fn check_lease(&self, env: &mut SimEnv, id: BrokerId) {
-        env.ground_truth
+        env.oracle_state
             .check("O48", self.heartbeats.check_lease_bound(id, |at| self.lifecycle.has_lease(at)));
         if let Some(epoch) = self.epoch().filter(|_| self.holds_lease(env.clock())) {
-            env.ground_truth.check("O48", lease::check_holder_not_fenced(&env.ground_truth.image, id, epoch));
+            env.oracle_state.check("O48", lease::check_holder_not_fenced(&env.oracle_state.image, id, epoch));
         }
     }
 
@@ -123,7 +123,7 @@ impl SimBroker {
         env: &mut SimEnv,
         meta: &mut MetadataReplica,
     ) -> Vec<LifecycleEffect> {
-        self.alarm = WakeupTimer::default();
+        self.wakeup_timer = WakeupTimer::default();
         self.lifecycle.handle_timeout(env.clock(), &mut self.outbox);
         self.run_controller_tasks(env, meta);
         self.drain_effects(env)
@@ -143,11 +143,11 @@ impl SimBroker {
             }
         }
         env.current_node.holds_lease = self.holds_lease(env.clock());
-        if env.ground_truth.is_checking {
+        if env.oracle_state.is_checking {
             self.lifecycle.assert_invariants();
             self.check_lease(env, env.current_node.broker());
         }
-        self.alarm.set(env, self.lifecycle.next_timeout(), NodeTimer::Broker);
+        self.wakeup_timer.set(env, self.lifecycle.next_timeout(), NodeTimer::Broker);
         if let Some(next) = self.session_tracker.deadline_to_arm() {
             env.schedule_wakeup(next, NodeTimer::Broker);
         }
@@ -156,7 +156,7 @@ impl SimBroker {
 
     /// Starts or stops tracking broker sessions if this node has become, or has ceased to be, the active
     /// controller.
-    pub(crate) fn controller_changed(&mut self, env: &mut SimEnv, meta: &mut MetadataReplica) {
+    pub(crate) fn sync_session_tracking(&mut self, env: &mut SimEnv, meta: &mut MetadataReplica) {
         let is_active = meta.quorum().is_active();
         if is_active == self.session_tracker.is_active() {
             return;
@@ -188,7 +188,7 @@ impl SimBroker {
         peer: BrokerId,
         is_up: bool,
     ) {
-        self.session_tracker.sessions().sync_registrations(meta.image());
+        self.session_tracker.sessions_mut().sync_registrations(meta.image());
         let events = if is_up { &[LinkEvent::Up][..] } else { &[LinkEvent::Reset, LinkEvent::Refused] };
         events.iter().for_each(|event| self.session_tracker.handle_link_event(now.mono, peer, *event));
     }
@@ -199,12 +199,12 @@ impl SimBroker {
         let now = env.clock().mono;
         self.session_tracker.handle_deadline(now);
         let interval = rebalance_interval(&meta.disk.config.broker);
-        while let Some(task) = self.session_tracker.next_task(now, interval) {
+        while let Some(task) = self.session_tracker.take_due_task(now, interval) {
             let plan = meta.plan(|controller, context| match task {
                 ControllerTask::Fence(expired) => {
-                    let silent: Vec<_> = expired.iter().map(|expired| expired.id).collect();
-                    env.record_key_event(format_args!("fences {silent:?}"));
-                    controller.plan_fence_brokers(context, &silent).records
+                    let expired_ids: Vec<_> = expired.iter().map(|expired| expired.id).collect();
+                    env.record_key_event(format_args!("fences {expired_ids:?}"));
+                    controller.plan_fence_brokers(context, &expired_ids).records
                 }
                 ControllerTask::RebalanceLeaders => controller.plan_rebalance_leaders(context).records,
             });
@@ -224,9 +224,9 @@ impl SimBroker {
         from: BrokerId,
         request: BrokerRequest,
     ) {
-        let requester = RequestingBroker { from, request: Arc::new(request) };
+        let requester = ReceivedBrokerRequest { from, request: Arc::new(request) };
         let is_alive =
-            requester.record_heartbeat(env.clock().mono, self.session_tracker.sessions(), meta.image());
+            requester.record_heartbeat(env.clock().mono, self.session_tracker.sessions_mut(), meta.image());
         match meta.plan(|controller, context| requester.plan(controller, context, is_alive)) {
             Some(plan) => meta.submit(env, plan.records, CommitWaiter::Broker(requester, plan.response)),
             None => self.reply_to_broker(env, meta, &requester, Err(NotController)),
@@ -239,12 +239,12 @@ impl SimBroker {
         &mut self,
         env: &mut SimEnv,
         meta: &MetadataReplica,
-        requester: &RequestingBroker,
-        outcome: Result<RegistrationResult, NotController>,
+        requester: &ReceivedBrokerRequest,
+        outcome: Result<PlannedBrokerResult, NotController>,
     ) {
         let now = env.clock().mono;
         let committed = (&**meta.image(), meta.quorum().has_leader_lease(now));
-        let reply = requester.reply(now, self.session_tracker.sessions(), committed, outcome);
+        let reply = requester.reply(now, self.session_tracker.sessions_mut(), committed, outcome);
         env.send_to(requester.from, SimMessage::BrokerReply(reply));
     }
 }

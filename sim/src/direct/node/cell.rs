@@ -3,8 +3,8 @@
 //! clients, and runs the oracles after each step.
 
 use super::fetching::FetchWatcher;
+use super::sim_log::{SimLog, StoredBatch, count_within_limit, take_within_limit};
 use super::storage::{PartitionLogIo, SimPartitionStorage};
-use super::store::{SimLog, StoredBatch, count_within_limit, take_within_limit};
 use super::tiering::ReplicaTiering;
 use crate::direct::env::{LocalTask, OracleHook, SimEnv};
 use crate::direct::message::{CellTimer, ClientRequestId, FetchedPartition, NodeTimer, SimResponse};
@@ -70,7 +70,7 @@ pub(crate) struct SimPartitionCell {
     pub(crate) audited_end: Offset,
     /// The replica's leader epoch after its previous step, or `None` if it was not the leader then. A change
     /// shows that the oracles must be notified of a new leader.
-    seen_epoch: Option<LeaderEpoch>,
+    seen_leader_epoch: Option<LeaderEpoch>,
     /// The replica's tiered-storage state, or `None` if the run has no object store.
     pub(crate) tier: Option<ReplicaTiering>,
 }
@@ -100,7 +100,7 @@ impl SimPartitionCell {
             storage: SimPartitionStorage::new(id, instance_id, log),
             seen_high_watermark: Offset::ZERO,
             audited_end: Offset::ZERO,
-            seen_epoch: None,
+            seen_leader_epoch: None,
             tier: None,
         }
     }
@@ -147,7 +147,9 @@ impl SimPartitionCell {
     /// election, because a new leader may first wait for the object store.
     fn report_new_leadership(&mut self, env: &mut SimEnv) {
         let leader_epoch = self.replica().leader_epoch();
-        if std::mem::replace(&mut self.seen_epoch, leader_epoch) != leader_epoch && leader_epoch.is_some() {
+        if std::mem::replace(&mut self.seen_leader_epoch, leader_epoch) != leader_epoch
+            && leader_epoch.is_some()
+        {
             env.hooks.push(OracleHook::BecameLeader { node: env.current_node.node, partition: self.id() });
         }
     }
@@ -191,14 +193,14 @@ impl SimPartitionCell {
         let replica = self.replica();
         let before =
             replica.log_start().plus((replica.high_watermark().0 - replica.log_start().0) * permille / 1000);
-        if let Some(truth) =
-            env.ground_truth.partitions.get_mut(&self.id()).filter(|_| replica.leader_epoch().is_some())
+        if let Some(partition_model) =
+            env.oracle_state.partitions.get_mut(&self.id()).filter(|_| replica.leader_epoch().is_some())
         {
-            truth.log_start = truth.log_start.max(before);
+            partition_model.log_start = partition_model.log_start.max(before);
         }
         env.record_key_event(format_args!(
             "receives a request to delete {} before {before}",
-            env.ground_truth.name_of(self.id())
+            env.oracle_state.name_of(self.id())
         ));
         let token = self.add_waiter(SimPartitionWaiter::DeleteRecords { caller, before });
         self.input(env, ReplicaInput::DeleteRecords { token, before });
@@ -272,7 +274,7 @@ impl SimPartitionCell {
     /// to handle it.
     pub(super) fn check_for_damage(&mut self, env: &mut SimEnv, offset: Offset) {
         if let Some(range) = self.log().first_damage_from(offset).filter(|_| !self.core.has_failed()) {
-            let name = env.ground_truth.name_of(self.id());
+            let name = env.oracle_state.name_of(self.id());
             env.record_key_event(format_args!(
                 "records {} to {} of {name} are damaged",
                 range.first, range.next
@@ -318,10 +320,10 @@ impl SimPartitionCell {
             let (batches, bytes) = take_within_limit(limit, read);
             Ok((batches, bytes as u32))
         });
-        env.ground_truth
+        env.oracle_state
             .check("O7", check::truncation_is_justified(self, fetch.position.offset, &served.outcome));
         if is_served_damaged {
-            env.ground_truth
+            env.oracle_state
                 .report_violation("O41", format_args!("{:?} copies a damaged batch", fetch.broker));
         }
         self.run(env);
@@ -343,12 +345,12 @@ impl SimPartitionCell {
         let (now, mut deliveries) = (env.clock(), CellDeliveries::default());
         let mut disk = PartitionLogIo { storage: &mut self.storage, env };
         let replicated = cell::to_replicated(leader, reply, batches);
-        let delivered = self.core.replicate(now, replicated, &mut disk, &mut deliveries);
+        let outcome = self.core.replicate(now, replicated, &mut disk, &mut deliveries);
         self.deliver(env, deliveries);
-        if let ReplicateOutcome::InvalidBatches(reason) = delivered {
+        if let ReplicateOutcome::InvalidBatches(reason) = outcome {
             env.record_key_event(format_args!("replicated batches do not fit the log: {reason}"));
         }
-        delivered.to_partition_change(self.id(), leader)
+        outcome.to_partition_change(self.id(), leader)
     }
 
     /// Registers a watch that wakes `waiter` when the partition has records beyond the offset `beyond`. Returns
@@ -385,10 +387,10 @@ impl SimPartitionCell {
     /// Passes a timer event to the replica or its coordinators, and carries out the resulting effects. The
     /// event is an expired deadline, a completed flush, append or coordinator load, or a background scan for
     /// damaged batches.
-    pub(crate) fn handle_timer(&mut self, env: &mut SimEnv, due: CellTimer) {
+    pub(crate) fn handle_timer(&mut self, env: &mut SimEnv, timer: CellTimer) {
         let (now, ageing_time) = (env.clock(), env.ageing_time());
         let mut disk = PartitionLogIo { storage: &mut self.storage, env };
-        match due {
+        match timer {
             CellTimer::Deadline => self.core.handle_timeout(now, ageing_time, now.mono),
             CellTimer::Flushed { through, cell_number, truncations } => {
                 match disk.complete_flush(through, cell_number, truncations) {
@@ -442,7 +444,7 @@ impl SimPartitionCell {
                 }
                 CellDelivery::Event(event) => env.record_key_event(event),
                 CellDelivery::ReplayFailed(error) => {
-                    env.ground_truth.report_violation(
+                    env.oracle_state.report_violation(
                         "O24",
                         format_args!("cannot replay a record of a coordinator's log: {error:?}"),
                     );
@@ -488,7 +490,7 @@ impl SimPartitionCell {
             if matches!(reply, ReplicaReply::RecordsDeleted(Ok(_))) && !env.has_died() {
                 env.record_key_event(format_args!(
                     "has deleted {} before {before}",
-                    env.ground_truth.name_of(self.id())
+                    env.oracle_state.name_of(self.id())
                 ));
                 env.hooks.push(OracleHook::RecordsDeleted { partition: self.id(), before });
                 env.totals.tier.record_deletions += 1;
@@ -518,8 +520,8 @@ impl SimPartitionCell {
             .and_then(|produced| produced.check_lease(|| env.current_node.holds_lease))
             .map_err(|error| error.check_lease(|| env.current_node.holds_lease));
         if response.as_ref().is_err_and(|error| error.code == ErrorCode::OutOfOrderSequenceNumber) {
-            env.ground_truth
-                .check("O3", check::may_reject_sequences(&env.ground_truth.image, env.current_node.broker()));
+            env.oracle_state
+                .check("O3", check::may_reject_sequences(&env.oracle_state.image, env.current_node.broker()));
         }
         env.respond(*caller, SimResponse::Produce(response));
     }

@@ -3,7 +3,7 @@
 
 use super::cell::{PartitionCells, SimPartitionWaiter};
 use super::config::NodeConfig;
-use super::store::StoredBatch;
+use super::sim_log::StoredBatch;
 use crate::direct::env::SimEnv;
 use crate::direct::message::{
     ClientRequestId, FetchRequest, FetchedPartition, NodeTimer, SimResponse, partition_of,
@@ -136,39 +136,39 @@ impl ConsumerFetches {
     /// data or times out.
     pub(crate) fn handle_request(
         &mut self,
-        logs: &mut SimFetchHost<'_>,
+        host: &mut SimFetchHost<'_>,
         caller: ClientRequestId,
         request: FetchRequest,
     ) {
         let FetchRequest { session, partitions, forgotten, limits } = request;
-        let (now, mut released) = (logs.now(), Vec::new());
+        let (now, mut released) = (host.now(), Vec::new());
         let scope =
             FetchScope::start(|| &mut self.sessions, now, session, partitions, &forgotten, &mut released);
-        logs.unwatch(released);
+        host.unwatch(released);
         let scope = match scope {
             Ok(scope) => scope,
-            Err(code) => return logs.env.respond(caller, SimResponse::Fetch(Err(code))),
+            Err(code) => return host.env.respond(caller, SimResponse::Fetch(Err(code))),
         };
-        let totals = &mut logs.env.totals.fetches;
+        let totals = &mut host.env.totals.fetches;
         totals.sessionless += u64::from(scope.session().is_none());
         totals.incremental += u64::from(matches!(scope, FetchScope::Session { is_full: false, .. }));
         totals.forgotten += forgotten.len() as u64;
         let params = FetchParams {
             isolation: Isolation::ReadUncommitted,
-            from_follower: false,
+            allow_follower: false,
             bytes_min: limits.bytes_min,
             request_bytes_max: limits.bytes_max,
             broker_bytes_max: self.bytes_max,
             deadline: now + limits.wait_max,
             store_deadline: now + self.store_wait_max,
         };
-        let fetch_id = logs.env.next_id();
+        let fetch_id = host.env.next_id();
         let watcher =
             scope.session().cloned().map_or(FetchWatcher::Sessionless(fetch_id), FetchWatcher::Session);
         self.pending
             .insert(fetch_id, SimPendingFetch { caller, watcher, cell: FetchCell::new(scope, params) });
-        if self.step(logs, fetch_id, |fetch, logs| fetch.cell.advance(logs, fetch_id)).is_none() {
-            logs.env.schedule_wakeup(params.deadline, NodeTimer::Fetch(fetch_id));
+        if self.step(host, fetch_id, |fetch, host| fetch.cell.advance(host, fetch_id)).is_none() {
+            host.env.schedule_wakeup(params.deadline, NodeTimer::Fetch(fetch_id));
         }
     }
 
@@ -177,7 +177,7 @@ impl ConsumerFetches {
     /// `watcher`.
     pub(crate) fn handle_watch_fired(
         &mut self,
-        logs: &mut SimFetchHost<'_>,
+        host: &mut SimFetchHost<'_>,
         watcher: &FetchWatcher,
         watch_key: (FetchSlot, WatchNumber),
     ) {
@@ -188,24 +188,24 @@ impl ConsumerFetches {
             }
         };
         let Some(fetch_id) = woken else { return };
-        let bytes = self.step(logs, fetch_id, |fetch, logs| fetch.cell.advance(logs, fetch_id));
-        logs.env.totals.fetches.filled += u64::from(matches!(bytes, Some(1..)));
+        let bytes = self.step(host, fetch_id, |fetch, host| fetch.cell.advance(host, fetch_id));
+        host.env.totals.fetches.waits_satisfied += u64::from(matches!(bytes, Some(1..)));
     }
 
     /// Responds to a pending fetch with the data read so far, because a deadline has passed. Does nothing if
     /// the fetch has completed, or must still wait for its other deadline (the regular one or the object
     /// store's).
-    pub(crate) fn handle_timeout(&mut self, logs: &mut SimFetchHost<'_>, fetch_id: u64) {
-        let bytes = self.step(logs, fetch_id, |fetch, logs| fetch.cell.expire(logs.now()));
-        logs.env.totals.fetches.expired += u64::from(bytes.is_some());
-        logs.env.totals.fetches.short += u64::from(matches!(bytes, Some(1..)));
+    pub(crate) fn handle_timeout(&mut self, host: &mut SimFetchHost<'_>, fetch_id: u64) {
+        let bytes = self.step(host, fetch_id, |fetch, host| fetch.cell.expire(host.now()));
+        host.env.totals.fetches.waits_expired += u64::from(bytes.is_some());
+        host.env.totals.fetches.waits_below_min_bytes += u64::from(matches!(bytes, Some(1..)));
     }
 
     /// Runs `step` on a pending fetch and carries out the result. If the step sends the response, returns the
     /// size of the response's records in bytes; otherwise `None`.
     fn step(
         &mut self,
-        logs: &mut SimFetchHost<'_>,
+        host: &mut SimFetchHost<'_>,
         fetch_id: u64,
         step: impl FnOnce(
             &mut SimPendingFetch,
@@ -213,25 +213,25 @@ impl ConsumerFetches {
         ) -> FetchStepOutput<TopicPartition, Vec<StoredBatch>, FetchWatchHandle>,
     ) -> Option<usize> {
         let fetch = self.pending.get_mut(&fetch_id)?;
-        let FetchStepOutput { unwatch, reply, watch, expire_at } = step(fetch, logs);
+        let FetchStepOutput { unwatch, reply, watch, expire_at } = step(fetch, host);
         if let Some(at) = expire_at {
-            logs.env.schedule_wakeup(at, NodeTimer::Fetch(fetch_id));
+            host.env.schedule_wakeup(at, NodeTimer::Fetch(fetch_id));
         }
-        logs.unwatch(unwatch);
+        host.unwatch(unwatch);
         for WatchRequest { partition, condition, watch_key } in watch {
-            let cell = logs.cells.get_mut(&partition).expect("the partition was found earlier in this step");
+            let cell = host.cells.get_mut(&partition).expect("the partition was found earlier in this step");
             let waiter = SimPartitionWaiter::Fetch { watcher: fetch.watcher.clone(), watch_key };
             let token = match condition {
-                WatchCondition::Records(beyond) => cell.watch(logs.env, waiter, beyond),
-                WatchCondition::Store(offset) => cell.watch_store(logs.env, waiter, offset),
+                WatchCondition::Records(beyond) => cell.watch(host.env, waiter, beyond),
+                WatchCondition::Store(offset) => cell.watch_store(host.env, waiter, offset),
             };
             let unneeded = fetch.cell.register_watch(watch_key, (partition, cell.instance_id, token));
-            logs.unwatch(unneeded);
+            host.unwatch(unneeded);
         }
         let reply = reply?;
         let results = reply.iter().flat_map(|reply| &reply.results);
         let bytes = results.flat_map(|(_, outcome)| outcome).map(|read| read.bytes).sum();
-        logs.env.respond(fetch.caller, SimResponse::Fetch(reply));
+        host.env.respond(fetch.caller, SimResponse::Fetch(reply));
         self.pending.remove(&fetch_id);
         Some(bytes)
     }

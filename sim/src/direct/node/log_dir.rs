@@ -2,7 +2,7 @@
 //! partition logs, checkpoints and marker files.
 
 use super::cell::PartitionCells;
-use super::store::SimLog;
+use super::sim_log::SimLog;
 use crate::direct::env::SimEnv;
 use highwater_core::batch::StampedBatch;
 use highwater_core::ids::{BrokerEpoch, Offset, TopicId, TopicPartition};

@@ -7,7 +7,7 @@ use super::meta_disk::{MetaDisk, MetadataLogIo, read_snapshot, write_snapshot};
 use super::step_context::WakeupTimer;
 use crate::direct::env::SimEnv;
 use crate::direct::message::{ClientRequestId, NodeTimer, SimMessage, SimResponse};
-use crate::direct::oracles::witness::QuorumObserver;
+use crate::direct::oracles::quorum_observer::QuorumObserver;
 use crate::direct::queue::SimTime;
 use highwater_broker::partition::settings::quorum_config;
 use highwater_core::cell::quorum::{NotController, QuorumCell, QuorumStepOutput};
@@ -16,7 +16,7 @@ use highwater_core::ids::{Offset, Token};
 use highwater_core::machine::Machine;
 use highwater_core::metadata::{CommittedMetadata, Controller, MetadataImage, PlanContext, Record};
 use highwater_core::quorum::{Quorum, QuorumInput, ReplicaKey, SnapshotId, VoteRecord};
-use highwater_core::registration::handler::{RegistrationResult, RequestingBroker};
+use highwater_core::registration::handler::{PlannedBrokerResult, ReceivedBrokerRequest};
 use highwater_core::time::Now;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ const SNAPSHOT_INTERVAL: i64 = 60;
 #[derive(Debug)]
 pub(crate) enum CommitWaiter {
     Client(ClientRequestId, ErrorCode),
-    Broker(RequestingBroker, RegistrationResult),
+    Broker(ReceivedBrokerRequest, PlannedBrokerResult),
     NoReply,
 }
 
@@ -43,7 +43,7 @@ pub(crate) struct MetadataReplica {
     pub(crate) disk: MetaDisk,
     cell: QuorumCell<CommitWaiter, ClientRequestId>,
     observer: QuorumObserver,
-    alarm: WakeupTimer,
+    wakeup_timer: WakeupTimer,
     is_flushing: bool,
     /// The time at which the most recently requested write of a quorum vote to disk completes. The next write
     /// is scheduled after it, to keep the writes in order.
@@ -58,22 +58,23 @@ pub(crate) struct MetadataReplica {
 impl MetadataReplica {
     /// Recovers the metadata replica from `disk` for a new incarnation of the node.
     pub(crate) fn open(env: &mut SimEnv, disk: MetaDisk) -> Self {
-        let me = ReplicaKey { id: env.current_node.broker(), directory_id: disk.directory_id };
+        let local_key = ReplicaKey { id: env.current_node.broker(), directory_id: disk.directory_id };
         let (recovered, image) = disk.recover();
         let seed = env.next_id();
-        let quorum = Quorum::new(me, quorum_config(&disk.config.settings), seed, recovered, env.clock());
+        let quorum =
+            Quorum::new(local_key, quorum_config(&disk.config.settings), seed, recovered, env.clock());
         let mut meta = Self {
             disk,
             observer: QuorumObserver::new(image.clone()),
             cell: QuorumCell::new(quorum, image),
-            alarm: WakeupTimer::default(),
+            wakeup_timer: WakeupTimer::default(),
             is_flushing: false,
             vote_stored_at: 0,
             committed: VecDeque::new(),
             ready_replies: VecDeque::new(),
         };
         meta.enqueue_committed(Vec::new(), Vec::new());
-        meta.alarm.set(env, meta.cell.quorum().next_timeout(), NodeTimer::Quorum);
+        meta.wakeup_timer.set(env, meta.cell.quorum().next_timeout(), NodeTimer::Quorum);
         meta
     }
 
@@ -116,7 +117,7 @@ impl MetadataReplica {
         let now = env.clock();
         let output = step(&mut self.cell, now, &mut MetadataLogIo { disk: &mut self.disk, env });
         self.handle_step_output(env, output);
-        self.alarm.set(env, self.cell.quorum().next_timeout(), NodeTimer::Quorum);
+        self.wakeup_timer.set(env, self.cell.quorum().next_timeout(), NodeTimer::Quorum);
     }
 
     /// Passes one input to the metadata quorum's state machine, and carries out the resulting effects.
@@ -127,7 +128,7 @@ impl MetadataReplica {
     /// Lets the metadata quorum's state machine act on its expired deadlines, such as the election timeout, and
     /// re-arms its timer. The timer may fire when nothing is due.
     pub(crate) fn handle_timeout(&mut self, env: &mut SimEnv) {
-        self.alarm = WakeupTimer::default();
+        self.wakeup_timer = WakeupTimer::default();
         self.step(env, |cell, now, disk| cell.handle_timeout(now, disk));
     }
 
@@ -231,10 +232,10 @@ impl MetadataReplica {
 
     fn flush(&mut self, env: &mut SimEnv) {
         if !std::mem::replace(&mut self.is_flushing, true) {
-            let due =
+            let timer =
                 NodeTimer::QuorumFlushed { through: self.disk.log.end(), truncations: self.disk.truncations };
             let at = env.now + env.flush_delay();
-            env.schedule(at, due);
+            env.schedule(at, timer);
         }
     }
 

@@ -2,9 +2,9 @@
 //! implementation through which the production `QuorumCell` accesses them.
 
 use super::config::NodeConfig;
-use super::store::{LogEntry, SimLog, take_within_limit};
+use super::sim_log::{LogEntry, SimLog, take_within_limit};
 use crate::direct::env::SimEnv;
-use crate::direct::oracles::ground_truth::METADATA;
+use crate::direct::oracles::oracle_state::METADATA;
 use bytes::{Bytes, BytesMut};
 use highwater_core::cell::quorum::{MetadataDecodeError, MetadataLog, SnapshotToWrite};
 use highwater_core::fetch::ReadLimit;
@@ -130,7 +130,7 @@ impl MetadataLog for MetadataLogIo<'_> {
     fn append(&mut self, _now: Now, batch: &LogBatch) -> Result<(), MetadataDecodeError> {
         if self.try_operation() {
             let prefix_hash = self.disk.log.append(batch.clone());
-            self.env.ground_truth.record_append(METADATA, &batch.header, prefix_hash);
+            self.env.oracle_state.record_append(METADATA, &batch.header, prefix_hash);
         }
         Ok(())
     }
@@ -148,9 +148,9 @@ impl MetadataLog for MetadataLogIo<'_> {
             self.disk.truncations += 1;
             let prefix_hash = self
                 .env
-                .ground_truth
+                .oracle_state
                 .partition(METADATA)
-                .and_then(|truth| truth.prefix_hash_at(snapshot.end));
+                .and_then(|partition_model| partition_model.prefix_hash_at(snapshot.end));
             self.disk.log.reset(snapshot.end, prefix_hash);
             self.set_start_snapshot(snapshot);
         }

@@ -9,19 +9,19 @@ pub(super) mod broker;
 pub(super) mod cell;
 pub(super) mod config;
 pub(super) mod fetching;
-pub(super) mod following;
 pub(super) mod groups;
 pub(super) mod log_dir;
 pub(super) mod meta;
 pub(super) mod meta_disk;
 pub(super) mod process;
+pub(super) mod replica_updates;
 pub(super) mod replication;
 pub(super) mod schemas;
 pub(super) mod segments;
 pub(super) mod sharing;
+pub(super) mod sim_log;
 pub(super) mod step_context;
 pub(super) mod storage;
-pub(super) mod store;
 pub(super) mod tiering;
 pub(crate) mod transacting;
 
@@ -40,9 +40,9 @@ use log_dir::LogDir;
 use meta::MetadataReplica;
 use meta_disk::MetaDisk;
 use process::SimProcess;
+use sim_log::SimLog;
 use std::sync::Arc;
 use step_context::{CurrentNode, broker_of};
-use store::SimLog;
 
 /// Whether a node's process is running, paused or down.
 ///
@@ -149,11 +149,11 @@ impl Node {
         let Some(process) = self.process.as_deref() else { return };
         let id = broker_of(self.index);
         process.broker.check_lease(env, id);
-        let image = &env.ground_truth.image;
+        let image = &env.oracle_state.image;
         let is_active = self.is_registered(image)
             && image.broker(id).is_some_and(|registration| registration.is_active());
         if is_active && process.log_dir.persisted_broker_epoch != process.broker.epoch() {
-            env.ground_truth.report_violation(
+            env.oracle_state.report_violation(
                 "O44",
                 format_args!("broker {id} is active, but has not persisted its registration"),
             );

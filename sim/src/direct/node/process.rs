@@ -177,11 +177,11 @@ impl SimProcess {
     }
 
     /// Dispatches an expired timer or a completed background operation to the component that scheduled it.
-    pub(crate) fn handle_timer(&mut self, env: &mut SimEnv, due: NodeTimer) {
-        match due {
-            NodeTimer::Cell(partition, due) => {
+    pub(crate) fn handle_timer(&mut self, env: &mut SimEnv, timer: NodeTimer) {
+        match timer {
+            NodeTimer::Cell(partition, timer) => {
                 if let Some(cell) = self.partitions.cells.get_mut(&partition) {
-                    cell.handle_timer(env, due);
+                    cell.handle_timer(env, timer);
                 }
             }
             NodeTimer::Quorum => self.meta.handle_timeout(env),
@@ -200,7 +200,7 @@ impl SimProcess {
                 }
             }
             NodeTimer::SchemaProposal(number) => self.propose_schema_change(env, number),
-            NodeTimer::Tier(due) => self.handle_tiering_timer(env, due),
+            NodeTimer::Tier(timer) => self.handle_tiering_timer(env, timer),
             NodeTimer::Fetcher(leader) => self.partitions.handle_fetcher_timeout(env, leader),
             NodeTimer::Session(follower) => self.partitions.handle_session_timeout(env, follower),
             NodeTimer::Fetch(fetch) => {
@@ -258,7 +258,7 @@ impl SimProcess {
                     let (partition, input) = (proposal.partition, isr::to_replica_input(proposal, result));
                     env.record_key_event(format_args!(
                         "receives the ISR reply for {}: {input:?}",
-                        env.ground_truth.name_of(partition)
+                        env.oracle_state.name_of(partition)
                     ));
                     if let Some(cell) = self.partitions.cells.get_mut(&partition) {
                         cell.input(env, input);
@@ -280,8 +280,8 @@ impl SimProcess {
     /// livelock (L12) after `FOLLOW_UPS_MAX` actions.
     pub(crate) fn run_until_idle(&mut self, env: &mut SimEnv) {
         for _ in 0..FOLLOW_UPS_MAX {
-            if let Some(local) = env.local_tasks.pop_front() {
-                self.handle_follow_up(env, local);
+            if let Some(task) = env.local_tasks.pop_front() {
+                self.handle_follow_up(env, task);
             } else if let Some(reply) = self.meta.ready_replies.pop_front() {
                 self.send_controller_reply(env, reply);
             } else if let Some((committed, ready)) = self.meta.committed.pop_front() {
@@ -302,7 +302,7 @@ impl SimProcess {
         let description = format!(
             "a step of node {node} does not end; after {FOLLOW_UPS_MAX} follow-up actions the next is {next:?}"
         );
-        env.ground_truth.report_violation("L12", description);
+        env.oracle_state.report_violation("L12", description);
         env.local_tasks.clear();
     }
 
@@ -310,7 +310,7 @@ impl SimProcess {
     /// current controller to the broker lifecycle. Returns whether the controller has changed.
     fn sync_controller(&mut self, env: &mut SimEnv) -> bool {
         let controller = self.meta.quorum().leader().map(|leader| leader.id);
-        self.broker.controller_changed(env, &mut self.meta);
+        self.broker.sync_session_tracking(env, &mut self.meta);
         let has_changed = self.broker.update_controller(controller);
         if has_changed {
             self.broker_input(env, LifecycleInput::ControllerChanged(controller));
@@ -322,10 +322,10 @@ impl SimProcess {
     /// open only once the metadata contains this process's registration. Reports a violation (O37) if the
     /// metadata offset decreases.
     fn apply(&mut self, env: &mut SimEnv, CommittedMetadata { image, records }: &CommittedMetadata) {
-        env.ground_truth.record_applied_image(env.current_node.broker(), image);
+        env.oracle_state.record_applied_image(env.current_node.broker(), image);
         let (before, next) = (std::mem::replace(&mut self.applied, image.offset()), image.offset());
         if next < before {
-            env.ground_truth.report_violation(
+            env.oracle_state.report_violation(
                 "O37",
                 format_args!(
                     "the metadata at offset {next} is applied after the metadata at offset {before}"
@@ -342,14 +342,14 @@ impl SimProcess {
         }
         self.forget_deleted_topics(env, image);
         self.broker_input(env, LifecycleInput::HealthReportsEnabled(image.supports_replica_health()));
-        self.broker_input(env, LifecycleInput::Applied(image.offset()));
+        self.broker_input(env, LifecycleInput::MetadataApplied(image.offset()));
     }
 
     /// Sends the planned reply to a requester that waited for the controller, or `NotController` if the
     /// request's records may not have been committed.
     fn send_controller_reply(&mut self, env: &mut SimEnv, (waiter, result): ControllerReply) {
         if !matches!(waiter, CommitWaiter::NoReply) {
-            env.ground_truth.check_controller_reply(env.current_node.broker(), result.unwrap_or_default());
+            env.oracle_state.check_controller_reply(env.current_node.broker(), result.unwrap_or_default());
         }
         match waiter {
             CommitWaiter::Client(caller, code) => {
@@ -365,12 +365,13 @@ impl SimProcess {
 
     /// Carries out one action that a partition replica or coordinator has queued for the rest of the process,
     /// such as proposing an ISR change or waking a fetch.
-    fn handle_follow_up(&mut self, env: &mut SimEnv, local: LocalTask) {
-        match local {
+    fn handle_follow_up(&mut self, env: &mut SimEnv, task: LocalTask) {
+        match task {
             LocalTask::ProposeIsr { partition, proposal } => {
-                let (name, partition_epoch) = (env.ground_truth.name_of(partition), proposal.partition_epoch);
+                let (name, coordinator_partition) =
+                    (env.oracle_state.name_of(partition), proposal.partition_epoch);
                 let ids: Vec<_> = proposal.isr.iter().map(|member| member.broker.0).collect();
-                env.record_key_event(format_args!("proposes {ids:?} for {name} at {partition_epoch}"));
+                env.record_key_event(format_args!("proposes {ids:?} for {name} at {coordinator_partition}"));
                 let registered = |id| self.meta.image().broker(id).map(|registration| registration.epoch);
                 let item = isr::to_request_item(partition, &proposal, registered);
                 self.broker_input(env, LifecycleInput::ProposeIsr(item));
@@ -411,8 +412,8 @@ impl SimProcess {
                 Some((leader, route)) => env.send_to(leader, SimMessage::Transaction(Box::new(route))),
                 None => {}
             },
-            LocalTask::PatternMatched { caller, coordinator: partition_epoch, request } => {
-                self.group_request(env, caller, partition_epoch, *request)
+            LocalTask::PatternMatched { caller, coordinator: coordinator_partition, request } => {
+                self.group_request(env, caller, coordinator_partition, *request)
             }
             LocalTask::Schemas(work) => self.advance_schema_request(env, *work),
             LocalTask::FollowChanged { partition, change } => {

@@ -111,8 +111,8 @@ impl NodePartitions {
     /// Lets the replica fetcher for `leader` act on its expired deadlines, and sends the resulting fetches. The
     /// timer may fire when nothing is due.
     pub(crate) fn handle_fetcher_timeout(&mut self, env: &mut SimEnv, leader: BrokerId) {
-        if let Some((fetcher, alarm)) = self.fetchers.get_mut(&leader) {
-            *alarm = WakeupTimer::default();
+        if let Some((fetcher, wakeup_timer)) = self.fetchers.get_mut(&leader) {
+            *wakeup_timer = WakeupTimer::default();
             fetcher.handle_timeout(env.clock());
             self.run_fetcher_tasks(env, leader);
         }
@@ -134,7 +134,7 @@ impl NodePartitions {
     }
 
     fn run_fetcher_tasks(&mut self, env: &mut SimEnv, leader: BrokerId) {
-        let Some((fetcher, alarm)) = self.fetchers.get_mut(&leader) else { return };
+        let Some((fetcher, wakeup_timer)) = self.fetchers.get_mut(&leader) else { return };
         let mut is_task_runner = false;
         while let Some(tasks) = fetcher.take_tasks(&mut is_task_runner) {
             let mut changes = Vec::new();
@@ -154,7 +154,7 @@ impl NodePartitions {
                 fetcher.handle_input(env.clock(), FetcherInput::Changed(changes), &[]);
             }
         }
-        alarm.set(env, fetcher.fetcher().next_timeout(), NodeTimer::Fetcher(leader));
+        wakeup_timer.set(env, fetcher.fetcher().next_timeout(), NodeTimer::Fetcher(leader));
     }
 
     /// Starts a follower's fetch in its session on this leader, and replies once there is enough to send. A
@@ -212,8 +212,8 @@ impl NodePartitions {
     /// Serves a follower's fetch session when its timer fires, which sends the reply if the fetch's deadline
     /// has passed. The timer may fire when nothing is due.
     pub(crate) fn handle_session_timeout(&mut self, env: &mut SimEnv, follower: BrokerId) {
-        if let Some((_, alarm)) = self.sessions.get_mut(&follower) {
-            *alarm = WakeupTimer::default();
+        if let Some((_, wakeup_timer)) = self.sessions.get_mut(&follower) {
+            *wakeup_timer = WakeupTimer::default();
             self.serve(env, follower);
         }
     }
@@ -221,10 +221,10 @@ impl NodePartitions {
     /// Reads the updated partitions of a follower's session, and replies if there is enough to send or the
     /// fetch's deadline has passed.
     fn serve(&mut self, env: &mut SimEnv, follower: BrokerId) {
-        let Some((session, alarm)) = self.sessions.get_mut(&follower) else { return };
+        let Some((session, wakeup_timer)) = self.sessions.get_mut(&follower) else { return };
         let reply =
             session.advance(env.clock().mono, &mut SimSessionHost { env, cells: &mut self.cells, follower });
-        alarm.set(env, session.session().next_timeout(), NodeTimer::Session(follower));
+        wakeup_timer.set(env, session.session().next_timeout(), NodeTimer::Session(follower));
         if let Some(reply) = reply {
             let body = (ReplicaFetchBody::Partitions(reply.results), reply.payload);
             self.reply(env, follower, (reply.session, reply.sequence), body);

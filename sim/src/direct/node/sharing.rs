@@ -5,8 +5,8 @@
 
 use super::cell::{PartitionCells, SimPartitionCell, SimPartitionWaiter, coordinate};
 use super::config::NodeConfig;
+use super::sim_log::StoredBatch;
 use super::step_context::broker_of;
-use super::store::StoredBatch;
 use crate::direct::env::{LocalTask, SimEnv};
 use crate::direct::message::{
     ClientRequestId, NodeTimer, SharePartitionOwner, ShareRequest, SimMessage, SimResponse,
@@ -276,7 +276,7 @@ impl NodeShareState {
             self.request_ownership(context, partition);
         }
         if let Some(machine) = self.cells.get(&partition).and_then(|instance| instance.cell.machine()) {
-            context.env.ground_truth.check("O33", check_share_stats(machine, now));
+            context.env.oracle_state.check("O33", check_share_stats(machine, now));
         }
         self.run_tasks(context, partition);
         self.advance_ready_fetches(context);
@@ -426,7 +426,7 @@ impl NodeShareState {
         self.close_share_cell(context, partition, ErrorCode::NotLeaderOrFollower);
         self.last_id += 1;
         let config = ShareGroupConfig {
-            offset_reset: context.env.ground_truth.share_starts.offset_reset,
+            offset_reset: context.env.oracle_state.share_starts.offset_reset,
             // No delivery limit: responses can be lost, and then no member sees the records in them.
             deliveries_max: u16::MAX,
             ..self.config.clone()
@@ -549,8 +549,8 @@ impl NodeShareState {
             Some(revision) => cell.handle_write_result(now, revision, reply).err(),
             None => match ShareClaimOutcome::from_reply(reply) {
                 ShareClaimOutcome::Granted(persisted) => {
-                    let partitions = context.env.ground_truth.partitions_of(MAIN_TOPIC).count();
-                    context.env.ground_truth.share_starts.initial_partition_count.get_or_insert(partitions);
+                    let partitions = context.env.oracle_state.partitions_of(MAIN_TOPIC).count();
+                    context.env.oracle_state.share_starts.initial_partition_count.get_or_insert(partitions);
                     match resolve_start_offsets(context, cell, &persisted, partition) {
                         Ok((start_offset, log_start)) => {
                             cell.start_serving(now, &persisted, start_offset, log_start)
@@ -701,7 +701,7 @@ fn resolve_start_offsets(
     };
     let start_offset = share_start_offset(cell.config(), context.env.clock().wall, list_offset)?;
     let chosen = (context.local_leader_epoch(partition), start_offset);
-    let existing = context.env.ground_truth.share_starts.offsets.entry(partition).or_insert(chosen);
+    let existing = context.env.oracle_state.share_starts.offsets.entry(partition).or_insert(chosen);
     *existing = chosen.max(*existing);
     Ok((start_offset, log_start))
 }

@@ -45,10 +45,10 @@ pub(crate) struct WakeupTimer(Option<Instant>);
 impl WakeupTimer {
     /// Schedules `timer` for a state machine's `next` deadline, unless `next` is `None` or a wake-up is already
     /// scheduled at or before that time.
-    pub(crate) fn set(&mut self, env: &mut SimEnv, next: Option<Instant>, due: NodeTimer) {
+    pub(crate) fn set(&mut self, env: &mut SimEnv, next: Option<Instant>, timer: NodeTimer) {
         if let Some(next) = next.filter(|next| self.0.is_none_or(|scheduled| *next < scheduled)) {
             self.0 = Some(next);
-            env.schedule_wakeup(next, due);
+            env.schedule_wakeup(next, timer);
         }
     }
 }
@@ -62,8 +62,8 @@ impl SimEnv {
     }
 
     /// Schedules `timer` for the current node at `deadline`, or as soon as possible if the deadline has passed.
-    pub(crate) fn schedule_wakeup(&mut self, deadline: Instant, due: NodeTimer) {
-        self.schedule(deadline.as_nanos().max(self.now + 1), due);
+    pub(crate) fn schedule_wakeup(&mut self, deadline: Instant, timer: NodeTimer) {
+        self.schedule(deadline.as_nanos().max(self.now + 1), timer);
     }
 
     /// Sends a message from the current node to `broker`.

@@ -4,7 +4,7 @@
 //! A crash can happen between any two disk operations. After the crash every operation stays pending forever,
 //! so nothing more is stored and no result leaves the node.
 
-use super::store::SimLog;
+use super::sim_log::SimLog;
 use crate::direct::env::{OracleHook, SimEnv};
 use crate::direct::message::{CellTimer, NodeTimer};
 use highwater_core::batch::StampedBatch;
@@ -74,7 +74,7 @@ impl PartitionLogIo<'_> {
         if std::mem::take(&mut self.env.disks[self.env.current_node.node].fail_next_flush) {
             self.env.record_key_event(format_args!(
                 "a flush of {} fails",
-                self.env.ground_truth.name_of(self.storage.id)
+                self.env.oracle_state.name_of(self.storage.id)
             ));
             self.env.hooks.push(OracleHook::Crashed { node: self.env.current_node.node });
             self.storage.has_failed = true;
@@ -98,7 +98,7 @@ impl PartitionLogIo<'_> {
             && std::mem::take(&mut self.env.disks[self.env.current_node.node].fail_next_log_write)
         {
             self.storage.has_failed = true;
-            let name = self.env.ground_truth.name_of(self.storage.id);
+            let name = self.env.oracle_state.name_of(self.storage.id);
             self.env.record_key_event(format_args!("the log of {name} fails at its next {operation}"));
         }
         self.storage.has_failed
@@ -107,8 +107,8 @@ impl PartitionLogIo<'_> {
     fn start_append(&mut self, batch: StampedBatch) -> LogResult<Offset> {
         let Some(delay) = self.env.append_delay() else { return self.write_batch(batch) };
         self.storage.pending_append = Some(batch);
-        let due = CellTimer::Appended { cell_number: self.storage.cell_instance_id };
-        self.env.schedule(self.env.now + delay, NodeTimer::Cell(self.storage.id, due));
+        let timer = CellTimer::Appended { cell_number: self.storage.cell_instance_id };
+        self.env.schedule(self.env.now + delay, NodeTimer::Cell(self.storage.id, timer));
         LogResult::Pending
     }
 
@@ -122,7 +122,7 @@ impl PartitionLogIo<'_> {
         let header = batch.header;
         self.adopt_committed_hash();
         let prefix_hash = self.storage.log.append(batch);
-        self.env.ground_truth.record_append(self.storage.id, &header, prefix_hash);
+        self.env.oracle_state.record_append(self.storage.id, &header, prefix_hash);
         LogResult::Done(self.storage.log.end())
     }
 
@@ -132,9 +132,10 @@ impl PartitionLogIo<'_> {
     /// a violation.
     fn adopt_committed_hash(&mut self) {
         let end = self.storage.log.end();
-        let truth = self.env.ground_truth.partitions.get_mut(&self.storage.id);
-        if let Some(truth) = truth.filter(|truth| end <= truth.log_start)
-            && let Some(prefix_hash) = truth.prefix_hash_for_reset(end)
+        let partition_model = self.env.oracle_state.partitions.get_mut(&self.storage.id);
+        if let Some(partition_model) =
+            partition_model.filter(|partition_model| end <= partition_model.log_start)
+            && let Some(prefix_hash) = partition_model.prefix_hash_for_reset(end)
         {
             self.storage.log.set_end_hash(prefix_hash);
         }
@@ -171,7 +172,7 @@ impl PartitionLog for PartitionLogIo<'_> {
         rebuilds_producers: bool,
         reason: TruncationReason,
     ) -> LogResult<(Offset, Option<Producers>)> {
-        let name = self.env.ground_truth.name_of(self.storage.id);
+        let name = self.env.oracle_state.name_of(self.storage.id);
         if !self.try_truncation(format_args!("truncates {name} to {to}: {reason:?}")) {
             return LogResult::Pending;
         }
@@ -184,20 +185,22 @@ impl PartitionLog for PartitionLogIo<'_> {
     }
 
     fn reset(&mut self, _now: Now, at: Offset, reason: TruncationReason) -> LogResult<()> {
-        let name = self.env.ground_truth.name_of(self.storage.id);
+        let name = self.env.oracle_state.name_of(self.storage.id);
         if !self.try_truncation(format_args!("resets the log of {name} to {at}: {reason:?}")) {
             return LogResult::Pending;
         }
         let partition = self.storage.id;
-        let truth = self.env.ground_truth.partitions.get_mut(&partition);
-        if truth.as_ref().is_some_and(|truth| !truth.may_lose_records) {
+        let partition_model = self.env.oracle_state.partitions.get_mut(&partition);
+        if partition_model.as_ref().is_some_and(|partition_model| !partition_model.may_lose_records) {
             self.env.hooks.push(OracleHook::LocalRecordsDeleted {
                 node: self.env.current_node.node,
                 partition,
                 to: at,
             });
         }
-        self.storage.log.reset(at, truth.and_then(|truth| truth.prefix_hash_for_reset(at)));
+        self.storage
+            .log
+            .reset(at, partition_model.and_then(|partition_model| partition_model.prefix_hash_for_reset(at)));
         self.env.totals.tier.restarts_from_store += u64::from(reason == TruncationReason::BehindStore);
         LogResult::Done(())
     }
@@ -216,7 +219,7 @@ impl PartitionLog for PartitionLogIo<'_> {
         if to > self.storage.log.start() {
             self.env.record_key_event(format_args!(
                 "drops {} before {to}",
-                self.env.ground_truth.name_of(partition)
+                self.env.oracle_state.name_of(partition)
             ));
             self.env.hooks.push(OracleHook::LocalRecordsDeleted {
                 node: self.env.current_node.node,
@@ -231,12 +234,12 @@ impl PartitionLog for PartitionLogIo<'_> {
 
     fn flush(&mut self) {
         let SimPartitionStorage { id, cell_instance_id, truncations, .. } = *self.storage;
-        let due = CellTimer::Flushed {
+        let timer = CellTimer::Flushed {
             through: self.storage.log.end(),
             cell_number: cell_instance_id,
             truncations,
         };
         let at = self.env.now + self.env.flush_delay();
-        self.env.schedule(at, NodeTimer::Cell(id, due));
+        self.env.schedule(at, NodeTimer::Cell(id, timer));
     }
 }

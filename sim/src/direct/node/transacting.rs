@@ -2,7 +2,7 @@
 //! handlers.
 
 use super::cell::{PartitionCells, SimPartitionCell, SimPartitionWaiter, coordinate};
-use super::store::batch_bytes;
+use super::sim_log::batch_bytes;
 use crate::direct::env::SimEnv;
 use crate::direct::message::{ClientRequestId, SimResponse};
 use crate::shared::transactions::{
@@ -84,7 +84,7 @@ fn serve_in_cell(
                 producer,
                 partitions,
                 metadata_offset: image.offset(),
-                kind: AdditionKind::Announced,
+                kind: AdditionKind::AddByProducer,
             },
         )
     };

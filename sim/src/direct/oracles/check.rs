@@ -1,8 +1,8 @@
 //! Oracles for a single partition replica. They check the replica's state against its log, the metadata and the
 //! oracles' model of the cluster.
 
-use super::ground_truth::GroundTruth;
-use super::promises;
+use super::durability;
+use super::oracle_state::OracleState;
 use crate::direct::env::{OracleHook, SimEnv};
 use crate::direct::mirror::has_old_records;
 use crate::direct::node::cell::SimPartitionCell;
@@ -16,22 +16,22 @@ use highwater_core::replica::{FetchOutcome, LeaderEpochIndex, ReplicaRole};
 /// only if its disk has failed or its log is damaged (O45), and as a follower it may report only records that
 /// its disk holds (O44). Also records the progress of a leader's high watermark for the oracles.
 pub(crate) fn after_step(env: &mut SimEnv, cell: &mut SimPartitionCell) {
-    if !env.ground_truth.is_checking {
+    if !env.oracle_state.is_checking {
         return;
     }
     cell.core().assert_invariants();
     let end = cell.log().end();
     if std::mem::replace(&mut cell.audited_end, end) != end {
-        env.ground_truth.check("O24", cell.core().coordinators().audit());
+        env.oracle_state.check("O24", cell.core().coordinators().audit());
     }
     let is_damaged = cell.core().is_damaged() && cell.log().first_damage_from(Offset::ZERO).is_some();
     if cell.core().has_failed() && !cell.storage.has_failed() && !is_damaged {
-        let name = env.ground_truth.name_of(cell.id());
-        env.ground_truth
+        let name = env.oracle_state.name_of(cell.id());
+        env.oracle_state
             .report_violation("O45", format_args!("the log of {name} has failed without a disk failure"));
     }
     if !env.has_died() {
-        env.ground_truth.check("O44", promises::check_follower(cell.replica(), cell.log()));
+        env.oracle_state.check("O44", durability::check_follower(cell.replica(), cell.log()));
     }
     let high_watermark = cell.replica().high_watermark();
     let has_moved = std::mem::replace(&mut cell.seen_high_watermark, high_watermark) != high_watermark;
@@ -42,20 +42,20 @@ pub(crate) fn after_step(env: &mut SimEnv, cell: &mut SimPartitionCell) {
         // A leader can commit and then fail in the same step: it commits together with the replica that takes
         // over, or its commit wakes a fetch that finds the damage, or the next append fails. It no longer leads
         // when the hooks are processed, so record the commit here.
-        env.ground_truth.record_commit(cell.id(), env.current_node.broker(), cell.log(), high_watermark);
+        env.oracle_state.record_commit(cell.id(), env.current_node.broker(), cell.log(), high_watermark);
     }
 }
 
 /// Returns each tracked partition whose partition epoch in `image` differs from the one that the oracles have
 /// recorded, or that has no recorded state, together with its state in `image`.
 pub(crate) fn changed_states(
-    truth: &GroundTruth,
+    oracle_state: &OracleState,
     image: &MetadataImage,
 ) -> Vec<(TopicPartition, PartitionState)> {
     let mut changed = Vec::new();
-    for (id, partition_truth) in &truth.partitions {
+    for (id, partition_model) in &oracle_state.partitions {
         let Some(state) = image.partition(*id) else { continue };
-        if partition_truth.state.as_ref().is_none_or(|before| before.partition_epoch != state.partition_epoch)
+        if partition_model.state.as_ref().is_none_or(|before| before.partition_epoch != state.partition_epoch)
         {
             changed.push((*id, state.clone()));
         }
@@ -87,7 +87,7 @@ pub(crate) fn partition_state_is_valid(
     if has_others && state.isr.iter().copied().any(is_fenced) {
         return violation("a fenced broker is in the ISR");
     }
-    if let Some(failed) = state.isr.iter().find(|broker| image.is_failed(id, **broker)) {
+    if let Some(failed) = state.isr.iter().find(|broker| image.is_replica_failed(id, **broker)) {
         return violation(&format!("the log of broker {failed} has failed, but the broker is in the ISR"));
     }
     if state.leader.is_some_and(|leader| !state.isr.contains(&leader)) {
@@ -202,25 +202,25 @@ pub(crate) fn coordinators_match_log(cell: &SimPartitionCell) -> Result<(), Stri
 /// has committed.
 pub(crate) fn coordinator_matches_committed(
     cell: &SimPartitionCell,
-    truth: &GroundTruth,
+    oracle_state: &OracleState,
 ) -> Result<(), String> {
     let Some(shard) = cell.core().coordinators().get::<GroupCoordinator>() else { return Ok(()) };
     let Some(coordinator_state) = shard.durable().filter(|_| shard.is_settled()) else { return Ok(()) };
-    let Some(partition_truth) = truth
+    let Some(partition_model) = oracle_state
         .partition(cell.id())
-        .filter(|partition_truth| partition_truth.high_watermark() == cell.log().end())
+        .filter(|partition_model| partition_model.high_watermark() == cell.log().end())
     else {
         return Ok(());
     };
     // A leader that was deposed before it started to lead may have different records up to the same offset. O1
     // checks the logs of actual leaders.
-    if partition_truth.check_log_prefix(cell.log(), cell.log().end()).is_err() {
+    if partition_model.check_log_prefix(cell.log(), cell.log().end()).is_err() {
         return Ok(());
     }
-    match partition_truth.durable() {
+    match partition_model.durable() {
         Some(committed) if coordinator_state != committed => Err(format!(
             "{}: the coordinator holds {coordinator_state:?}, but the committed state is {committed:?}",
-            partition_truth.name
+            partition_model.name
         )),
         _ => Ok(()),
     }

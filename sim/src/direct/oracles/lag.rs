@@ -7,7 +7,7 @@ use crate::direct::run::MAIN_TOPIC;
 use crate::direct::world::SimWorld;
 use crate::shared::check::sharing::count_acquirable_records;
 use highwater_core::coordinator::group::GroupCoordinator;
-use highwater_core::coordinator::share_state::{ShareStateCoordinator, progress};
+use highwater_core::coordinator::share_state::{ShareStateCoordinator, collect_progress};
 use highwater_core::error_code::ErrorCode;
 use highwater_core::fetch::ReadLimit;
 use highwater_core::ids::{Offset, PartitionIndex, TopicPartition};
@@ -26,7 +26,7 @@ pub(crate) fn check_all_groups(world: &SimWorld) -> Result<(), String> {
         let groups = coordinators.get::<GroupCoordinator>().and_then(|shard| shard.durable());
         for (group, topics) in groups.into_iter().flat_map(|groups| &groups.offsets) {
             for (index, committed) in topics.get(MAIN_TOPIC).into_iter().flatten() {
-                check_lag(world, group, partition(world, *index), |leader| {
+                check_lag(world, group, main_partition(world, *index), |leader| {
                     let backlog = BacklogOffsets::starting_at(Offset(committed.offset));
                     let (start, end) = readable_range(leader);
                     // A new leader may start with a high watermark inside a batch.
@@ -39,7 +39,8 @@ pub(crate) fn check_all_groups(world: &SimWorld) -> Result<(), String> {
             }
         }
         let states = coordinators.get::<ShareStateCoordinator>().and_then(|shard| shard.durable());
-        for (key, persisted) in progress(states.into_iter().flatten(), &world.env.ground_truth.image) {
+        for (key, persisted) in collect_progress(states.into_iter().flatten(), &world.env.oracle_state.image)
+        {
             let Some(state) = persisted.state() else { continue };
             check_lag(world, &key.group_id, Some(key.partition), |leader| {
                 let (start, end) = readable_range(leader);
@@ -47,7 +48,7 @@ pub(crate) fn check_all_groups(world: &SimWorld) -> Result<(), String> {
                 let local_start = leader.replica().local_start();
                 let cold = world
                     .env
-                    .ground_truth
+                    .oracle_state
                     .committed_history(key.partition)?
                     .batches_in_range(start, local_start);
                 let cold = cold
@@ -75,10 +76,10 @@ fn check_lag(
     partition: Option<TopicPartition>,
     lag: impl Fn(&SimPartitionCell) -> Option<(i64, i64)>,
 ) -> Result<(), String> {
-    let Some(leader) = partition.and_then(|id| leader(world, id)) else { return Ok(()) };
+    let Some(leader) = partition.and_then(|id| current_leader(world, id)) else { return Ok(()) };
     match lag(leader) {
         Some((reported, actual)) if reported != actual => {
-            let name = world.env.ground_truth.name_of(leader.id());
+            let name = world.env.oracle_state.name_of(leader.id());
             Err(format!(
                 "{name}: the lag of {group} is {reported}, but a reader would receive {actual} records"
             ))
@@ -87,13 +88,13 @@ fn check_lag(
     }
 }
 
-fn partition(world: &SimWorld, index: PartitionIndex) -> Option<TopicPartition> {
-    let mut partitions = world.env.ground_truth.partitions_of(MAIN_TOPIC).map(|(id, _)| *id);
+fn main_partition(world: &SimWorld, index: PartitionIndex) -> Option<TopicPartition> {
+    let mut partitions = world.env.oracle_state.partitions_of(MAIN_TOPIC).map(|(id, _)| *id);
     partitions.find(|id| id.partition == index)
 }
 
-fn leader(world: &SimWorld, id: TopicPartition) -> Option<&SimPartitionCell> {
-    let epoch = world.env.ground_truth.partition(id)?.state.as_ref()?.leader_epoch;
+fn current_leader(world: &SimWorld, id: TopicPartition) -> Option<&SimPartitionCell> {
+    let epoch = world.env.oracle_state.partition(id)?.state.as_ref()?.leader_epoch;
     let mut cells = world.nodes.iter().filter_map(|node| node.cell(id));
     cells.find(|cell| cell.replica().leader_epoch() == Some(epoch))
 }

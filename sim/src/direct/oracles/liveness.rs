@@ -32,14 +32,14 @@ pub(crate) fn run(world: &mut SimWorld, from: SimTime) {
     loop {
         at += CHECK_INTERVAL;
         if !world.run(at) {
-            if world.env.ground_truth.violation().is_none() {
-                world.env.ground_truth.report_violation("L11", "the event queue is empty");
+            if world.env.oracle_state.violation().is_none() {
+                world.env.oracle_state.report_violation("L11", "the event queue is empty");
             }
             return;
         }
         world.check_store_deletions();
         let lags = super::lag::check_all_groups(world);
-        world.env.ground_truth.check("O47", lags);
+        world.env.oracle_state.check("O47", lags);
         let Err((oracle, description)) = check_recovered(world) else { break };
         let (oracle, description) = if oracle == "O23" && at >= from + DEAD_MEMBER_TIMEOUT {
             (oracle, description)
@@ -51,7 +51,7 @@ pub(crate) fn run(world: &mut SimWorld, from: SimTime) {
             failures.most_frequent()
         };
         let description = format!("{} s after all faults had ended: {description}", (at - from) / SECOND);
-        world.env.ground_truth.report_violation(oracle, description);
+        world.env.oracle_state.report_violation(oracle, description);
         return;
     }
     check_quiescent_state(world);
@@ -92,10 +92,10 @@ fn check_recovered(world: &SimWorld) -> Result<(), OracleFailure> {
     clients_are_settled(world)?;
     members_are_alive(world)?;
     groups_are_stable(world)?;
-    if let Some(topics) = group_workload::topics_of(&world.env.ground_truth.image) {
-        world.env.ground_truth.memberships.check_converged(&topics)?;
+    if let Some(topics) = group_workload::topics_of(&world.env.oracle_state.image) {
+        world.env.oracle_state.memberships.check_converged(&topics)?;
     }
-    world.env.ground_truth.schemas.check_finished()?;
+    world.env.oracle_state.schemas.check_finished()?;
     if let Some(mirror) = &world.mirror {
         mirror.check_done(&world.env, &world.nodes)?;
     }
@@ -107,16 +107,16 @@ fn check_recovered(world: &SimWorld) -> Result<(), OracleFailure> {
 /// Checks O31: no transaction remains open, and the transactional workload's final audit has found an output
 /// record (receipt) for every input record (payment).
 fn transactions_have_ended(world: &SimWorld) -> Result<(), OracleFailure> {
-    let truth = &world.env.ground_truth;
+    let oracle_state = &world.env.oracle_state;
     if world.clients.iter().any(|client| matches!(client, SimClient::Transactional(_)))
-        && !truth.transactions.is_audit_complete
+        && !oracle_state.transactions.is_audit_complete
     {
-        return Err(("O31", truth.transactions.pending_condition.clone()));
+        return Err(("O31", oracle_state.transactions.pending_condition.clone()));
     }
     for node in &world.nodes {
         let mut replicas = node.cells().map(|cell| cell.replica());
         if let Some(open) = replicas.find(|replica| replica.last_stable_offset() < replica.high_watermark()) {
-            let (name, at) = (truth.name_of(open.partition()), open.last_stable_offset());
+            let (name, at) = (oracle_state.name_of(open.partition()), open.last_stable_offset());
             let owner = open.producers().iter().find(|(_, producer)| producer.open_transaction == Some(at));
             let owner = owner.map(|(id, producer)| (id, producer.epoch));
             let (node, replica_states) = (node.index + 1, describe_replicas(world, open.partition()));
@@ -135,13 +135,13 @@ fn share_group_has_finished(world: &SimWorld) -> Result<(), OracleFailure> {
     if !world.clients.iter().any(|client| matches!(client, SimClient::ShareMember(_))) {
         return Ok(());
     }
-    for (id, partition_truth) in world.env.ground_truth.partitions_of(MAIN_TOPIC) {
+    for (id, partition_model) in world.env.oracle_state.partitions_of(MAIN_TOPIC) {
         let finished = world.nodes.iter().filter_map(|node| node.share_start_offset(*id)).max();
-        if finished != Some(partition_truth.high_watermark()) {
-            let committed = partition_truth.high_watermark();
+        if finished != Some(partition_model.high_watermark()) {
+            let committed = partition_model.high_watermark();
             let description = format!(
                 "{}: the share group has finished up to {finished:?} of {committed}",
-                partition_truth.name
+                partition_model.name
             );
             return Err(("O35", description));
         }
@@ -152,10 +152,10 @@ fn share_group_has_finished(world: &SimWorld) -> Result<(), OracleFailure> {
 /// Checks that every partition has an active leader and all its replicas in sync (L2), has no uncommitted
 /// records (L3) and no unfinished reassignment (L5), and that its replicas are equal (L6).
 fn partitions_are_healthy(world: &SimWorld) -> Result<(), OracleFailure> {
-    for (id, partition_truth) in &world.env.ground_truth.partitions {
-        let Some(state) = &partition_truth.state else { continue };
+    for (id, partition_model) in &world.env.oracle_state.partitions {
+        let Some(state) = &partition_model.state else { continue };
         if state.is_reassigning() {
-            return Err(("L5", format!("{} is still being reassigned: {state:?}", partition_truth.name)));
+            return Err(("L5", format!("{} is still being reassigned: {state:?}", partition_model.name)));
         }
         let leaders = world.nodes.iter().filter(|node| {
             node.cell(*id).is_some_and(|cell| cell.replica().leader_epoch() == Some(state.leader_epoch))
@@ -163,13 +163,13 @@ fn partitions_are_healthy(world: &SimWorld) -> Result<(), OracleFailure> {
         if leaders.count() != 1 {
             return Err((
                 "L2",
-                format!("{} has no single leader in epoch {}", partition_truth.name, state.leader_epoch),
+                format!("{} has no single leader in epoch {}", partition_model.name, state.leader_epoch),
             ));
         }
         if state.isr.len() != state.replicas.len() {
             let description = format!(
                 "{}: of {:?} only {:?} are in sync; {}",
-                partition_truth.name,
+                partition_model.name,
                 state.replicas,
                 state.isr,
                 describe_replicas(world, *id)
@@ -183,14 +183,14 @@ fn partitions_are_healthy(world: &SimWorld) -> Result<(), OracleFailure> {
         if has_uncommitted {
             let description = format!(
                 "{}: not all records are committed; {}",
-                partition_truth.name,
+                partition_model.name,
                 describe_replicas(world, *id)
             );
             return Err(("L3", description));
         }
         replicas_are_equal(world, *id)?;
         for replica in world.nodes.iter().filter_map(|node| node.cell(*id)).map(|cell| cell.replica()) {
-            check::check_all_followers_fetched(&partition_truth.name, replica)
+            check::check_all_followers_fetched(&partition_model.name, replica)
                 .map_err(|description| ("L2", description))?;
         }
     }
@@ -200,7 +200,7 @@ fn partitions_are_healthy(world: &SimWorld) -> Result<(), OracleFailure> {
 /// Checks that every node has the newest metadata (L7), and hosts exactly the replicas that the metadata
 /// assigns to it, with the right settings (L2).
 fn replicas_match_metadata(world: &SimWorld) -> Result<(), OracleFailure> {
-    let image = &world.env.ground_truth.image;
+    let image = &world.env.oracle_state.image;
     for node in &world.nodes {
         let broker = broker_of(node.index);
         if node.meta().is_none_or(|meta| meta.image().offset() != image.offset()) {
@@ -253,35 +253,35 @@ fn describe_replicas(world: &SimWorld, id: TopicPartition) -> String {
 }
 
 fn replicas_are_equal(world: &SimWorld, id: TopicPartition) -> Result<(), OracleFailure> {
-    let Some(partition_truth) = world.env.ground_truth.partition(id) else { return Ok(()) };
-    if partition_truth.may_lose_records {
+    let Some(partition_model) = world.env.oracle_state.partition(id) else { return Ok(()) };
+    if partition_model.may_lose_records {
         // Records may have been lost, but all replicas must agree.
         let logs = world.nodes.iter().filter_map(|node| node.cell(id).map(|cell| cell.log()));
         let ends: SortedSet<_> = logs
             .map(|log| {
-                (log.end(), log.prefix_hash_at(log.end()).filter(|_| !partition_truth.has_unknown_history))
+                (log.end(), log.prefix_hash_at(log.end()).filter(|_| !partition_model.has_unknown_history))
             })
             .collect();
         return match ends.len() {
             0 | 1 => Ok(()),
             _ => Err((
                 "L6",
-                format!("{}: the replicas' end offsets or hashes differ: {ends:?}", partition_truth.name),
+                format!("{}: the replicas' end offsets or hashes differ: {ends:?}", partition_model.name),
             )),
         };
     }
     for node in &world.nodes {
         let Some(cell) = node.cell(id) else { continue };
-        if cell.log().prefix_hash_at(partition_truth.high_watermark())
-            != Some(partition_truth.committed_hash())
-            && cell.log().end() != partition_truth.high_watermark()
+        if cell.log().prefix_hash_at(partition_model.high_watermark())
+            != Some(partition_model.committed_hash())
+            && cell.log().end() != partition_model.high_watermark()
         {
             let description = format!(
                 "{}: node {} has {} where {} is committed",
-                partition_truth.name,
+                partition_model.name,
                 node.index + 1,
                 cell.log().end(),
-                partition_truth.high_watermark()
+                partition_model.high_watermark()
             );
             return Err(("L6", description));
         }
@@ -292,28 +292,29 @@ fn replicas_are_equal(world: &SimWorld, id: TopicPartition) -> Result<(), Oracle
 /// Checks that every record deletion, producer and admin client has received its responses (L8), and that the
 /// consumers have read all committed records (L9).
 fn clients_are_settled(world: &SimWorld) -> Result<(), OracleFailure> {
-    let is_deleter = |waiter: &SimPartitionWaiter| matches!(waiter, SimPartitionWaiter::DeleteRecords { .. });
+    let is_deletion =
+        |waiter: &SimPartitionWaiter| matches!(waiter, SimPartitionWaiter::DeleteRecords { .. });
     if let Some(cell) =
-        world.nodes.iter().flat_map(Node::cells).find(|cell| cell.core().waiter_counts(is_deleter).1 > 0)
+        world.nodes.iter().flat_map(Node::cells).find(|cell| cell.core().waiter_counts(is_deletion).1 > 0)
     {
         return Err((
             "L8",
             format!(
                 "a deletion of records of {} has received no response",
-                world.env.ground_truth.name_of(cell.id())
+                world.env.oracle_state.name_of(cell.id())
             ),
         ));
     }
     for (number, client) in world.clients.iter().enumerate() {
         match client {
             SimClient::Producer(producer) if !producer.is_finished() => {
-                let description = producer.describe_pending(&world.env.ground_truth);
+                let description = producer.describe_pending(&world.env.oracle_state);
                 return Err(("L8", format!("client {number}, a producer, still waits: {description}")));
             }
             SimClient::Operator(operator) if !operator.is_finished() => {
                 return Err(("L8", format!("client {number}, the operator, still waits for an answer")));
             }
-            SimClient::Consumer(consumer) if !consumer.reader().has_read_all(&world.env.ground_truth) => {
+            SimClient::Consumer(consumer) if !consumer.reader().has_read_all(&world.env.oracle_state) => {
                 return Err((
                     "L9",
                     format!("client {number}, a consumer, has not read all committed records"),
@@ -364,7 +365,7 @@ fn groups_are_stable(world: &SimWorld) -> Result<(), OracleFailure> {
         }
         partitions.extend(assigned);
     }
-    let count = world.env.ground_truth.image.topic(MAIN_TOPIC).map_or(0, |topic| topic.partition_count());
+    let count = world.env.oracle_state.image.topic(MAIN_TOPIC).map_or(0, |topic| topic.partition_count());
     for (group, (_, mut partitions)) in groups {
         partitions.sort_unstable();
         if !partitions.iter().copied().eq(0..count) || count == 0 {
@@ -385,9 +386,9 @@ fn check_quiescent_state(world: &mut SimWorld) {
             meta.controller().assert_invariants();
         }
         for cell in node.cells() {
-            super::tiers::check_leader(&mut world.env.ground_truth, cell);
+            super::tiers::check_leader(&mut world.env.oracle_state, cell);
             verdicts.push(("O11", super::check::epochs_match_scan(cell)));
-            verdicts.push(("O15", super::check::producers_match_scan(cell, &world.env.ground_truth.image)));
+            verdicts.push(("O15", super::check::producers_match_scan(cell, &world.env.oracle_state.image)));
             verdicts.push(("O24", super::check::coordinators_match_log(cell)));
             // Each client may have a pending fetch and one or two requests in flight.
             let waiting_max = 4 * world.clients.len();
@@ -403,27 +404,27 @@ fn check_quiescent_state(world: &mut SimWorld) {
         verdicts.push(("O35", nothing_was_skipped(world)));
     }
     for (oracle, verdict) in verdicts {
-        world.env.ground_truth.check(oracle, verdict);
+        world.env.oracle_state.check(oracle, verdict);
     }
 }
 
 /// Checks O35: a member of the share group has accepted or rejected each committed record that was not deleted.
 /// Records before the group's start offset count only if they were delivered.
 fn nothing_was_skipped(world: &SimWorld) -> Result<(), String> {
-    let truth = &world.env.ground_truth;
-    let rejected = truth.shares.rejected();
-    for (id, partition_truth) in truth.partitions_of(MAIN_TOPIC) {
+    let oracle_state = &world.env.oracle_state;
+    let rejected = oracle_state.shares.rejected();
+    for (id, partition_model) in oracle_state.partitions_of(MAIN_TOPIC) {
         // Records before the start offset count too if they were delivered before that offset was persisted.
-        let start_offset = truth.share_starts.first_offset_of(*id);
+        let start_offset = oracle_state.share_starts.first_offset_of(*id);
         let must_be_finished =
-            |offset: &Offset| *offset >= start_offset || truth.shares.was_delivered((*id, *offset));
-        let committed = (partition_truth.log_start.0..partition_truth.high_watermark().0)
+            |offset: &Offset| *offset >= start_offset || oracle_state.shares.was_delivered((*id, *offset));
+        let committed = (partition_model.log_start.0..partition_model.high_watermark().0)
             .map(Offset)
             .filter(must_be_finished);
-        if let Some(offset) = truth.shares.first_unfinished(*id, committed, &rejected) {
+        if let Some(offset) = oracle_state.shares.first_unfinished(*id, committed, &rejected) {
             return Err(format!(
                 "{}: the share group is done, but no member accepted or rejected offset {offset}",
-                partition_truth.name
+                partition_model.name
             ));
         }
     }

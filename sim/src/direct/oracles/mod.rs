@@ -2,12 +2,12 @@
 //! and clients with that model.
 
 pub(super) mod check;
-pub(super) mod ground_truth;
+pub(super) mod durability;
 pub(super) mod groups;
 pub(super) mod lag;
 pub(super) mod liveness;
 pub(super) mod locks;
+pub(super) mod oracle_state;
 pub(super) mod probes;
-pub(super) mod promises;
+pub(super) mod quorum_observer;
 pub(super) mod tiers;
-pub(super) mod witness;

@@ -75,7 +75,7 @@ impl PendingProbes {
                 )
             }
         };
-        tiers::check_leader(&mut env.ground_truth, cell);
+        tiers::check_leader(&mut env.oracle_state, cell);
         let mut probe = ColdReadProbe { partition: cell.id(), query, deadline: env.now + PROBE_TIMEOUT };
         if probe.poll(env, cell) {
             self.0.push(probe);
@@ -101,11 +101,11 @@ impl ColdReadProbe {
             ProbeQuery::Read(from, limit) => match cell.fetch_with_aborted(env, *from, *limit) {
                 Ok((read, _)) if read.source == RecordSource::StorePending => return true,
                 Ok((read, aborted)) => env
-                    .ground_truth
+                    .oracle_state
                     .committed_history(cell.id())
                     .map(|history| check_read(history, *from, &read, aborted)),
                 Err(ErrorCode::OffsetOutOfRange) if from.offset >= cell.replica().log_start() => env
-                    .ground_truth
+                    .oracle_state
                     .committed_history(cell.id())
                     .map(|_| Err(format!("offset {} is out of range", from.offset))),
                 Err(_) => None,
@@ -128,7 +128,7 @@ impl ColdReadProbe {
                     Err(error) => return matches!(error, ColdReadError::Pending(_)),
                 };
                 env.totals.tier.cold_searches += u64::from(found.is_some());
-                env.ground_truth.committed_history(cell.id()).map(|history| {
+                env.oracle_state.committed_history(cell.id()).map(|history| {
                     let cold = history
                         .batches_in_range(log.start, log.end)
                         .iter()
@@ -143,8 +143,8 @@ impl ColdReadProbe {
             }
         };
         if let Some(Err(description)) = verdict {
-            let (name, node) = (env.ground_truth.name_of(cell.id()), env.current_node.broker());
-            env.ground_truth.report_violation("O70", format_args!("{name} on node {node}: {description}"));
+            let (name, node) = (env.oracle_state.name_of(cell.id()), env.current_node.broker());
+            env.oracle_state.report_violation("O70", format_args!("{name} on node {node}: {description}"));
         }
         false
     }
@@ -216,8 +216,8 @@ fn check_search(
     // All records of a simulated batch have one timestamp.
     let first = history.batches_from(log.start).iter().find(|batch| batch.header.max_timestamp >= time);
     let first = first.map(|batch| batch.header.base_offset.max(log.start));
-    let is_left_to_disk = found.is_none() && first.is_none_or(|first| first >= log.end);
-    if found == first || is_left_to_disk {
+    let is_beyond_store = found.is_none() && first.is_none_or(|first| first >= log.end);
+    if found == first || is_beyond_store {
         return Ok(());
     }
     Err(format!("a search for the time {} finds {found:?} instead of {first:?}", time.0))

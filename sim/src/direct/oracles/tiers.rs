@@ -5,9 +5,9 @@
 //! A partition's manifest lists its uploaded objects (chunks). Its manifest pointer, in the metadata, names the
 //! current manifest and the range of uploaded offsets.
 
-use super::ground_truth::{GroundTruth, OracleFailure, PartitionGroundTruth};
+use super::oracle_state::{OracleFailure, OracleState, PartitionModel};
 use crate::direct::node::cell::SimPartitionCell;
-use crate::direct::node::store::prefix_hash;
+use crate::direct::node::sim_log::prefix_hash;
 use crate::direct::world::SimWorld;
 use crate::shared::check::producers::ProducerModel;
 use crate::shared::tier::{
@@ -50,13 +50,13 @@ impl TieringOracle {
     }
 }
 
-impl GroundTruth {
+impl OracleState {
     /// Returns the committed batches of a partition. Returns `None` if the oracles are disabled, the partition
     /// may lose records, or it is not tracked, as after its topic was deleted.
     pub(crate) fn committed_history(&self, partition: TopicPartition) -> Option<ChunkHistory<'_>> {
         self.partition(partition)
-            .filter(|partition_truth| self.is_checking && !partition_truth.may_lose_records)
-            .map(PartitionGroundTruth::history)
+            .filter(|partition_model| self.is_checking && !partition_model.may_lose_records)
+            .map(PartitionModel::history)
     }
 
     /// Checks O71 when a leader proposes `pointer`, a new range of uploaded records for the metadata: the range
@@ -69,17 +69,17 @@ impl GroundTruth {
     ) {
         let UploaderContext { replica, log, settings, ageing_time, .. } = *context;
         let is_checking = self.is_checking;
-        let Some(partition_truth) = self.partitions.get_mut(&replica.partition()) else { return };
+        let Some(partition_model) = self.partitions.get_mut(&replica.partition()) else { return };
         let before = replica.pointer();
         if before.is_tiered() && !pointer.is_tiered() && settings.delete_remote_data {
-            partition_truth.log_start = partition_truth.log_start.max(before.end);
+            partition_model.log_start = partition_model.log_start.max(before.end);
         }
-        let allowed = partition_truth.log_start;
-        partition_truth.log_start = allowed.max(pointer.start);
-        if pointer.start <= allowed || partition_truth.may_lose_records || !is_checking {
+        let allowed = partition_model.log_start;
+        partition_model.log_start = allowed.max(pointer.start);
+        if pointer.start <= allowed || partition_model.may_lose_records || !is_checking {
             return;
         }
-        let history = partition_truth.history();
+        let history = partition_model.history();
         let last_deleted_timestamp =
             history.batches_from(pointer.start.plus(-1)).first().map(|batch| batch.header.max_timestamp);
         let is_too_old = last_deleted_timestamp
@@ -94,7 +94,7 @@ impl GroundTruth {
         if !is_too_old && !is_too_large {
             let description = format!(
                 "{}: records from offset {allowed} on must be retained, but a leader proposes {pointer:?}",
-                partition_truth.name
+                partition_model.name
             );
             self.report_violation("O71", description);
         }
@@ -103,11 +103,11 @@ impl GroundTruth {
     /// Checks O71 when a node has deleted its local records before `to`: they must be in the object store, or
     /// before the log start offset.
     pub(crate) fn check_local_deletion(&mut self, partition: TopicPartition, node: usize, to: Offset) {
-        let Some(partition_truth) = self.partition(partition) else { return };
+        let Some(partition_model) = self.partition(partition) else { return };
         let pointer = self.image.pointer(partition).filter(|pointer| pointer.is_tiered());
         let uploaded = pointer.map_or(Offset::ZERO, |pointer| pointer.end);
-        if to > uploaded.max(partition_truth.log_start) {
-            let (name, node) = (partition_truth.name.clone(), node + 1);
+        if to > uploaded.max(partition_model.log_start) {
+            let (name, node) = (partition_model.name.clone(), node + 1);
             self.report_violation(
                 "O71",
                 format_args!("{name}: node {node} deletes up to {to}, but the store ends at {uploaded}"),
@@ -119,12 +119,12 @@ impl GroundTruth {
     /// range in the metadata (the manifest pointer) must not start earlier, because a recreated replica learns
     /// its log start offset only from there. Skips partitions that may lose records.
     pub(crate) fn record_deletion(&mut self, partition: TopicPartition, before: Offset) {
-        let Some(partition_truth) =
-            self.partitions.get_mut(&partition).filter(|partition_truth| !partition_truth.may_lose_records)
+        let Some(partition_model) =
+            self.partitions.get_mut(&partition).filter(|partition_model| !partition_model.may_lose_records)
         else {
             return;
         };
-        partition_truth.deleted_before = partition_truth.deleted_before.max(before);
+        partition_model.deleted_before = partition_model.deleted_before.max(before);
         if let Some(pointer) = self
             .image
             .pointer(partition)
@@ -132,7 +132,7 @@ impl GroundTruth {
         {
             let description = format!(
                 "{}: records before {before} count as deleted, but the store starts at {}",
-                partition_truth.name, pointer.start
+                partition_model.name, pointer.start
             );
             self.report_violation("O13", description);
         }
@@ -157,8 +157,8 @@ impl GroundTruth {
         partition: TopicPartition,
         pointer: &ManifestPointer,
     ) -> Result<(), OracleFailure> {
-        let Some(partition_truth) = self.partitions.get_mut(&partition) else { return Ok(()) };
-        let history = (!partition_truth.may_lose_records).then(|| partition_truth.history());
+        let Some(partition_model) = self.partitions.get_mut(&partition) else { return Ok(()) };
+        let history = (!partition_model.may_lose_records).then(|| partition_model.history());
         let Some(manifest) = self.tiering.audit.check_pointer(objects, partition, pointer, history)? else {
             return Ok(());
         };
@@ -175,16 +175,16 @@ impl GroundTruth {
             ));
         }
         if !pointer.is_tiered() {
-            partition_truth.chunk_hashes.clear();
+            partition_model.chunk_hashes.clear();
             return Ok(());
         }
-        partition_truth
+        partition_model
             .check_chunk_continuity(objects, partition, &manifest)
             .map_err(|description| ("O72", description))
     }
 }
 
-impl PartitionGroundTruth {
+impl PartitionModel {
     /// Checks that each new uploaded object (chunk) in `manifest` continues the previous chunk within the log
     /// of some replica, and records the log's hash at its end. This check also works for partitions without a
     /// reliable committed history.
@@ -219,31 +219,31 @@ impl PartitionGroundTruth {
 /// Checks that a leader's log contains the same records as the object store (O72). For the newest leader of a
 /// partition that cannot lose records, also checks its log start offset (O13, O70) and its epochs and producer
 /// state (O74). Does nothing for a follower, or in a run without a store.
-pub(crate) fn check_leader(truth: &mut GroundTruth, cell: &SimPartitionCell) {
-    let Some(partition_truth) =
-        truth.partition(cell.id()).filter(|_| truth.is_checking && cell.tier.is_some())
+pub(crate) fn check_leader(oracle_state: &mut OracleState, cell: &SimPartitionCell) {
+    let Some(partition_model) =
+        oracle_state.partition(cell.id()).filter(|_| oracle_state.is_checking && cell.tier.is_some())
     else {
         return;
     };
     let Some(epoch) = cell.replica().leader_epoch() else { return };
-    let is_newest = partition_truth.state.as_ref().is_some_and(|state| state.leader_epoch <= epoch);
-    let mut verdict = log_matches_store(partition_truth, cell).map_err(|description| ("O72", description));
-    if is_newest && !partition_truth.may_lose_records {
-        verdict = verdict.and_then(|()| log_start_is_valid(partition_truth, cell)).and_then(|()| {
-            cold_state_matches_history(partition_truth, cell).map_err(|description| ("O74", description))
+    let is_newest = partition_model.state.as_ref().is_some_and(|state| state.leader_epoch <= epoch);
+    let mut verdict = log_matches_store(partition_model, cell).map_err(|description| ("O72", description));
+    if is_newest && !partition_model.may_lose_records {
+        verdict = verdict.and_then(|()| log_start_is_valid(partition_model, cell)).and_then(|()| {
+            cold_state_matches_history(partition_model, cell).map_err(|description| ("O74", description))
         });
     }
     if let Err((oracle, description)) = verdict {
-        truth.report_violation(
+        oracle_state.report_violation(
             oracle,
-            format!("the leader of {} in epoch {epoch} {description}", partition_truth.name),
+            format!("the leader of {} in epoch {epoch} {description}", partition_model.name),
         );
     }
 }
 
 /// Checks O72: the leader's log reaches the end of the object store and has the same records, because the store
 /// is authoritative.
-fn log_matches_store(partition_truth: &PartitionGroundTruth, cell: &SimPartitionCell) -> Result<(), String> {
+fn log_matches_store(partition_model: &PartitionModel, cell: &SimPartitionCell) -> Result<(), String> {
     let (pointer, log) = (cell.replica().pointer(), cell.log());
     if !pointer.is_tiered() {
         return Ok(());
@@ -252,8 +252,8 @@ fn log_matches_store(partition_truth: &PartitionGroundTruth, cell: &SimPartition
         return Err(format!("ends at {}, but the store ends at {}", log.end(), pointer.end));
     }
     let can_compare =
-        !partition_truth.has_unknown_history && log.start() < pointer.end && pointer.end <= log.end();
-    match partition_truth.chunk_hashes.get(&pointer.end).filter(|_| can_compare) {
+        !partition_model.has_unknown_history && log.start() < pointer.end && pointer.end <= log.end();
+    match partition_model.chunk_hashes.get(&pointer.end).filter(|_| can_compare) {
         Some(stored) if log.prefix_hash_at(pointer.end) != Some(*stored) => {
             Err(format!("differs from the store before offset {}", pointer.end))
         }
@@ -264,20 +264,20 @@ fn log_matches_store(partition_truth: &PartitionGroundTruth, cell: &SimPartition
 /// Checks a leader's log start offset: it must hide no record that was not deleted (O70), and expose no record
 /// whose deletion was acknowledged (O13).
 fn log_start_is_valid(
-    partition_truth: &PartitionGroundTruth,
+    partition_model: &PartitionModel,
     cell: &SimPartitionCell,
 ) -> Result<(), OracleFailure> {
     let start = cell.replica().log_start();
-    if start > partition_truth.log_start {
+    if start > partition_model.log_start {
         return Err((
             "O70",
-            format!("starts at {start}, and hides records from {} on", partition_truth.log_start),
+            format!("starts at {start}, and hides records from {} on", partition_model.log_start),
         ));
     }
-    if start < partition_truth.deleted_before {
+    if start < partition_model.deleted_before {
         return Err((
             "O13",
-            format!("starts at {start}, but records before {} were deleted", partition_truth.deleted_before),
+            format!("starts at {start}, but records before {} were deleted", partition_model.deleted_before),
         ));
     }
     Ok(())
@@ -286,7 +286,7 @@ fn log_start_is_valid(
 /// Checks O74: the leader's epochs and producer state match a replay of the log, including the records that are
 /// only in the object store.
 fn cold_state_matches_history(
-    partition_truth: &PartitionGroundTruth,
+    partition_model: &PartitionModel,
     cell: &SimPartitionCell,
 ) -> Result<(), String> {
     let replica = cell.replica();
@@ -295,7 +295,7 @@ fn cold_state_matches_history(
         return Ok(());
     }
     let mut producers = ProducerModel::default();
-    for batch in partition_truth.history().batches_in_range(start, local_start) {
+    for batch in partition_model.history().batches_in_range(start, local_start) {
         let header = &batch.header;
         let epoch = replica.epochs().epoch_of(header.base_offset.max(start));
         if epoch != Some(header.leader_epoch) {
@@ -323,17 +323,17 @@ impl SimWorld {
         let mut store = bucket.store.lock();
         store.advance(Duration::from_nanos(self.env.now));
         let now = self.env.true_clock().wall;
-        let truth = &mut self.env.ground_truth;
+        let oracle_state = &mut self.env.oracle_state;
         for name in store.take_deleted() {
-            truth.check_result(truth.tiering.audit.check_deletion(&name));
+            oracle_state.check_result(oracle_state.tiering.audit.check_deletion(&name));
             let Some(backup) = BackupName::parse(&name) else { continue };
             // A controller with a slow clock writes the same metadata again, and treats the first copy as
             // misdated.
             let is_copy =
                 |other: BackupName| (other.generation, other.offset) == (backup.generation, backup.offset);
             let has_copy = store.objects().keys().filter_map(|name| BackupName::parse(name)).any(is_copy);
-            if truth.tiering.must_retain(backup) && !backup.is_from_future(now) && !has_copy {
-                truth.report_violation(
+            if oracle_state.tiering.must_retain(backup) && !backup.is_from_future(now) && !has_copy {
+                oracle_state.report_violation(
                     "O72",
                     format_args!("{name} is deleted, but no later backup is older than the deletion delay"),
                 );
@@ -345,21 +345,21 @@ impl SimWorld {
     /// the newest backup is correct (O75).
     pub(crate) fn check_backups(&mut self) {
         self.check_store_deletions();
-        let Some(bucket) = self.env.bucket.as_ref().filter(|_| self.env.ground_truth.is_checking) else {
+        let Some(bucket) = self.env.bucket.as_ref().filter(|_| self.env.oracle_state.is_checking) else {
             return;
         };
         let store = bucket.store.lock();
         let now = self.env.true_clock().wall;
-        let truth = &mut self.env.ground_truth;
+        let oracle_state = &mut self.env.oracle_state;
         let names: Vec<_> = store.objects().keys().filter_map(|name| BackupName::parse(name)).collect();
         for name in &names {
-            if truth.tiering.must_retain(*name) || names.last() == Some(name) {
-                truth.check("O72", check_backup_complete(store.objects(), *name));
+            if oracle_state.tiering.must_retain(*name) || names.last() == Some(name) {
+                oracle_state.check("O72", check_backup_complete(store.objects(), *name));
             }
         }
-        match check_restore(&store.copy(), now, |partition| truth.committed_history(partition)) {
+        match check_restore(&store.copy(), now, |partition| oracle_state.committed_history(partition)) {
             Ok(has_backup) => self.env.totals.tier.restores += u64::from(has_backup),
-            Err(description) => truth.report_violation("O75", description),
+            Err(description) => oracle_state.report_violation("O75", description),
         }
     }
 
@@ -368,9 +368,9 @@ impl SimWorld {
     pub(crate) fn end_store_faults(&mut self) {
         let Some(bucket) = &mut self.env.bucket else { return };
         bucket.end_faults();
-        let GroundTruth { tiering, partitions, .. } = &mut self.env.ground_truth;
+        let OracleState { tiering, partitions, .. } = &mut self.env.oracle_state;
         tiering.ends_after_faults =
-            partitions.iter().map(|(id, partition_truth)| (*id, partition_truth.high_watermark())).collect();
+            partitions.iter().map(|(id, partition_model)| (*id, partition_model.high_watermark())).collect();
     }
 
     /// Checks O73: all due records are uploaded, the local logs are within their retention limits, and garbage
@@ -379,7 +379,7 @@ impl SimWorld {
         let Some(bucket) = &self.env.bucket else { return Ok(()) };
         for node in &self.nodes {
             for cell in node.cells() {
-                let name = self.env.ground_truth.name_of(cell.id());
+                let name = self.env.oracle_state.name_of(cell.id());
                 self.check_upload_and_retention(cell, bucket.low_disks.contains(&node.index)).map_err(
                     |description| ("O73", format!("{name} on node {}: {description}", node.index + 1)),
                 )?;
@@ -388,7 +388,7 @@ impl SimWorld {
         let store = bucket.store.lock();
         let old =
             store.fault_phase_objects().ok_or(("O73", "a late request is still on its way".to_owned()))?;
-        check_no_garbage(store.objects(), &self.env.ground_truth.image, old)
+        check_no_garbage(store.objects(), &self.env.oracle_state.image, old)
             .map_err(|description| ("O73", description))
     }
 
@@ -397,7 +397,7 @@ impl SimWorld {
         let pointer = replica.pointer();
         // Groups keep committing offsets, so their topic is never uploaded to its end.
         let end_after_faults =
-            self.env.ground_truth.tiering.ends_after_faults.get(&cell.id()).copied().unwrap_or_default();
+            self.env.oracle_state.tiering.ends_after_faults.get(&cell.id()).copied().unwrap_or_default();
         let due = end_after_faults.min(replica.high_watermark());
         // A leader that is low on disk space ignores the copy lag.
         let may_lag = tier.settings.copy_lag.is_some() && !(is_disk_low && replica.leader_epoch().is_some());

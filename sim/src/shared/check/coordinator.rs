@@ -1,6 +1,6 @@
 //! Oracles for the group coordinator: log replay, committed offsets and partition assignments (O20 to O25).
 
-use crate::whole::history::{FreshCommit, GroupPosition, OffsetRegister, RunHistory};
+use crate::whole::history::{GroupPosition, OffsetRegister, RunHistory, UncheckedCommit};
 use highwater_broker::partition::Partition;
 use highwater_broker::storage::log::Log;
 use highwater_core::coordinator::CoordinatorLogEntry;
@@ -82,10 +82,10 @@ pub fn check_committed_was_delivered(
     if at_request.acked.is_some_and(|acked| read < acked) {
         return Err(format!("{name}: position {read} is read after {:?} was acknowledged", at_request.acked));
     }
-    if read > now.delivered {
+    if read > now.consumed_end {
         return Err(format!(
             "{name}: position {read} is read, but no member consumed beyond {}",
-            now.delivered
+            now.consumed_end
         ));
     }
     Ok(())
@@ -124,8 +124,11 @@ pub fn check_stable_group_assignment(group: &DescribedGroup, partitions: i32) ->
 /// O25: checks that the broker that acknowledged a group's commit led the coordinator's partition, in the
 /// leader epoch that was current when the request was sent or in a later epoch. `leaders` maps each observed
 /// epoch to its leader; any broker may have led an unobserved epoch.
-pub fn check_commit_coordinator(commit: FreshCommit, leaders: &SortedMap<i32, i32>) -> Result<(), String> {
-    let FreshCommit { partition, broker, epoch_at_send } = commit;
+pub fn check_commit_coordinator(
+    commit: UncheckedCommit,
+    leaders: &SortedMap<i32, i32>,
+) -> Result<(), String> {
+    let UncheckedCommit { partition, broker, epoch_at_send } = commit;
     let newest = leaders.last_key_value().map_or(epoch_at_send, |(epoch, _)| *epoch);
     let mut epochs = epoch_at_send..=newest;
     if epochs.any(|epoch| leaders.get(&epoch).is_none_or(|leader| *leader == broker)) {
@@ -144,7 +147,7 @@ mod tests {
 
     #[test]
     fn regressed_or_undelivered_position_is_detected() {
-        let position = |acked, delivered| GroupPosition { acked, delivered };
+        let position = |acked, consumed_end| GroupPosition { acked, consumed_end };
         let check = |at_request, now, read| check_committed_was_delivered("g", &at_request, &now, read);
         assert!(check(position(None, 0), position(None, 0), -1).is_ok());
         assert!(check(position(Some(5), 5), position(Some(8), 9), 5).is_ok());
@@ -185,7 +188,7 @@ mod tests {
     fn response_from_deposed_coordinator_is_detected() {
         let leaders = SortedMap::from([(3, 1), (4, 2), (6, 3)]);
         let check = |broker, epoch_at_send| {
-            check_commit_coordinator(FreshCommit { partition: 0, broker, epoch_at_send }, &leaders)
+            check_commit_coordinator(UncheckedCommit { partition: 0, broker, epoch_at_send }, &leaders)
         };
         assert!(check(1, 3).is_ok());
         assert!(check(3, 4).is_ok(), "elected while the request was in flight");

@@ -144,7 +144,7 @@ impl LogReader {
             start: log.log_start().0,
             end: end.0,
             flushed: log.flushed_through().0,
-            is_tail_unknown: log.poisoned().is_some() || log.pending().is_some(),
+            is_tail_unknown: log.poison_cause().is_some() || log.pending_append_id().is_some(),
             batches: self.cached.iter().map(|(_, batch)| batch.clone()).collect(),
         })
     }

@@ -56,7 +56,7 @@ pub fn check_log_is_prefix(
 }
 
 /// The maximum number of offsets per log that `check_reads_match_scan` fetches as a client would.
-const PROBES: usize = 12;
+const PROBED_OFFSETS_MAX: usize = 12;
 
 /// O16: checks, for a sample of offsets, that a fetch returns the batch that a log scan finds at that offset,
 /// regardless of the log's cached state from earlier reads. Runs on a leader that has committed all offsets
@@ -72,7 +72,7 @@ pub fn check_reads_match_scan(
     let committed_headers: Vec<&BatchHeader> =
         headers.filter(|header| header.last_offset().0 < committed).collect();
     // Probe from the end to the start, unlike any real consumer.
-    for header in committed_headers.iter().rev().step_by(committed_headers.len() / PROBES + 1) {
+    for header in committed_headers.iter().rev().step_by(committed_headers.len() / PROBED_OFFSETS_MAX + 1) {
         let (first, last) = (header.base_offset, header.last_offset());
         let offset = Offset(first.0.midpoint(last.0).max(dump.start));
         match read(offset).map_err(|error| format!("{topic}: {error}"))? {
@@ -131,10 +131,10 @@ pub fn check_producers_match_scan(
     log: &Log,
     image: &MetadataImage,
 ) -> Result<(), String> {
-    if log.pending().is_some() {
+    if log.pending_append_id().is_some() {
         return Ok(()); // the replica's state already includes appends queued after the pending append
     }
-    if log.poisoned().is_some() {
+    if log.poison_cause().is_some() {
         return Ok(()); // a failed log serves no requests, and lacks the replica's last append
     }
     let mut model = ProducerModel::default();
@@ -178,7 +178,7 @@ pub fn check_retryable_batches_in_scan(
     log: &Log,
     last_sent: impl Fn(ProducerId) -> Option<Sequence>,
 ) -> Result<(), String> {
-    if log.pending().is_some() || log.poisoned().is_some() {
+    if log.pending_append_id().is_some() || log.poison_cause().is_some() {
         return Ok(());
     }
     // This oracle checks what a restart would recover, so it scans with the production code instead of the

@@ -143,7 +143,10 @@ pub fn check_isr_can_serve(
     };
     // The only node of a cluster stays in its ISRs while it re-registers.
     let is_alone = state.isr.len() == 1;
-    match state.isr.iter().find(|broker| image.is_failed(id, **broker) || (is_fenced(**broker) && !is_alone))
+    match state
+        .isr
+        .iter()
+        .find(|broker| image.is_replica_failed(id, **broker) || (is_fenced(**broker) && !is_alone))
     {
         Some(broker) => Err(format!("{topic}: broker {broker} is fenced or its log has failed: {state:?}")),
         None => Ok(()),

@@ -654,8 +654,8 @@ impl DiskFile for SimFile {
     /// Simulates page cache misses: a fifth of the positions return `None`, which exercises the callers' path
     /// for uncached reads.
     fn read_cached_at(&self, buf: &mut [u8], position: u64) -> io::Result<Option<usize>> {
-        const COLD_ONE_IN: u64 = 5;
-        if (position / 64 + self.inode).is_multiple_of(COLD_ONE_IN) {
+        const CACHE_MISS_ONE_IN: u64 = 5;
+        if (position / 64 + self.inode).is_multiple_of(CACHE_MISS_ONE_IN) {
             return Ok(None);
         }
         self.read_at(buf, position).map(Some)

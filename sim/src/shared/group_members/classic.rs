@@ -16,8 +16,8 @@ use super::tasks::{
 use super::{MemberContext, NO_REPLY, REBALANCE_TIMEOUT_MS, SESSION_TIMEOUT_MS};
 use crate::shared::rng::Rng;
 
-const EAGER: &str = "range";
-const COOPERATIVE: &str = "cooperative-sticky";
+const EAGER_ASSIGNOR: &str = "range";
+const COOPERATIVE_ASSIGNOR: &str = "cooperative-sticky";
 /// The newest version of `ConsumerProtocolSubscription` that Kafka defines.
 const VERSION_MAX: i16 = 3;
 
@@ -54,11 +54,14 @@ impl ClassicClient {
     pub(super) fn new(is_static: bool, rng: &mut Rng) -> Self {
         let is_cooperative = rng.happens(500);
         // A client's configuration may list an assignor twice.
-        let eager: [&[&str]; 3] =
-            [&[EAGER, COOPERATIVE], &[COOPERATIVE, EAGER], &[EAGER, COOPERATIVE, COOPERATIVE]];
+        let eager: [&[&str]; 3] = [
+            &[EAGER_ASSIGNOR, COOPERATIVE_ASSIGNOR],
+            &[COOPERATIVE_ASSIGNOR, EAGER_ASSIGNOR],
+            &[EAGER_ASSIGNOR, COOPERATIVE_ASSIGNOR, COOPERATIVE_ASSIGNOR],
+        ];
         Self {
             is_cooperative,
-            assignors: if is_cooperative { &[COOPERATIVE] } else { eager[rng.below(3) as usize] },
+            assignors: if is_cooperative { &[COOPERATIVE_ASSIGNOR] } else { eager[rng.below(3) as usize] },
             // Version 0 has no field for owned partitions, so a cooperative member needs at least version 1.
             version: rng.within(is_cooperative.into(), VERSION_MAX as u64 + 1) as i16,
             must_join: true,

@@ -20,7 +20,7 @@ pub(super) const UNUSED_ID: &str = "nobody";
 type RequestDefect<R> = (fn(&mut R), ErrorCode);
 
 /// One byte more than the maximum length of a string in a coordinator record.
-const TOO_LONG: usize = i16::MAX as usize + 1;
+const OVERSIZED_STRING_BYTES: usize = i16::MAX as usize + 1;
 
 const INVALID: ErrorCode = ErrorCode::InvalidRequest;
 
@@ -67,10 +67,10 @@ fn apply_random_defect<R>(rng: &mut Rng, request: &mut R, defects: &[RequestDefe
 fn invalid_consumer_heartbeat(rng: &mut Rng) -> (GroupRequest, ErrorCode) {
     const DEFECTS: &[RequestDefect<wire::ConsumerGroupHeartbeatRequest>] = &[
         (|it| it.member_id = " ".into(), INVALID),
-        (|it| it.member_id = "m".repeat(TOO_LONG), INVALID),
+        (|it| it.member_id = "m".repeat(OVERSIZED_STRING_BYTES), INVALID),
         (|it| it.instance_id = Some(String::new()), INVALID),
         (
-            |it| it.subscribed_topic_regex = Some("a".repeat(2 * TOO_LONG)),
+            |it| it.subscribed_topic_regex = Some("a".repeat(2 * OVERSIZED_STRING_BYTES)),
             ErrorCode::InvalidRegularExpression,
         ),
         (|it| it.member_epoch = -3, INVALID),
@@ -97,7 +97,7 @@ fn invalid_consumer_heartbeat(rng: &mut Rng) -> (GroupRequest, ErrorCode) {
 fn invalid_share_heartbeat(rng: &mut Rng) -> (GroupRequest, ErrorCode) {
     const DEFECTS: &[RequestDefect<wire::ShareGroupHeartbeatRequest>] = &[
         (|it| it.member_id.clear(), INVALID),
-        (|it| it.member_id = "m".repeat(TOO_LONG), INVALID),
+        (|it| it.member_id = "m".repeat(OVERSIZED_STRING_BYTES), INVALID),
         (|it| it.member_epoch = -2, INVALID),
         (|it| it.member_epoch = -1, ErrorCode::UnknownMemberId),
         (|it| it.member_epoch = 1, ErrorCode::UnknownMemberId),

@@ -17,10 +17,10 @@ use super::tasks::{
 use super::{MemberContext, NO_REPLY, REBALANCE_TIMEOUT_MS};
 use crate::shared::rng::Rng;
 
-const REPARTITION: &str = "copier-repartition";
-const CHANGELOG: &str = "copier-changelog";
+const REPARTITION_TOPIC: &str = "copier-repartition";
+const CHANGELOG_TOPIC: &str = "copier-changelog";
 /// The internal topics that the broker creates for a topology.
-pub(super) const INTERNAL_TOPICS: [&str; 2] = [REPARTITION, CHANGELOG];
+pub(super) const INTERNAL_TOPICS: [&str; 2] = [REPARTITION_TOPIC, CHANGELOG_TOPIC];
 
 /// The partition count of the repartition and changelog topics of the Streams topology
 /// [`AppTopology::Counting`].
@@ -62,7 +62,7 @@ impl AppTopology {
         if matches!(self, Self::Filtering | Self::Merging) {
             return wire::StreamsTopology { epoch: 0, subtopologies: vec![first] };
         }
-        first.repartition_sink_topics = vec![REPARTITION.to_owned()];
+        first.repartition_sink_topics = vec![REPARTITION_TOPIC.to_owned()];
         let internal = |name: &str, partitions, policy: &str| wire::StreamsTopicInfo {
             name: name.to_owned(),
             partitions,
@@ -74,8 +74,8 @@ impl AppTopology {
             wire::StreamsCopartitionGroup { repartition_source_topics: vec![0], ..Default::default() };
         let second = wire::StreamsSubtopology {
             subtopology_id: "1".to_owned(),
-            repartition_source_topics: vec![internal(REPARTITION, fixed_partitions, "delete")],
-            state_changelog_topics: vec![internal(CHANGELOG, 0, "compact")],
+            repartition_source_topics: vec![internal(REPARTITION_TOPIC, fixed_partitions, "delete")],
+            state_changelog_topics: vec![internal(CHANGELOG_TOPIC, 0, "compact")],
             copartition_groups: Vec::from_iter((self == Self::Joining).then_some(joined)),
             ..Default::default()
         };
@@ -184,8 +184,8 @@ impl StreamsClient {
 
     /// Advances the simulated state restoration, and returns the partition and changelog offset of each
     /// stateful task.
-    fn restore_progress(&mut self, working: &MemberTasks, now: Instant, rng: &mut Rng) -> Vec<(i32, i64)> {
-        let stateful = || working.iter().filter(|task| task.source == TaskSource::Subtopology(1));
+    fn restore_progress(&mut self, owned: &MemberTasks, now: Instant, rng: &mut Rng) -> Vec<(i32, i64)> {
+        let stateful = || owned.iter().filter(|task| task.source == TaskSource::Subtopology(1));
         self.restored_at.retain(|partition, _| stateful().any(|task| task.partition == *partition));
         for task in stateful() {
             self.restored_at

@@ -80,11 +80,11 @@ impl RegistryActor {
         response: Option<&RegistryResponse>,
     ) -> Result<bool, OracleFailure> {
         let outcome = history.record_response(&call, response)?;
-        let is_answered = matches!(outcome, CallOutcome::Succeeded(_) | CallOutcome::Rejected(_));
+        let has_definite_outcome = matches!(outcome, CallOutcome::Succeeded(_) | CallOutcome::Rejected(_));
         let should_follow_up =
             matches!(outcome, CallOutcome::Succeeded(_)) && !self.is_finishing && self.rng.happens(600);
         self.follow_up = match call.operation {
-            operation if self.is_finishing && !is_answered => Some(operation),
+            operation if self.is_finishing && !has_definite_outcome => Some(operation),
             RegistryOperation::Delete { subject, version, is_permanent: false } if should_follow_up => {
                 Some(RegistryOperation::Delete { subject, version, is_permanent: true })
             }
@@ -93,7 +93,7 @@ impl RegistryActor {
             }
             _ => None,
         };
-        Ok(is_answered)
+        Ok(has_definite_outcome)
     }
 
     /// Returns the delay before the client's next request, in milliseconds.
@@ -111,32 +111,39 @@ impl RegistryActor {
 
     fn random_write(&mut self, history: &SchemaHistory) -> RegistryOperation {
         let subject_for = |purpose| WorkloadSubject { generation: history.generation(), purpose };
-        let orders = subject_for(*self.rng.pick(&[
+        let order_subject = subject_for(*self.rng.pick(&[
             SubjectPurpose::Lasting,
             SubjectPurpose::Lasting,
             SubjectPurpose::Passing,
         ]));
-        let parts = subject_for(SubjectPurpose::Parts);
+        let part_subject = subject_for(SubjectPurpose::Parts);
         match self.rng.below(20) {
-            0 => RegistryOperation::SetLevel(orders, *self.rng.pick(&ModelCompatibilityLevel::ALL)),
+            0 => RegistryOperation::SetCompatibilityLevel(
+                order_subject,
+                *self.rng.pick(&ModelCompatibilityLevel::ALL),
+            ),
             1 => RegistryOperation::Delete {
                 subject: subject_for(SubjectPurpose::Passing),
                 version: None,
                 is_permanent: self.rng.happens(200),
             },
-            2 | 3 => self.random_deletion(history, orders),
-            4 => self.random_deletion(history, parts),
-            5 | 6 => RegistryOperation::Register(parts, ModelSchema::Part(self.rng.below(4))),
+            2 | 3 => self.random_deletion(history, order_subject),
+            4 => self.random_deletion(history, part_subject),
+            5 | 6 => RegistryOperation::Register(part_subject, ModelSchema::Part(self.rng.below(4))),
             7 | 8 => self.random_import(history, subject_for(SubjectPurpose::Imported)),
             // Register a schema that the subject has or once had.
-            9 if let Some(observed) = self.random_observation(history, orders) => {
-                RegistryOperation::Register(orders, observed.schema)
+            9 if let Some(observed) = self.random_observation(history, order_subject) => {
+                RegistryOperation::Register(order_subject, observed.schema)
             }
             _ => {
-                let part = if self.rng.happens(250) { self.random_observation(history, parts) } else { None };
+                let part =
+                    if self.rng.happens(250) { self.random_observation(history, part_subject) } else { None };
                 RegistryOperation::Register(
-                    orders,
-                    ModelSchema::random_order(&mut self.rng, part.map(|observed| (parts, observed.version))),
+                    order_subject,
+                    ModelSchema::random_order(
+                        &mut self.rng,
+                        part.map(|observed| (part_subject, observed.version)),
+                    ),
                 )
             }
         }
@@ -181,15 +188,15 @@ impl RegistryActor {
         let subject = WorkloadSubject { generation, purpose: *self.rng.pick(&purposes) };
         match (self.rng.below(10), self.random_observation(history, subject)) {
             (0, Some(observed)) => {
-                RegistryOperation::ByGuid(history.ids[&observed.id].1.clone(), observed.id)
+                RegistryOperation::ReadByGuid(history.ids[&observed.id].1.clone(), observed.id)
             }
-            (1, Some(observed)) => RegistryOperation::ById(observed.id),
-            (2, Some(observed)) => RegistryOperation::Version(subject, Some(observed.version)),
+            (1, Some(observed)) => RegistryOperation::ReadById(observed.id),
+            (2, Some(observed)) => RegistryOperation::ReadVersion(subject, Some(observed.version)),
             (3, Some(observed)) => RegistryOperation::LookUp(subject, observed.schema),
-            (4, _) => RegistryOperation::ById(self.random_number(1, highest_id(history) + 1)),
-            (5, _) => RegistryOperation::Level(subject),
-            (6 | 7, _) => RegistryOperation::Versions(subject),
-            _ => RegistryOperation::Version(subject, None),
+            (4, _) => RegistryOperation::ReadById(self.random_number(1, highest_id(history) + 1)),
+            (5, _) => RegistryOperation::ReadCompatibilityLevel(subject),
+            (6 | 7, _) => RegistryOperation::ListVersions(subject),
+            _ => RegistryOperation::ReadVersion(subject, None),
         }
     }
 

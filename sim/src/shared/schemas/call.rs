@@ -47,7 +47,7 @@ pub(super) enum RegistryOperation {
         version: i32,
     },
     EnableImport(WorkloadSubject),
-    SetLevel(WorkloadSubject, ModelCompatibilityLevel),
+    SetCompatibilityLevel(WorkloadSubject, ModelCompatibilityLevel),
     /// Deletes one version, or the entire subject if `version` is `None`.
     Delete {
         subject: WorkloadSubject,
@@ -56,12 +56,12 @@ pub(super) enum RegistryOperation {
     },
     LookUp(WorkloadSubject, ModelSchema),
     /// Reads one version of a subject, or the latest version if the number is `None`.
-    Version(WorkloadSubject, Option<i32>),
-    Versions(WorkloadSubject),
-    Level(WorkloadSubject),
-    ById(i32),
+    ReadVersion(WorkloadSubject, Option<i32>),
+    ListVersions(WorkloadSubject),
+    ReadCompatibilityLevel(WorkloadSubject),
+    ReadById(i32),
     /// Reads a schema by GUID. The second field is a schema id known to have that GUID.
-    ByGuid(String, i32),
+    ReadByGuid(String, i32),
 }
 
 /// A registry operation that a client has sent.
@@ -88,7 +88,7 @@ impl RegistryCall {
             RegistryOperation::EnableImport(subject) => {
                 ("PUT", format!("/mode/{subject}"), json!({ "mode": "IMPORT" }))
             }
-            RegistryOperation::SetLevel(subject, level) => {
+            RegistryOperation::SetCompatibilityLevel(subject, level) => {
                 ("PUT", format!("/config/{subject}"), json!({ "compatibility": level.name }))
             }
             RegistryOperation::Delete { subject, version, is_permanent } => {
@@ -98,18 +98,18 @@ impl RegistryCall {
             RegistryOperation::LookUp(subject, schema) => {
                 ("POST", format!("/subjects/{subject}"), schema.to_json())
             }
-            RegistryOperation::Version(subject, number) => {
+            RegistryOperation::ReadVersion(subject, number) => {
                 let version = number.map_or_else(|| "latest".to_owned(), |number| number.to_string());
                 ("GET", format!("/subjects/{subject}/versions/{version}"), Value::Null)
             }
-            RegistryOperation::Versions(subject) => {
+            RegistryOperation::ListVersions(subject) => {
                 ("GET", format!("/subjects/{subject}/versions"), Value::Null)
             }
-            RegistryOperation::Level(subject) => {
+            RegistryOperation::ReadCompatibilityLevel(subject) => {
                 ("GET", format!("/config/{subject}?defaultToGlobal=true"), Value::Null)
             }
-            RegistryOperation::ById(id) => ("GET", format!("/schemas/ids/{id}"), Value::Null),
-            RegistryOperation::ByGuid(guid, _) => ("GET", format!("/schemas/guids/{guid}"), Value::Null),
+            RegistryOperation::ReadById(id) => ("GET", format!("/schemas/ids/{id}"), Value::Null),
+            RegistryOperation::ReadByGuid(guid, _) => ("GET", format!("/schemas/guids/{guid}"), Value::Null),
         };
         let body = if body.is_null() { Bytes::new() } else { body.to_string().into() };
         SchemaRegistryRequest { method: method.to_owned(), target, body }
@@ -167,8 +167,12 @@ impl RegistryOperation {
             Self::LookUp(_, schema) => is_missing || is_missing_reference(schema),
             Self::Import { .. } => code == 42205,
             Self::Delete { .. } => is_missing || (40404..=40407).contains(&code) || code == 42206,
-            Self::Version(..) | Self::Versions(_) | Self::ById(_) | Self::ByGuid(..) => is_missing,
-            Self::EnableImport(_) | Self::SetLevel(..) | Self::Level(_) => false,
+            Self::ReadVersion(..) | Self::ListVersions(_) | Self::ReadById(_) | Self::ReadByGuid(..) => {
+                is_missing
+            }
+            Self::EnableImport(_) | Self::SetCompatibilityLevel(..) | Self::ReadCompatibilityLevel(_) => {
+                false
+            }
         }
     }
 }

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 /// The number of writes after which the registry clients move to fresh subjects, so that writes with unknown
 /// outcomes do not accumulate in one subject.
-const CHANGES_PER_GENERATION: u64 = 60;
+const WRITES_PER_GENERATION: u64 = 60;
 
 /// The minimum number of acknowledged registrations before a run may end.
 const REGISTRATIONS_MIN: u64 = 3;
@@ -77,7 +77,7 @@ impl SchemaHistory {
     }
 
     pub(super) const fn generation(&self) -> u64 {
-        self.write_count / CHANGES_PER_GENERATION
+        self.write_count / WRITES_PER_GENERATION
     }
 
     /// Whether the run is in its final phase: the faults have ended and enough registrations were acknowledged,
@@ -91,9 +91,12 @@ impl SchemaHistory {
     pub(super) fn next_final_read(&mut self) -> Option<RegistryOperation> {
         let all = || {
             let subjects = self.subjects.keys().flat_map(|subject| {
-                [RegistryOperation::Versions(*subject), RegistryOperation::Level(*subject)]
+                [
+                    RegistryOperation::ListVersions(*subject),
+                    RegistryOperation::ReadCompatibilityLevel(*subject),
+                ]
             });
-            subjects.chain(self.ids.keys().map(|id| RegistryOperation::ById(*id))).collect()
+            subjects.chain(self.ids.keys().map(|id| RegistryOperation::ReadById(*id))).collect()
         };
         self.final_reads.get_or_insert_with(all).pop()
     }
@@ -116,7 +119,9 @@ impl SchemaHistory {
                     attempts.push((schema, started_at));
                 }
             }
-            RegistryOperation::SetLevel(subject, level) => self.subject(subject).levels.push((level, span)),
+            RegistryOperation::SetCompatibilityLevel(subject, level) => {
+                self.subject(subject).levels.push((level, span))
+            }
             RegistryOperation::Delete { subject, version, is_permanent } => {
                 self.subject(subject).deletions.push(DeletionAttempt {
                     version,
@@ -162,7 +167,7 @@ impl SchemaHistory {
     /// effect. Ignores other operations.
     fn discard_write(&mut self, &RegistryCall { ref operation, started_at }: &RegistryCall) {
         match *operation {
-            RegistryOperation::SetLevel(subject, _) => {
+            RegistryOperation::SetCompatibilityLevel(subject, _) => {
                 self.subject(subject).levels.retain(|(_, span)| span.started_at != started_at)
             }
             RegistryOperation::Delete { subject, .. } => {
@@ -186,18 +191,18 @@ impl SchemaHistory {
             RegistryOperation::Register(subject, schema) | RegistryOperation::LookUp(subject, schema) => {
                 self.subject(subject).certainly_present(started_at).find(|observed| observed.schema == schema)
             }
-            RegistryOperation::Version(subject, Some(version))
+            RegistryOperation::ReadVersion(subject, Some(version))
             | RegistryOperation::Delete { subject, version: Some(version), is_permanent: false } => {
                 const REFERENCED: i64 = 42206;
                 self.subject(subject)
                     .certainly_present(started_at)
                     .find(|observed| observed.version == version && code != REFERENCED)
             }
-            RegistryOperation::Version(subject, None) | RegistryOperation::Versions(subject) => {
+            RegistryOperation::ReadVersion(subject, None) | RegistryOperation::ListVersions(subject) => {
                 self.subject(subject).certainly_present(started_at).next()
             }
             // A soft-deleted version must still be readable by id, so that records can be decoded.
-            RegistryOperation::ById(id) | RegistryOperation::ByGuid(_, id) => {
+            RegistryOperation::ReadById(id) | RegistryOperation::ReadByGuid(_, id) => {
                 self.subjects.values().find_map(|history| {
                     let mut observations = history.observations.iter();
                     observations.find(|observed| {
@@ -238,7 +243,7 @@ impl SchemaHistory {
                     "the import was changed",
                 )
             }
-            RegistryOperation::Version(subject, requested) => {
+            RegistryOperation::ReadVersion(subject, requested) => {
                 let version = self.observe_version(subject, body, started_at)?.version;
                 let is_correct = match requested {
                     Some(requested) => version == requested,
@@ -249,7 +254,7 @@ impl SchemaHistory {
                 };
                 ensure("O68", is_correct, "the response has the wrong version")
             }
-            RegistryOperation::Versions(subject) => {
+            RegistryOperation::ListVersions(subject) => {
                 let (listed, history) = (parse_numbers(body)?, self.subject(subject));
                 let has_all =
                     history.certainly_present(started_at).all(|observed| listed.contains(&observed.version));
@@ -258,19 +263,19 @@ impl SchemaHistory {
                     listed.iter().any(|version| history.is_certainly_deleted(*version, started_at));
                 ensure("O68", !has_deleted, "a deleted version is listed")
             }
-            RegistryOperation::Level(subject) => {
+            RegistryOperation::ReadCompatibilityLevel(subject) => {
                 let levels = self.subject(subject).levels_between(started_at, now);
                 let is_known = levels.iter().any(|level| body["compatibilityLevel"] == level.name);
                 ensure("O68", is_known, "this is not the level that was acknowledged last")
             }
-            RegistryOperation::ById(id) | RegistryOperation::ByGuid(_, id) => {
+            RegistryOperation::ReadById(id) | RegistryOperation::ReadByGuid(_, id) => {
                 self.observe_id(id, body).map(drop)
             }
             RegistryOperation::EnableImport(subject) => {
                 self.subject(subject).is_importing = true;
                 Ok(())
             }
-            RegistryOperation::SetLevel(subject, _) => {
+            RegistryOperation::SetCompatibilityLevel(subject, _) => {
                 let entry =
                     self.subject(subject).levels.iter_mut().find(|(_, span)| span.started_at == started_at);
                 entry.expect("the level change was recorded when it was sent").1.ended_at = Some(now);

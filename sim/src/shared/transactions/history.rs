@@ -113,9 +113,13 @@ impl TransactionHistory {
     /// Updates the evidence about a transaction with `apply_evidence`. If the transaction then counts as
     /// committed, reports O27 if no commit was sent, and O26 (atomicity) if it has an abort marker or a
     /// consumer skipped one of its records.
-    fn update_transaction(&mut self, transaction: u32, learn: impl FnOnce(&mut ObservedTransaction)) {
+    fn update_transaction(
+        &mut self,
+        transaction: u32,
+        apply_evidence: impl FnOnce(&mut ObservedTransaction),
+    ) {
         let observed = &mut self.transactions[transaction as usize];
-        learn(observed);
+        apply_evidence(observed);
         let (oracle, description) = match *observed {
             ObservedTransaction { is_committed: true, is_commit_sent: false, .. } => {
                 ("O27", "one of its records or commit markers was read, but no commit was sent".to_owned())

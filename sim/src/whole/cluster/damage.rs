@@ -4,7 +4,7 @@
 //! corruption, either when a reader reaches it or through background scrubbing. Until the damaged file is out
 //! of use, the oracles do not treat that log as the replica's state, and no other node may lose data.
 
-use super::{SimCluster, ground_truth};
+use super::{SimCluster, oracle_state};
 use crate::shared::check::dump::segment_path;
 use crate::shared::disk::BitCorruption;
 use crate::shared::rng::Rng;
@@ -41,7 +41,7 @@ impl SimCluster {
         let machine = &self.machines[index];
         let id = machine.id();
         let has_other_replicas =
-            |image: Arc<MetadataImage>| ground_truth::has_other_in_sync_replicas(&self.machines, &image, id);
+            |image: Arc<MetadataImage>| oracle_state::has_other_in_sync_replicas(&self.machines, &image, id);
         let is_within_budget =
             self.min_isr() > 1 && self.budget.can_fail_disk(id) && self.budget.can_crash(id);
         if !is_within_budget
@@ -135,6 +135,6 @@ impl SimCluster {
             let segment = log.segments().rfind(|segment| segment.base <= first.header.base_offset)?;
             Some(segment_path(log, segment.base) == damaged.path && damaged.byte < first.position)
         };
-        node.partition_table().get(ground_truth::topic_partition_of(damaged.key))?.inspect(is_before).ok()?
+        node.partition_table().get(oracle_state::topic_partition_of(damaged.key))?.inspect(is_before).ok()?
     }
 }

@@ -4,7 +4,7 @@
 //! O62: records may be lost in a disaster. But the cluster must report the loss, lose no more than the fault
 //! destroyed, serve all other records, and accept new records.
 
-use super::{SimCluster, ground_truth};
+use super::{SimCluster, oracle_state};
 use crate::shared::check::dump::segment_path;
 use crate::shared::rng::Rng;
 use crate::shared::tier::{StoreOutage, StoredManifest};
@@ -132,9 +132,9 @@ impl DisasterRun<'_> {
         let indexes: Vec<usize> = (0..replicas).map(|step| (first + step) % nodes).collect();
         let brokers = indexes.iter().map(|index| self.cluster.machines[*index].id()).collect();
         let client = SimClient::new(&self.cluster.world, self.rng.fork(), "salvager");
-        let salvager = self.run_client(DisasterClient::create(client, brokers, should_flush)).await?;
-        self.cluster.world.history().partition(salvager.topic.key(0)).is_expendable = true;
-        Some((self.run_client(salvager.write(15)).await?, indexes))
+        let disaster_client = self.run_client(DisasterClient::create(client, brokers, should_flush)).await?;
+        self.cluster.world.history().partition(disaster_client.topic.key(0)).is_expendable = true;
+        Some((self.run_client(disaster_client.write(15)).await?, indexes))
     }
 
     fn replica(
@@ -150,7 +150,7 @@ impl DisasterRun<'_> {
     }
 
     fn partition_state(&self, key: PartitionKey) -> Option<PartitionState> {
-        ground_truth::partition_state(&*self.cluster.newest_image()?, key).cloned()
+        oracle_state::partition_state(&*self.cluster.newest_image()?, key).cloned()
     }
 
     /// Returns the partition's manifest pointer, the metadata entry that describes its uploaded records.
@@ -158,7 +158,7 @@ impl DisasterRun<'_> {
     fn tiered_pointer(&self, key: PartitionKey) -> Option<ManifestPointer> {
         self.cluster
             .newest_image()?
-            .pointer(ground_truth::topic_partition_of(key))
+            .pointer(oracle_state::topic_partition_of(key))
             .copied()
             .filter(ManifestPointer::is_tiered)
     }
@@ -207,12 +207,12 @@ impl DisasterRun<'_> {
     /// Only records with offsets in `may_be_lost` may be missing. Otherwise reports O62 and returns `None`.
     fn expect_other_records_intact(
         &self,
-        salvager: &DisasterClient,
-        remains: &SurvivingRecords,
+        disaster_client: &DisasterClient,
+        surviving: &SurvivingRecords,
         may_be_lost: &Range<i64>,
     ) -> Option<()> {
-        for (offset, value) in salvager.acked.iter() {
-            let found = remains.values.get(offset);
+        for (offset, value) in disaster_client.acked.iter() {
+            let found = surviving.values.get(offset);
             let is_lost = found.is_none() && may_be_lost.contains(offset);
             let description =
                 format_args!("offset {offset} is {found:?}, but only {may_be_lost:?} may be lost");
@@ -236,40 +236,40 @@ impl DisasterRun<'_> {
     /// after a violation.
     async fn expect_loss_reported(
         &mut self,
-        salvager: DisasterClient,
+        disaster_client: DisasterClient,
         may_be_lost: &Range<i64>,
     ) -> Option<DisasterClient> {
-        let (salvager, remains) = self.run_client(salvager.read()).await?;
-        self.expect_other_records_intact(&salvager, &remains, may_be_lost)?;
+        let (disaster_client, surviving) = self.run_client(disaster_client.read()).await?;
+        self.expect_other_records_intact(&disaster_client, &surviving, may_be_lost)?;
         let is_accounted_for = |offset: &i64| {
-            remains.values.contains_key(offset) || remains.lost.iter().any(|lost| lost.contains(offset))
+            surviving.values.contains_key(offset) || surviving.lost.iter().any(|lost| lost.contains(offset))
         };
         self.check(
-            salvager.acked.keys().all(is_accounted_for),
+            disaster_client.acked.keys().all(is_accounted_for),
             "a reader skips a lost record without being notified",
         )?;
-        Some(salvager)
+        Some(disaster_client)
     }
 
     /// Deletes one uploaded object of records (a chunk) from the object store. Checks that readers are notified
     /// of the lost offsets and receive all other records, and that uploads continue.
     async fn lose_chunk(&mut self) -> Option<()> {
-        let (salvager, _) = self.create_topic(self.cluster.len().min(3), false).await?;
-        let salvager = self.run_client(salvager.write(30)).await?;
+        let (disaster_client, _) = self.create_topic(self.cluster.len().min(3), false).await?;
+        let disaster_client = self.run_client(disaster_client.write(30)).await?;
         self.cluster.run_for(1500).await;
-        let (world, key) = (self.cluster.world.clone(), salvager.topic.key(0));
-        let (id, pointer) = (ground_truth::topic_partition_of(key), self.tiered_pointer(key)?);
+        let (world, key) = (self.cluster.world.clone(), disaster_client.topic.key(0));
+        let (id, pointer) = (oracle_state::topic_partition_of(key), self.tiered_pointer(key)?);
         let lost = {
             let mut model = world.store()?.model.lock();
             let chunk = *self.rng.pick(&StoredManifest::read(model.objects(), id, &pointer).ok()?.chunks);
             model.destroy(&chunk.name(id).to_string());
             chunk.start.0..chunk.end.0
         };
-        let salvager = self.run_client(salvager.write(10)).await?;
-        let salvager = self.expect_loss_reported(salvager, &lost).await?;
+        let disaster_client = self.run_client(disaster_client.write(10)).await?;
+        let disaster_client = self.expect_loss_reported(disaster_client, &lost).await?;
         self.cluster.run_for(1500).await;
         let end = self.tiered_pointer(key)?.end.0;
-        let is_uploaded = salvager.acked.keys().all(|offset| *offset < end);
+        let is_uploaded = disaster_client.acked.keys().all(|offset| *offset < end);
         self.check(is_uploaded, format_args!("offsets {lost:?} are lost, and the upload stops at {end}"))
     }
 
@@ -280,24 +280,24 @@ impl DisasterRun<'_> {
         let replicas = if self.cluster.can_lose_a_node() && self.rng.happens(500) { 2 } else { 1 };
         // The upload must encounter the corruption, so keep the records on disk until then.
         self.set_store_outage(Some(StoreOutage::Unreachable));
-        let (salvager, indexes) = self.create_topic(replicas, true).await?;
-        let key = salvager.topic.key(0);
-        let offset = *self.rng.pick(&salvager.acked.keys().copied().collect::<Vec<_>>());
+        let (disaster_client, indexes) = self.create_topic(replicas, true).await?;
+        let key = disaster_client.topic.key(0);
+        let offset = *self.rng.pick(&disaster_client.acked.keys().copied().collect::<Vec<_>>());
         if let Some(follower) = indexes.get(1) {
             self.cluster.stop(*follower).await;
         }
-        let salvager = self.run_client(salvager.write(5)).await?;
+        let disaster_client = self.run_client(disaster_client.write(5)).await?;
         self.cluster.run_for(CHECKPOINT_MS).await;
         let is_in_header = self.rng.happens(300);
         let may_be_lost = self.corrupt_batch(indexes[0], key, offset, is_in_header).await?;
 
-        let salvager = self.run_client(salvager.write(3)).await?;
-        let mut salvager = self.expect_loss_reported(salvager, &may_be_lost).await?;
+        let disaster_client = self.run_client(disaster_client.write(3)).await?;
+        let mut disaster_client = self.expect_loss_reported(disaster_client, &may_be_lost).await?;
         self.expect_damage_reported(indexes[0], key)?;
         if self.cluster.world.store().is_some() {
             self.set_store_outage(None);
             self.cluster.run_for(1500).await;
-            salvager = self.expect_loss_reported(salvager, &may_be_lost).await?;
+            disaster_client = self.expect_loss_reported(disaster_client, &may_be_lost).await?;
         }
 
         let Some(&follower) = indexes.get(1) else { return Some(()) };
@@ -305,8 +305,8 @@ impl DisasterRun<'_> {
         if !is_in_header {
             self.cluster.start(follower).await;
             self.cluster.await_health().await;
-            let (salvager, remains) = self.run_client(salvager.read()).await?;
-            self.expect_other_records_intact(&salvager, &remains, &(0..0))?;
+            let (disaster_client, surviving) = self.run_client(disaster_client.read()).await?;
+            self.expect_other_records_intact(&disaster_client, &surviving, &(0..0))?;
         }
         Some(())
     }
@@ -314,34 +314,36 @@ impl DisasterRun<'_> {
     /// Corrupts one group's offset commit. Checks that the coordinator loses only that commit, and retains the
     /// commits before and after it.
     async fn damage_offsets(&mut self) -> Option<()> {
-        let (salvager, indexes) = self.create_topic(1, true).await?;
+        let (disaster_client, indexes) = self.create_topic(1, true).await?;
         let (index, image) = (indexes[0], self.cluster.newest_image()?);
         let topic = image.topic(OFFSETS_TOPIC)?;
         let key = (Uuid(topic.id.0), 0);
         let names = (0..).map(|number| format!("group-salvaged-{number}"));
         let groups: Vec<_> =
             names.filter(|name| partition_for(name, topic.partition_count()).0 == 0).take(5).collect();
-        let salvager = self
-            .run_client(salvager.reduce_to_one_replica((OFFSETS_TOPIC, 0), self.cluster.machines[index].id()))
+        let disaster_client = self
+            .run_client(
+                disaster_client.reduce_to_one_replica((OFFSETS_TOPIC, 0), self.cluster.machines[index].id()),
+            )
             .await?;
-        let salvager = self.run_client(salvager.commit(groups[..3].to_vec())).await?;
+        let disaster_client = self.run_client(disaster_client.commit(groups[..3].to_vec())).await?;
         let last = self.replica(index, key)?.inspect(|_, log| log.end().0 - 1).ok()?;
-        let salvager = self.run_client(salvager.commit(groups[3..].to_vec())).await?;
+        let disaster_client = self.run_client(disaster_client.commit(groups[3..].to_vec())).await?;
         self.cluster.run_for(CHECKPOINT_MS).await;
         if self.partition_state(key)?.replicas.len() > 1 {
             return None;
         }
         self.corrupt_batch(index, key, last, false).await?;
 
-        let (salvager, groups_without_offset) =
-            self.run_client(salvager.groups_without_offset(groups.clone())).await?;
+        let (disaster_client, groups_without_offset) =
+            self.run_client(disaster_client.groups_without_offset(groups.clone())).await?;
         let description = format_args!(
             "only the commit of {} is damaged, but {groups_without_offset:?} have lost theirs",
             groups[2]
         );
         self.check(groups_without_offset.iter().all(|group| *group == groups[2]), description)?;
         self.expect_damage_reported(index, key)?;
-        self.run_client(salvager.commit(groups_without_offset)).await.map(drop)
+        self.run_client(disaster_client.commit(groups_without_offset)).await.map(drop)
     }
 
     fn unclean_elections(&self) -> u64 {
@@ -353,11 +355,11 @@ impl DisasterRun<'_> {
     /// unclean election, that it then serves the other replica's records, and that the old leader truncates the
     /// rest.
     async fn lose_leader(&mut self) -> Option<()> {
-        let (salvager, indexes) = self.create_topic(2, false).await?;
-        let (leader, follower, key) = (indexes[0], indexes[1], salvager.topic.key(0));
-        let copied = salvager.acked.last_key_value()?.0 + 1;
+        let (disaster_client, indexes) = self.create_topic(2, false).await?;
+        let (leader, follower, key) = (indexes[0], indexes[1], disaster_client.topic.key(0));
+        let copied = disaster_client.acked.last_key_value()?.0 + 1;
         self.cluster.stop(follower).await;
-        let mut salvager = self.run_client(salvager.write(5)).await?;
+        let mut disaster_client = self.run_client(disaster_client.write(5)).await?;
         self.wait_for_uploads().await;
         self.cluster.crash(leader, CrashKind::Kill);
         self.cluster.start(follower).await;
@@ -374,46 +376,47 @@ impl DisasterRun<'_> {
 
         let elections_before = self.unclean_elections();
         if self.rng.happens(500) {
-            salvager = self.run_client(salvager.unregister(self.cluster.machines[leader].id())).await?;
+            disaster_client =
+                self.run_client(disaster_client.unregister(self.cluster.machines[leader].id())).await?;
         }
         // Records in the object store are not lost.
         let uploaded = self.tiered_pointer(key).map_or(0, |pointer| pointer.end.0);
-        salvager.acked.split_off(&copied.max(uploaded));
-        let salvager = self.run_client(salvager.elect_unclean()).await?;
+        disaster_client.acked.split_off(&copied.max(uploaded));
+        let disaster_client = self.run_client(disaster_client.elect_unclean()).await?;
         self.check(self.unclean_elections() > elections_before, "no node has counted an unclean election")?;
-        let salvager = self.run_client(salvager.write(3)).await?;
+        let disaster_client = self.run_client(disaster_client.write(3)).await?;
         self.cluster.start(leader).await;
-        self.expect_recovery(salvager).await
+        self.expect_recovery(disaster_client).await
     }
 
     /// Unregisters a running leader. Checks that nothing is lost: the broker gives up its lease, another
     /// replica leads, and a restart registers the broker again.
     async fn unregister_leader(&mut self) -> Option<()> {
-        let (salvager, indexes) = self.create_topic(3, false).await?;
+        let (disaster_client, indexes) = self.create_topic(3, false).await?;
         let (index, id) = (indexes[0], self.cluster.machines[indexes[0]].id());
-        if !ground_truth::has_other_in_sync_replicas(
+        if !oracle_state::has_other_in_sync_replicas(
             &self.cluster.machines,
             &*self.cluster.newest_image()?,
             id,
         ) {
             return None;
         }
-        let salvager = self.run_client(salvager.unregister(id)).await?;
+        let disaster_client = self.run_client(disaster_client.unregister(id)).await?;
         self.cluster.run_for(3000).await;
         let has_lease = self.cluster.machines[index].node().is_some_and(|node| node.membership().has_lease());
         self.check(!has_lease, format_args!("broker {id} is not registered, but holds a lease"))?;
-        let salvager = self.run_client(salvager.write(3)).await?;
+        let disaster_client = self.run_client(disaster_client.write(3)).await?;
         self.cluster.crash_if_running(index, CrashKind::Kill);
         self.cluster.start(index).await;
-        self.expect_recovery(salvager).await
+        self.expect_recovery(disaster_client).await
     }
 
     /// Injects a power loss on all nodes at once. Checks that the remaining log is a prefix of what was
     /// written, includes all uploaded and durably acknowledged records, and that a consumer that had read
     /// further can detect the truncation.
     async fn blackout(&mut self) -> Option<()> {
-        let (mut salvager, _) = self.create_topic(self.cluster.len().min(3), false).await?;
-        let key = salvager.topic.key(0);
+        let (mut disaster_client, _) = self.create_topic(self.cluster.len().min(3), false).await?;
+        let key = disaster_client.topic.key(0);
         self.wait_for_uploads().await;
         let epoch = self.partition_state(key)?.leader_epoch;
         let uploaded = self.tiered_pointer(key).map_or(0, |pointer| pointer.end.0);
@@ -425,35 +428,35 @@ impl DisasterRun<'_> {
             self.cluster.start(index).await;
         }
         self.cluster.await_health().await;
-        let acked = std::mem::take(&mut salvager.acked);
-        let (mut salvager, remains) = self.run_client(salvager.read()).await?;
-        let end = remains.values.last_key_value().map_or(0, |(offset, _)| offset + 1);
+        let acked = std::mem::take(&mut disaster_client.acked);
+        let (mut disaster_client, surviving) = self.run_client(disaster_client.read()).await?;
+        let end = surviving.values.last_key_value().map_or(0, |(offset, _)| offset + 1);
         self.check(
             end >= uploaded,
             format_args!("the store has the records up to {uploaded}, but the log ends at {end}"),
         )?;
-        salvager.acked = acked;
-        let lost = salvager.acked.split_off(&end);
+        disaster_client.acked = acked;
+        let lost = disaster_client.acked.split_off(&end);
         self.check(
             lost.is_empty() || !self.cluster.world.is_durable,
             "durably acknowledged records are lost",
         )?;
 
-        let salvager = self.run_client(salvager.write(3)).await?;
-        let (salvager, epoch_end) = self.run_client(salvager.end_of_epoch(epoch.0)).await?;
+        let disaster_client = self.run_client(disaster_client.write(3)).await?;
+        let (disaster_client, epoch_end) = self.run_client(disaster_client.end_of_epoch(epoch.0)).await?;
         let description = format_args!(
             "the records from offset {end} on are lost, but epoch {epoch} is reported to end at {epoch_end}"
         );
         self.check(lost.is_empty() || epoch_end <= end, description)?;
-        self.expect_recovery(salvager).await
+        self.expect_recovery(disaster_client).await
     }
 
     /// Checks that all replicas converge and contain every record that the client still expects.
-    async fn expect_recovery(&mut self, salvager: DisasterClient) -> Option<()> {
+    async fn expect_recovery(&mut self, disaster_client: DisasterClient) -> Option<()> {
         self.cluster.await_health().await;
         self.cluster.await_convergence().await;
         self.cluster.compare_logs();
-        let (salvager, remains) = self.run_client(salvager.read()).await?;
-        self.expect_other_records_intact(&salvager, &remains, &(0..0))
+        let (disaster_client, surviving) = self.run_client(disaster_client.read()).await?;
+        self.expect_other_records_intact(&disaster_client, &surviving, &(0..0))
     }
 }

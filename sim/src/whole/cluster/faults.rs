@@ -191,7 +191,7 @@ impl FaultInjector {
             self.corrupt_log_if_due(cluster);
             self.apply_ageing_if_due(cluster);
             if let Some(store) = &mut self.store {
-                store.step(cluster, self.now_ms);
+                store.apply_due_faults(cluster, self.now_ms);
             }
             self.restart_if_requested(cluster).await;
             if self.now_ms >= next_at && !self.kinds.is_empty() {

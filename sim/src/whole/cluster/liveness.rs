@@ -1,7 +1,7 @@
 //! Liveness checks after the faults end: every partition has a leader and is in sync, a new consumer reads all
 //! records, and replicas and metadata converge.
 
-use super::{SimCluster, ground_truth};
+use super::{SimCluster, oracle_state};
 use crate::shared::check::compaction::KeyValue;
 use crate::shared::check::{coordinator, liveness as check, metadata};
 use crate::whole::client::{RequestTarget, SimClient, SimWorld, TopicInfo};
@@ -18,8 +18,8 @@ use highwater_protocol::messages::DescribeGroupsRequest;
 
 /// The number of polls, `POLL_INTERVAL_MS` apart, before a liveness check fails. Together they last ten times
 /// the longest timeout of a run.
-const STEPS_MAX: u64 = 600;
-const STEP_MS: u64 = 100;
+const POLLS_MAX: u64 = 600;
+const POLL_INTERVAL_MS: u64 = 100;
 
 /// The state that DescribeGroups reports for a group that is not rebalancing.
 const STABLE_GROUP_STATE: &str = "Stable";
@@ -29,10 +29,10 @@ impl SimCluster {
     /// all its replicas in sync, and all injected corruption is repaired. Reports L2 if that takes more than a
     /// minute, and L1 if it takes too many controller elections.
     pub(crate) async fn await_health(&mut self) {
-        let epoch_before = self.ground_truth.quorum_epoch(&self.machines);
+        let epoch_before = self.oracle_state.quorum_epoch(&self.machines);
         let mut problem = String::new();
-        for _ in 0..STEPS_MAX {
-            self.run_for(STEP_MS).await;
+        for _ in 0..POLLS_MAX {
+            self.run_for(POLL_INTERVAL_MS).await;
             if self.world.is_stopping() {
                 return;
             }
@@ -46,13 +46,13 @@ impl SimCluster {
             };
             if problem.is_empty() {
                 self.world.record_key_event("the cluster is healthy");
-                let epoch = self.ground_truth.quorum_epoch(&self.machines);
+                let epoch = self.oracle_state.quorum_epoch(&self.machines);
                 let verdict = check::check_election_count(epoch_before, epoch);
                 self.world.history().record_verdict("L1", verdict);
                 return;
             }
         }
-        let elapsed_seconds = STEPS_MAX * STEP_MS / 1000;
+        let elapsed_seconds = POLLS_MAX * POLL_INTERVAL_MS / 1000;
         self.world
             .history()
             .report_violation("L2", format_args!("{elapsed_seconds} s after the faults ended: {problem}"));
@@ -71,7 +71,7 @@ impl SimCluster {
     /// registers, the metadata describe its previous incarnation, so a partition can appear healthy although a
     /// replica lacks records.
     fn registration_problem(&self, image: &MetadataImage) -> Option<String> {
-        let node = self.machines.iter().find(|machine| !ground_truth::is_active(machine, image))?;
+        let node = self.machines.iter().find(|machine| !oracle_state::is_active(machine, image))?;
         Some(format!("node {} has not registered", node.id()))
     }
 
@@ -92,8 +92,8 @@ impl SimCluster {
     /// acknowledged administrative change (O46). Reports a violation if the wait exceeds a minute.
     pub(crate) async fn await_convergence(&mut self) {
         let mut failure = ("L6", String::new());
-        for _ in 0..STEPS_MAX {
-            tokio::time::sleep(std::time::Duration::from_millis(STEP_MS)).await;
+        for _ in 0..POLLS_MAX {
+            tokio::time::sleep(std::time::Duration::from_millis(POLL_INTERVAL_MS)).await;
             self.poll_nodes();
             if let Some(difference) = self.replica_difference() {
                 failure = ("L6", difference);
@@ -115,13 +115,13 @@ impl SimCluster {
     /// timers. Reports O43 if any remain after a minute.
     pub(crate) async fn await_idle(&self) {
         let mut waiting = String::new();
-        for _ in 0..STEPS_MAX {
+        for _ in 0..POLLS_MAX {
             let running = self.machines.iter().filter_map(SimMachine::node);
             waiting = running.filter_map(|node| leftover_waiters(node)).next().unwrap_or_default();
             if waiting.is_empty() || self.world.is_stopping() {
                 break;
             }
-            tokio::time::sleep(std::time::Duration::from_millis(STEP_MS)).await;
+            tokio::time::sleep(std::time::Duration::from_millis(POLL_INTERVAL_MS)).await;
         }
         if !waiting.is_empty() {
             return self.world.history().report_violation("O43", waiting);
@@ -173,7 +173,8 @@ fn leftover_waiters(node: &Node) -> Option<String> {
         return Some(format!("no share consumers remain, but node {id} still has {:?}", node.shares()));
     }
     for partition in node.partition_table().all() {
-        let parked = partition.inspect_coordinator(|shard, _| shard.deferred_reply_count()).unwrap_or(0);
+        let deferred_replies =
+            partition.inspect_coordinator(|shard, _| shard.deferred_reply_count()).unwrap_or(0);
         let (waiting, watching) = partition.waiter_counts();
         let followers = partition.inspect(|replica, _| match replica.role() {
             ReplicaRole::Leader(leader) => leader.replicas().len() - 1,
@@ -181,9 +182,11 @@ fn leftover_waiters(node: &Node) -> Option<String> {
         });
         // Clients' fetch sessions stay in the cache, and each one still watches the partitions that it last
         // read.
-        let watching_max = followers.unwrap_or(0) + node.fetches().counts().0;
+        let watching_max = followers.unwrap_or(0) + node.fetch_sessions().counts().0;
         let subject = format!("{} {} on node {id}", partition.topic(), partition.id().partition);
-        if let Err(reason) = check::check_no_waiters(&subject, waiting + parked, watching, watching_max) {
+        if let Err(reason) =
+            check::check_no_waiters(&subject, waiting + deferred_replies, watching, watching_max)
+        {
             return Some(reason);
         }
     }
@@ -213,7 +216,7 @@ fn unhealthy_partition(image: &MetadataImage) -> Option<String> {
 pub(crate) async fn await_stable_group(mut client: SimClient, group: &str, partitions: i32) {
     let request = DescribeGroupsRequest { groups: vec![group.to_owned()], ..Default::default() };
     let mut last = "no response".to_owned();
-    for _ in 0..STEPS_MAX {
+    for _ in 0..POLLS_MAX {
         if client.world.is_stopping() {
             return;
         }
@@ -227,7 +230,7 @@ pub(crate) async fn await_stable_group(mut client: SimClient, group: &str, parti
             }
             last = format!("{} {}", described.error_code, described.group_state);
         }
-        tokio::time::sleep(std::time::Duration::from_millis(STEP_MS)).await;
+        tokio::time::sleep(std::time::Duration::from_millis(POLL_INTERVAL_MS)).await;
     }
     client.world.history().report_violation("L4", format_args!("{group} does not become stable: {last}"));
 }
@@ -293,7 +296,7 @@ async fn read_partition(
     partition: i32,
 ) -> Option<(i64, SortedMap<i64, KeyValue>)> {
     let (mut found, mut position) = (SortedMap::new(), 0);
-    for _ in 0..STEPS_MAX {
+    for _ in 0..POLLS_MAX {
         if client.world.is_stopping() {
             return Some((i64::MAX, found));
         }

@@ -10,9 +10,9 @@ mod damage;
 mod days;
 mod disaster;
 mod faults;
-mod ground_truth;
 mod liveness;
 pub mod mirror;
+mod oracle_state;
 mod outcome;
 mod replicas;
 mod restore;
@@ -33,13 +33,13 @@ use crate::whole::client::SimWorld;
 use crate::whole::machine::{CrashKind, SimMachine};
 use budget::FaultBudget;
 use damage::DamagedLog;
-use ground_truth::GroundTruth;
 use highwater_broker::storage::log::Log;
 use highwater_core::config::ConfigMap;
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::MetadataImage;
 use highwater_core::quorum::Quorum;
 use highwater_core::sorted::SortedSet;
+use oracle_state::OracleState;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,7 +56,7 @@ const ADDRESS_CHANGE_PERMILLE: u32 = 400;
 pub struct SimCluster {
     world: Arc<SimWorld>,
     machines: Vec<SimMachine>,
-    ground_truth: GroundTruth,
+    oracle_state: OracleState,
     budget: FaultBudget,
     /// Every log corruption injected in this run, including those already repaired.
     damaged: Vec<DamagedLog>,
@@ -84,7 +84,7 @@ impl SimCluster {
         Self {
             world: world.clone(),
             machines,
-            ground_truth: GroundTruth::default(),
+            oracle_state: OracleState::default(),
             budget,
             damaged: Vec::new(),
             follower_log_starts: replicas::FollowerLogStarts::default(),
@@ -203,7 +203,7 @@ impl SimCluster {
     fn can_lose_disk(&self, index: usize) -> bool {
         let node = self.machines[index].id();
         let has_other_replicas = |image: Arc<MetadataImage>| {
-            ground_truth::has_other_in_sync_replicas(&self.machines, &image, node)
+            oracle_state::has_other_in_sync_replicas(&self.machines, &image, node)
         };
         self.budget.can_lose_disk() && self.newest_image().is_some_and(has_other_replicas)
     }
@@ -211,13 +211,15 @@ impl SimCluster {
     /// Whether the quorum survives the loss of any one node: at least three nodes are running, and each is a
     /// voter with its current disk.
     fn can_lose_a_node(&self) -> bool {
-        let views: Vec<_> = self
+        let snapshots: Vec<_> = self
             .machines
             .iter()
             .filter_map(|machine| QuorumReplicaSnapshot::capture(machine.node()?))
             .collect();
-        views.len() >= 3
-            && views.iter().all(|view| view.voters.iter().all(|voters| voters.contains(view.key)))
+        snapshots.len() >= 3
+            && snapshots
+                .iter()
+                .all(|snapshot| snapshot.voters.iter().all(|voters| voters.contains(snapshot.key)))
     }
 
     /// Whether the node at `index` can crash without risking acknowledged records. It cannot while another
@@ -274,7 +276,7 @@ impl SimCluster {
         }
         self.poll_mirror_oracle();
         if !self.world.history().are_oracles_disabled {
-            self.ground_truth.poll(&self.world, &self.machines, self.min_isr());
+            self.oracle_state.poll(&self.world, &self.machines, self.min_isr());
             self.follower_log_starts.poll(&self.world, &self.machines);
             self.poll_store_oracles();
         }
@@ -290,14 +292,14 @@ impl SimCluster {
         }
         let Some(image) = self.newest_image() else { return };
         let unregistered = self.budget.unregistered_disk();
-        if self.machines.iter().any(|m| Some(m.id()) == unregistered && ground_truth::is_active(m, &image)) {
+        if self.machines.iter().any(|m| Some(m.id()) == unregistered && oracle_state::is_active(m, &image)) {
             self.budget.record_disk_registered();
         }
         let damaged: SortedSet<i32> = self.damaged_logs().map(|log| log.node).collect();
         let has_recovered = |machine: &&SimMachine| {
             let is_damaged = damaged.contains(&machine.id());
             let is_healthy = !machine.disk().is_failing() && !machine.has_failed_log() && !is_damaged;
-            is_healthy && ground_truth::is_in_sync_everywhere(machine, &image)
+            is_healthy && oracle_state::is_in_sync_everywhere(machine, &image)
         };
         for id in self.machines.iter().filter(has_recovered).map(SimMachine::id) {
             if self.budget.record_caught_up(id) {
@@ -313,7 +315,7 @@ impl SimCluster {
                 // A complete log starts in the chunks that the newest pointers reference, so poll those first.
                 self.poll_nodes();
             }
-            self.ground_truth.compare_logs(&self.world, &self.machines);
+            self.oracle_state.compare_logs(&self.world, &self.machines);
         }
     }
 
@@ -323,7 +325,7 @@ impl SimCluster {
     }
 
     fn newest_image(&self) -> Option<Arc<MetadataImage>> {
-        ground_truth::newest_image(&self.machines)
+        oracle_state::newest_image(&self.machines)
     }
 
     /// Lets `ms` simulated milliseconds pass while polling the oracles. Returns early if the run is stopping.

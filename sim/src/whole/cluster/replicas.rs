@@ -83,9 +83,9 @@ impl FollowerLogStarts {
             let start = &starts.log_start;
             let has_deleted =
                 self.0.get(&(key, epoch, node)).is_some_and(|before| starts.has_deleted_since(before));
-            if let Some(leaders_start) = leaders.get(&(key, epoch)).filter(|it| has_deleted && *it < start) {
+            if let Some(leader_start) = leaders.get(&(key, epoch)).filter(|it| has_deleted && *it < start) {
                 let description = format_args!(
-                    "{key:?}: node {node} has deleted up to {start}, but its leader only up to {leaders_start}"
+                    "{key:?}: node {node} has deleted up to {start}, but its leader only up to {leader_start}"
                 );
                 world.history().report_violation("O13", description);
             }

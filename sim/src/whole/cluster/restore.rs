@@ -2,7 +2,7 @@
 //! it, and checks that each restored log is a prefix of the committed log (O75).
 
 use super::budget::FaultBudget;
-use super::{SimCluster, ground_truth};
+use super::{SimCluster, oracle_state};
 use crate::shared::rng::Rng;
 use crate::shared::tier::{SimStore, StoreFaults};
 use crate::shared::transactions::{PAYMENTS, RECEIPTS};
@@ -12,7 +12,7 @@ use crate::whole::machine::{COMPACTED_TOPICS, CrashKind};
 use crate::whole::store::committed::CommittedLog;
 use crate::whole::store::partition_key;
 use crate::whole::workload::tiers::{ARCHIVE, RestoreOperator};
-use crate::whole::workload::{PLACES, mixed_topic::MIXED_TOPIC, writing};
+use crate::whole::workload::{COMPACTED_TOPIC, mixed_topic::MIXED_TOPIC, writing};
 use bytes::Bytes;
 use highwater_core::sorted::SortedMap;
 use highwater_tier::backup::BACKUPS_PREFIX;
@@ -21,7 +21,8 @@ use madsim::runtime::NodeHandle;
 use madsim::task::{JoinHandle, spawn_local};
 
 /// The topics that are read and checked after a restore, if the run has them.
-const CHECKED_TOPICS: [&str; 7] = ["orders", "retained", ARCHIVE, PAYMENTS, RECEIPTS, PLACES, MIXED_TOPIC];
+const CHECKED_TOPICS: [&str; 7] =
+    ["orders", "retained", ARCHIVE, PAYMENTS, RECEIPTS, COMPACTED_TOPIC, MIXED_TOPIC];
 
 /// A wait longer than the object deletion delay plus one garbage collection pass.
 const GARBAGE_COLLECTION_WAIT_MS: u64 = 6000;
@@ -78,14 +79,14 @@ impl SimCluster {
         } else {
             format!("{}-restored", topic.name)
         };
-        let absent = rng.below(self.len() as u64) as usize;
-        let is_absent = self.len() > 3 && self.can_lose_a_node() && rng.happens(700);
-        if is_absent {
-            self.stop(absent).await;
+        let offline_index = rng.below(self.len() as u64) as usize;
+        let is_node_offline = self.len() > 3 && self.can_lose_a_node() && rng.happens(700);
+        if is_node_offline {
+            self.stop(offline_index).await;
         }
         self.run_for(1500).await;
         world.record_key_event(format_args!("{} is deleted and restored as {name}", topic.name));
-        self.ground_truth.expect_restore(topic.id);
+        self.oracle_state.expect_restore(topic.id);
         let mut lost = LostLogs::new();
         for key in (0..topic.partitions).map(|index| topic.key(index)) {
             lost.extend(world.store()?.committed().remove_entry(&key));
@@ -100,7 +101,7 @@ impl SimCluster {
             .await_task(spawn_non_send(clients, move || restorer.delete_and_restore(topic, new_name)))
             .await??;
         self.run_for(100).await;
-        self.start(absent).await;
+        self.start(offline_index).await;
         self.check_restored(clients, &mut rng, &plan, &lost).await?;
         self.run_for(GARBAGE_COLLECTION_WAIT_MS).await;
         self.check_restored(clients, &mut rng, &plan, &lost).await?;
@@ -116,7 +117,7 @@ impl SimCluster {
             self.machines[index].wipe();
             self.machines[index].reset_peer_port();
         }
-        self.ground_truth = ground_truth::GroundTruth::default();
+        self.oracle_state = oracle_state::OracleState::default();
         self.budget = FaultBudget::new(self.len(), self.world.is_durable);
         self.damaged.clear();
         self.follower_log_starts = super::replicas::FollowerLogStarts::default();

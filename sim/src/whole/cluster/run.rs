@@ -47,7 +47,7 @@ const STORE_PERMILLE: u32 = 500;
 
 /// `RECONFIGURATION_SALT` and the following salts are XORed into the seed to give each optional feature its own
 /// random generator. Adding a feature therefore does not change the other random choices of existing seeds.
-const RESHAPE_SALT: u64 = 0x5348_4150_4500_0000;
+const RECONFIGURATION_SALT: u64 = 0x5348_4150_4500_0000;
 const ADDRESS_CHANGE_SALT: u64 = 0x524f_414d_0000_0000;
 const SHARE_GROUP_SALT: u64 = 0x5348_4152_4500_0000;
 const COMPACTION_SALT: u64 = 0x4b45_4550_0000_0000;
@@ -101,7 +101,7 @@ pub struct ClusterPlan {
     pub should_time_power_loss: bool,
     /// The changes that an operator makes to replicas, leaders and voters during the run. `None` lets the seed
     /// decide.
-    pub reshape: Option<Vec<ReconfigurationKind>>,
+    pub reconfigurations: Option<Vec<ReconfigurationKind>>,
     /// A scripted workload and the partition count of its topic. `None` selects the default workload.
     pub clients: Option<(i32, Workload)>,
     /// Whether nodes sometimes restart at a different address, and a client creates topics that stay idle.
@@ -192,7 +192,7 @@ impl ClusterPlan {
             fault_duration_ms: Some(scenario.seconds * 1000),
             profile: scenario.profile,
             faults: scenario.faults.clone(),
-            reshape: Some(scenario.reconfigurations.clone()),
+            reconfigurations: Some(scenario.reconfigurations.clone()),
             has_address_changes: scenario.has_address_changes,
             has_transactions: scenario.has_transactions,
             has_acls: scenario.has_acls,
@@ -361,7 +361,7 @@ async fn simulate_cluster(mut plan: ClusterPlan, world_slot: WorldSlot) {
         plan.disasters.clear();
     }
     if !plan.is_enabled(RunPart::Reshape) {
-        plan.reshape = Some(Vec::new());
+        plan.reconfigurations = Some(Vec::new());
     }
     let mut rng = Rng::new(plan.seed);
     let random_durability = rng.happens(300);
@@ -398,7 +398,7 @@ async fn simulate_cluster(mut plan: ClusterPlan, world_slot: WorldSlot) {
         config.insert((*name).to_owned(), (*value).to_owned());
     }
     if plan.has_acls {
-        let listener = ListenerSettings::fixed(&config, acl_clients::LISTENER.0);
+        let listener = ListenerSettings::from_static_config(&config, acl_clients::LISTENER.0);
         listener.check_sasl().expect("a real node would start with these settings");
     }
     if plan.has_ageing_faults {
@@ -446,16 +446,19 @@ async fn simulate_cluster(mut plan: ClusterPlan, world_slot: WorldSlot) {
         })
     };
     let mut workload = await_setup(&world, &mut cluster, setup_task).await;
-    let mut shape_rng = Rng::new(plan.seed ^ RESHAPE_SALT);
-    let reshape = plan.reshape.clone().unwrap_or_else(|| random_reshape(&mut shape_rng, nodes));
-    world.record_key_event(format_args!("reshape {reshape:?}"));
+    let mut reconfiguration_rng = Rng::new(plan.seed ^ RECONFIGURATION_SALT);
+    let reconfigurations = plan
+        .reconfigurations
+        .clone()
+        .unwrap_or_else(|| random_reconfigurations(&mut reconfiguration_rng, nodes));
+    world.record_key_event(format_args!("reshape {reconfigurations:?}"));
     if nodes > 1 {
         let is_scripted = plan.clients.is_some();
         workload::start_cluster_clients(
             &world,
             &clients,
-            &mut shape_rng,
-            &reshape,
+            &mut reconfiguration_rng,
+            &reconfigurations,
             is_scripted,
             &mut workload,
         );
@@ -464,9 +467,9 @@ async fn simulate_cluster(mut plan: ClusterPlan, world_slot: WorldSlot) {
         let client = SimClient::new(&world, address_change_rng.fork(), "idle");
         workload.tasks.push(clients.spawn(workload::admin::create_idle_topics(client)));
     }
-    let mut sharing_rng = Rng::new(plan.seed ^ SHARE_GROUP_SALT);
+    let mut share_group_rng = Rng::new(plan.seed ^ SHARE_GROUP_SALT);
     if plan.has_share_group {
-        workload::start_share_group(&world, &clients, &mut sharing_rng, &mut workload).await;
+        workload::start_share_group(&world, &clients, &mut share_group_rng, &mut workload).await;
     }
     if plan.has_compacted_topic {
         let mut rng = Rng::new(plan.seed ^ COMPACTION_SALT);
@@ -495,7 +498,7 @@ async fn simulate_cluster(mut plan: ClusterPlan, world_slot: WorldSlot) {
     }
     let fault_duration_ms = plan.fault_duration_ms.unwrap_or_else(|| rng.within(2000, 15_000));
     let fault_duration_ms = fault_duration_ms.min(plan.fault_duration_ms_max.unwrap_or(u64::MAX));
-    let mut injector = fault_injector_for(&plan, rng.fork(), &reshape);
+    let mut injector = fault_injector_for(&plan, rng.fork(), &reconfigurations);
     if plan.has_ageing_faults && plan.faults.is_none() {
         injector.enable_ageing(ageing::generate_episodes(plan.seed, nodes, (200, fault_duration_ms)));
     }
@@ -525,7 +528,7 @@ async fn start_extra_clients(
     plan: &ClusterPlan,
     world: &Arc<SimWorld>,
     clients: &NodeHandle,
-    workload: &mut workload::Workload,
+    workload: &mut workload::RunningWorkload,
 ) {
     if plan.has_mixed_topic {
         mixed_topic::start(world, clients, &mut Rng::new(plan.seed ^ MIXED_TOPIC_SALT), workload).await;
@@ -554,13 +557,17 @@ async fn start_extra_clients(
 }
 
 /// Creates the injector for a plan's scripted or random faults.
-fn fault_injector_for(plan: &ClusterPlan, rng: Rng, reshape: &[ReconfigurationKind]) -> FaultInjector {
+fn fault_injector_for(
+    plan: &ClusterPlan,
+    rng: Rng,
+    reconfigurations: &[ReconfigurationKind],
+) -> FaultInjector {
     let mut injector = match &plan.faults {
         Some(faults) => FaultInjector::scripted(rng, faults, plan.should_time_power_loss),
         None => FaultInjector::new(rng, plan.profile),
     };
     injector.exclude_kinds(|kind| !plan.is_enabled(RunPart::Fault(kind)));
-    if reshape.contains(&ReconfigurationKind::Voters) {
+    if reconfigurations.contains(&ReconfigurationKind::Voters) {
         // The operator already removes voters, and a lost disk would remove another.
         injector.exclude_kinds(|kind| kind == ClusterFaultKind::EmptyDisk);
     }
@@ -580,7 +587,7 @@ async fn run_final_checks(
     cluster: &mut SimCluster,
     clients: &NodeHandle,
     mut rng: Rng,
-    workload: workload::Workload,
+    workload: workload::RunningWorkload,
 ) -> Option<()> {
     let world = cluster.world.clone();
     let mut client = |name| SimClient::new(&world, rng.fork(), name);
@@ -682,7 +689,7 @@ async fn run_idle_audits(
 /// Picks the kinds of change that an operator makes to replicas, leaders and voters. A third of the runs, and
 /// all with fewer than three nodes, have none. Picks at most one of `Voters` and `LostVoters`, because removing
 /// voters in a run with disk loss could cost the majority.
-fn random_reshape(rng: &mut Rng, nodes: usize) -> Vec<ReconfigurationKind> {
+fn random_reconfigurations(rng: &mut Rng, nodes: usize) -> Vec<ReconfigurationKind> {
     if nodes < 3 || rng.happens(330) {
         return Vec::new();
     }
@@ -697,8 +704,8 @@ fn random_reshape(rng: &mut Rng, nodes: usize) -> Vec<ReconfigurationKind> {
 async fn await_setup(
     world: &Arc<SimWorld>,
     cluster: &mut SimCluster,
-    setup_task: madsim::task::JoinHandle<workload::Workload>,
-) -> workload::Workload {
+    setup_task: madsim::task::JoinHandle<workload::RunningWorkload>,
+) -> workload::RunningWorkload {
     let deadline = tokio::time::Instant::now() + Duration::from_secs(60);
     while !setup_task.is_finished() {
         cluster.run_for(10).await;

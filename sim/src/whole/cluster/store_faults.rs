@@ -63,7 +63,7 @@ impl StoreFaultInjector {
 
     /// Starts and ends the object store outages, object losses and periods of low disk space that are due at
     /// `now_ms`. Also copies the store's contents once that is due. Panics if the run has no object store.
-    pub(super) fn step(&mut self, cluster: &mut SimCluster, now_ms: u64) {
+    pub(super) fn apply_due_faults(&mut self, cluster: &mut SimCluster, now_ms: u64) {
         let world = cluster.world.clone();
         let store = world.store().expect("store faults are injected only in a run with a store");
         for (_, recovery) in self.ongoing.extract_if(.., |(at, _)| *at <= now_ms) {

@@ -1,7 +1,7 @@
 //! O65: after a leader in a healthy cluster is killed with `kill -9`, a producer with acks=all soon receives
 //! acknowledgements again.
 
-use super::{SimCluster, ground_truth};
+use super::{SimCluster, oracle_state};
 use crate::whole::client::{SimClient, TopicInfo};
 use crate::whole::machine::CrashKind;
 use crate::whole::workload::writing;
@@ -24,7 +24,7 @@ impl SimCluster {
         topic: &TopicInfo,
     ) -> Option<()> {
         let image = self.newest_image()?;
-        let state = ground_truth::partition_state(&image, topic.key(0))?;
+        let state = oracle_state::partition_state(&image, topic.key(0))?;
         if state.isr.len() <= self.min_isr() || !self.can_lose_a_node() {
             return Some(());
         }

@@ -35,7 +35,7 @@ const SETTLE_STEP_MS: u64 = 200;
 
 /// The time limit for writing a record and reading it back while the store hangs. That needs five round trips
 /// of up to 20 ms and perhaps a flush, whereas a request to the hanging store would take at least a second.
-const WARM_TIME_MAX: Duration = Duration::from_millis(400);
+const RECENT_READ_TIME_MAX: Duration = Duration::from_millis(400);
 
 const COLD_READERS: usize = 6;
 
@@ -71,7 +71,7 @@ impl SimCluster {
             let _ =
                 partition.inspect(|replica, _| self.check_start_offsets(node.id().0, &partition, replica));
         }
-        if let Some(image) = self.ground_truth.newest_image() {
+        if let Some(image) = self.oracle_state.newest_image() {
             store.follow_image(&world, image);
         }
         store.check_deletions(&world);
@@ -137,11 +137,13 @@ impl SimCluster {
         for (node, partition) in self.live_replicas() {
             let (topic, config) = (partition.topic(), partition.config());
             let tiering = node.image().broker_config(node.id(), node.static_config()).tiering;
-            let is_saved = config.tiering.is_enabled || tiering.back_up_all_topics || is_internal(topic);
+            let is_uploaded_topic =
+                config.tiering.is_enabled || tiering.back_up_all_topics || is_internal(topic);
             let is_restored = node.image().restored_generation() > 0
                 || self.world.history().restored.contains(&partition_key(partition.id()));
             let verdict = partition.inspect(|replica, log| {
-                if is_saved && !config.tiering.is_copy_disabled && config.tiering.copy_lag.is_none() {
+                if is_uploaded_topic && !config.tiering.is_copy_disabled && config.tiering.copy_lag.is_none()
+                {
                     check_uploaded(replica)?;
                     check_local_retention(&config, replica, log)?;
                 }
@@ -185,7 +187,8 @@ impl SimCluster {
         let cold: Vec<_> = cold
             .map(|topic| clients.spawn(LateReader::new(client("cold")).fetch_first(topic.clone(), 0)))
             .collect();
-        self.await_task(clients.spawn(check_warm_latency(client("warm"), orders_topic.clone()))).await?;
+        self.await_task(clients.spawn(check_recent_read_latency(client("warm"), orders_topic.clone())))
+            .await?;
         for reader in cold {
             let code = self.await_task(reader).await?.map_or(ErrorCode::None, |(code, _)| code);
             if code.is_error() && !code.is_retriable() && code != ErrorCode::OffsetOutOfRange {
@@ -284,7 +287,7 @@ fn check_size_retention(
 /// Writes a few records and reads each back immediately, while the object store hangs. Reports O76 if a record
 /// is not returned or takes longer than `RECENT_READ_TIME_MAX`. Returns `None` without a violation if a request
 /// fails, as after a leader change.
-async fn check_warm_latency(mut client: SimClient, topic: TopicInfo) -> Option<()> {
+async fn check_recent_read_latency(mut client: SimClient, topic: TopicInfo) -> Option<()> {
     for number in 0..4 {
         let value = format!("warm {number} {}", "x".repeat(400));
         client.world.history().record_send(&topic, &value);
@@ -293,7 +296,7 @@ async fn check_warm_latency(mut client: SimClient, topic: TopicInfo) -> Option<(
         let read = read_from(&mut client, &topic, 0, offset).await?;
         client.check_success(read.code)?;
         let elapsed = client.world.now().since(started_at);
-        if read.records.is_empty() || elapsed > WARM_TIME_MAX {
+        if read.records.is_empty() || elapsed > RECENT_READ_TIME_MAX {
             let description =
                 format_args!("the store hangs, and offset {offset} takes {elapsed:?} to be read as {read:?}");
             client.world.history().report_violation("O76", description);

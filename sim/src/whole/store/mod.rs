@@ -16,7 +16,7 @@ use crate::shared::tier::{SharedStore, SimStore, StoreFaults};
 use crate::shared::transactions::{PAYMENTS, RECEIPTS};
 use crate::whole::client::SimWorld;
 use crate::whole::history::PartitionKey;
-use crate::whole::workload::{PLACES, mixed_topic::MIXED_TOPIC, tiers::ARCHIVE};
+use crate::whole::workload::{COMPACTED_TOPIC, mixed_topic::MIXED_TOPIC, tiers::ARCHIVE};
 use committed::CommittedLog;
 use highwater_broker::partition::Partition;
 use highwater_core::config::ConfigMap;
@@ -38,7 +38,7 @@ const INITIALLY_TIERED_TOPICS: [&str; 10] = [
     "last-resort",
     PAYMENTS,
     RECEIPTS,
-    PLACES,
+    COMPACTED_TOPIC,
     MIXED_TOPIC,
     ARCHIVE,
 ];

@@ -4,7 +4,7 @@
 //! All other clients of a run are super users. A response is checked only if the ACLs on its node were the same
 //! before and after the request.
 
-use super::Workload;
+use super::RunningWorkload;
 use super::reading::{EARLIEST, list_offset};
 use crate::shared::rng::Rng;
 use crate::whole::client::{CLIENTS_HOST, RequestTarget, SimClient, SimWorld, TopicInfo, node_host};
@@ -40,7 +40,7 @@ const ACLS_MAX: usize = 12;
 const SESSION_FETCHES: i32 = 20;
 
 /// Starts the administrator that changes the ACLs, and two clients that are subject to them.
-pub fn start(world: &Arc<SimWorld>, clients: &NodeHandle, rng: &mut Rng, workload: &mut Workload) {
+pub fn start(world: &Arc<SimWorld>, clients: &NodeHandle, rng: &mut Rng, workload: &mut RunningWorkload) {
     let Some(topic) = workload.topics.first() else { return };
     workload
         .tasks
@@ -62,7 +62,7 @@ pub fn start_edge_cases(
     clients: &NodeHandle,
     rng: &mut Rng,
     topic: TopicInfo,
-    workload: &mut Workload,
+    workload: &mut RunningWorkload,
 ) {
     let acl_admin = SimClient::new(world, rng.fork(), "second-warden");
     workload.tasks.push(clients.spawn(change_same_name_acls(acl_admin, topic.name.clone())));
@@ -231,7 +231,7 @@ impl RestrictedClient {
             }],
             ..Default::default()
         };
-        let grow = CreatePartitionsRequest {
+        let create_partitions = CreatePartitionsRequest {
             topics: vec![CreatePartitionsTopic { name: name.clone(), count: 9, ..Default::default() }],
             timeout_ms: 500,
             validate_only: true,
@@ -256,7 +256,8 @@ impl RestrictedClient {
             .await;
             self.send_and_check(DescribeConfigs, topic, &configs, |response| response.results[0].error_code)
                 .await;
-            self.send_and_check(Alter, topic, &grow, |response| response.results[0].error_code).await;
+            self.send_and_check(Alter, topic, &create_partitions, |response| response.results[0].error_code)
+                .await;
             self.send_and_check(Read, Resource::group(GROUP), &heartbeat, |response| response.error_code)
                 .await;
             self.send_and_check(Describe, Resource::CLUSTER, &AclFilter::describe_all(), |response| {

@@ -167,13 +167,13 @@ impl AdminOperator {
     pub async fn run(mut self) {
         while !self.client.world.is_stopping() {
             if self.action_permille == 1000 || self.client.rng.happens(self.action_permille) {
-                self.act().await;
+                self.run_random_operation().await;
             }
             self.client.sleep_between(20, 300).await;
         }
     }
 
-    async fn act(&mut self) {
+    async fn run_random_operation(&mut self) {
         self.round += 1;
         match self.client.rng.below(4) {
             0 => self.delete_records().await,

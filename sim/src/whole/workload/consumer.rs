@@ -229,7 +229,7 @@ impl Consumer {
             session.partitions.clear();
         }
         // Remove the partitions that this broker no longer leads from the session.
-        let moved_away: Vec<i32> =
+        let forgotten_partitions: Vec<i32> =
             session.partitions.keys().filter(|index| !led_partitions.contains(index)).copied().collect();
         session.partitions.retain(|partition, _| led_partitions.contains(partition));
         let mut partitions = Vec::new();
@@ -249,7 +249,7 @@ impl Consumer {
         }
         let (session_id, session_epoch) = (session.id, if self.has_session { session.epoch } else { -1 });
         let (topic, topic_id) = (self.topic.name.clone(), self.topic.id);
-        let forgotten = ForgottenTopic { topic: topic.clone(), topic_id, partitions: moved_away };
+        let forgotten = ForgottenTopic { topic: topic.clone(), topic_id, partitions: forgotten_partitions };
         let topic = FetchTopic { topic, topic_id, partitions };
         FetchRequest {
             max_wait_ms: self.client.rng.within(0, 300) as i32,

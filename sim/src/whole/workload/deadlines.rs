@@ -9,7 +9,7 @@ use super::producer::Producer;
 use super::reading::{LATEST, list_offset};
 use super::share_group::{GROUP_RESOURCE, describe_share_offsets};
 use super::stepwise_member::StepwiseShareMember;
-use super::{Workload, admin, failing_clients, writing};
+use super::{RunningWorkload, admin, failing_clients, writing};
 use crate::shared::rng::Rng;
 use crate::whole::client::{RequestTarget, SimClient, SimWorld, TopicInfo};
 use bytes::Bytes;
@@ -34,10 +34,10 @@ const TRIES_MAX: usize = 100;
 
 /// Starts a producer and a consumer that die, a consumer that stalls, and a client that connects but sends
 /// nothing.
-pub fn start(world: &Arc<SimWorld>, clients: &NodeHandle, rng: &mut Rng, workload: &mut Workload) {
+pub fn start(world: &Arc<SimWorld>, clients: &NodeHandle, rng: &mut Rng, workload: &mut RunningWorkload) {
     let Some(topic) = workload.topics.first() else { return };
     let mut client = |name: &str| SimClient::new(world, rng.fork(), name);
-    let producer = Producer::new(client("dying"), topic.clone(), true).paced(Duration::from_millis(40));
+    let producer = Producer::new(client("dying"), topic.clone(), true).with_pace(Duration::from_millis(40));
     let [dying, slow] =
         ["dying-reader", "slow-reader"].map(|name| Consumer::new(client(name), topic.clone(), true));
     workload.tasks.push(clients.spawn(stay_silent(client("silent"))));
@@ -141,13 +141,14 @@ pub async fn audit_lock(mut operator: SimClient, members: [SimClient; 2], topic:
         }
         operator.sleep_between(100, 100).await;
     }
-    let [mut silent, mut next] = members.map(|client| StepwiseShareMember::new(client, GROUP, topic.clone()));
-    let leadership = operator.world.history().reigns.get(&topic.key(0)).copied();
-    silent.join().await?;
-    next.join().await?;
+    let [mut silent_member, mut next_member] =
+        members.map(|client| StepwiseShareMember::new(client, GROUP, topic.clone()));
+    let leadership = operator.world.history().leader_terms.get(&topic.key(0)).copied();
+    silent_member.join().await?;
+    next_member.join().await?;
     // A share partition that is already open must also apply the new setting.
     if operator.rng.happens(500) {
-        silent.fetch(100).await?;
+        silent_member.fetch(100).await?;
     }
     let lock_ms = LOCK_MS.to_string();
     let settings = [("share.record.lock.duration.ms", &*lock_ms)];
@@ -158,17 +159,17 @@ pub async fn audit_lock(mut operator: SimClient, members: [SimClient; 2], topic:
 
     operator.world.history().record_send(&topic, "locked");
     let offset = writing::write(&mut operator, &topic, 0, &Bytes::from_static(b"locked")).await?;
-    expect_position(&mut operator, &topic, Some((end, offset + 1 - end))).await?;
+    check_start_offset_and_lag(&mut operator, &topic, Some((end, offset + 1 - end))).await?;
     let mut locked_at = operator.world.now();
-    silent.fetch(500).await?.get(&offset)?;
+    silent_member.fetch(500).await?.get(&offset)?;
     if operator.rng.happens(500) {
         operator.sleep_between(600, 600).await;
         locked_at = operator.world.now();
-        silent.acknowledge(vec![offset], AcknowledgementKind::Renew).await?;
+        silent_member.acknowledge(vec![offset], AcknowledgementKind::Renew).await?;
     }
     let confirmed_after = operator.world.now().since(locked_at).as_millis();
-    next.fetch(2 * LOCK_MS as i32).await?;
-    if operator.world.history().reigns.get(&topic.key(0)).copied() == leadership {
+    next_member.fetch(2 * LOCK_MS as i32).await?;
+    if operator.world.history().leader_terms.get(&topic.key(0)).copied() == leadership {
         let elapsed = operator.world.now().since(locked_at);
         check_duration(
             &operator,
@@ -178,8 +179,8 @@ pub async fn audit_lock(mut operator: SimClient, members: [SimClient; 2], topic:
             LOCK_MS..=LOCK_MS + confirmed_after + SLACK_MS,
         );
     }
-    silent.leave().await?;
-    next.leave().await?;
+    silent_member.leave().await?;
+    next_member.leave().await?;
     delete_offsets(&mut operator, &topic).await
 }
 
@@ -221,12 +222,12 @@ async fn delete_offsets(client: &mut SimClient, topic: &TopicInfo) -> Option<()>
     let response = client.send(RequestTarget::Coordinator(GROUP), &request).await?;
     client.check_success(response.error_code)?;
     client.check_success(response.responses.first()?.error_code)?;
-    expect_position(client, topic, None).await
+    check_start_offset_and_lag(client, topic, None).await
 }
 
 /// Checks that the share group's start offset and lag in partition 0 equal `expected` (O47). `None` expects
 /// that the group has no start offset.
-async fn expect_position(
+async fn check_start_offset_and_lag(
     client: &mut SimClient,
     topic: &TopicInfo,
     expected: Option<(i64, i64)>,

@@ -1,7 +1,7 @@
 //! Connects the simulated members of all group types to full nodes, by sending their requests over the Kafka
 //! protocol. The direct driver, which has no network protocol, uses the same members.
 
-use super::Workload;
+use super::RunningWorkload;
 use crate::shared::group_members::{GroupActor, MemberContext, MemberRequest, WorkloadTopics};
 use crate::shared::rng::Rng;
 use crate::whole::client::{RequestTarget, SimClient, SimWorld};
@@ -20,7 +20,7 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(25);
 const METADATA_AGE_MAX: Duration = Duration::from_millis(1500);
 
 /// Starts a client for each simulated group member and for the groups' operator.
-pub fn start(world: &Arc<SimWorld>, clients: &NodeHandle, rng: &mut Rng, workload: &mut Workload) {
+pub fn start(world: &Arc<SimWorld>, clients: &NodeHandle, rng: &mut Rng, workload: &mut RunningWorkload) {
     let Some(main_topic) = workload.topics.first().map(|topic| topic.name.clone()) else { return };
     let actors = GroupActor::create_all(rng, &mut world.history().memberships);
     let has_settled = Arc::new(AtomicBool::new(false));
@@ -78,10 +78,10 @@ impl GroupActorClient {
                 let deadline = *deadline.get_or_insert(Instant::now() + SETTLE_TIMEOUT);
                 self.check_settled(&topics, deadline);
             }
-            let (now, is_calm) = (world.now(), world.have_faults_ended());
+            let (now, have_faults_ended) = (world.now(), world.have_faults_ended());
             let request = {
                 let history = &mut world.history().memberships;
-                history.have_faults_ended = is_calm;
+                history.have_faults_ended = have_faults_ended;
                 actor.next_request(&mut MemberContext { history, topics: &topics, now })
             };
             let Some(request) = request else { return self.client.record("dies permanently") };
@@ -137,8 +137,10 @@ impl GroupActorClient {
             MemberRequest::Group(group_id, request) => {
                 let (client, topic_name) = (&mut self.client, self.main_topic.clone());
                 match *request {
-                    GroupRequest::ShareCreate(_) => set_share_start(client, group_id, topic_name).await,
-                    GroupRequest::ShareMembers(_) => delete_share_start(client, group_id, topic_name).await,
+                    GroupRequest::ShareCreate(_) => {
+                        set_share_start_offset(client, group_id, topic_name).await
+                    }
+                    GroupRequest::ShareMembers(_) => delete_share_offsets(client, group_id, topic_name).await,
                     request => return send_to_coordinator(client, group_id, request).await,
                 }
             }
@@ -215,7 +217,7 @@ async fn send_to_coordinator(
 
 /// Sets a share group's start offset in partition 0, and then describes the group's offsets. The first request
 /// makes the coordinator create the group.
-async fn set_share_start(client: &mut SimClient, group_id: &str, topic_name: String) {
+async fn set_share_start_offset(client: &mut SimClient, group_id: &str, topic_name: String) {
     let to = RequestTarget::Coordinator(group_id);
     let partitions =
         vec![wire::AlterShareGroupOffsetsRequestPartition { partition_index: 0, start_offset: 0 }];
@@ -230,7 +232,7 @@ async fn set_share_start(client: &mut SimClient, group_id: &str, topic_name: Str
     client.send(to, &wire::DescribeShareGroupOffsetsRequest { groups: vec![group] }).await;
 }
 
-async fn delete_share_start(client: &mut SimClient, group_id: &str, topic_name: String) {
+async fn delete_share_offsets(client: &mut SimClient, group_id: &str, topic_name: String) {
     let topics = vec![wire::DeleteShareGroupOffsetsRequestTopic { topic_name }];
     let request = wire::DeleteShareGroupOffsetsRequest { group_id: group_id.to_owned(), topics };
     client.send(RequestTarget::Coordinator(group_id), &request).await;

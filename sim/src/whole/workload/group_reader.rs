@@ -8,7 +8,7 @@ use super::group::{self, ClassicGroupMember};
 use super::reading::{EARLIEST, list_offset, read_from};
 use crate::shared::check::{coordinator, records};
 use crate::whole::client::{RequestTarget, SimClient, TopicInfo};
-use crate::whole::history::FreshCommit;
+use crate::whole::history::UncheckedCommit;
 use highwater_core::batch::Record;
 use highwater_core::sorted::SortedMap;
 use highwater_protocol::ErrorCode;
@@ -175,7 +175,7 @@ impl GroupReader {
             let mut history = client.world.history();
             for (partition, offset) in &sent.offsets {
                 let position = history.group_positions.entry((group.clone(), *partition)).or_default();
-                position.delivered = position.delivered.max(*offset);
+                position.consumed_end = position.consumed_end.max(*offset);
             }
             (history.losses, history.newest_generation(group), history.coordinator_of(group))
         };
@@ -203,7 +203,7 @@ impl GroupReader {
             position.acked = position.acked.max(Some(*offset));
         }
         if let Some((partition, epoch_at_send)) = coordinator_at_send {
-            history.fresh_commits.push(FreshCommit { partition, broker, epoch_at_send });
+            history.unchecked_commits.push(UncheckedCommit { partition, broker, epoch_at_send });
         }
     }
 }

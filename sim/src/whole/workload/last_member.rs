@@ -64,7 +64,7 @@ impl LeavingMember {
     }
 
     async fn join_and_leave(&mut self) -> Option<()> {
-        let leadership = self.client.world.history().reigns.get(&self.topic.key(0)).copied()?;
+        let leadership = self.client.world.history().leader_terms.get(&self.topic.key(0)).copied()?;
         self.heartbeat(0).await?;
         let mut acquired = self.acquire(0, &AcquiredRecords::new(), AcknowledgementKind::Reject).await?;
         let mut epoch = 1;
@@ -82,7 +82,8 @@ impl LeavingMember {
         for _ in 0..POLLS_MAX {
             self.client.sleep_between(100, 100).await;
             // A new partition leader does not know the group until a member fetches, so the check ends.
-            (self.client.world.history().reigns.get(&self.topic.key(0)) == Some(&leadership)).then_some(())?;
+            (self.client.world.history().leader_terms.get(&self.topic.key(0)) == Some(&leadership))
+                .then_some(())?;
             match self.unfinished_work(&acquired).await {
                 Some(description) => unfinished = description,
                 None => return Some(()),

@@ -1,5 +1,5 @@
 //! The simulated clients and operators of a full-node run. The functions of this module create the topics,
-//! spawn the clients, and collect their tasks in a [`Workload`].
+//! spawn the clients, and collect their tasks in a [`RunningWorkload`].
 
 mod acknowledgements;
 pub mod acl_clients;
@@ -39,12 +39,12 @@ use group::{ClassicGroupMember, RegisterClient};
 use group_reader::GroupReader;
 use madsim::runtime::NodeHandle;
 use producer::Producer;
-use reshape::ReshapeOperator;
+use reshape::ReconfigurationOperator;
 use share_group::ShareGroupMember;
 use std::sync::Arc;
 
 /// The name of the compacted topic that clients write to.
-pub const PLACES: &str = "places";
+pub const COMPACTED_TOPIC: &str = "places";
 
 /// The id of the consumer group whose members read records and commit their positions.
 pub const READERS: &str = "group-readers";
@@ -54,7 +54,7 @@ const GROWTH_PERMILLE: u32 = 300;
 
 /// The client tasks, topics and groups that a run has started.
 #[derive(Debug, Default)]
-pub struct Workload {
+pub struct RunningWorkload {
     /// The tasks of the running clients.
     pub tasks: Vec<madsim::task::JoinHandle<()>>,
     /// The topics that the clients write to.
@@ -65,7 +65,7 @@ pub struct Workload {
 
 /// Creates the basic topics, and starts the producers, consumers, group members and operator. Returns an empty
 /// workload if the run stops before the topics exist.
-pub async fn start(world: &Arc<SimWorld>, clients: &NodeHandle, rng: &mut Rng) -> Workload {
+pub async fn start(world: &Arc<SimWorld>, clients: &NodeHandle, rng: &mut Rng) -> RunningWorkload {
     let client = |name: &str, rng: &mut Rng| SimClient::new(world, rng.fork(), name);
     let mut setup = client("setup", rng);
     let created = clients.spawn(async move {
@@ -75,7 +75,7 @@ pub async fn start(world: &Arc<SimWorld>, clients: &NodeHandle, rng: &mut Rng) -
         let retained = admin::create(&mut setup, "retained", 1, &limits).await?;
         Some((orders, retained))
     });
-    let Ok(Some((orders, retained))) = created.await else { return Workload::default() };
+    let Ok(Some((orders, retained))) = created.await else { return RunningWorkload::default() };
     register_topics(world, &[(&orders, false), (&retained, true)]);
     let group = |name: &str| format!("group-{name}");
     let mut tasks = Vec::new();
@@ -97,17 +97,17 @@ pub async fn start(world: &Arc<SimWorld>, clients: &NodeHandle, rng: &mut Rng) -
     let register = RegisterClient::new(client("reg", rng), group("register"), orders.clone());
     tasks.push(clients.spawn(register.run()));
     tasks.push(clients.spawn(AdminOperator::new(client("op", rng), orders.clone()).run()));
-    Workload { tasks, topics: vec![orders, retained], groups: Vec::new() }
+    RunningWorkload { tasks, topics: vec![orders, retained], groups: Vec::new() }
 }
 
 /// Records each topic's name in the history, and whether size-based retention deletes its records.
 fn register_topics(world: &SimWorld, topics: &[(&TopicInfo, bool)]) {
     let mut history = world.history();
-    for (topic, is_retained) in topics {
+    for (topic, has_retention) in topics {
         for partition in 0..topic.partitions {
             let partition_history = history.partition(topic.key(partition));
             partition_history.topic.clone_from(&topic.name);
-            partition_history.has_retention = *is_retained;
+            partition_history.has_retention = *has_retention;
         }
     }
 }
@@ -125,7 +125,7 @@ pub fn start_cluster_clients(
     rng: &mut Rng,
     reshape: &[ReconfigurationKind],
     has_scripted_groups: bool,
-    workload: &mut Workload,
+    workload: &mut RunningWorkload,
 ) {
     let Some(orders) = workload.topics.first().cloned() else { return };
     let readers: &[&str] = if has_scripted_groups { &[] } else { &["r1", "r2"] };
@@ -152,7 +152,7 @@ pub fn start_cluster_clients(
     }
     if !reshape.is_empty() {
         let client = SimClient::new(world, rng.fork(), "shape");
-        let reshaper = ReshapeOperator::new(client, reshape, workload.topics.clone());
+        let reshaper = ReconfigurationOperator::new(client, reshape, workload.topics.clone());
         workload.tasks.push(clients.spawn(reshaper.run()));
     }
 }
@@ -164,7 +164,7 @@ pub async fn start_compaction_clients(
     clients: &NodeHandle,
     rng: &mut Rng,
     with_retiring_producer: bool,
-    workload: &mut Workload,
+    workload: &mut RunningWorkload,
 ) {
     let mut setup = SimClient::new(world, rng.fork(), "setup");
     let configs = [
@@ -173,15 +173,15 @@ pub async fn start_compaction_clients(
         ("min.cleanable.dirty.ratio", "0.1"),
         ("delete.retention.ms", *rng.pick(&["0", "1000", "60000"])),
     ];
-    let created = clients.spawn(async move { admin::create(&mut setup, PLACES, 1, &configs).await });
+    let created = clients.spawn(async move { admin::create(&mut setup, COMPACTED_TOPIC, 1, &configs).await });
     let Ok(Some(compacted_topic)) = created.await else { return };
     for name in ["k1", "k2"] {
         let producer = Producer::new(SimClient::new(world, rng.fork(), name), compacted_topic.clone(), true);
-        workload.tasks.push(clients.spawn(producer.keyed(5).run()));
+        workload.tasks.push(clients.spawn(producer.with_reused_keys(5).run()));
     }
     if with_retiring_producer {
         let producer = Producer::new(SimClient::new(world, rng.fork(), "k3"), compacted_topic.clone(), true);
-        workload.tasks.push(clients.spawn(producer.retiring().run()));
+        workload.tasks.push(clients.spawn(producer.with_retired_keys().run()));
     }
     workload.topics.push(compacted_topic);
 }
@@ -192,7 +192,7 @@ pub async fn start_share_group(
     world: &Arc<SimWorld>,
     clients: &NodeHandle,
     rng: &mut Rng,
-    workload: &mut Workload,
+    workload: &mut RunningWorkload,
 ) {
     let Some(orders) = workload.topics.first().cloned() else { return };
     let mut setup = SimClient::new(world, rng.fork(), "setup");
@@ -215,7 +215,9 @@ pub async fn start_share_group(
     )));
     if rng.happens(GROWTH_PERMILLE) {
         let [operator, producer] = ["grow", "grown"].map(|name| SimClient::new(world, rng.fork(), name));
-        workload.tasks.push(clients.spawn(partition_growth::grow(operator, producer, orders)));
+        workload
+            .tasks
+            .push(clients.spawn(partition_growth::add_partition_and_produce(operator, producer, orders)));
     }
     let variants_client = SimClient::new(world, rng.fork(), "wide-sharer");
     workload

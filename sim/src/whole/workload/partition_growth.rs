@@ -13,7 +13,7 @@ use highwater_protocol::messages::{CreatePartitionsRequest, CreatePartitionsTopi
 /// Waits until the share group has start offsets, sets its `share.auto.offset.reset` to `latest`, adds a
 /// partition to `topic`, and produces to the enlarged topic until the run stops. The group must still consume
 /// the new partition from its first record (SH-06).
-pub async fn grow(mut client: SimClient, producer: SimClient, topic: TopicInfo) {
+pub async fn add_partition_and_produce(mut client: SimClient, producer: SimClient, topic: TopicInfo) {
     while !has_start_offsets(&mut client, &topic).await {
         if client.world.is_stopping() {
             return;

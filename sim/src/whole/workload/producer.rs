@@ -100,20 +100,20 @@ impl Producer {
 
     /// Sets the mean interval between batches.
     #[must_use]
-    pub fn paced(self, pace: Duration) -> Self {
+    pub fn with_pace(self, pace: Duration) -> Self {
         Self { pace: Some(pace), ..self }
     }
 
     /// Makes the producer cycle through `keys` keys and write occasional tombstones, for a compacted topic.
     #[must_use]
-    pub fn keyed(self, keys: u64) -> Self {
+    pub fn with_reused_keys(self, keys: u64) -> Self {
         Self { keys: Some(KeyPattern::Reused(keys)), ..self }
     }
 
     /// Makes the producer write each key once and delete it soon afterwards, for a compacted topic.
     #[must_use]
-    pub fn retiring(self) -> Self {
-        Self { keys: Some(KeyPattern::Retired), ..self.paced(Duration::from_millis(40)) }
+    pub fn with_retired_keys(self) -> Self {
+        Self { keys: Some(KeyPattern::Retired), ..self.with_pace(Duration::from_millis(40)) }
     }
 
     fn key(&self, number: u64) -> Bytes {
@@ -266,7 +266,7 @@ impl Producer {
         let acks = if self.is_idempotent || self.client.rng.happens(500) { -1 } else { 1 };
         let leader = RequestTarget::Leader(self.topic.key(partition));
         let Some(connection) = self.client.connection(leader).await else { return };
-        let responses = self.exchange(&connection, partition, window, acks).await;
+        let responses = self.send_pipelined(&connection, partition, window, acks).await;
         // The number of batches at the front of the window that must be retried.
         let mut retry_count = 0;
         for response in responses {
@@ -295,7 +295,7 @@ impl Producer {
         }
     }
 
-    async fn exchange(
+    async fn send_pipelined(
         &mut self,
         connection: &Connection,
         partition: i32,

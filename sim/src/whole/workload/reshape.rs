@@ -32,7 +32,7 @@ const UNCLEAN: i8 = 1;
 
 /// A simulated operator that reassigns partitions, triggers leader elections, and adds and removes voters.
 #[derive(Debug)]
-pub struct ReshapeOperator {
+pub struct ReconfigurationOperator {
     client: SimClient,
     kinds: Vec<ReconfigurationKind>,
     topics: Vec<TopicInfo>,
@@ -41,7 +41,7 @@ pub struct ReshapeOperator {
     written_count: u64,
 }
 
-impl ReshapeOperator {
+impl ReconfigurationOperator {
     /// Creates an operator that makes the cluster changes listed in `kinds`. It reassigns partitions of
     /// `topics`, of the offsets topic and of the schemas topic.
     pub fn new(client: SimClient, kinds: &[ReconfigurationKind], topics: Vec<TopicInfo>) -> Self {
@@ -55,7 +55,7 @@ impl ReshapeOperator {
         while !self.client.world.is_stopping() {
             // A failure needs no handling: the next round sees whether an unanswered request took effect.
             let _ = if self.client.world.have_faults_ended() {
-                self.finish().await
+                self.complete_pending_changes().await
             } else {
                 self.make_random_change().await
             };
@@ -75,7 +75,7 @@ impl ReshapeOperator {
 
     /// Completes the changes that must not remain unfinished: restores a missing voter, and elects a leader for
     /// the partition that needs an unclean election.
-    async fn finish(&mut self) -> Option<()> {
+    async fn complete_pending_changes(&mut self) -> Option<()> {
         if self.kinds.contains(&ReconfigurationKind::Unclean) {
             self.elect_unclean().await;
         }

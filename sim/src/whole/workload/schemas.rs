@@ -1,7 +1,7 @@
 //! Connects the simulated schema registry clients to full nodes. Each request goes to a random node, over the
 //! Kafka protocol.
 
-use super::Workload;
+use super::RunningWorkload;
 use crate::shared::rng::Rng;
 use crate::shared::schemas::{RegistryActor, RegistryCall, RegistryResponse};
 use crate::whole::client::{RequestTarget, SimClient, SimWorld};
@@ -25,7 +25,7 @@ pub(crate) fn start(
     clients: &NodeHandle,
     rng: &mut Rng,
     actors: Vec<RegistryActor>,
-    workload: &mut Workload,
+    workload: &mut RunningWorkload,
 ) {
     for (number, actor) in actors.into_iter().enumerate() {
         let client = SimClient::new(world, rng.fork(), format!("registrant-{number}"));

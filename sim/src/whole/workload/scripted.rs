@@ -8,7 +8,7 @@ use super::admin::{self, AdminOperator};
 use super::consumer::Consumer;
 use super::group_reader::GroupReader;
 use super::producer::Producer;
-use super::{READERS, Workload, register_topics};
+use super::{READERS, RunningWorkload, register_topics};
 use crate::shared::rng::Rng;
 use crate::shared::scenario;
 use crate::whole::client::{SimClient, SimWorld};
@@ -24,21 +24,21 @@ pub async fn start(
     rng: &mut Rng,
     partitions: i32,
     spec: &scenario::Workload,
-) -> Workload {
+) -> RunningWorkload {
     let mut setup = SimClient::new(world, rng.fork(), "setup");
     let created = clients.spawn(async move {
         let orders = admin::create(&mut setup, "orders", partitions, &[]).await?;
         admin::find_coordinator(&mut setup, READERS).await;
         Some(orders)
     });
-    let Ok(Some(orders)) = created.await else { return Workload::default() };
+    let Ok(Some(orders)) = created.await else { return RunningWorkload::default() };
     register_topics(world, &[(&orders, false)]);
     let mut client = |name: String| SimClient::new(world, rng.fork(), name);
     let mut tasks = Vec::new();
     for number in 0..spec.idempotent_producers + spec.plain_producers {
         let is_idempotent = number < spec.idempotent_producers;
         let producer = Producer::new(client(format!("p{number}")), orders.clone(), is_idempotent);
-        tasks.push(clients.spawn(producer.paced(Duration::from_micros(spec.batch_interval_us)).run()));
+        tasks.push(clients.spawn(producer.with_pace(Duration::from_micros(spec.batch_interval_us)).run()));
     }
     for number in 0..spec.consumers {
         let consumer = Consumer::new(client(format!("c{number}")), orders.clone(), number % 2 == 0);
@@ -57,7 +57,7 @@ pub async fn start(
         tasks.push(clients.spawn(operator.with_action_permille(spec.churn_permille).run()));
     }
     let groups = if spec.members == 0 { Vec::new() } else { groups };
-    Workload { tasks, topics: vec![orders], groups }
+    RunningWorkload { tasks, topics: vec![orders], groups }
 }
 
 /// Returns the id of the scenario's consumer group number `index`. Group 0 is `READERS`, the default group of

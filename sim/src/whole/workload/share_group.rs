@@ -202,7 +202,7 @@ impl ShareGroupMember {
     /// destroyed data.
     fn snapshot_before_send(&self) -> (Instant, SortedMap<PartitionKey, LeaderTerm>, u64) {
         let history = self.client.world.history();
-        (self.client.world.now(), history.reigns.clone(), history.losses)
+        (self.client.world.now(), history.leader_terms.clone(), history.losses)
     }
 
     /// Returns the leader epoch of each assigned partition that `broker` currently leads, read directly from
@@ -468,12 +468,12 @@ impl ShareGroupMember {
             if self.client.world.is_stopping() {
                 return;
             }
-            let shared = self.client.world.history().totals.share_records_finished;
+            let finished_before = self.client.world.history().totals.share_records_finished;
             let _ = self.run_round().await;
             // A fetch from the object store returns only one small block, so a round that makes progress does
             // not count against the limit.
             if self.client.world.store().is_some()
-                && self.client.world.history().totals.share_records_finished > shared
+                && self.client.world.history().totals.share_records_finished > finished_before
             {
                 continue;
             }

@@ -33,12 +33,12 @@ const RESTART_PERMILLE: u32 = 500;
 /// Makes random changes to topics until the faults end.
 pub(super) async fn run(mut client: SimClient) {
     while !client.world.is_stopping() && !client.world.have_faults_ended() {
-        act(&mut client).await;
+        make_random_change(&mut client).await;
         client.sleep_between(100, 700).await;
     }
 }
 
-async fn act(client: &mut SimClient) -> Option<()> {
+async fn make_random_change(client: &mut SimClient) -> Option<()> {
     let request =
         wire::MetadataRequest { topics: None, allow_auto_topic_creation: false, ..Default::default() };
     let mut topics = client.send(RequestTarget::Any, &request).await?.topics;

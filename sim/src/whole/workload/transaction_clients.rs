@@ -1,7 +1,7 @@
 //! Connects the simulated transactional clients to full nodes. Each request uses any API version that belongs
 //! to its client's generation of the transaction protocol.
 
-use super::{Workload, admin};
+use super::{RunningWorkload, admin};
 use crate::shared::rng::Rng;
 use crate::shared::transactions::{
     COPIER_GROUP, CommittedFetch, NO_RESPONSE, NamedPartition, PARTITIONS, PAYMENTS, RECEIPTS, TIMEOUT_MS,
@@ -25,7 +25,12 @@ const FINAL_AUDIT_TIMEOUT: Duration = Duration::from_secs(50);
 type TransactionResult = Result<TransactionResponse, ErrorCode>;
 
 /// Creates the topics of the transaction workload, and starts its clients.
-pub async fn start(world: &Arc<SimWorld>, clients: &NodeHandle, rng: &mut Rng, workload: &mut Workload) {
+pub async fn start(
+    world: &Arc<SimWorld>,
+    clients: &NodeHandle,
+    rng: &mut Rng,
+    workload: &mut RunningWorkload,
+) {
     let mut setup = SimClient::new(world, rng.fork(), "setup");
     let compacted = [
         ("cleanup.policy", "compact"),
@@ -60,13 +65,13 @@ struct TransactionActorClient {
 
 impl TransactionActorClient {
     async fn run(mut self, mut actor: TransactionActor) {
-        let (world, mut calm_since) = (self.client.world.clone(), None);
+        let (world, mut faults_ended_at) = (self.client.world.clone(), None);
         loop {
-            let step = {
+            let action = {
                 let mut history = world.history();
                 history.transactions.have_faults_ended = world.have_faults_ended();
                 if world.have_faults_ended()
-                    && calm_since.get_or_insert_with(tokio::time::Instant::now).elapsed()
+                    && faults_ended_at.get_or_insert_with(tokio::time::Instant::now).elapsed()
                         > FINAL_AUDIT_TIMEOUT
                 {
                     let awaited = history.transactions.pending_condition.clone();
@@ -80,7 +85,7 @@ impl TransactionActorClient {
                 }
                 actor.next_action(&mut history.transactions, Clock::wall())
             };
-            match step {
+            match action {
                 None => return Box::pin(self.check_listed_transactions()).await,
                 Some(TransactionAction::Sleep(ms)) => self.client.sleep_between(ms, ms).await,
                 Some(

@@ -266,7 +266,7 @@ impl StreamHub {
         let feed = self.feeds.get(&id.topic)?;
         let stream = feed.streams.get(&id.serial)?;
         let topic_stall =
-            feed.stalls.iter().find(|wait| stream.subscription.selection.contains(wait.partition));
+            feed.stalls.iter().find(|stall| stream.subscription.selection.contains(stall.partition));
         topic_stall.copied().or_else(|| stream.reportable_stall(self.context.now))
     }
 }

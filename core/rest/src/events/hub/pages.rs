@@ -127,8 +127,8 @@ impl PageCache {
     }
 
     pub(super) fn find(&self, partition: TopicPartition, offset: Offset) -> Option<&RecordPage> {
-        let ((owner, _), cached) = self.pages.range(..=(partition, offset)).next_back()?;
-        (*owner == partition && offset < cached.page.end).then_some(&cached.page)
+        let ((cached_partition, _), cached) = self.pages.range(..=(partition, offset)).next_back()?;
+        (*cached_partition == partition && offset < cached.page.end).then_some(&cached.page)
     }
 
     pub(super) fn insert(

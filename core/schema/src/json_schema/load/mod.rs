@@ -180,11 +180,11 @@ impl<'j> SchemaLoader<'_, 'j> {
         {
             shapes.push(("const", NodeShape::Const(self.load_values(std::slice::from_ref(value))?)));
         }
-        for (keyword, rule) in
+        for (keyword, combinator) in
             [("allOf", Combinator::All), ("anyOf", Combinator::Any), ("oneOf", Combinator::One)]
         {
             if schema.json.get(keyword).is_some() {
-                shapes.push((keyword, explicit_combination(rule, self.children(schema, keyword)?)));
+                shapes.push((keyword, explicit_combination(combinator, self.children(schema, keyword)?)));
             }
         }
         if let Some(negated) = self.optional_child(schema, "not")? {
@@ -219,13 +219,13 @@ impl<'j> SchemaLoader<'_, 'j> {
     /// keyword: an `anyOf` for a list of types, or an `allOf` for sibling keywords of different kinds.
     fn implied_combination(
         &mut self,
-        rule: Combinator,
+        combinator: Combinator,
         parts: Vec<SchemaNode>,
     ) -> Result<SchemaNode, SchemaError> {
         let fingerprint = parts.iter().fold(1, |sum: u64, part| sum.wrapping_add(part.fingerprint));
         let parts = parts.into_iter().map(|part| self.push(part)).collect::<Result<_, _>>()?;
         let combined =
-            Combination { rule, is_implied: true, parts, compared_parts: Vec::new(), is_single: false };
+            Combination { combinator, is_implied: true, parts, compared_parts: Vec::new(), is_single: false };
         Ok(SchemaNode { fingerprint, ..SchemaNode::new(NodeShape::Combined(combined)) })
     }
 
@@ -285,7 +285,9 @@ impl<'j> SchemaLoader<'_, 'j> {
         for &part in &combined.parts {
             match &self.nodes[part].shape {
                 NodeShape::Combined(all)
-                    if all.is_implied && all.rule == Combinator::All && self.to_flatten.contains(&part) =>
+                    if all.is_implied
+                        && all.combinator == Combinator::All
+                        && self.to_flatten.contains(&part) =>
                 {
                     compared.extend(&all.parts);
                 }
@@ -304,9 +306,9 @@ impl<'j> SchemaLoader<'_, 'j> {
     }
 }
 
-fn explicit_combination(rule: Combinator, parts: Vec<NodeId>) -> NodeShape {
+fn explicit_combination(combinator: Combinator, parts: Vec<NodeId>) -> NodeShape {
     NodeShape::Combined(Combination {
-        rule,
+        combinator,
         is_implied: false,
         parts,
         compared_parts: Vec::new(),

@@ -105,22 +105,24 @@ impl<'j> SchemaLoader<'_, 'j> {
         &mut self,
         schema: &LocatedJson<'j>,
         name: &str,
-        demands_type: bool,
+        is_type_required: bool,
     ) -> Result<SchemaNode, SchemaError> {
         let shape = match name {
             "null" => NodeShape::Null,
             "boolean" => NodeShape::Boolean,
-            "string" => NodeShape::String(Box::new(self.load_string_rules(schema, demands_type)?)),
+            "string" => NodeShape::String(Box::new(self.load_string_rules(schema, is_type_required)?)),
             "integer" | "number" => {
-                let rules =
-                    NumberRules { is_integer: name == "integer", ..load_number_rules(schema, demands_type)? };
+                let rules = NumberRules {
+                    is_integer: name == "integer",
+                    ..load_number_rules(schema, is_type_required)?
+                };
                 NodeShape::Number(Box::new(rules))
             }
-            "array" => NodeShape::Array(Box::new(self.load_array_rules(schema, demands_type)?)),
-            "object" => NodeShape::Object(Box::new(self.load_object_rules(schema, demands_type)?)),
+            "array" => NodeShape::Array(Box::new(self.load_array_rules(schema, is_type_required)?)),
+            "object" => NodeShape::Object(Box::new(self.load_object_rules(schema, is_type_required)?)),
             _ => unreachable!("`{name}` is one of the types"),
         };
-        let type_fingerprint = if demands_type { fingerprint::hash_type(name) } else { 0 };
+        let type_fingerprint = if is_type_required { fingerprint::hash_type(name) } else { 0 };
         let fingerprint = self
             .fingerprints
             .hash_keywords(schema.json, type_keywords(name, schema.draft))
@@ -131,7 +133,7 @@ impl<'j> SchemaLoader<'_, 'j> {
     fn load_string_rules(
         &mut self,
         schema: &LocatedJson<'j>,
-        requires_type: bool,
+        is_type_required: bool,
     ) -> Result<StringRules, SchemaError> {
         schema.text("format")?;
         let mut pattern = None;
@@ -139,16 +141,16 @@ impl<'j> SchemaLoader<'_, 'j> {
             self.budget.spend(source.len())?;
             pattern = Some(schema.pattern(source, json)?);
         }
-        Ok(StringRules { requires_type, length: schema.counts("minLength", "maxLength")?, pattern })
+        Ok(StringRules { is_type_required, length: schema.counts("minLength", "maxLength")?, pattern })
     }
 
     fn load_array_rules(
         &mut self,
         schema: &LocatedJson<'j>,
-        requires_type: bool,
+        is_type_required: bool,
     ) -> Result<ArrayRules, SchemaError> {
         let mut rules = ArrayRules {
-            requires_type,
+            is_type_required,
             count: schema.counts("minItems", "maxItems")?,
             is_unique: schema.flag("uniqueItems")?,
             every_item: None,
@@ -202,10 +204,10 @@ impl<'j> SchemaLoader<'_, 'j> {
     fn load_object_rules(
         &mut self,
         schema: &LocatedJson<'j>,
-        requires_type: bool,
+        is_type_required: bool,
     ) -> Result<ObjectRules, SchemaError> {
         let mut rules = ObjectRules {
-            requires_type,
+            is_type_required,
             count: schema.counts("minProperties", "maxProperties")?,
             properties: BTreeMap::new(),
             required: BTreeSet::new(),
@@ -270,7 +272,7 @@ impl<'j> SchemaLoader<'_, 'j> {
     }
 }
 
-fn load_number_rules(schema: &LocatedJson<'_>, requires_type: bool) -> Result<NumberRules, SchemaError> {
+fn load_number_rules(schema: &LocatedJson<'_>, is_type_required: bool) -> Result<NumberRules, SchemaError> {
     let has_flags = schema.draft == Draft::Four;
     let limit = |keyword| match schema.json.get(keyword) {
         _ if has_flags => Ok(None),
@@ -286,14 +288,14 @@ fn load_number_rules(schema: &LocatedJson<'_>, requires_type: bool) -> Result<Nu
         return Err(schema.invalid_value_error("multipleOf", "greater than zero", json));
     }
     Ok(NumberRules {
-        requires_type,
+        is_type_required,
         is_integer: false,
         minimum: schema.number("minimum")?,
         maximum: schema.number("maximum")?,
         exclusive_minimum: limit("exclusiveMinimum")?,
         exclusive_maximum: limit("exclusiveMaximum")?,
-        excludes_minimum: has_flags && schema.flag("exclusiveMinimum")?,
-        excludes_maximum: has_flags && schema.flag("exclusiveMaximum")?,
+        is_minimum_exclusive: has_flags && schema.flag("exclusiveMinimum")?,
+        is_maximum_exclusive: has_flags && schema.flag("exclusiveMaximum")?,
         multiple_of,
     })
 }

@@ -23,10 +23,10 @@ impl<'a> PairChecker<'_, 'a> {
         reader: &'a NodeShape,
     ) -> Result<(), BudgetExhausted> {
         let candidates: Vec<(NodeId, NodeId)> = match (writer, reader) {
-            (NodeShape::Combined(all), _) if all.is_single || all.rule == Combinator::All => {
+            (NodeShape::Combined(all), _) if all.is_single || all.combinator == Combinator::All => {
                 all.compared_parts.iter().map(|&part| (part, self.pair.reader)).collect()
             }
-            (_, NodeShape::Combined(any)) if any.is_single || any.rule != Combinator::All => {
+            (_, NodeShape::Combined(any)) if any.is_single || any.combinator != Combinator::All => {
                 any.compared_parts.iter().map(|&part| (self.pair.writer, part)).collect()
             }
             _ => Vec::new(),
@@ -50,17 +50,18 @@ impl<'a> PairChecker<'_, 'a> {
         writer: &'a Combination,
         reader: &'a Combination,
     ) -> Result<(), BudgetExhausted> {
-        let is_rule_same_or_wider = writer.rule == reader.rule
-            || reader.rule == Combinator::Any
-            || (writer.is_single && (reader.is_single || reader.rule == Combinator::One))
-            || (reader.is_single && writer.rule == Combinator::All);
+        let is_rule_same_or_wider = writer.combinator == reader.combinator
+            || reader.combinator == Combinator::Any
+            || (writer.is_single && (reader.is_single || reader.combinator == Combinator::One))
+            || (reader.is_single && writer.combinator == Combinator::All);
         if !is_rule_same_or_wider {
             self.reject_type("COMBINED_TYPE_CHANGED");
             return Ok(());
         }
-        if reader.compared_parts.len() > writer.compared_parts.len() && reader.rule == Combinator::All {
+        if reader.compared_parts.len() > writer.compared_parts.len() && reader.combinator == Combinator::All {
             self.reject(PathStep::SameValue, "PRODUCT_TYPE_EXTENDED", BreakingChange::MoreConditions);
-        } else if reader.compared_parts.len() < writer.compared_parts.len() && writer.rule != Combinator::All
+        } else if reader.compared_parts.len() < writer.compared_parts.len()
+            && writer.combinator != Combinator::All
         {
             self.reject(PathStep::SameValue, "SUM_TYPE_NARROWED", BreakingChange::FewerAlternatives);
         }

@@ -141,7 +141,7 @@ impl<'c, 'a> PairChecker<'c, 'a> {
         comparison: &'c mut SchemaComparison<'a>,
         pair: NodePair,
     ) -> Result<Vec<Incompatibility<'a>>, BudgetExhausted> {
-        let (writer, reader) = comparison.models(pair);
+        let (writer, reader) = comparison.graphs(pair);
         let mut checker = PairChecker { comparison, pair, writer, reader, incompatibilities: Vec::new() };
         checker.check_shapes()?;
         Ok(checker.incompatibilities)

@@ -91,8 +91,8 @@ fn findings_and_uris_have_limits() {
         many.compare(&schema("{'type':'object'}"), CompatibilityDirection::Backward).len(),
         FINDINGS_MAX
     );
-    let invalid = parse_with(&format!("{{'$id':'{}'}}", "a".repeat(3_000)), &[]).unwrap_err();
-    assert!(invalid.message.contains("URI has more than"), "{invalid}");
+    let error = parse_with(&format!("{{'$id':'{}'}}", "a".repeat(3_000)), &[]).unwrap_err();
+    assert!(error.message.contains("URI has more than"), "{error}");
 }
 
 #[test]

@@ -24,14 +24,14 @@ fn expand_json(text: &str) -> String {
 
 fn parse_with(text: &str, references: &[(&str, &str)]) -> Result<JsonSchema, SchemaError> {
     let texts: Vec<String> = references.iter().map(|(_, text)| expand_json(text)).collect();
-    let sources: Vec<ResolvedReference> =
+    let resolved_references: Vec<ResolvedReference> =
         references.iter().zip(&texts).map(|((name, _), text)| ResolvedReference { name, text }).collect();
-    JsonSchema::parse(&expand_json(text), &sources)
+    JsonSchema::parse(&expand_json(text), &resolved_references)
 }
 
 #[track_caller]
 fn schema(text: &str) -> JsonSchema {
-    parse_with(text, &[]).unwrap_or_else(|invalid| panic!("{text}: {invalid}"))
+    parse_with(text, &[]).unwrap_or_else(|error| panic!("{text}: {error}"))
 }
 
 /// Returns the space-separated codes of the compatibility findings when `new` is checked against `earlier` at

@@ -68,7 +68,7 @@ fn keywords_that_a_draft_ignores_are_not_validated() {
 #[test]
 fn every_form_of_ref_resolves() {
     let check = |text: &str, references: &[(&str, &str)]| {
-        let schema = parse_with(text, references).unwrap_or_else(|invalid| panic!("{text}: {invalid}"));
+        let schema = parse_with(text, references).unwrap_or_else(|error| panic!("{text}: {error}"));
         assert!(accepts(&schema, "null") && !accepts(&schema, "1"), "{text}");
     };
     let null = "{'type':'null'}";
@@ -97,6 +97,6 @@ fn every_form_of_ref_resolves() {
 
 #[test]
 fn an_error_in_a_reference_names_the_reference() {
-    let invalid = parse_with("{'$ref':'a.json'}", &[("a.json", "{'type':1}")]).unwrap_err();
-    assert!(invalid.to_string().starts_with("in the reference `a.json`: line 1, column 9:"), "{invalid}");
+    let error = parse_with("{'$ref':'a.json'}", &[("a.json", "{'type':1}")]).unwrap_err();
+    assert!(error.to_string().starts_with("in the reference `a.json`: line 1, column 9:"), "{error}");
 }

@@ -40,7 +40,7 @@ fn a_limit_may_be_loosened_or_removed() {
 }
 
 #[test]
-fn scalars() {
+fn scalar_changes_have_the_expected_findings() {
     check(&[
         ("{}", "{'type':'null'}", "TYPE_CHANGED", ""),
         ("{'type':'null'}", "false", "TYPE_CHANGED", ""),
@@ -63,7 +63,7 @@ fn scalars() {
 }
 
 #[test]
-fn objects() {
+fn object_changes_have_the_expected_findings() {
     let closed = |rest: &str| format!("{{'additionalProperties':false,'x':{{}},{rest}}}");
     let none = closed("'properties':{}");
     let optional = closed("'properties':{'a':{'type':'null'}}");
@@ -113,7 +113,7 @@ fn objects() {
 }
 
 #[test]
-fn partially_open_objects() {
+fn partially_open_object_changes_have_the_expected_findings() {
     let object = |properties: &str| {
         format!("{{'patternProperties':{{'^n_':{{'type':'number'}}}},'properties':{{{properties}}}}}")
     };
@@ -129,7 +129,7 @@ fn partially_open_objects() {
 }
 
 #[test]
-fn arrays() {
+fn array_changes_have_the_expected_findings() {
     let tuple = |items: &str, others: &str| format!("{{'items':[{items}],'additionalItems':{others}}}");
     let (null, two) = ("{'type':'null'}", "{'type':'null'},{'type':'null'}");
     let added = "ITEM_ADDED_NOT_COVERED_BY_PARTIALLY_OPEN_CONTENT_MODEL";
@@ -150,7 +150,7 @@ fn arrays() {
 }
 
 #[test]
-fn combinations() {
+fn combined_schema_changes_have_the_expected_findings() {
     let parts = "COMBINED_TYPE_SUBSCHEMAS_CHANGED";
     check(&[
         ("{'type':'string'}", "{'type':['null','string']}", "", "TYPE_CHANGED"),

@@ -16,8 +16,8 @@ use crate::protobuf::parse::order_field_options;
 use crate::protobuf::wire::{self, ProtoWireError, ProtoWireReader, WireValue};
 
 impl From<ProtoWireError> for ProtoError {
-    fn from(malformed: ProtoWireError) -> Self {
-        Self::new(format!("the schema is neither a .proto text nor a descriptor in Base64: {malformed}"))
+    fn from(error: ProtoWireError) -> Self {
+        Self::new(format!("the schema is neither a .proto text nor a descriptor in Base64: {error}"))
     }
 }
 

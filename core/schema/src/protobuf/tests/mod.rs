@@ -14,7 +14,7 @@ fn parse(text: &str, references: &[(&str, &str)]) -> Result<Schema, SchemaError>
 }
 
 fn schema(text: &str) -> Schema {
-    parse(text, &[]).unwrap_or_else(|invalid| panic!("{invalid}\n{text}"))
+    parse(text, &[]).unwrap_or_else(|error| panic!("{error}\n{text}"))
 }
 
 fn proto3(body: &str) -> Schema {

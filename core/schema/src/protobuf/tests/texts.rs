@@ -242,8 +242,8 @@ fn descriptor_of_nested_messages(name: &str, depth: usize) -> String {
 
 #[test]
 fn a_name_in_a_descriptor_cannot_inject_text() {
-    let invalid = parse(&descriptor_of_nested_messages("A {} message B", 1), &[]).unwrap_err();
-    assert!(invalid.message.contains("invalid name"), "{invalid}");
+    let error = parse(&descriptor_of_nested_messages("A {} message B", 1), &[]).unwrap_err();
+    assert!(error.message.contains("invalid name"), "{error}");
 }
 
 #[test]

@@ -15,7 +15,7 @@ fn record_with_enum(symbols_and_attributes: &str) -> String {
 }
 
 #[test]
-fn missing_field_finding_says_whether_it_was_added_or_removed() {
+fn missing_field_finding_distinguishes_addition_from_removal() {
     let without = parse(&record(""));
     let with = parse(&record("{'name':'tip','type':'int'}"));
     assert_findings(

@@ -18,7 +18,7 @@ fn quoted(text: &str) -> String {
 #[track_caller]
 pub(crate) fn parse(text: &str) -> Schema {
     Schema::parse(SchemaType::Avro, &quoted(text), &[])
-        .unwrap_or_else(|invalid| panic!("{invalid} in {text:.500}"))
+        .unwrap_or_else(|error| panic!("{error} in {text:.500}"))
 }
 
 fn record(fields: &str) -> String {

@@ -223,18 +223,18 @@ impl ModelType {
     /// Returns whether this reader type can read a value that was written with the type `writer`, according to
     /// the section "Schema Resolution" of the Avro specification. `shape` holds the value's enum symbols, union
     /// branches and elements.
-    pub(super) fn resolves(&self, writer: &ModelType, shape: &ValueShape) -> bool {
+    pub(super) fn can_resolve(&self, writer: &ModelType, shape: &ValueShape) -> bool {
         let same_name = self.name() == writer.name();
         match (self, writer, shape) {
             (_, ModelType::Union(branches), ValueShape::Branch(index, shape)) => {
-                self.resolves(&branches[*index], shape)
+                self.can_resolve(&branches[*index], shape)
             }
             (ModelType::Union(branches), _, _) => {
-                branches.iter().any(|branch| branch.resolves(writer, shape))
+                branches.iter().any(|branch| branch.can_resolve(writer, shape))
             }
             (ModelType::Array(read), ModelType::Array(written), ValueShape::Parts(parts))
             | (ModelType::Map(read), ModelType::Map(written), ValueShape::Parts(parts)) => {
-                parts.iter().all(|part| read.resolves(written, part))
+                parts.iter().all(|part| read.can_resolve(written, part))
             }
             (ModelType::Fixed { size, .. }, ModelType::Fixed { size: written, .. }, _) => {
                 same_name && size == written
@@ -249,9 +249,9 @@ impl ModelType {
             ) => {
                 let is_filled =
                     |field: &ModelField| match written.iter().position(|other| other.name == field.name) {
-                        Some(field_index) => {
-                            field.field_type.resolves(&written[field_index].field_type, &parts[field_index])
-                        }
+                        Some(field_index) => field
+                            .field_type
+                            .can_resolve(&written[field_index].field_type, &parts[field_index]),
                         None => field.has_default,
                     };
                 same_name && fields.iter().all(is_filled)

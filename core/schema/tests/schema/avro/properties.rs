@@ -21,7 +21,7 @@ fn a_reader_is_compatible_exactly_if_all_writer_values_resolve() {
         // Unresolvable values can be rare, so an incompatible pair gets more tries.
         let tries = if is_compatible { 30 } else { 10_000 };
         let all_resolve =
-            (0..tries).all(|_| reader.resolves(&writer, &writer.write(random, &mut Vec::new())));
+            (0..tries).all(|_| reader.can_resolve(&writer, &writer.write(random, &mut Vec::new())));
         assert_eq!(all_resolve, is_compatible, "seed {seed}: {} reads {}", read.text(), written.text());
         compatible_count += u64::from(is_compatible);
     }

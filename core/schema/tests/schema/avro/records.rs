@@ -24,7 +24,7 @@ fn assert_encodes(schema: &str, json: &str, bytes: &[u8]) {
 }
 
 #[test]
-fn plain_types() {
+fn plain_types_round_trip() {
     assert_round_trip("'long'", b"\xff\xff\xff\xff\xff\xff\xff\xff\xff\x01", "-9223372036854775808");
     assert_round_trip("'float'", &0.1f32.to_le_bytes(), "0.1");
     assert_round_trip("'double'", &f64::NEG_INFINITY.to_le_bytes(), "'-Infinity'");
@@ -36,7 +36,7 @@ fn plain_types() {
 }
 
 #[test]
-fn logical_types() {
+fn logical_types_round_trip() {
     assert_round_trip(DECIMAL, b"\x04\xce", "'12.30'");
     assert_round_trip(DECIMAL, b"\x80", "'-1.28'");
     assert_round_trip(DECIMAL, b"\x00\x80", "'1.28'");

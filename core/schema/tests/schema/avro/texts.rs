@@ -79,8 +79,8 @@ fn an_invalid_schema_is_rejected_with_position_and_cause() {
         (record("{'name':'','type':'int'}"), "a name must not be empty"),
         (record("{'name':'a','type':'int'},{'name':'a','type':'int'}"), "two fields named `a`"),
     ] {
-        let invalid = Schema::parse(SchemaType::Avro, &quoted(&text), &[]).unwrap_err();
-        assert!(invalid.position.is_some() && invalid.to_string().contains(error), "{invalid}");
+        let parse_error = Schema::parse(SchemaType::Avro, &quoted(&text), &[]).unwrap_err();
+        assert!(parse_error.position.is_some() && parse_error.to_string().contains(error), "{parse_error}");
     }
 }
 

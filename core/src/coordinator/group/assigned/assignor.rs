@@ -222,13 +222,13 @@ pub(super) fn assign_range(
     for ((partitions, members), sources) in copartitioned {
         // Assign the topic with the most currently owned partitions, and copy its assignment to the other
         // topics.
-        let owners = |source: &SourceId| {
+        let owned_count = |source: &SourceId| {
             placement
                 .holders
                 .range(PartitionOrTask::active(*source, 0)..PartitionOrTask::active(*source, partitions))
                 .count()
         };
-        let reference_topic = sources.iter().copied().max_by_key(owners).expect("an entry has a topic");
+        let reference_topic = sources.iter().copied().max_by_key(owned_count).expect("an entry has a topic");
         let reference_targets =
             assign_uniform(placement, &UnitPool::from_topics(vec![(reference_topic, partitions, members)]));
         for (target, units) in targets.iter_mut().zip(reference_targets) {

@@ -99,7 +99,7 @@ impl GroupPlanner<'_> {
     /// Ends the wait for JoinGroup requests when its deadline passes, and forms the next generation. If a
     /// member joined during the initial rebalance delay and the rebalance timeout allows it, extends that delay
     /// instead.
-    pub(in super::super) fn join_expired(&mut self, group: &mut ClassicGroup) {
+    pub(in super::super) fn handle_join_timeout(&mut self, group: &mut ClassicGroup) {
         let ClassicGroupState::PreparingRebalance { initial } = &mut group.state else { return };
         if let Some(initial) = initial
             && initial.member_added
@@ -131,7 +131,7 @@ impl GroupPlanner<'_> {
             // Only absent static members remain. Wait until they rejoin or their sessions expire.
             return self.arm_join(group, group.rebalance_timeout().max(REJOIN_WAIT_MIN));
         }
-        next_generation(group);
+        increment_generation(group);
         let protocol = group.select_protocol();
         // A member is admitted only if it shares a protocol with all other members.
         group.protocol = Some(protocol.expect("the members of a group have a protocol in common"));
@@ -143,7 +143,7 @@ impl GroupPlanner<'_> {
     }
 
     fn become_empty(&mut self, group: &mut ClassicGroup) {
-        next_generation(group);
+        increment_generation(group);
         group.protocol = None;
         group.subscribed_topics = group.compute_subscribed_topics();
         self.transition(group, ClassicGroupState::Empty);
@@ -176,7 +176,7 @@ impl GroupPlanner<'_> {
 
     /// Removes the members that have not sent SyncGroup by the deadline, and starts a rebalance. Does nothing
     /// if all members have sent it, or if another rebalance has started.
-    pub(in super::super) fn sync_expired(&mut self, group: &mut ClassicGroup) {
+    pub(in super::super) fn handle_sync_timeout(&mut self, group: &mut ClassicGroup) {
         let is_syncing =
             matches!(group.state, ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable);
         if !is_syncing || group.pending_sync.is_empty() {
@@ -193,7 +193,7 @@ impl GroupPlanner<'_> {
     /// Removes a member whose session has expired and rebalances the group, or withdraws an issued member id
     /// with which the client never rejoined. A member whose JoinGroup or SyncGroup is waiting for the rebalance
     /// stays, unless that is its first JoinGroup.
-    pub(in super::super) fn session_expired(&mut self, group: &mut ClassicGroup, member_id: &str) {
+    pub(in super::super) fn handle_session_timeout(&mut self, group: &mut ClassicGroup, member_id: &str) {
         if group.pending_join.remove(member_id) {
             return self.complete_if_all_joined(group);
         }
@@ -353,6 +353,6 @@ fn elect_leader(group: &mut ClassicGroup) -> bool {
 
 /// Increments the generation. It wraps to 0 on overflow, which is safe because no member of such an old
 /// generation is still alive.
-fn next_generation(group: &mut ClassicGroup) {
+fn increment_generation(group: &mut ClassicGroup) {
     group.generation = group.generation.checked_add(1).unwrap_or(0);
 }

@@ -264,14 +264,14 @@ fn fetch(host: &mut TestHost, client: u64, offsets: &mut [(usize, i64)]) -> usiz
 fn slow_reader_of_many_partitions_wastes_few_downloads_and_leaves_memory_for_another() {
     let mut host = host(settings(100 * BLOCK_BYTES), 201, 4);
     let mut slow = Vec::from_iter((0..200).map(|log_index| (log_index, 0)));
-    let mut delivered = 0;
+    let mut returned_bytes = 0;
     for _ in 0..60 {
-        delivered += fetch(&mut host, 1, &mut slow);
+        returned_bytes += fetch(&mut host, 1, &mut slow);
         host.advance_time(2 * SECOND);
         host.respond_to_all();
     }
     let read = host.reads.stats().read_bytes as usize;
-    assert!(read < delivered * 3 / 2, "{read} bytes are read for {delivered}");
+    assert!(read < returned_bytes * 3 / 2, "{read} bytes are read for {returned_bytes}");
     assert!(slow.iter().all(|(_, offset)| *offset > 0), "no partition starves");
 
     let mut quick = [(200, 0)];

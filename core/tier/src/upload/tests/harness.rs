@@ -155,9 +155,9 @@ pub(super) struct UploadHarness {
 impl UploadHarness {
     /// Creates a test harness with an empty object store, and a replica that leads a new, empty partition.
     pub(super) fn leader(settings: UploaderSettings) -> Self {
-        let mut rig = Self::open(settings, Arc::default(), MemoryLog::default(), ManifestPointer::NONE);
-        rig.elect(0);
-        rig
+        let mut harness = Self::open(settings, Arc::default(), MemoryLog::default(), ManifestPointer::NONE);
+        harness.elect(0);
+        harness
     }
 
     /// Creates a test harness by recovering a replica from `log`, as a node does at startup. `pointer` is the
@@ -175,7 +175,7 @@ impl UploadHarness {
             backup: BackupRestorePolicy::IfDifferent,
             ..ReplicaSettings::default()
         };
-        let mut rig = Self {
+        let mut harness = Self {
             replica: Replica::new(PARTITION, BROKER, replica_settings, recovery.finish(log.end(), log.start)),
             uploader: Uploader::new(PARTITION, store.objects().len() as u64),
             now: Now { mono: Instant::ZERO, wall: Timestamp(2_000) },
@@ -188,11 +188,11 @@ impl UploadHarness {
             settings,
             store,
         };
-        rig.input(ReplicaInput::Pointer(pointer));
-        if let Some(producer_snapshot) = rig.log.producer_snapshot.clone() {
-            rig.input(ReplicaInput::ProducerSnapshot(producer_snapshot));
+        harness.input(ReplicaInput::Pointer(pointer));
+        if let Some(producer_snapshot) = harness.log.producer_snapshot.clone() {
+            harness.input(ReplicaInput::ProducerSnapshot(producer_snapshot));
         }
-        rig
+        harness
     }
 
     /// Creates a harness for another replica of the same partition, recovered from `log`. The new replica
@@ -283,8 +283,8 @@ impl UploadHarness {
     /// Panics if the uploader is still busy after a million tasks.
     pub(super) fn run(&mut self) -> UploaderWakeup {
         for _ in 0..1_000_000 {
-            if let Some(idle) = self.step() {
-                return idle;
+            if let Some(wakeup) = self.step() {
+                return wakeup;
             }
         }
         panic!("the uploader never becomes idle");
@@ -293,7 +293,7 @@ impl UploadHarness {
     /// Executes the uploader's next task and returns `None`. If the uploader is idle instead, returns the
     /// conditions for its next run.
     pub(super) fn step(&mut self) -> Option<UploaderWakeup> {
-        let local = UploaderContext {
+        let context = UploaderContext {
             replica: &self.replica,
             log: &self.log,
             settings: &self.settings,
@@ -302,8 +302,8 @@ impl UploadHarness {
             ageing_time: self.now.wall,
             is_disk_nearly_full: false,
         };
-        match self.uploader.next_task(self.now, &local) {
-            UploaderTask::Sleep(idle) => return Some(idle),
+        match self.uploader.next_task(self.now, &context) {
+            UploaderTask::Sleep(wakeup) => return Some(wakeup),
             UploaderTask::Propose(_) if self.is_controller_offline => {}
             UploaderTask::Propose(proposal) => {
                 assert_eq!(proposal.pointer.version, self.pointer().version + 1);

@@ -51,7 +51,7 @@ pub(super) fn handle(call: RequestCall<'_>, request: &FetchView) {
         epoch: request.session_epoch,
         uses_topic_ids: call.responder.version() >= TOPIC_IDS_SINCE,
     };
-    let scope = match call.broker.fetches().start_fetch(now, session, partitions, &forgotten) {
+    let scope = match call.broker.fetch_sessions().start_fetch(now, session, partitions, &forgotten) {
         Ok(scope) => scope,
         Err(code) => return response::send_error(call.responder, code),
     };
@@ -61,7 +61,7 @@ pub(super) fn handle(call: RequestCall<'_>, request: &FetchView) {
         isolation,
         // A client whose version carries a rack can also be redirected to a follower and fetch from it
         // (KIP-392).
-        from_follower: call.responder.version() >= RACKS_SINCE,
+        allow_follower: call.responder.version() >= RACKS_SINCE,
         broker_bytes_max: call.broker.fetch_bytes_max(),
         request_bytes_max: request.max_bytes,
         bytes_min: request.min_bytes,

@@ -148,7 +148,7 @@ fn query_coordinator<Q: CoordinatorRequest>(
 ) {
     match broker.coordinator(Read, &OFFSETS, group_id).and_then(CoordinatorAccess::local_partition) {
         Ok(partition) => partition.request_coordinator(coordinator_request, callback),
-        Err(code) => callback(coordinator_request.rejected(code)),
+        Err(code) => callback(coordinator_request.into_error_reply(code)),
     }
 }
 

@@ -111,13 +111,13 @@ fn find_coordinator_response(
     if is_batched {
         return FindCoordinatorResponse { coordinators, ..Default::default() };
     }
-    let Some(only) = coordinators.pop() else { return FindCoordinatorResponse::default() };
+    let Some(coordinator) = coordinators.pop() else { return FindCoordinatorResponse::default() };
     FindCoordinatorResponse {
-        error_code: only.error_code,
-        error_message: only.error_message,
-        node_id: only.node_id,
-        host: only.host,
-        port: only.port,
+        error_code: coordinator.error_code,
+        error_message: coordinator.error_message,
+        node_id: coordinator.node_id,
+        host: coordinator.host,
+        port: coordinator.port,
         ..Default::default()
     }
 }
@@ -217,7 +217,7 @@ fn query_named_group<Q>(
     Q: CoordinatorRequest<Coordinator = GroupCoordinator, Reply: Message + Clone>,
 {
     match coordinator.is_ok_and(|coordinator| coordinator.key.is_empty()) {
-        true => responder.send(&request.rejected(ErrorCode::InvalidGroupId)),
+        true => responder.send(&request.into_error_reply(ErrorCode::InvalidGroupId)),
         false => query_coordinator(coordinator, request, responder, finish),
     }
 }
@@ -233,7 +233,7 @@ fn query_coordinator<Q>(
     Q: CoordinatorRequest<Coordinator = GroupCoordinator, Reply: Message + Clone>,
 {
     match coordinator.and_then(authorization::CoordinatorAccess::local_partition) {
-        Err(code) => responder.send(&request.rejected(code)),
+        Err(code) => responder.send(&request.into_error_reply(code)),
         Ok(partition) => partition.request_coordinator(request, move |reply| responder.send(&finish(reply))),
     }
 }
@@ -257,7 +257,9 @@ pub(super) fn join(call: RequestCall<'_>, request: JoinGroupRequest) {
     if !group_id.is_empty() && !session_timeouts.contains(&request.session_timeout_ms) {
         // Like Kafka, reject the request regardless of which broker coordinates the group and whether it is
         // loaded, because a retry would not help.
-        return call.responder.send(&JoinGroup(context, request).rejected(ErrorCode::InvalidSessionTimeout));
+        return call
+            .responder
+            .send(&JoinGroup(context, request).into_error_reply(ErrorCode::InvalidSessionTimeout));
     }
     let coordinator_request = JoinGroup(context, request);
     query_named_group(coordinator, coordinator_request, call.responder, identity);

@@ -187,7 +187,7 @@ pub(in crate::api) fn offset_fetch(call: RequestCall<'_>, request: OffsetFetchRe
                 let on_reply = move |mut reply: OffsetFetchResponseGroup| {
                     if is_all_topics {
                         reply.topics.retain_mut(|topic| {
-                            is_current(&image, topic) && broker.can_describe_topic(&topic.name)
+                            resolve_current_topic(&image, topic) && broker.can_describe_topic(&topic.name)
                         });
                         merge_duplicate_topics(&mut reply.topics);
                     }
@@ -267,7 +267,7 @@ fn fetch_error_topic(topic: &OffsetFetchRequestTopics, error_code: ErrorCode) ->
 /// Sets the id in `topic` to that of the topic that currently has its name, and returns whether the offsets
 /// belong to that topic. Returns `false` for the offsets of a deleted topic, which must not apply to a new
 /// topic of the same name (OF-06). Offsets that were stored without a topic id count as current.
-fn is_current(image: &MetadataImage, topic: &mut OffsetFetchResponseTopics) -> bool {
+fn resolve_current_topic(image: &MetadataImage, topic: &mut OffsetFetchResponseTopics) -> bool {
     let Some(known) = image.topic(&topic.name) else { return false };
     let id = Uuid(known.id.0);
     let is_current = topic.topic_id == Uuid::ZERO || topic.topic_id == id;

@@ -61,7 +61,7 @@ fn describe_group(
 ) {
     let access = broker.clone();
     let request = ReadGroup(group.group_id.clone());
-    broker.shares().states().request_with_retries(request, move |reply| {
+    broker.shares().state_client().request_with_retries(request, move |reply| {
         let persisted = match reply {
             Ok(persisted) => persisted,
             // No group has any state before the state topic exists.
@@ -329,7 +329,7 @@ fn reset_start_offsets(
     });
     for (key, start) in resets {
         let (part, failed_key) = (collector.clone(), key.clone());
-        broker.shares().states().request_with_retries(ResetShareState(key, start), move |reply| {
+        broker.shares().state_client().request_with_retries(ResetShareState(key, start), move |reply| {
             part.complete(reply.err().map(|error| (failed_key, error)).into_iter().collect());
         });
     }
@@ -349,10 +349,11 @@ fn notify_leaders(broker: &BrokerAccess, changed: Vec<ShareKey>, callback: impl 
     for (leader, keys) in by_leader {
         let part = collector.clone();
         // If a leader misses the notification, the share coordinator rejects its next write.
-        broker
-            .shares()
-            .states()
-            .send_to_broker(leader, SharePeerRequest::OffsetsReset(keys), move |_| part.complete(Vec::new()));
+        broker.shares().state_client().send_to_broker(
+            leader,
+            SharePeerRequest::OffsetsReset(keys),
+            move |_| part.complete(Vec::new()),
+        );
     }
 }
 
@@ -409,7 +410,7 @@ fn delete_state(
     callback: impl FnOnce(ErrorCode) + Send + 'static,
 ) {
     let access = broker.clone();
-    broker.shares().states().request_with_retries(DeleteShareState(group_id, topics), move |reply| {
+    broker.shares().state_client().request_with_retries(DeleteShareState(group_id, topics), move |reply| {
         let error = reply.err().unwrap_or_default();
         notify_leaders(&access, keys, move || callback(error));
     });
@@ -441,7 +442,7 @@ pub(super) fn delete_state_of_empty_groups(
                 // proper error.
                 return part.complete(vec![(group_id, ErrorCode::None)]);
             }
-            let states = access.shares().states().clone();
+            let states = access.shares().state_client().clone();
             states.request_with_retries(ReadGroup(group_id.clone()), move |reply| {
                 let keys = reply.into_iter().flatten().map(|(key, _)| key).collect();
                 let result_id = group_id.clone();

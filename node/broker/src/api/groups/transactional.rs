@@ -35,9 +35,10 @@ pub(in crate::api) fn txn_offset_commit(call: RequestCall<'_>, mut request: TxnO
     {
         Ok(allowed) => allowed,
         Err(code) => {
-            return call
-                .responder
-                .send(&to_txn_response(TxnOffsetCommit(producer, version, commit).rejected(code), version));
+            return call.responder.send(&to_txn_response(
+                TxnOffsetCommit(producer, version, commit).into_error_reply(code),
+                version,
+            ));
         }
     };
     let rejected = resolve_commit_topics(call.broker, &mut commit, version >= TOPIC_IDS_SINCE);
@@ -51,7 +52,7 @@ pub(in crate::api) fn txn_offset_commit(call: RequestCall<'_>, mut request: TxnO
     let respond = move |respond| responder.send(&to_txn_response(with_rejected(respond, rejected), version));
     match partition {
         Ok(partition) => partition.commit_offsets_in_transaction(transaction, commit, respond),
-        Err(code) => respond(commit.rejected(code)),
+        Err(code) => respond(commit.into_error_reply(code)),
     }
 }
 

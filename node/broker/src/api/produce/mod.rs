@@ -197,7 +197,7 @@ fn prepare(
     let is_full = !partition.has_free_space();
     // Every client looks for the new leader after NOT_LEADER_OR_FOLLOWER, whereas some give up on a disk-full
     // error.
-    if (is_full && call.broker.can_hand_over(&partition)) || partition.may_have_lost_leadership() {
+    if (is_full && call.broker.has_alternative_leader(&partition)) || partition.may_have_lost_leadership() {
         return Err(BatchRejection::Code(ErrorCode::NotLeaderOrFollower));
     }
     if is_full {
@@ -212,7 +212,7 @@ fn prepare(
     partition.traffic().count_produced(bytes.len());
     let batch = call
         .broker
-        .scratches()
+        .scratch_pool()
         .validate(bytes, &ValidationRules { allow_transactional: allows_transactional, ..rules });
     Ok((partition, batch.map_err(BatchRejection::Batch)?))
 }
@@ -292,7 +292,7 @@ impl PartitionResults {
                 response.error_message = Some(transactions::DISABLED_MESSAGE.to_owned());
             }
             // Every client retries after this code, without refreshing its metadata.
-            BatchRejection::Mirror(MirrorRole { is_opening: true, .. }) => {
+            BatchRejection::Mirror(MirrorRole { is_becoming_writable: true, .. }) => {
                 response.error_code = ErrorCode::NotEnoughReplicas;
                 response.error_message = Some("the topic is a mirror, and is being promoted".to_owned());
             }

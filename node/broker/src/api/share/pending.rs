@@ -9,7 +9,7 @@ use crate::api::{RequestCall, Responder};
 use crate::partition::WakeTarget;
 use crate::requests::caller::Caller;
 use crate::runtime::timers::DeadlineHandler;
-use crate::share::{BatchLocation, ShareCell, ShareFetchView};
+use crate::share::{AvailableBatches, BatchLocation, ShareCell};
 use highwater_core::cell::{ShareFetchCell, ShareFetchHost, ShareFetchParams};
 use highwater_core::fetch::ReadLimit;
 use highwater_core::ids::TopicPartition;
@@ -122,7 +122,7 @@ impl PendingShareFetch {
 
 impl ShareFetchHost for &PendingShareFetch {
     type Requester = Responder;
-    type PartitionView = (Arc<ShareCell>, ShareFetchView);
+    type PartitionView = (Arc<ShareCell>, AvailableBatches);
     type Records = ShareFetchRecords;
 
     fn with_fetch<T>(&mut self, step: impl FnOnce(&mut ShareFetchCell<Responder>) -> T) -> T {

@@ -95,7 +95,7 @@ fn add(
                 .map(|(topic_partition, name)| (topic_partition, name.clone()))
                 .collect(),
             metadata_offset: image.offset(),
-            kind: if request.verify_only { AdditionKind::Verified } else { AdditionKind::Announced },
+            kind: if request.verify_only { AdditionKind::VerifyOnly } else { AdditionKind::AddByProducer },
         });
     let id = request.transactional_id.clone();
     let on_reply = move |on_reply| {
@@ -136,7 +136,8 @@ pub(in crate::api) fn add_offsets(call: RequestCall<'_>, request: AddOffsetsToTx
     {
         return call.responder.send(&AddOffsetsToTxnResponse { error_code, ..Default::default() });
     }
-    let is_first_group = !broker.has_coordinator_topic(&OFFSETS) && check_id_may_exist(&broker, &id).is_ok();
+    let must_create_offsets_topic =
+        !broker.has_coordinator_topic(&OFFSETS) && check_id_may_exist(&broker, &id).is_ok();
     let add = move |responder: Responder| {
         let on_reply = move |on_reply| {
             let error_code = error_code_for(on_reply, responder.version() >= FENCED_SINCE);
@@ -153,11 +154,11 @@ pub(in crate::api) fn add_offsets(call: RequestCall<'_>, request: AddOffsetsToTx
             producer: producer(request.producer_id, request.producer_epoch),
             partitions: vec![(topic_partition, OFFSETS.name.to_owned())],
             metadata_offset: broker.metadata().image().offset(),
-            kind: AdditionKind::Announced,
+            kind: AdditionKind::AddByProducer,
         };
         send_to_coordinator(&broker, Write, &id, Add(id.clone(), addition), on_reply);
     };
-    if is_first_group {
+    if must_create_offsets_topic {
         call.create_topics_then(vec![OFFSETS.name.to_owned()], add);
     } else {
         add(call.responder);

@@ -123,7 +123,7 @@ fn send_to_coordinator<Q: CoordinatorRequest>(
         .and_then(|coordinator| check_id_may_exist(broker, id).and(coordinator.local_partition()))
     {
         Ok(partition) => partition.request_coordinator(request, on_reply),
-        Err(code) => on_reply(request.rejected(code)),
+        Err(code) => on_reply(request.into_error_reply(code)),
     }
 }
 
@@ -165,9 +165,9 @@ pub(super) fn init(call: RequestCall<'_>, id: &str, request: &InitProducerIdRequ
         client: format!("{}@{}", call.caller.client_id_or_empty(), call.conn.info.peer.ip()),
     };
     let responder = call.responder;
-    let respond = move |respond: Result<ProducerIdAndEpoch, ErrorCode>| {
-        let error_code = error_code_for(respond, responder.version() >= INIT_FENCED_SINCE);
-        let ProducerIdAndEpoch { id, epoch } = respond.unwrap_or(NO_PRODUCER);
+    let reply = move |reply: Result<ProducerIdAndEpoch, ErrorCode>| {
+        let error_code = error_code_for(reply, responder.version() >= INIT_FENCED_SINCE);
+        let ProducerIdAndEpoch { id, epoch } = reply.unwrap_or(NO_PRODUCER);
         responder.send(&InitProducerIdResponse {
             error_code,
             producer_id: id.0,
@@ -177,9 +177,9 @@ pub(super) fn init(call: RequestCall<'_>, id: &str, request: &InitProducerIdRequ
     };
     if !id.is_empty() && !call.broker.can_serve_transactions() {
         log_rejection(call.broker, id);
-        return respond(Err(DISABLED_ERROR));
+        return reply(Err(DISABLED_ERROR));
     }
-    request_next_epoch(call.broker, id, move |id, unused_id| Init(id, params.clone(), unused_id), respond);
+    request_next_epoch(call.broker, id, move |id, unused_id| Init(id, params.clone(), unused_id), reply);
 }
 
 /// Serves EndTxn, which commits or aborts a transaction. The broker responds when the decision is committed to

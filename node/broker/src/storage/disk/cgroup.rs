@@ -37,7 +37,7 @@ fn cgroup_dirty_memory(cgroup_root: &Path, own_cgroup: &Path, host: &HostMemory)
     let own_cgroup = if own_cgroup.join("memory.stat").exists() { own_cgroup } else { cgroup_root };
     let headroom = own_cgroup
         .ancestors()
-        .take_while(|group| group.starts_with(cgroup_root))
+        .take_while(|cgroup| cgroup.starts_with(cgroup_root))
         .filter_map(headroom)
         .min()?;
     let stat = fs::read_to_string(own_cgroup.join("memory.stat")).ok()?;
@@ -55,8 +55,8 @@ fn cgroup_dirty_memory(cgroup_root: &Path, own_cgroup: &Path, host: &HostMemory)
 }
 
 /// Returns how many more bytes of memory the cgroup may use, or `None` if it has no limit.
-fn headroom(group: &Path) -> Option<u64> {
-    let bytes = |name: &str| -> Option<u64> { read(group.join(name))?.trim().parse().ok() };
+fn headroom(cgroup: &Path) -> Option<u64> {
+    let bytes = |name: &str| -> Option<u64> { read(cgroup.join(name))?.trim().parse().ok() };
     // Either file may contain "max" instead of a number.
     let limit = bytes("memory.max").into_iter().chain(bytes("memory.high")).min()?;
     Some(limit.saturating_sub(bytes("memory.current")?))

@@ -27,7 +27,7 @@ pub(crate) use in_flight::InFlightDiskOps;
 pub use real::RealDisk;
 pub use spare::{SPARE_SPACE_FILE, SpareBytes, SpareSpace, is_full};
 pub(crate) use uncached::with_uncached_reads;
-pub use writeback::Writeback;
+pub use writeback::WritebackWorker;
 
 use std::fmt::Debug;
 use std::io::{self, IoSlice};

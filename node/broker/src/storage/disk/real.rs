@@ -92,13 +92,13 @@ impl Disk for RealDisk {
     }
 
     fn space(&self, path: &Path) -> io::Result<Space> {
-        os::space(path).map(|(total, available)| Space { total, available })
+        os::file_system_space(path).map(|(total, available)| Space { total, available })
     }
 
     fn dirty_memory(&self) -> Option<DirtyMemory> {
         let (dirty, host) = parse_vmstat(&fs::read_to_string("/proc/vmstat").ok()?, os::page_bytes())?;
         Some(match cgroup::dirty_memory(&host) {
-            Some(group) if group.is_nearer_to_limit(&dirty) => group,
+            Some(cgroup_memory) if cgroup_memory.is_nearer_to_limit(&dirty) => cgroup_memory,
             _ => dirty,
         })
     }

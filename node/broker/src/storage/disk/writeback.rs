@@ -8,11 +8,11 @@
 //!
 //! Logs therefore only report the ranges that they append. Shortly before the kernel would start, a worker
 //! thread starts writeback and keeps the device's queue short. If producers write faster than the device, each
-//! is throttled in proportion to its own bytes ([`Writeback::throttle_time`]), and its connection is not read
+//! is throttled in proportion to its own bytes ([`WritebackWorker::throttle_time`]), and its connection is not read
 //! during that time. Small producers are hardly affected.
 
 use super::{DirtyMemory, Disk, DiskFile};
-use crate::runtime::background::{Worker, WorkerNotifier};
+use crate::runtime::background::{BackgroundWorker, WorkerNotifier};
 use highwater_core::sync::{Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::fmt;
@@ -54,7 +54,7 @@ const THROTTLE_DOUBLINGS: u64 = 10;
 
 /// The worker that starts writeback of appended log data, and computes how long to throttle producers. See the
 /// [module](self).
-pub struct Writeback {
+pub struct WritebackWorker {
     gauge: Box<DirtyMemoryGauge>,
     ranges: Mutex<VecDeque<DirtyRange>>,
     notifier: WorkerNotifier,
@@ -75,14 +75,14 @@ struct DirtyRange {
     len: u64,
 }
 
-impl fmt::Debug for Writeback {
+impl fmt::Debug for WritebackWorker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Writeback({} ranges queued)", self.ranges().len())
+        write!(f, "WritebackWorker({} ranges queued)", self.ranges().len())
     }
 }
 
-impl Writeback {
-    /// Creates the writeback state for `disk`. No writeback happens until the caller starts the [`Worker`] with
+impl WritebackWorker {
+    /// Creates the writeback state for `disk`. No writeback happens until the caller starts the [`BackgroundWorker`] with
     /// [`WritebackWorker::notifier`].
     pub fn new(disk: Arc<dyn Disk>) -> Arc<Self> {
         Self::with_gauge(Box::new(move || disk.dirty_memory()))
@@ -148,7 +148,7 @@ impl Writeback {
     }
 }
 
-impl Worker for Writeback {
+impl BackgroundWorker for WritebackWorker {
     fn run_once(&self) -> Option<Duration> {
         while let Some(memory) = self.poll_dirty_memory() {
             if memory.bytes_queued >= QUEUE_BYTES_MAX {
@@ -221,7 +221,7 @@ mod tests {
             let (bytes, bytes_queued) = (gauge_dirty.load(Relaxed), gauge_queued.load(Relaxed));
             Some(DirtyMemory { bytes, bytes_max: 1000, bytes_queued })
         };
-        let writeback = Writeback::with_gauge(Box::new(memory));
+        let writeback = WritebackWorker::with_gauge(Box::new(memory));
         let file: Arc<dyn DiskFile> = Arc::new(MockFile(dirty.clone()));
         let closed: Arc<dyn DiskFile> = Arc::new(MockFile(dirty.clone()));
         writeback.enqueue_range(&closed, 0, 60);

@@ -95,7 +95,10 @@ impl Log {
         batches: &[NewBatch<'_>],
         now: Timestamp,
     ) -> (usize, Submitted<AppendInfo, LogError>) {
-        assert!(self.pending.is_none(), "one append at a time: the caller must queue appends while one is pending");
+        assert!(
+            self.pending.is_none(),
+            "one append at a time: the caller must queue appends while one is pending"
+        );
         let has_rolled = match self.validate_and_roll(batches[0].header, now) {
             Ok(has_rolled) => has_rolled,
             Err(error) => return (1, Submitted::Done(Err(error))),

@@ -144,7 +144,7 @@ impl Log {
     /// compacted, the log has failed, or Kafka's rules (dirty ratio and compaction lags) do not call for a
     /// pass.
     pub fn plan_cleaning(&mut self, rules: CleaningRules, now: Timestamp) -> Option<CleaningPass> {
-        if !self.config.is_compact_policy || self.poisoned.is_some() {
+        if !self.config.is_compact_policy || self.poison_cause.is_some() {
             return None;
         }
         let cleanable = self.cleanable_segments(rules.bound, now);
@@ -220,7 +220,7 @@ impl Log {
         if let Some(job) = cleaning.flush.take() {
             self.complete_flush(&job.ticket, Ok(()))?;
         }
-        let Some(first) = self.position_of(&copy.sources) else {
+        let Some(first) = self.index_of_sources(&copy.sources) else {
             let dropped = copy.discard(&self.context);
             return self.poison_on_error(dropped).map(|()| false);
         };
@@ -231,7 +231,7 @@ impl Log {
 
     /// Returns the index of the first source in `segments`, or `None` unless all sources are still sealed
     /// segments of the log and are flushed.
-    fn position_of(&self, sources: &[SourceSegment]) -> Option<usize> {
+    fn index_of_sources(&self, sources: &[SourceSegment]) -> Option<usize> {
         let base = sources.first()?.base;
         let first = self.segments.iter().position(|s| s.base == base)?;
         let present = self.segments[first..self.segments.len() - 1].iter();

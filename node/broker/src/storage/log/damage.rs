@@ -38,8 +38,8 @@ impl Log {
     pub fn confirm_damage(&mut self, suspect: &Corruption) -> Option<LogDamage> {
         let segment = self.segments.iter().find(|segment| segment.file.path() == suspect.path)?;
         let corruption = segment.recheck(suspect.position)?;
-        let (hole, next_offset) = segment.hole_at(&corruption);
-        segment.file.verification().add_hole(hole);
+        let (damaged_range, next_offset) = segment.damaged_range_at(&corruption);
+        segment.file.verification().add_hole(damaged_range);
         Some(LogDamage { corruption, next_offset })
     }
 }
@@ -68,7 +68,7 @@ impl Segment {
     }
 
     /// Returns the byte range that the damage covers, and the offset of the next valid batch.
-    fn hole_at(&self, corruption: &Corruption) -> (DamagedRange, Offset) {
+    fn damaged_range_at(&self, corruption: &Corruption) -> (DamagedRange, Offset) {
         let from = corruption.position;
         let is_in_file = |len: u64| len > from;
         if !self.file.handle().and_then(|file| file.len()).is_ok_and(is_in_file) {

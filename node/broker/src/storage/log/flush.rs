@@ -158,7 +158,7 @@ impl Log {
     /// Returns whether the log has unflushed records within `scope`. Always `false` once an I/O error has made
     /// the log reject writes.
     pub fn is_dirty(&self, scope: FlushScope) -> bool {
-        self.poisoned.is_none() && self.flush.through < self.flush_end(scope)
+        self.poison_cause.is_none() && self.flush.through < self.flush_end(scope)
     }
 
     fn flush_end(&self, scope: FlushScope) -> Offset {
@@ -195,7 +195,7 @@ impl Log {
     pub fn flush_job(&mut self, scope: FlushScope) -> Option<FlushJob> {
         let through = self.flush_end(scope);
         let is_dir_synced = self.flush.synced_dir_version == self.flush.dir_version;
-        if self.poisoned.is_some() || (self.flush.through >= through && is_dir_synced) {
+        if self.poison_cause.is_some() || (self.flush.through >= through && is_dir_synced) {
             return None;
         }
         let unsynced = |s: &&super::Segment| s.end > self.flush.through && s.base < through && s.size > 0;

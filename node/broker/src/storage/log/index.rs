@@ -191,7 +191,7 @@ impl SpanCheck {
 pub(super) struct SavedSpans {
     file: Arc<SegmentFile>,
     seed: u32,
-    saved: usize,
+    saved_count: usize,
 }
 
 /// A cursor over the spans of batches between consecutive saved index entries. It skips damaged entries.
@@ -217,7 +217,7 @@ impl SavedSpans {
     pub(super) fn cursor(&self, position: u64, limit: u64) -> SpanCursor<'_> {
         let mut cursor =
             SpanCursor { spans: self, limit, start_entry: None, next: 0, block: (0, Vec::new()) };
-        let (mut low, mut high) = (0, self.saved);
+        let (mut low, mut high) = (0, self.saved_count);
         while low < high {
             let middle = low + (high - low) / 2;
             // A damaged entry only makes the cursor start earlier.
@@ -235,7 +235,7 @@ impl SavedSpans {
     /// Reads up to `count` index entries, starting at entry number `first`. A damaged or unreadable entry is
     /// `None`.
     fn read(&self, first: usize, count: usize) -> Vec<Option<IndexEntry>> {
-        let count = count.min(self.saved.saturating_sub(first));
+        let count = count.min(self.saved_count.saturating_sub(first));
         let mut bytes = vec![0; count * ENTRY_BYTES];
         if self.file.read_exact_at(&mut bytes, (HEADER_BYTES + first * ENTRY_BYTES) as u64).is_err() {
             return vec![None; count];
@@ -273,14 +273,16 @@ impl SpanCursor<'_> {
 
     /// Returns the file position of the next valid index entry, if any.
     pub(super) fn next_boundary(&mut self) -> Option<u64> {
-        (self.next..self.spans.saved).find_map(|number| self.entry(number)).map(|e| u64::from(e.position))
+        (self.next..self.spans.saved_count)
+            .find_map(|number| self.entry(number))
+            .map(|e| u64::from(e.position))
     }
 
     /// Moves the cursor to the next range of batches between index entries, which starts at the file position
     /// `position`, where the previous range ended.
     pub(super) fn advance(&mut self, position: u64) {
         self.start_entry = None;
-        while self.next < self.spans.saved {
+        while self.next < self.spans.saved_count {
             let entry = self.entry(self.next);
             if entry.is_some_and(|entry| u64::from(entry.position) > position) {
                 return;
@@ -364,7 +366,7 @@ pub(super) struct SegmentIndex {
     identity: IndexIdentity,
     seed: u32,
     interval_bytes: u32,
-    saved: usize,
+    saved_count: usize,
     unsaved: Vec<IndexEntry>,
     span: SpanChecksum,
     max_timestamp: Timestamp,
@@ -417,7 +419,7 @@ impl SegmentIndex {
             identity,
             seed,
             interval_bytes,
-            saved: 0,
+            saved_count: 0,
             unsaved: Vec::new(),
             span: SpanChecksum { from: 0, crc: seed },
             max_timestamp: Timestamp::NONE,
@@ -450,14 +452,14 @@ impl SegmentIndex {
         let len = handle.len().ok()?.saturating_sub(HEADER_BYTES as u64);
         let mut index = Self::new(disk, pool, path, identity, interval_bytes);
         index.file = Some(file);
-        index.saved = usize::try_from(len).ok()? / ENTRY_BYTES;
-        while let Some(last) = index.saved.checked_sub(1) {
+        index.saved_count = usize::try_from(len).ok()? / ENTRY_BYTES;
+        while let Some(last) = index.saved_count.checked_sub(1) {
             match index.saved_entry(last) {
                 Ok(entry) if u64::from(entry.position) <= position_max => {
                     index.continue_from(Some(entry));
                     break;
                 }
-                _ => index.saved = last,
+                _ => index.saved_count = last,
             }
         }
         Some(index)
@@ -482,7 +484,7 @@ impl SegmentIndex {
 
     /// Returns the number of index entries, saved and unsaved.
     pub(super) fn len(&self) -> usize {
-        self.saved + self.unsaved.len()
+        self.saved_count + self.unsaved.len()
     }
 
     /// Returns the largest timestamp of the segment's batches that the index has observed.
@@ -499,7 +501,7 @@ impl SegmentIndex {
     pub(super) fn last(&self) -> Option<IndexEntry> {
         match self.unsaved.last() {
             Some(entry) => Some(*entry),
-            None => self.saved_entry(self.saved.checked_sub(1)?).ok(),
+            None => self.saved_entry(self.saved_count.checked_sub(1)?).ok(),
         }
     }
 
@@ -582,7 +584,7 @@ impl SegmentIndex {
             }
         };
         let bytes: Vec<u8> = self.unsaved.iter().flat_map(|e| e.encode(self.seed)).collect();
-        let position = (HEADER_BYTES + self.saved * ENTRY_BYTES) as u64;
+        let position = (HEADER_BYTES + self.saved_count * ENTRY_BYTES) as u64;
         // Stale entries of a longer, older index must not appear to follow these. Truncate only if there are
         // any, because a truncation waits for the file's writeback and would block the producer.
         if self.has_stale_entries() {
@@ -590,7 +592,7 @@ impl SegmentIndex {
         }
         file.handle()?.append(position, &[IoSlice::new(&bytes)]).now_or_later()?;
         self.is_unsynced = true;
-        self.saved += self.unsaved.len();
+        self.saved_count += self.unsaved.len();
         self.unsaved.clear();
         Ok(())
     }
@@ -626,10 +628,10 @@ impl SegmentIndex {
             self.unsaved.pop();
         }
         if self.unsaved.is_empty() {
-            while let Some(last) = self.saved.checked_sub(1) {
+            while let Some(last) = self.saved_count.checked_sub(1) {
                 match self.saved_entry(last) {
                     Ok(entry) if u64::from(entry.position) < position => break,
-                    _ => self.saved = last,
+                    _ => self.saved_count = last,
                 }
             }
         }
@@ -639,14 +641,14 @@ impl SegmentIndex {
     /// Returns whether the index file contains stale data after its valid entries.
     pub(super) fn has_stale_entries(&self) -> bool {
         let len = self.file.as_ref().and_then(|file| file.handle().and_then(|handle| handle.len()).ok());
-        len.is_some_and(|len| len > (HEADER_BYTES + self.saved * ENTRY_BYTES) as u64)
+        len.is_some_and(|len| len > (HEADER_BYTES + self.saved_count * ENTRY_BYTES) as u64)
     }
 
     /// Durably removes from the file the entries that [`SegmentIndex::truncate`] dropped. Otherwise a stale
     /// entry could appear valid after the segment has grown again.
     pub(super) fn truncate_file(&self) -> Result<(), LogError> {
         let Some(file) = &self.file else { return Ok(()) };
-        let len = (HEADER_BYTES + self.saved * ENTRY_BYTES) as u64;
+        let len = (HEADER_BYTES + self.saved_count * ENTRY_BYTES) as u64;
         let truncated = file.handle().and_then(|handle| {
             handle.truncate(len)?;
             handle.sync_now()
@@ -688,7 +690,7 @@ impl SegmentIndex {
     /// is no index file.
     pub(super) fn saved_spans(&self) -> Option<SavedSpans> {
         let file = self.file.clone()?;
-        Some(SavedSpans { file, seed: self.seed, saved: self.saved })
+        Some(SavedSpans { file, seed: self.seed, saved_count: self.saved_count })
     }
 
     /// Returns the first index entry after the file position `position`, or `None` if there is none or it is
@@ -713,7 +715,7 @@ impl SegmentIndex {
     }
 
     fn entry(&self, number: usize) -> Option<IndexEntry> {
-        match number.checked_sub(self.saved) {
+        match number.checked_sub(self.saved_count) {
             Some(unsaved) => self.unsaved.get(unsaved).copied(),
             None => self.saved_entry(number).ok(),
         }
@@ -731,12 +733,12 @@ impl SegmentIndex {
     fn last_before(&self, is_before: impl Fn(&IndexEntry) -> bool) -> (usize, u64) {
         let in_memory = self.unsaved.partition_point(&is_before);
         if in_memory > 0 {
-            return (self.saved + in_memory, u64::from(self.unsaved[in_memory - 1].position));
+            return (self.saved_count + in_memory, u64::from(self.unsaved[in_memory - 1].position));
         }
         if let Some(found) = self.last_before_near(self.search_hint.load(Relaxed), &is_before) {
             return found;
         }
-        let (mut low, mut high, mut position) = (0, self.saved, 0);
+        let (mut low, mut high, mut position) = (0, self.saved_count, 0);
         while high - low > READ_ENTRIES_MAX {
             let middle = low + (high - low) / 2;
             match self.saved_entry(middle) {
@@ -763,11 +765,11 @@ impl SegmentIndex {
         first: usize,
         is_before: impl Fn(&IndexEntry) -> bool,
     ) -> Option<(usize, u64)> {
-        let len = self.saved.checked_sub(first)?.min(READ_ENTRIES_MAX);
+        let len = self.saved_count.checked_sub(first)?.min(READ_ENTRIES_MAX);
         let block = self.last_in_block(first, len, is_before).ok()?;
         // If every entry in the block precedes the target, the result is known only if the block is the last
         // one.
-        let is_conclusive = block.has_next || (block.is_exhausted && first + len == self.saved);
+        let is_conclusive = block.has_next || (block.is_exhausted && first + len == self.saved_count);
         let (number, position) = block.last.filter(|_| is_conclusive)?;
         self.search_hint.store(number, Relaxed);
         Some((number + 1, position))

@@ -33,7 +33,7 @@ const FILE_BYTES_MAX: u64 = 256 << 20;
 
 /// The burst size of the rate limit on writes to the `log-ends` file: the number of consecutive appends that
 /// are recorded after an idle period.
-const BURST: i64 = 1000;
+const BURST_WRITES: i64 = 1000;
 
 /// The `log-ends` file, which records a lower bound on each log's end offset. See the [module](self). No other
 /// lock of the log layer is acquired while its lock is held.
@@ -86,11 +86,11 @@ impl LogEnds {
     /// if so. Two threads may get the same permit, which only costs an extra write.
     pub(super) fn try_acquire_permit(&self, now: Timestamp) -> bool {
         let used_until = self.used_until.load(Relaxed);
-        let has_clock_regressed = used_until > now.0 + BURST;
+        let has_clock_regressed = used_until > now.0 + BURST_WRITES;
         if used_until >= now.0 && !has_clock_regressed {
             return false;
         }
-        self.used_until.store(used_until.clamp(now.0 - BURST, now.0) + 1, Relaxed);
+        self.used_until.store(used_until.clamp(now.0 - BURST_WRITES, now.0) + 1, Relaxed);
         true
     }
 

@@ -121,7 +121,7 @@ pub struct Log {
     flush: flush::FlushState,
     recent_batches: VecDeque<LocatedBatch>,
     pending: Option<PendingAppend>,
-    poisoned: Option<String>,
+    poison_cause: Option<String>,
     /// Whether the I/O error after which the log rejects all writes was a full disk.
     is_poisoned_by_full_disk: bool,
     /// Whether the log was deleted or otherwise taken out of service. In-flight syncs may then find their files
@@ -190,8 +190,8 @@ impl Log {
     }
 
     /// Returns the reason why the log rejects writes, or `None` if it is writable.
-    pub fn poisoned(&self) -> Option<&str> {
-        self.poisoned.as_deref()
+    pub fn poison_cause(&self) -> Option<&str> {
+        self.poison_cause.as_deref()
     }
 
     /// Returns whether the log failed because the disk was full. Such a log can be reopened once space is free.
@@ -206,7 +206,7 @@ impl Log {
     }
 
     /// Returns the id of the append that the disk has not completed yet, if any.
-    pub const fn pending(&self) -> Option<OpId> {
+    pub const fn pending_append_id(&self) -> Option<OpId> {
         match self.pending {
             Some(PendingAppend { id, .. }) => Some(id),
             None => None,
@@ -312,7 +312,7 @@ impl Log {
     }
 
     fn check_writable(&self) -> Result<(), LogError> {
-        match &self.poisoned {
+        match &self.poison_cause {
             Some(cause) => Err(LogError::Poisoned { cause: cause.clone() }),
             None => Ok(()),
         }
@@ -322,9 +322,9 @@ impl Log {
     /// happens synchronously, because the next call must find the log poisoned (ST-05).
     fn poison_on_error<T>(&mut self, result: Result<T, LogError>) -> Result<T, LogError> {
         if let Err(error) = &result
-            && self.poisoned.is_none()
+            && self.poison_cause.is_none()
         {
-            self.poisoned = Some(error.to_string());
+            self.poison_cause = Some(error.to_string());
             self.is_poisoned_by_full_disk = error.is_disk_full();
         }
         result

@@ -161,7 +161,7 @@ impl LogRecovery<'_> {
         if segments.is_empty() {
             let base =
                 if self.should_skip_damage { point.flushed.max(point.log_start) } else { point.log_start };
-            segments.push(self.create_first(base)?);
+            segments.push(self.create_first_segment(base)?);
         }
         let active = segments.last_mut().expect("a segment was just created if there was none");
         active.load_first_timestamp()?;
@@ -170,7 +170,7 @@ impl LogRecovery<'_> {
                 format!("the log ends here, but everything up to {} was on the device", point.flushed);
             // Fail even when skipping damage: after the log has grown again, nothing in the files would reveal
             // the gap.
-            return Err(LogError::Corrupt(self.corrupt(&active.file, active.size, active.end, cause)));
+            return Err(LogError::Corrupt(self.corruption_at(&active.file, active.size, active.end, cause)));
         }
         self.check_recorded_end(active)?;
         let end = active.end;
@@ -194,7 +194,7 @@ impl LogRecovery<'_> {
             flush: FlushState::new(point.flushed.min(end), point.position, !is_dir_synced),
             recent_batches: VecDeque::new(),
             pending: None,
-            poisoned: None,
+            poison_cause: None,
             is_poisoned_by_full_disk: false,
             is_deleted: false,
             segments_to_delete: VecDeque::new(),
@@ -224,7 +224,7 @@ impl LogRecovery<'_> {
         let cause = format!(
             "the log ends here, but it had reached offset {recorded_end}: files were removed or shortened"
         );
-        Err(LogError::Corrupt(self.corrupt(&active.file, active.size, active.end, cause)))
+        Err(LogError::Corrupt(self.corruption_at(&active.file, active.size, active.end, cause)))
     }
 
     /// Returns the length of each segment file by base offset. Also deletes the files of an unfinished
@@ -327,7 +327,7 @@ impl LogRecovery<'_> {
         Ok(())
     }
 
-    fn create_first(&self, base: Offset) -> Result<Segment, LogError> {
+    fn create_first_segment(&self, base: Offset) -> Result<Segment, LogError> {
         let identity = Segment::identity(self.tp, base, 1);
         Segment::create(self.context, &self.dir, identity, &self.config, self.now)
     }
@@ -357,7 +357,7 @@ impl LogRecovery<'_> {
             match fault {
                 None => {
                     let end = next_base.map_or(scan.end, |next| next.max(scan.end));
-                    segments.push(self.segment(
+                    segments.push(self.build_segment(
                         base,
                         end,
                         scan.position,
@@ -368,7 +368,8 @@ impl LogRecovery<'_> {
                 }
                 Some(fault) => {
                     let tail_start = (scan.position, scan.end);
-                    let mut segment = self.segment(base, scan.end, scan.position, file, scan.index, false)?;
+                    let mut segment =
+                        self.build_segment(base, scan.end, scan.position, file, scan.index, false)?;
                     self.truncate_tail(&mut segment, later.map(|(base, _)| *base).collect())?;
                     let bytes = len - tail_start.0 + later_bytes;
                     let path = segment.file.path();
@@ -533,7 +534,7 @@ impl LogRecovery<'_> {
             return Ok(());
         }
         let cause = "the batches from here on are not those that were appended here".to_owned();
-        Err(LogError::Corrupt(self.corrupt(file, from, index.base(), cause)))
+        Err(LogError::Corrupt(self.corruption_at(file, from, index.base(), cause)))
     }
 
     /// Fails if the segment's index file belongs to another partition or segment, which means that the index,
@@ -548,7 +549,7 @@ impl LogRecovery<'_> {
         let (topic_id, partition) = (other.topic_id, other.partition);
         let cause =
             format!("this is the index of partition {partition} of topic {topic_id}, not of this log");
-        Err(LogError::Corrupt(self.corrupt(&file, 0, base, cause)))
+        Err(LogError::Corrupt(self.corruption_at(&file, 0, base, cause)))
     }
 
     fn scan_from_index(
@@ -585,7 +586,7 @@ impl LogRecovery<'_> {
                     if !is_after_hole && is_offset_jump(&batch.header, base, offset, flushed) =>
                 {
                     let (base_offset, epoch) = (batch.header.base_offset, batch.header.leader_epoch);
-                    batches.step_back(&batch, offset);
+                    batches.rewind_to(&batch, offset);
                     break Some(BatchFault::Discontinuous { base_offset, epoch });
                 }
                 ScannedBatch::Batch(batch, bytes) => {
@@ -647,7 +648,7 @@ impl LogRecovery<'_> {
         let position = RecoveryPosition { segment: scan.base, position: scan.position };
         if scan.end < point.flushed || position < point.position {
             let cause = format!("{fault}; everything up to {} was on the device", point.flushed);
-            return Err(LogError::Corrupt(self.corrupt(file, scan.position, scan.end, cause)));
+            return Err(LogError::Corrupt(self.corruption_at(file, scan.position, scan.end, cause)));
         }
         if self.last_run.was_clean || self.last_run.is_page_cache_intact {
             // An intact batch with the wrong offset or epoch is not a torn write either.
@@ -656,7 +657,7 @@ impl LogRecovery<'_> {
                 .map_err(LogError::io("read", &file.path()))?;
             if is_intact_batch || next.is_some() || later_bytes > 0 {
                 let cause = format!("{fault}; good batches follow, so this is no torn tail");
-                return Err(LogError::Corrupt(self.corrupt(file, scan.position, scan.end, cause)));
+                return Err(LogError::Corrupt(self.corruption_at(file, scan.position, scan.end, cause)));
             }
         }
         Ok(())
@@ -675,7 +676,7 @@ impl LogRecovery<'_> {
         self.sync_dir()
     }
 
-    fn segment(
+    fn build_segment(
         &self,
         base: Offset,
         end: Offset,
@@ -718,7 +719,7 @@ impl LogRecovery<'_> {
         self.context.disk.sync_dir(&self.dir).now().map_err(LogError::io("sync", &self.dir))
     }
 
-    fn corrupt(&self, file: &SegmentFile, position: u64, offset: Offset, cause: String) -> Corruption {
+    fn corruption_at(&self, file: &SegmentFile, position: u64, offset: Offset, cause: String) -> Corruption {
         Corruption { path: file.path(), position, offset, cause }
     }
 }

@@ -225,12 +225,12 @@ impl Log {
     /// Disables this log because another `Log` will replace it. It accepts no more writes, and completed
     /// flushes no longer update its recovery point.
     pub(crate) fn retire(&mut self, reason: &str) {
-        self.poisoned.get_or_insert_with(|| reason.to_owned());
+        self.poison_cause.get_or_insert_with(|| reason.to_owned());
         self.is_deleted = true;
     }
 
     fn mark_deleted(&mut self) {
         self.is_deleted = true;
-        self.poisoned.get_or_insert_with(|| "the log was deleted".to_owned());
+        self.poison_cause.get_or_insert_with(|| "the log was deleted".to_owned());
     }
 }

@@ -15,13 +15,13 @@ use highwater_core::ids::Offset;
 /// segment.
 pub(super) fn skip_damage(
     file: &SegmentFile,
-    walk: &SegmentScan,
+    scan: &SegmentScan,
     corruption: Corruption,
     len: u64,
     next_offset: Offset,
 ) -> Result<LogDamage, LogError> {
-    let (from, offset) = (walk.position, walk.end);
-    let next_intact = find_next_intact_batch(file, from + 1, len, offset, walk.epoch)
+    let (from, offset) = (scan.position, scan.end);
+    let next_intact = find_next_intact_batch(file, from + 1, len, offset, scan.epoch)
         .map_err(LogError::io("read", &file.path()))?;
     let (to, next_offset) = match next_intact {
         None => (len, next_offset.max(offset)),

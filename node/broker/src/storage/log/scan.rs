@@ -275,7 +275,7 @@ impl BatchScanner {
 
     /// Rewinds the scanner to the start of `batch`, which it has just returned, and restores `offset` as the
     /// expected offset.
-    pub(super) fn step_back(&mut self, batch: &LocatedBatch, offset: Offset) {
+    pub(super) fn rewind_to(&mut self, batch: &LocatedBatch, offset: Offset) {
         self.position = batch.position;
         self.offset = offset;
     }

@@ -31,8 +31,8 @@ impl Log {
     /// Starts a scrub, which rereads a segment from disk to detect damage, of the first sealed segment whose
     /// base offset is at least `from`. Returns `None` if there is no such segment.
     pub(crate) fn scrub(&self, from: Offset) -> Option<SegmentScrub> {
-        let (_, finished) = self.segments.split_last()?;
-        let segment = finished.iter().find(|segment| segment.base >= from)?;
+        let (_, sealed_segments) = self.segments.split_last()?;
+        let segment = sealed_segments.iter().find(|segment| segment.base >= from)?;
         Some(SegmentScrub {
             disk: self.context.disk.clone(),
             file: segment.file.clone(),

@@ -14,7 +14,7 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub struct BatchSearch {
     offset: Offset,
-    state: SearchTarget,
+    target: SearchTarget,
 }
 
 /// The location of the batch that a `BatchSearch` looks for, as far as the log can determine it without reading
@@ -53,17 +53,17 @@ impl Log {
             return self
                 .recent_batches
                 .get(recent_index)
-                .map(|b| BatchSearch { offset, state: SearchTarget::Found(b.header) });
+                .map(|b| BatchSearch { offset, target: SearchTarget::Found(b.header) });
         }
         let segment_index = self.segments.iter().rposition(|segment| segment.base <= offset).unwrap_or(0);
         let segment = &self.segments[segment_index];
-        let state = SearchTarget::Segment {
+        let target = SearchTarget::Segment {
             file: segment.file.clone(),
             size: segment.size,
             index_lookup: segment.index.scan_start_of_offset(offset),
             next_base: self.segments.get(segment_index + 1).map_or(self.end(), |next| next.base),
         };
-        Some(BatchSearch { offset, state })
+        Some(BatchSearch { offset, target })
     }
 }
 
@@ -73,7 +73,7 @@ impl BatchSearch {
     /// # Errors
     /// Fails if the segment cannot be read, for example because it was deleted in the meantime.
     pub fn run(self) -> io::Result<BatchSearchResult> {
-        let (file, size, index_lookup, next_base) = match self.state {
+        let (file, size, index_lookup, next_base) = match self.target {
             SearchTarget::Found(header) => return Ok(BatchSearchResult::Found(header)),
             SearchTarget::Segment { file, size, index_lookup, next_base } => {
                 (file, size, index_lookup, next_base)

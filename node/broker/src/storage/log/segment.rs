@@ -7,7 +7,7 @@ use super::file::{OpenFiles, SegmentFile};
 use super::index::{IndexIdentity, SegmentIndex, SpanCheck};
 use super::scan::{BatchReadError, HeaderIter, LocatedBatch};
 use super::{LogConfig, TxnIndexChecksum};
-use crate::storage::disk::{Disk, OpId, Submitted, Writeback};
+use crate::storage::disk::{Disk, OpId, Submitted, WritebackWorker};
 use highwater_core::batch::BatchHeader;
 use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::time::Timestamp;
@@ -60,13 +60,13 @@ pub struct LogContext {
     pub files: Arc<OpenFiles>,
     /// The component that starts writing appended bytes to the device early, so that the next sync has less to
     /// do.
-    pub writeback: Arc<Writeback>,
+    pub writeback: Arc<WritebackWorker>,
 }
 
 impl LogContext {
     /// Creates a context for logs on `disk` that keeps at most about `open_files_max` files open.
     pub fn new(disk: Arc<dyn Disk>, open_files_max: usize) -> Self {
-        Self { files: OpenFiles::new(open_files_max), writeback: Writeback::new(disk.clone()), disk }
+        Self { files: OpenFiles::new(open_files_max), writeback: WritebackWorker::new(disk.clone()), disk }
     }
 
     /// Returns a copy of this context that does its I/O through `disk`, another handle to the same disk.
@@ -221,7 +221,7 @@ impl Segment {
         &mut self,
         batches: &[NewBatch<'_>],
         config: &LogConfig,
-        writeback: &Writeback,
+        writeback: &WritebackWorker,
     ) -> Result<Option<OpId>, LogError> {
         let file = self.file.clone();
         let path = || file.path();

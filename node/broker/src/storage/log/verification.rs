@@ -290,11 +290,11 @@ impl RangeCheck {
         handle: Arc<dyn DiskFile>,
     ) -> (Range<u64>, Result<(), LogError>) {
         let mut verified = self.range.start..self.range.start;
-        let result = self.walk(file, handle, &mut verified);
+        let result = self.verify_batches(file, handle, &mut verified);
         (verified, result)
     }
 
-    fn walk(
+    fn verify_batches(
         &self,
         file: &SegmentFile,
         handle: Arc<dyn DiskFile>,

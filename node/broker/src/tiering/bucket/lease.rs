@@ -18,8 +18,9 @@ impl Bucket {
         if !self.is_configured() {
             return;
         }
-        let held_in = image.store_lease().holder_epoch;
-        let is_leased = !image.supports_store_lease() || (held_in.is_some() && held_in == controller.epoch());
+        let holder_epoch = image.store_lease().holder_epoch;
+        let is_leased =
+            !image.supports_store_lease() || (holder_epoch.is_some() && holder_epoch == controller.epoch());
         let mut state = self.state.lock();
         if std::mem::replace(&mut state.is_leased, is_leased) != is_leased {
             state.update_store_flags();

@@ -41,9 +41,9 @@ const SAME_URL_HINT: &str =
 /// Polls which cluster owns the object store, for as long as the node runs. `store_mark` is a random number
 /// that becomes the cluster's identity in the store if it has none yet, and distinguishes it from other
 /// clusters with the same id.
-pub(crate) async fn monitor_ownership(maintenance: StoreMaintenance, mark: u64) {
+pub(crate) async fn monitor_ownership(maintenance: StoreMaintenance, store_mark: u64) {
     let clock = maintenance.clock().clone();
-    let mut monitor = OwnershipMonitor { maintenance, mark, listed_at: None, waiting_since: None };
+    let mut monitor = OwnershipMonitor { maintenance, store_mark, listed_at: None, waiting_since: None };
     let mut backoff = POLL_INTERVAL_MIN;
     loop {
         let is_healthy = monitor.poll().await;
@@ -62,7 +62,7 @@ pub(crate) async fn monitor_ownership(maintenance: StoreMaintenance, mark: u64) 
 /// The state of the task that polls which cluster owns the object store.
 struct OwnershipMonitor {
     maintenance: StoreMaintenance,
-    mark: u64,
+    store_mark: u64,
     listed_at: Option<Instant>,
     /// The time since which writes to the object store have been waiting for a feature level, an ownership
     /// marker, the lease or the end of a restore. `None` if they wait for none of these.
@@ -89,7 +89,7 @@ impl OwnershipMonitor {
             return false;
         };
         bucket.update_lease_from_metadata(&image, &self.maintenance.controller);
-        let Some(owner) = self.owner(&image) else { return false };
+        let Some(owner) = self.resolve_owner(&image) else { return false };
         match self.read_ownership(&store, &image, &owner).await {
             Ok(status) => self.update_write_blocker(&status, &image),
             // A failed request has already raised the object store alarm.
@@ -103,7 +103,7 @@ impl OwnershipMonitor {
     /// Returns the identity under which this cluster owns an object store. Returns `None` while the metadata
     /// lacks the cluster id, the required feature level, or the store mark (a random number that distinguishes
     /// clusters with the same id). The active controller proposes a missing store mark.
-    fn owner(&mut self, image: &MetadataImage) -> Option<StoreOwner> {
+    fn resolve_owner(&mut self, image: &MetadataImage) -> Option<StoreOwner> {
         image.cluster_id()?;
         if !image.supports_pointers() {
             self.report_if_persistent(format!(
@@ -114,7 +114,7 @@ impl OwnershipMonitor {
         }
         let owner = StoreOwner::from_image(image);
         if owner.is_none() && self.maintenance.controller.is_active() {
-            let mark = self.mark;
+            let mark = self.store_mark;
             self.maintenance.controller.submit(move |controller| controller.plan_store_mark(mark), |_| {});
         } else if owner.is_none() {
             self.report_if_persistent(format!(
@@ -159,7 +159,7 @@ impl OwnershipMonitor {
     }
 
     fn update_write_blocker(&mut self, status: &OwnershipStatus, image: &MetadataImage) {
-        let missing_store_message = self.brokers_without_store(image);
+        let missing_store_message = self.missing_store_message(image);
         if self.waiting_since.is_none() && status.generation().is_some() && missing_store_message.is_none() {
             // Clear the reason, because another cluster may have owned the store until now.
             self.maintenance.bucket.set_write_blocker(None);
@@ -200,7 +200,7 @@ impl OwnershipMonitor {
 
     /// Returns an operator message that names a broker without an object store. Returns `None` if there is no
     /// such broker, or if the cluster-wide broker defaults configure a store for all brokers.
-    fn brokers_without_store(&self, image: &MetadataImage) -> Option<String> {
+    fn missing_store_message(&self, image: &MetadataImage) -> Option<String> {
         let is_set_for_all =
             image.config(&ConfigResource::BrokerDefault).contains_key("highwater.tiering.url");
         let first = *image.brokers_announcing(HAS_STORE, false).first().filter(|_| !is_set_for_all)?;

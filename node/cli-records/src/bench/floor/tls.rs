@@ -35,7 +35,7 @@ pub(super) fn fresh_key() -> Result<(NamedTempFile, SecureDial), CliError> {
 
 pub(super) fn load(key: &Path) -> Result<Arc<TlsContext>, CliError> {
     let listener = settings([("ssl.keystore.location", &key.to_string_lossy())]);
-    let loaded = TlsContext::load(ListenerSettings::fixed(&listener, ""), TlsRole::Listener);
+    let loaded = TlsContext::load(ListenerSettings::from_static_config(&listener, ""), TlsRole::Listener);
     loaded.map_err(|why| CliError::usage(format!("--floor-key: {why}")))
 }
 

@@ -55,7 +55,7 @@ impl Caller {
 
     fn ask_controller(&self, name: &str) -> oneshot::Receiver<CreateTopicsResponse> {
         let (tell, told) = oneshot::channel();
-        let creations = self.0.node.creations().clone();
+        let creations = self.0.node.auto_topic_creator().clone();
         let principal = self.principal().clone();
         let host = self.host();
         let name = name.to_owned();

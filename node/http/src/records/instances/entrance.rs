@@ -210,7 +210,7 @@ pub(super) async fn ask(
     patience: Duration,
 ) -> Result<(Answer, Bytes, CallReceipt), PeerCallError> {
     let deadline = Instant::now() + patience;
-    let mut asked = pin!(gateway.node.calls().clone().call(node, question));
+    let mut asked = pin!(gateway.node.peer_calls().clone().call(node, question));
     while is_present(gateway, node) && Instant::now() < deadline {
         if let Ok(answered) = timeout(LOOK_INTERVAL, &mut asked).await {
             let (parts, receipt) = answered?;

@@ -240,7 +240,7 @@ impl Instance {
     /// The partitions that the next poll reads.
     fn assignment(&self) -> Vec<NamedPartition> {
         let image = self.gateway.node.image();
-        let kept = self.progress.cursors().iter().filter(|(_, cursor)| !cursor.is_revoked());
+        let kept = self.progress.partitions().iter().filter(|(_, cursor)| !cursor.is_revoked());
         kept.filter_map(|(at, _)| name_of(&image, *at)).collect()
     }
 

@@ -28,7 +28,7 @@ impl Instance {
         loop {
             self.heartbeat_due = Instant::now();
             self.keep_up().await?;
-            let held = self.progress.cursors().keys().map(|at| at.topic_id).collect();
+            let held = self.progress.partitions().keys().map(|at| at.topic_id).collect();
             let is_ready =
                 wanted.is_subset(&held) && !self.progress.error().is_some_and(RestApiError::is_retriable);
             if is_ready || Instant::now() >= deadline {
@@ -75,7 +75,7 @@ impl Instance {
 
     async fn heartbeat(&mut self) -> Result<(), RestApiError> {
         let topics = self.source.topics(&self.gateway, &self.caller).await?;
-        let owned = Vec::from_iter(self.progress.cursors().keys().copied());
+        let owned = Vec::from_iter(self.progress.partitions().keys().copied());
         let Some(assigned) = self.coordinator.heartbeat(topics, &owned).await? else {
             self.progress.lose_all();
             return Err(unavailable("The group has removed this instance, which now joins again"));
@@ -151,7 +151,7 @@ impl Instance {
             self.seat.require_tenure().await?;
             self.coordinator.commit(&offsets).await?;
             for (at, (position, _)) in offsets {
-                if let Some(cursor) = self.progress.cursor(at) {
+                if let Some(cursor) = self.progress.partition_mut(at) {
                     cursor.record_commit(position.offset);
                 }
             }

@@ -71,7 +71,7 @@ pub(crate) struct Instances {
 
 impl Instances {
     pub(crate) fn new(setup: &Setup) -> Self {
-        tokio::spawn(home::serve(setup.gateway.clone(), setup.node.calls().serve()));
+        tokio::spawn(home::serve(setup.gateway.clone(), setup.node.peer_calls().serve()));
         tokio::spawn(tenure::watch(setup.gateway.clone()));
         let memory = |what| Allowance::half_per_user(what, MEMORY_BYTES_MAX);
         Self {

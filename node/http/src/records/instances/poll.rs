@@ -230,7 +230,7 @@ impl Instance {
                 self.origins.note(&image, &named, at.topic_id);
             }
             self.progress.set_error(at, taken.err());
-            has_advanced |= self.progress.cursors()[&at].fetch_position() != Some(position);
+            has_advanced |= self.progress.partitions()[&at].fetch_position() != Some(position);
         }
         // The decoded records are gone, so this gives memory back as a rule.
         draft.is_full |= draft.count_memory(0).is_err() && draft.records > 0;
@@ -281,7 +281,7 @@ impl Instance {
         }
         let bytes_max = self.bytes_to_read(draft);
         draft.count_memory(bytes_max)?;
-        let Some(cursor) = self.progress.cursor(at) else { return Ok(()) };
+        let Some(cursor) = self.progress.partition_mut(at) else { return Ok(()) };
         let is_huge = cursor.huge_fetch_offset == Some(position.offset);
         match decode(&self.gateway, &self.caller, data, position, bytes_max, is_huge).await {
             Ok(decoded) => self.take_records(at, named, decoded, draft).await,

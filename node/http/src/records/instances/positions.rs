@@ -23,14 +23,17 @@ impl Instance {
     /// A partition whose position cannot be found keeps the reason, and the others are read meanwhile.
     pub(super) async fn find_positions(&mut self) -> Result<(), RestApiError> {
         let image = self.gateway.node.image();
-        let mut lacking = Vec::from_iter(self.progress.cursors().keys().copied());
-        lacking.retain(|at| self.progress.cursors()[at].needs_position() && image.partition(*at).is_some());
+        let mut lacking = Vec::from_iter(self.progress.partitions().keys().copied());
+        lacking
+            .retain(|at| self.progress.partitions()[at].needs_position() && image.partition(*at).is_some());
         let now = self.gateway.node.clock().timestamp();
         let mut overdue = SortedMap::new();
         let committed = self.coordinator.committed(&lacking).await;
         let mut lookups = Lookups::new();
         for at in lacking {
-            let Some((cursor, named)) = self.progress.cursor(at).zip(name_of(&image, at)) else { continue };
+            let Some((cursor, named)) = self.progress.partition_mut(at).zip(name_of(&image, at)) else {
+                continue;
+            };
             if let Some(since) = cursor.lookup_started_at {
                 overdue.insert(at, since);
             } else if !cursor.is_out_of_range {
@@ -56,7 +59,7 @@ impl Instance {
                 self.backdate(&mut listed, &overdue).await?;
             }
             for (at, found) in listed {
-                let Some(cursor) = self.progress.cursor(at) else { continue };
+                let Some(cursor) = self.progress.partition_mut(at) else { continue };
                 if let (true, Ok(Position { offset, .. }), Some(named)) =
                     (cursor.is_out_of_range, &found, name_of(&image, at))
                 {
@@ -129,7 +132,7 @@ impl Instance {
             }
         }
         for (at, position) in found {
-            if let Some(cursor) = self.progress.cursor(at) {
+            if let Some(cursor) = self.progress.partition_mut(at) {
                 cursor.seek(position);
             }
         }
@@ -140,11 +143,11 @@ impl Instance {
     async fn require_assigned(&mut self, named: &NamedPartition) -> Result<TopicPartition, RestApiError> {
         self.caller.check_read(&named.topic)?;
         let at = resolve(&self.gateway.node.image(), named)?;
-        if self.progress.cursor(at).is_none() {
+        if self.progress.partition_mut(at).is_none() {
             self.heartbeat_due = Instant::now();
             self.keep_up().await?;
         }
-        if self.progress.cursor(at).is_some() {
+        if self.progress.partition_mut(at).is_some() {
             return Ok(at);
         }
         let message =

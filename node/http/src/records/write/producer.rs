@@ -114,7 +114,7 @@ impl Driver {
             // Read after the requests, so that it has their topics.
             let image = self.view.image();
             let leaders = |partition: TopicPartition| match image.partition(partition) {
-                Some(state) => state.leader.map_or(LeaderStatus::Leaderless, LeaderStatus::Led),
+                Some(state) => state.leader.map_or(LeaderStatus::Leaderless, LeaderStatus::Leader),
                 None => LeaderStatus::Deleted,
             };
             if is_tick {

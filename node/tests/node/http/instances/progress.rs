@@ -39,10 +39,10 @@ fn lost_answers_and_rebalances_neither_skip_nor_repeat_a_record() {
         if let Some((_, offset)) = progress.done_and_uncommitted().pop() {
             assert!(offset <= done, "step {step} commits a record in hand");
             committed = offset;
-            progress.cursor(PARTITION).unwrap().record_commit(offset);
+            progress.partition_mut(PARTITION).unwrap().record_commit(offset);
         }
         progress.release();
-        if let Some(cursor) = progress.cursor(PARTITION).filter(|cursor| cursor.needs_position()) {
+        if let Some(cursor) = progress.partition_mut(PARTITION).filter(|cursor| cursor.needs_position()) {
             cursor.seek(position(committed));
         }
     }

@@ -161,8 +161,9 @@ fn the_status_is_a_4xx_only_if_no_record_can_be_stored() {
 fn a_mirror_topic_is_refused_until_its_promotion_begins() {
     let topic = Arc::new(Topic { id: TopicId([1; 16]), name: "t".into(), partitions: Default::default() });
     let mut config = MetadataImage::default().topic_config(BrokerId(1), &Default::default(), topic.id);
-    for (is_opening, status) in [(false, Some(409)), (true, None)] {
-        config.mirror = Some(MirrorRole { name: "old".into(), is_opening, has_local_retention: false });
+    for (is_becoming_writable, status) in [(false, Some(409)), (true, None)] {
+        config.mirror =
+            Some(MirrorRole { name: "old".into(), is_becoming_writable, has_local_retention: false });
         assert_eq!(ProduceTarget::new(topic.clone(), &config).err().map(|problem| problem.status), status);
     }
 }

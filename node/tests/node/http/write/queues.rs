@@ -81,7 +81,7 @@ impl World {
     fn pass(&mut self, time: Duration) {
         let leaders = |partition: TopicPartition| match self.leaders[partition.partition.0 as usize] {
             -1 => LeaderStatus::Leaderless,
-            id => LeaderStatus::Led(BrokerId(id)),
+            id => LeaderStatus::Leader(BrokerId(id)),
         };
         if !time.is_zero() {
             self.now = self.now + time;

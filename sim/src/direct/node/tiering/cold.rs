@@ -5,7 +5,7 @@ use crate::direct::env::SimEnv;
 use crate::direct::message::{FetchedPartition, NodeTimer};
 use crate::direct::node::cell::{SimPartitionCell, SimPartitionWaiter};
 use crate::direct::node::process::SimProcess;
-use crate::direct::node::store::{LogEntry, prefix_hash};
+use crate::direct::node::sim_log::{LogEntry, prefix_hash};
 use highwater_core::batch::{self, StampedBatch};
 use highwater_core::cell::{PartitionRead, RecordSource};
 use highwater_core::error_code::ErrorCode;
@@ -44,15 +44,16 @@ impl SimPartitionCell {
             };
         env.totals.tier.cold_reads += u64::from(source == RecordSource::Store && bytes > 0);
         let batches = batch::parse_replicated_batches(&read.bytes).unwrap_or_else(|error| {
-            env.ground_truth
+            env.oracle_state
                 .report_violation("O41", format_args!("a cold read returns damaged bytes: {error}"));
             Vec::new()
         });
         // Extend the committed prefix hash, so that a batch that differs from the committed batch gets a
         // different hash.
-        let truth = env.ground_truth.partition(self.id());
+        let partition_model = env.oracle_state.partition(self.id());
         let stored = |batch: StampedBatch| {
-            let before = truth.and_then(|truth| truth.prefix_hash_at(batch.header.base_offset));
+            let before = partition_model
+                .and_then(|partition_model| partition_model.prefix_hash_at(batch.header.base_offset));
             LogEntry {
                 prefix_hash: prefix_hash(before.unwrap_or_default(), &batch.header),
                 batch,
@@ -93,16 +94,16 @@ impl SimProcess {
         let Some(tiering) = &mut self.tiering else { return false };
         let mut cold = tiering.cold.borrow_mut();
         let effects = cold.take_effects();
-        if env.ground_truth.is_checking && !effects.is_empty() {
+        if env.oracle_state.is_checking && !effects.is_empty() {
             cold.assert_invariants();
         }
         if !cold.is_within_memory_limit() {
-            env.ground_truth.report_violation(
+            env.oracle_state.report_violation(
                 "O76",
                 format_args!("cold reads exceed their memory limit: {:?}", cold.stats()),
             );
         }
-        tiering.cold_alarm.set(env, cold.next_timeout(), NodeTimer::Tier(TieringTimer::ColdReadTimeout));
+        tiering.cold_read_timer.set(env, cold.next_timeout(), NodeTimer::Tier(TieringTimer::ColdReadTimeout));
         drop(cold);
         let has_effects = !effects.is_empty();
         for effect in effects {

@@ -63,7 +63,7 @@ pub(crate) struct NodeTiering {
     store: Arc<dyn Store>,
     tasks: StoreTasks<StoreTaskOutcome>,
     pub(super) cold: SharedColdReads,
-    cold_alarm: WakeupTimer,
+    cold_read_timer: WakeupTimer,
     maintenance: StoreMaintenance,
     probes: PendingProbes,
     /// The time of the next periodic wake-up of all uploaders.
@@ -80,7 +80,7 @@ impl NodeTiering {
             store,
             tasks: StoreTasks::new(),
             cold: Rc::new(RefCell::new(ColdReads::new(ColdSettings::from_config(&config.broker.tiering)))),
-            cold_alarm: WakeupTimer::default(),
+            cold_read_timer: WakeupTimer::default(),
             maintenance: StoreMaintenance::default(),
             probes: PendingProbes::default(),
             wake_uploaders_at: 0,
@@ -95,18 +95,18 @@ impl SimProcess {
 
     /// Dispatches a timer event of tiered storage: runs the periodic tick or an uploader, times out reads from
     /// the object store, or polls a background task and delivers its result.
-    pub(super) fn handle_tiering_timer(&mut self, env: &mut SimEnv, due: TieringTimer) {
-        match due {
+    pub(super) fn handle_tiering_timer(&mut self, env: &mut SimEnv, timer: TieringTimer) {
+        match timer {
             TieringTimer::Tick => self.tick(env),
             TieringTimer::UploaderRun(partition) => self.handle_uploader_timer(env, partition),
             TieringTimer::ColdReadTimeout => {
                 let tiering = self.tiering();
-                tiering.cold_alarm = WakeupTimer::default();
+                tiering.cold_read_timer = WakeupTimer::default();
                 tiering.cold.borrow_mut().handle_timeout(env.clock().mono);
             }
             TieringTimer::Task(number) => match self.tiering().tasks.poll(env, number) {
-                Some(StoreTaskOutcome::Upload(partition, cell, outcome)) => {
-                    self.finish_upload_work(env, partition, cell, outcome);
+                Some(StoreTaskOutcome::Upload(partition, instance_id, outcome)) => {
+                    self.finish_upload_work(env, partition, instance_id, outcome);
                 }
                 Some(StoreTaskOutcome::ColdRead(loaded)) => {
                     self.tiering().cold.borrow_mut().handle_response(env.clock().mono, loaded);

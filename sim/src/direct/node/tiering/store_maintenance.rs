@@ -89,7 +89,7 @@ impl SimProcess {
             return;
         }
         tiering.maintenance.is_backing_up = true;
-        env.ground_truth.tiering.backups.push(BackupName {
+        env.oracle_state.tiering.backups.push(BackupName {
             generation,
             offset: image.offset(),
             time: now.wall,
@@ -112,7 +112,7 @@ impl SimProcess {
         if !is_due || std::mem::replace(&mut tiering.maintenance.is_collecting_garbage, true) {
             return;
         }
-        env.ground_truth.tiering.record_collection_cutoff(now.minus_ms(delay.as_millis() as i64));
+        env.oracle_state.tiering.record_collection_cutoff(now.minus_ms(delay.as_millis() as i64));
         let store = tiering.store.clone();
         tiering.tasks.spawn(env, 0, async move {
             let collected = garbage::collect(

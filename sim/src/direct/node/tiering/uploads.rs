@@ -5,13 +5,13 @@ use crate::direct::env::SimEnv;
 use crate::direct::message::NodeTimer;
 use crate::direct::node::cell::SimPartitionCell;
 use crate::direct::node::process::SimProcess;
-use crate::direct::node::store::{SimLog, batch_bytes};
+use crate::direct::node::sim_log::{SimLog, batch_bytes};
 use crate::direct::queue::{MICRO, SimTime};
 use bytes::Bytes;
 use highwater_core::batch::StampedBatch;
 use highwater_core::ids::{LeaderEpoch, Offset, TopicPartition};
 use highwater_core::registration;
-use highwater_core::replica::{Replica, TierNeed};
+use highwater_core::replica::{Replica, RequiredDownload};
 use highwater_core::retention::SegmentSummary;
 use highwater_core::tier::ProducerSnapshot;
 use highwater_tier::names::ObjectKind;
@@ -46,7 +46,7 @@ struct UploaderTriggers {
     leader_epoch: Option<LeaderEpoch>,
     log_start: Offset,
     active_segment: Offset,
-    need: Option<TierNeed>,
+    required_download: Option<RequiredDownload>,
 }
 
 impl UploaderTriggers {
@@ -56,7 +56,7 @@ impl UploaderTriggers {
             leader_epoch: replica.leader_epoch(),
             log_start: replica.log_start(),
             active_segment: log.segments.active().base_offset,
-            need: replica.tier_need(),
+            required_download: replica.required_download(),
         }
     }
 }
@@ -178,7 +178,7 @@ impl SimPartitionCell {
             UploaderTask::Propose(proposal) => {
                 // The node's clock may have been set back since the uploader decided on this proposal.
                 let ageing_time = ageing_time.max(env.true_clock().wall);
-                env.ground_truth
+                env.oracle_state
                     .check_pointer_proposal(&UploaderContext { ageing_time, ..local }, &proposal.pointer);
             }
             _ => {}
@@ -235,7 +235,7 @@ impl SimProcess {
 
     /// Carries out the tasks of a partition's uploader until the uploader waits for a result or becomes idle.
     fn run_uploader(&mut self, env: &mut SimEnv, partition: TopicPartition) {
-        let generation = self.tiering().maintenance.marker.as_ref().map(|claim| claim.generation);
+        let generation = self.tiering().maintenance.marker.as_ref().map(|marker| marker.generation);
         for _ in 0..TASKS_MAX {
             let cell = self.partitions.cells.get_mut(&partition).filter(|_| !env.has_died());
             let Some(task) = cell.and_then(|cell| cell.next_task(env, generation, self.applied)) else {
@@ -254,8 +254,8 @@ impl SimProcess {
                 None => self.execute_uploader_task(env, partition, task),
             }
         }
-        let name = env.ground_truth.name_of(partition);
-        env.ground_truth
+        let name = env.oracle_state.name_of(partition);
+        env.oracle_state
             .report_violation("L12", format_args!("the uploader of {name} never runs out of tasks"));
     }
 
@@ -293,7 +293,7 @@ impl SimProcess {
                 );
             }
             UploaderTask::Propose(proposal) => {
-                let (name, pointer) = (env.ground_truth.name_of(partition), proposal.pointer);
+                let (name, pointer) = (env.oracle_state.name_of(partition), proposal.pointer);
                 let (version, kind, offsets) =
                     (pointer.version, pointer.kind, pointer.start.0..pointer.end.0);
                 env.record_key_event(format_args!(
@@ -346,7 +346,7 @@ impl SimProcess {
             UploadOutcome::ProducerSnapshot(snapshot) => {
                 env.record_key_event(format_args!(
                     "persists the producer snapshot of {} at {}",
-                    env.ground_truth.name_of(partition),
+                    env.oracle_state.name_of(partition),
                     snapshot.end
                 ));
                 self.log_dir.producer_snapshots.insert(partition, snapshot);
@@ -360,7 +360,7 @@ impl SimProcess {
         if let Err(failure) = result {
             env.record_key_event(format_args!(
                 "the uploader of {} fails: {failure}",
-                env.ground_truth.name_of(partition)
+                env.oracle_state.name_of(partition)
             ));
         }
         self.run_uploader(env, partition);

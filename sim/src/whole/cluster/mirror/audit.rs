@@ -6,7 +6,7 @@ use super::history::{ClusterSide, MigrationStage, MirrorPartition};
 use super::operator::MIRROR;
 use super::readers::LATE;
 use super::settling::check_same_keys;
-use super::{ClusterPair, NODES, PLACES, RETAINED};
+use super::{COMPACTED, ClusterPair, NODES, RETAINED};
 use crate::shared::check::dump::LogDump;
 use crate::whole::machine::CrashKind;
 use highwater_core::batch::BatchContent;
@@ -88,7 +88,7 @@ impl ClusterPair {
             if was_promoted {
                 check_oracle("O79", self.check_acked(ClusterSide::Source, partition, &replica.log));
             }
-            if was_promoted && partition.0 == PLACES {
+            if was_promoted && partition.0 == COMPACTED {
                 check_oracle(
                     "O79",
                     self.source

@@ -2,7 +2,7 @@
 //! the source, the copy has no gap, and the copy is truncated only on request.
 
 use super::history::{ClusterSide, MigrationContext, MirrorPartition};
-use super::{LOSSY, PLACES, TOPICS};
+use super::{COMPACTED, LOSSY, TOPICS};
 use crate::shared::check::dump::{LogDump, LogReader};
 use crate::shared::disk::SimDisk;
 use crate::whole::cluster::SimCluster;
@@ -30,7 +30,7 @@ pub(super) struct CopyOracle {
     source_batches: SortedMap<(MirrorPartition, Offset), Vec<BatchHeader>>,
     source_starts: SortedMap<MirrorPartition, Offset>,
     target_ends: SortedMap<MirrorPartition, Offset>,
-    copies: SortedMap<MirrorPartition, ReplicatedPrefix>,
+    replicated_prefixes: SortedMap<MirrorPartition, ReplicatedPrefix>,
 }
 
 /// The fully replicated part of a target partition, which the partition must retain unless a truncation was
@@ -182,7 +182,7 @@ impl CopyOracle {
         update: &ReplicaUpdate,
         is_keep_longer: bool,
     ) -> Result<(), String> {
-        let is_compacted = topic_partition.0 == PLACES;
+        let is_compacted = topic_partition.0 == COMPACTED;
         let mut next = update.from;
         for batch in update.batches.iter().filter(|batch| !is_promoted(batch.leader_epoch)) {
             let source_batches =
@@ -216,7 +216,8 @@ impl CopyOracle {
     ) -> Result<(), String> {
         let image = node.image();
         let Some(copy) = image.mirrors().topic(id.topic_id) else { return Ok(()) };
-        let replicated = self.copies.entry(topic_partition).or_insert_with(ReplicatedPrefix::empty);
+        let replicated =
+            self.replicated_prefixes.entry(topic_partition).or_insert_with(ReplicatedPrefix::empty);
         let requested = copy.truncations.iter().filter(|truncation| truncation.partition == id.partition);
         replicated
             .truncations

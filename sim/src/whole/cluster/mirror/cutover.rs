@@ -3,7 +3,7 @@
 
 use super::faults::set_link_disconnected;
 use super::history::{ClusterSide, MigrationStage};
-use super::{ClusterPair, NODES, ORDERS, PLACES, RETAINED, operator};
+use super::{COMPACTED, ClusterPair, NODES, ORDERS, RETAINED, operator};
 use crate::whole::machine::{CrashKind, SimMachine};
 use highwater_core::metadata::MirrorPhase;
 use highwater_core::replica::is_promoted;
@@ -23,18 +23,18 @@ enum CutoverStep {
     Sent,
     /// The target's controller has appended a metadata batch that it has not applied yet, usually the one that
     /// starts the promotion or failover of the topics.
-    Closing,
+    StartAppended,
     /// A target node has applied the metadata batch that starts the promotion or failover.
-    Closed,
+    StartApplied,
     /// The promotion or failover has started, and the target's controller has appended a further metadata
     /// batch, usually the one that makes the topics writable.
-    Opening,
+    CompletionAppended,
     /// A target node has applied the metadata batch that completes the promotion or failover and makes the
     /// topics writable.
-    Opened,
+    CompletionApplied,
     /// The leader of a target partition has appended its first batch after the promotion or failover: an abort
     /// marker, or records.
-    Written,
+    FirstBatchWritten,
 }
 
 /// The action that ends a fault injected during the cutover.
@@ -152,12 +152,16 @@ impl ClusterPair {
             epoch.ok().flatten().is_some_and(is_promoted)
         };
         match self.phase() {
-            None | Some(MirrorPhase::Copying) if is_committing => CutoverStep::Closing,
+            None | Some(MirrorPhase::Copying) if is_committing => CutoverStep::StartAppended,
             None | Some(MirrorPhase::Copying) => CutoverStep::Sent,
-            Some(MirrorPhase::Promoting | MirrorPhase::FailingOver) if is_committing => CutoverStep::Opening,
-            Some(MirrorPhase::Promoting | MirrorPhase::FailingOver) => CutoverStep::Closed,
-            Some(_) if [ORDERS, PLACES, RETAINED].into_iter().any(has_written) => CutoverStep::Written,
-            Some(_) => CutoverStep::Opened,
+            Some(MirrorPhase::Promoting | MirrorPhase::FailingOver) if is_committing => {
+                CutoverStep::CompletionAppended
+            }
+            Some(MirrorPhase::Promoting | MirrorPhase::FailingOver) => CutoverStep::StartApplied,
+            Some(_) if [ORDERS, COMPACTED, RETAINED].into_iter().any(has_written) => {
+                CutoverStep::FirstBatchWritten
+            }
+            Some(_) => CutoverStep::CompletionApplied,
         }
     }
 
@@ -166,11 +170,11 @@ impl ClusterPair {
     /// waits. Polls every millisecond, because some steps last only as long as one message is in transit.
     async fn crash_at_steps(&mut self, mut recoveries: Vec<(Instant, FaultRecovery)>) -> Option<()> {
         for step in [
-            CutoverStep::Closing,
-            CutoverStep::Closed,
-            CutoverStep::Opening,
-            CutoverStep::Opened,
-            CutoverStep::Written,
+            CutoverStep::StartAppended,
+            CutoverStep::StartApplied,
+            CutoverStep::CompletionAppended,
+            CutoverStep::CompletionApplied,
+            CutoverStep::FirstBatchWritten,
         ] {
             for waited_ms in 0..STEP_TIMEOUT_MS {
                 if self.current_step() >= step {
@@ -193,10 +197,10 @@ impl ClusterPair {
 
     async fn apply_due_recoveries(&mut self, recoveries: &mut Vec<(Instant, FaultRecovery)>) {
         let now = Instant::now();
-        for (_, recovery) in Vec::from_iter(recoveries.extract_if(.., |(index, _)| *index <= now)) {
+        for (_, recovery) in Vec::from_iter(recoveries.extract_if(.., |(due_at, _)| *due_at <= now)) {
             match recovery {
-                FaultRecovery::StartNode(ClusterSide::Target, index) => self.target.start(index).await,
-                FaultRecovery::StartNode(ClusterSide::Source, index) => self.source.start(index).await,
+                FaultRecovery::StartNode(ClusterSide::Target, due_at) => self.target.start(due_at).await,
+                FaultRecovery::StartNode(ClusterSide::Source, due_at) => self.source.start(due_at).await,
                 FaultRecovery::ReconnectLink => {
                     set_link_disconnected(&self.migration, &Vec::from_iter(0..NODES), false)
                 }
@@ -207,7 +211,7 @@ impl ClusterPair {
     /// Crashes the target's active controller, a target partition leader, all target nodes, or a source
     /// partition leader, and schedules the restarts in `recoveries`.
     fn crash(&mut self, step: CutoverStep, recoveries: &mut Vec<(Instant, FaultRecovery)>) {
-        let topic = *self.rng.pick(&[ORDERS, PLACES, RETAINED]);
+        let topic = *self.rng.pick(&[ORDERS, COMPACTED, RETAINED]);
         let (side, victims) = match self.rng.below(8) {
             0..=2 => (ClusterSide::Target, Vec::from_iter(self.active_controller())),
             3..=5 => (
@@ -226,9 +230,9 @@ impl ClusterPair {
                 continue;
             }
             cluster.world.record_key_event(format_args!("crash at step {step:?}"));
-            let end_kind =
+            let crash_kind =
                 cluster.limit_crash_kind(index, *self.rng.pick(&[CrashKind::Kill, CrashKind::PowerLoss]));
-            cluster.crash(index, end_kind);
+            cluster.crash(index, crash_kind);
             self.migration.update_totals(|totals| totals.crashes_at_steps += 1);
             recoveries.push((
                 Instant::now() + Duration::from_millis(self.rng.within(0, 3000)),

@@ -49,7 +49,7 @@ const NODES: usize = 3;
 /// it, and may add a partition.
 const ORDERS: &str = "orders";
 /// A compacted topic that idempotent and transactional producers write to.
-const PLACES: &str = crate::whole::workload::PLACES;
+const COMPACTED: &str = crate::whole::workload::COMPACTED_TOPIC;
 /// A topic that transactional producers write to, and whose size limit retains only about a second of records.
 const RETAINED: &str = "retained";
 /// A topic that loses records in unclean leader elections at the source.
@@ -57,7 +57,7 @@ const LOSSY: &str = "loose";
 /// A topic that the source's operator deletes and recreates.
 const RECREATED: &str = "renewed";
 
-const TOPICS: [&str; 5] = [ORDERS, PLACES, RETAINED, LOSSY, RECREATED];
+const TOPICS: [&str; 5] = [ORDERS, COMPACTED, RETAINED, LOSSY, RECREATED];
 
 /// The longest that a run waits for a condition or a client before it reports a liveness violation.
 const LIVENESS_TIMEOUT: Duration = Duration::from_secs(60);
@@ -82,19 +82,19 @@ pub fn run(plan: &MirrorPlan) -> RunResult {
     let replay_command = format!("{variables} cargo sim --test mirror no_oracle");
     RunResult {
         repro_command: replay_command,
-        ..run_on_new_thread(plan.seed, &plan.disabled_guards, move |shared| {
-            run_simulation(owned_plan, shared)
+        ..run_on_new_thread(plan.seed, &plan.disabled_guards, move |world_slot| {
+            run_simulation(owned_plan, world_slot)
         })
     }
 }
 
-async fn run_simulation(plan: MirrorPlan, shared: WorldSlot) {
+async fn run_simulation(plan: MirrorPlan, world_slot: WorldSlot) {
     let mut rng = Rng::new(plan.seed);
     let is_durable = rng.happens(300);
     let reset_permille = *rng.pick(&[0, 0, 2, 10]);
     let world =
         SimWorld::new(NODES, NetFaults::new(rng.fork(), reset_permille), is_durable, plan.should_print_trace);
-    *shared.lock() = Some(world.clone());
+    *world_slot.lock() = Some(world.clone());
     world.record_key_event(format_args!("seed {}, durable {is_durable}, resets {reset_permille}", plan.seed));
 
     let mut pair = ClusterPair::new(&world, rng);

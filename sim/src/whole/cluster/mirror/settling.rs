@@ -4,7 +4,7 @@
 use super::history::{ClusterSide, MigrationContext, MigrationStage, MirrorPartition};
 use super::source_operator::{self, MIN_ISR};
 use super::writers::TARGET_KEY_PREFIX;
-use super::{ClusterPair, LIVENESS_TIMEOUT, LOSSY, PLACES, TOPICS, operator};
+use super::{COMPACTED, ClusterPair, LIVENESS_TIMEOUT, LOSSY, TOPICS, operator};
 use crate::shared::check::dump::{DumpedBatch, LogDump};
 use bytes::Bytes;
 use highwater_core::batch::{BatchContent, TransactionMarker};
@@ -162,7 +162,7 @@ impl ClusterPair {
             }
             Stop::Recreated => self.has_source_id_mismatch(topic_partition.0),
             Stop::Outdated(_) => {
-                topic_partition.0 == PLACES
+                topic_partition.0 == COMPACTED
                     && self.migration.tombstone_retention_ms == MigrationContext::SHORT_TOMBSTONE_RETENTION_MS
             }
             Stop::Overtaken(offset) => {
@@ -178,7 +178,7 @@ impl ClusterPair {
     fn check_equal(&self, topic_partition: MirrorPartition) -> Result<(), String> {
         let source_log = self.source.leader_log(topic_partition)?;
         for replica in self.target.replicas_of(topic_partition)? {
-            let verdict = if topic_partition.0 == PLACES {
+            let verdict = if topic_partition.0 == COMPACTED {
                 check_same_keys(&replica.log, &source_log)
             } else {
                 check_same_batches(&replica.log, &source_log)

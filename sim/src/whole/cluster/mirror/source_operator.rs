@@ -2,7 +2,7 @@
 //! copies them.
 
 use super::history::{MigrationContext, MigrationStage};
-use super::{LOSSY, ORDERS, PLACES, RECREATED, RETAINED};
+use super::{COMPACTED, LOSSY, ORDERS, RECREATED, RETAINED};
 use crate::whole::client::{RequestTarget, SimClient};
 use crate::whole::workload::admin::{self, TOPIC_RESOURCE};
 use crate::whole::workload::reading::{LATEST, list_offset};
@@ -27,7 +27,7 @@ pub(super) async fn create_topics(mut client: SimClient, tombstone_retention_ms:
         ("delete.retention.ms", tombstone_retention_ms.as_str()),
     ];
     admin::create(&mut client, ORDERS, 2, &[]).await?;
-    admin::create(&mut client, PLACES, 1, &compacted).await?;
+    admin::create(&mut client, COMPACTED, 1, &compacted).await?;
     admin::create(&mut client, RETAINED, 1, &[("retention.bytes", "3000"), ("segment.bytes", "1024")])
         .await?;
     admin::create(&mut client, RECREATED, 1, &[]).await?;

@@ -1,7 +1,7 @@
 //! The idempotent and transactional producers of a mirror run, which write to either cluster.
 
 use super::history::{ClusterSide, MigrationContext, MigrationStage, MirrorPartition};
-use super::{ClusterPair, LOSSY, ORDERS, PLACES, RECREATED, RETAINED, TOPICS};
+use super::{COMPACTED, ClusterPair, LOSSY, ORDERS, RECREATED, RETAINED, TOPICS};
 use crate::whole::client::{RequestTarget, SimClient, TopicInfo};
 use crate::whole::workload::admin;
 use bytes::Bytes;
@@ -113,7 +113,7 @@ impl MirrorWriter {
         let mut written = Vec::new();
         for _ in 0..self.client.rng.within(1, 4) {
             // The other topics could lose a marker at the source, which would leave the transaction open there.
-            written.extend(self.write(producer, &[ORDERS, PLACES, RETAINED]).await?);
+            written.extend(self.write(producer, &[ORDERS, COMPACTED, RETAINED]).await?);
             self.client.sleep_between(10, 150).await;
         }
         let committed = self.client.rng.happens(600);
@@ -150,7 +150,7 @@ impl MirrorWriter {
         let mut history = self.migration.history();
         for (partition, offset, value) in written {
             let may_be_lost = match partition.0 {
-                PLACES => self.side == ClusterSide::Source,
+                COMPACTED => self.side == ClusterSide::Source,
                 LOSSY | RECREATED => history.stage < MigrationStage::PreparingCutover,
                 _ => false,
             };
@@ -215,7 +215,7 @@ impl MirrorWriter {
             ClusterSide::Target => format!("{TARGET_KEY_PREFIX}{number}"),
         };
         let is_tombstone =
-            topic == PLACES && self.side == ClusterSide::Source && self.client.rng.happens(300);
+            topic == COMPACTED && self.side == ClusterSide::Source && self.client.rng.happens(300);
         builder.push(Clock::wall(), Some(key.as_bytes()), (!is_tombstone).then_some(&value[..]), &[]);
         value
     }

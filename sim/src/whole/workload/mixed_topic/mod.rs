@@ -9,7 +9,7 @@ pub(crate) use reader::committed_records;
 pub use reader::read_to_end;
 
 use super::share_group::GROUP_RESOURCE;
-use super::{Workload, admin, topic_operator};
+use super::{RunningWorkload, admin, topic_operator};
 use crate::shared::rng::Rng;
 use crate::whole::client::{SimClient, SimWorld};
 use bytes::Bytes;
@@ -64,7 +64,12 @@ impl MixedTopicHistory {
 /// Configures a `read_committed` share group, creates `MIXED_TOPIC`, and starts its clients: two writers, a
 /// consumer, a share group member, and an operator that deletes records and moves partitions. Starts no client
 /// if the setup does not complete.
-pub async fn start(world: &Arc<SimWorld>, clients: &NodeHandle, rng: &mut Rng, workload: &mut Workload) {
+pub async fn start(
+    world: &Arc<SimWorld>,
+    clients: &NodeHandle,
+    rng: &mut Rng,
+    workload: &mut RunningWorkload,
+) {
     let mut client = |name: &str| SimClient::new(world, rng.fork(), name);
     let mut setup = client("setup");
     let created = clients.spawn(async move {

@@ -84,7 +84,7 @@ async fn describe(client: &mut SimClient, topics: &[TopicInfo]) -> Option<()> {
 /// Commits offsets for several topics, and then deletes either the offsets or the entire group. Checks after
 /// each step that OffsetFetch reflects the acknowledged change (O20).
 async fn commit_and_delete(client: &mut SimClient, topics: &[TopicInfo], group: &str) -> Option<()> {
-    let to = RequestTarget::Coordinator(group);
+    let coordinator = RequestTarget::Coordinator(group);
     let offsets: Vec<i64> = (1..).take(topics.len()).collect();
     let commits = topics.iter().zip(&offsets).map(|(topic, offset)| {
         let partition = wire::OffsetCommitRequestPartition {
@@ -105,7 +105,7 @@ async fn commit_and_delete(client: &mut SimClient, topics: &[TopicInfo], group: 
         topics: commits.collect(),
         ..Default::default()
     };
-    let response = client.send(to, &request).await?;
+    let response = client.send(coordinator, &request).await?;
     require_success(
         client,
         response.topics.iter().flat_map(|topic| &topic.partitions).map(|result| result.error_code),
@@ -119,13 +119,13 @@ async fn commit_and_delete(client: &mut SimClient, topics: &[TopicInfo], group: 
                 .collect(),
         });
         let request = wire::OffsetDeleteRequest { group_id: group.into(), topics: named_topics.collect() };
-        let response = client.send(to, &request).await?;
+        let response = client.send(coordinator, &request).await?;
         let codes =
             response.topics.iter().flat_map(|topic| &topic.partitions).map(|result| result.error_code);
         require_success(client, codes.chain([response.error_code]))?;
     } else {
         let response =
-            client.send(to, &wire::DeleteGroupsRequest { groups_names: vec![group.into()] }).await?;
+            client.send(coordinator, &wire::DeleteGroupsRequest { groups_names: vec![group.into()] }).await?;
         require_success(client, response.results.iter().map(|result| result.error_code))?;
     }
     expect_offsets(client, topics, group, &vec![-1; topics.len()]).await
@@ -192,9 +192,12 @@ async fn recreate_topic(
 /// every version.
 async fn create_and_delete(client: &mut SimClient, name: &str) -> Option<()> {
     let topic = admin::create(client, name, 1, &[]).await?;
-    let growth = wire::CreatePartitionsTopic { name: name.into(), count: 2, assignments: None };
-    let request =
-        wire::CreatePartitionsRequest { topics: vec![growth], timeout_ms: 2000, validate_only: true };
+    let partition_increase = wire::CreatePartitionsTopic { name: name.into(), count: 2, assignments: None };
+    let request = wire::CreatePartitionsRequest {
+        topics: vec![partition_increase],
+        timeout_ms: 2000,
+        validate_only: true,
+    };
     for version in wire::CreatePartitionsRequest::VERSIONS.iter() {
         client.send_with_version(RequestTarget::Controller, &request, version).await?;
     }
@@ -211,8 +214,8 @@ async fn create_and_delete(client: &mut SimClient, name: &str) -> Option<()> {
         timeout_ms: 2000,
     };
     let topic = recreate_topic(client, topic, &request).await?;
-    let first = random_version::<wire::DeleteTopicsRequest>(client);
-    for version in std::iter::once(first).chain(wire::DeleteTopicsRequest::VERSIONS.iter()) {
+    let first_version = random_version::<wire::DeleteTopicsRequest>(client);
+    for version in std::iter::once(first_version).chain(wire::DeleteTopicsRequest::VERSIONS.iter()) {
         if !client
             .send_with_version(RequestTarget::Controller, &request, version)
             .await?

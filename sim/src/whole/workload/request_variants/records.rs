@@ -53,11 +53,11 @@ impl MultiPartitionClient {
             position.leader_epoch = position.leader_epoch.max(epoch);
             leaders.push(leader);
         }
-        let to = RequestTarget::Broker(*self.client.rng.pick(&leaders));
-        self.produce(to).await?;
-        self.list_offsets(to).await?;
-        self.fetch(to).await?;
-        self.validate_positions(to).await
+        let target = RequestTarget::Broker(*self.client.rng.pick(&leaders));
+        self.produce(target).await?;
+        self.list_offsets(target).await?;
+        self.fetch(target).await?;
+        self.validate_positions(target).await
     }
 
     /// Returns the key of a partition in a response, which identifies the topic either by name or by id. Panics
@@ -82,7 +82,7 @@ impl MultiPartitionClient {
         self.topics.iter().map(|info| topic(info.name.clone(), info.id, partitions(info))).collect()
     }
 
-    async fn produce(&mut self, to: RequestTarget<'_>) -> Option<()> {
+    async fn produce(&mut self, target: RequestTarget<'_>) -> Option<()> {
         let mut values = SortedMap::new();
         for key in self.positions.keys() {
             self.values_written += 1;
@@ -101,10 +101,10 @@ impl MultiPartitionClient {
         let acks = if self.client.rng.happens(100) { 0 } else { -1 };
         let request = wire::ProduceRequest { acks, timeout_ms: 2000, topic_data, transactional_id: None };
         if acks == 0 {
-            return self.client.connection(to).await?.send_unanswered(&request).ok();
+            return self.client.connection(target).await?.send_unanswered(&request).ok();
         }
         let version = random_version::<wire::ProduceRequest>(&mut self.client);
-        for topic in self.client.send_with_version(to, &request, version).await?.responses {
+        for topic in self.client.send_with_version(target, &request, version).await?.responses {
             for response in
                 topic.partition_responses.iter().filter(|response| !response.error_code.is_error())
             {
@@ -120,7 +120,7 @@ impl MultiPartitionClient {
     /// Sends ListOffsets for either the log start offset or the first record of the last second, and moves each
     /// read position forward to the result. Checks that a record found by timestamp is not older than that
     /// timestamp (O16).
-    async fn list_offsets(&mut self, to: RequestTarget<'_>) -> Option<()> {
+    async fn list_offsets(&mut self, target: RequestTarget<'_>) -> Option<()> {
         let timestamp =
             *self.client.rng.pick(&[crate::whole::workload::reading::EARLIEST, Clock::wall().0 - 1000]);
         let topics = self.request_topics(
@@ -141,7 +141,7 @@ impl MultiPartitionClient {
             ..Default::default()
         };
         let version = random_version::<wire::ListOffsetsRequest>(&mut self.client);
-        for topic in self.client.send_with_version(to, &request, version).await?.topics {
+        for topic in self.client.send_with_version(target, &request, version).await?.topics {
             for listed in topic.partitions.iter().filter(|listed| !listed.error_code.is_error()) {
                 if listed.offset >= 0 && listed.timestamp < timestamp {
                     self.client.world.history().report_violation(
@@ -159,7 +159,7 @@ impl MultiPartitionClient {
         Some(())
     }
 
-    async fn fetch(&mut self, to: RequestTarget<'_>) -> Option<()> {
+    async fn fetch(&mut self, target: RequestTarget<'_>) -> Option<()> {
         let topics = self.request_topics(
             |topic, topic_id, partitions| wire::FetchTopic { topic, topic_id, partitions },
             |key, read_position| wire::FetchPartition {
@@ -181,7 +181,7 @@ impl MultiPartitionClient {
             ..Default::default()
         };
         let version = random_version::<wire::FetchRequest>(&mut self.client);
-        for topic in self.client.send_with_version(to, &request, version).await?.responses {
+        for topic in self.client.send_with_version(target, &request, version).await?.responses {
             for data in topic.partitions.into_iter().filter(|data| data.error_code == ErrorCode::None) {
                 self.check_records(
                     self.key(&topic.topic, topic.topic_id, data.partition_index),
@@ -192,7 +192,11 @@ impl MultiPartitionClient {
         // Open a fetch session, then make it forget all partitions in one request.
         let response = self
             .client
-            .send_with_version(to, &wire::FetchRequest { session_epoch: 0, max_bytes: 1, ..request }, version)
+            .send_with_version(
+                target,
+                &wire::FetchRequest { session_epoch: 0, max_bytes: 1, ..request },
+                version,
+            )
             .await?;
         let forgotten_topics_data = self.request_topics(
             |topic, topic_id, partitions| wire::ForgottenTopic { topic, topic_id, partitions },
@@ -204,7 +208,7 @@ impl MultiPartitionClient {
             forgotten_topics_data,
             ..Default::default()
         };
-        if !self.client.send_with_version(to, &request, version).await?.responses.is_empty() {
+        if !self.client.send_with_version(target, &request, version).await?.responses.is_empty() {
             self.client.world.history().report_violation(
                 "O17",
                 "a fetch session returned partitions that the client had removed from it",
@@ -244,7 +248,7 @@ impl MultiPartitionClient {
 
     /// Checks with OffsetForLeaderEpoch that the broker `target` reports no truncation of records that this
     /// client has already read (KIP-320, O2).
-    async fn validate_positions(&mut self, to: RequestTarget<'_>) -> Option<()> {
+    async fn validate_positions(&mut self, target: RequestTarget<'_>) -> Option<()> {
         let topics = self.request_topics(
             |topic, _, partitions| wire::OffsetForLeaderTopic { topic, partitions },
             |key, read_position| wire::OffsetForLeaderPartition {
@@ -253,8 +257,11 @@ impl MultiPartitionClient {
                 leader_epoch: read_position.last_epoch,
             },
         );
-        for topic in
-            self.client.send(to, &wire::OffsetForLeaderEpochRequest { replica_id: -1, topics }).await?.topics
+        for topic in self
+            .client
+            .send(target, &wire::OffsetForLeaderEpochRequest { replica_id: -1, topics })
+            .await?
+            .topics
         {
             for end in topic.partitions.iter().filter(|end| !end.error_code.is_error()) {
                 let read_position = self.positions[&self.key(&topic.topic, Uuid::ZERO, end.partition)];

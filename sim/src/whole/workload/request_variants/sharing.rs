@@ -29,7 +29,7 @@ async fn run_session(client: &mut SimClient, topics: &[TopicInfo]) -> Option<()>
     let joined = client.send(RequestTarget::Coordinator(GROUP), &heartbeat).await?;
     client.invalidate_routes_on_error(joined.error_code);
     let key = client.rng.pick(topics).key(0);
-    let to = RequestTarget::Broker(client.leader(key).await?.0);
+    let target = RequestTarget::Broker(client.leader(key).await?.0);
     let base = wire::ShareFetchRequest {
         group_id: Some(GROUP.into()),
         member_id: Some(client.name.clone()),
@@ -50,19 +50,20 @@ async fn run_session(client: &mut SimClient, topics: &[TopicInfo]) -> Option<()>
             .collect(),
     });
     let losses = client.world.history().losses;
-    let fetched =
-        client.send(to, &wire::ShareFetchRequest { topics: fetch_topics.collect(), ..base.clone() }).await?;
+    let fetched = client
+        .send(target, &wire::ShareFetchRequest { topics: fetch_topics.collect(), ..base.clone() })
+        .await?;
     if client.world.history().losses == losses {
         check_records(client, topics, &fetched);
     }
-    accept(client, to, &fetched).await?;
+    accept(client, target, &fetched).await?;
     let forgotten = topics.iter().map(|topic| wire::ShareFetchRequestForgottenTopic {
         topic_id: topic.id,
         partitions: (0..topic.partitions).collect(),
     });
-    let last = client
+    let final_response = client
         .send(
-            to,
+            target,
             &wire::ShareFetchRequest {
                 share_session_epoch: 2,
                 forgotten_topics_data: forgotten.collect(),
@@ -70,7 +71,11 @@ async fn run_session(client: &mut SimClient, topics: &[TopicInfo]) -> Option<()>
             },
         )
         .await?;
-    if last.responses.iter().flat_map(|topic| &topic.partitions).any(|data| !data.acquired_records.is_empty())
+    if final_response
+        .responses
+        .iter()
+        .flat_map(|topic| &topic.partitions)
+        .any(|data| !data.acquired_records.is_empty())
     {
         client.world.history().report_violation(
             "O32",
@@ -110,7 +115,7 @@ fn check_records(client: &SimClient, topics: &[TopicInfo], fetched: &wire::Share
 /// has a result for each acknowledged partition (O34).
 async fn accept(
     client: &mut SimClient,
-    to: RequestTarget<'_>,
+    target: RequestTarget<'_>,
     fetched: &wire::ShareFetchResponse,
 ) -> Option<()> {
     let mut unanswered = SortedSet::new();
@@ -137,7 +142,7 @@ async fn accept(
         }
         request.topics.push(wire::AcknowledgeTopic { topic_id: topic.topic_id, partitions });
     }
-    let response = client.send(to, &request).await.filter(|response| !response.error_code.is_error())?;
+    let response = client.send(target, &request).await.filter(|response| !response.error_code.is_error())?;
     for topic in &response.responses {
         for data in &topic.partitions {
             unanswered.remove(&(topic.topic_id, data.partition_index));

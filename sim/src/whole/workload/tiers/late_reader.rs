@@ -68,8 +68,8 @@ impl LateReader {
     pub(crate) async fn fetch_first(mut self, topic: TopicInfo, partition: i32) -> Option<(ErrorCode, bool)> {
         let target = self.leader_target(topic, partition).await?;
         let start = self.bounds(&target)?.1.start;
-        let (code, next) = self.fetch(&target, start, 1 << 20).await?;
-        Some((code, next > start))
+        let (code, next_offset) = self.fetch(&target, start, 1 << 20).await?;
+        Some((code, next_offset > start))
     }
 
     fn store(&self) -> &RunStore {
@@ -87,7 +87,7 @@ impl LateReader {
         let partition = self.client.rng.below(topic.partitions as u64) as i32;
         let mut target = self.leader_target(topic, partition).await?;
         let mut offset = self.random_offset(&target)?;
-        self.search(&target, offset).await;
+        self.check_offset_lookups(&target, offset).await;
         if self.client.rng.happens(250) {
             // Followers also serve records from the object store (KIP-392).
             target.broker = self.client.rng.within(1, self.client.world.hosts.len() as u64) as i32;
@@ -102,13 +102,13 @@ impl LateReader {
     }
 
     async fn read_partition(&mut self, topic: &TopicInfo, partition: i32) {
-        let (mut position, mut empty_fetches, mut last) = (0, 0, None);
+        let (mut position, mut empty_fetches, mut last_result) = (0, 0, None);
         let is_read_committed = self.client.rng.happens(500);
         while !self.client.world.is_stopping() {
             empty_fetches += 1;
             if empty_fetches == EMPTY_FETCHES_MAX {
                 let message =
-                    format_args!("{} {partition} cannot be read at {position}: {last:?}", topic.name);
+                    format_args!("{} {partition} cannot be read at {position}: {last_result:?}", topic.name);
                 return self.client.world.history().report_violation("O70", message);
             }
             let Some(target) = self.leader_target(topic.clone(), partition).await else { continue };
@@ -120,13 +120,15 @@ impl LateReader {
             position = position.max(bounds.start);
             if position >= bounds.end {
                 for offset in [0; 3].map(|_| self.random_offset(&target)).into_iter().flatten() {
-                    self.search(&target, offset).await;
+                    self.check_offset_lookups(&target, offset).await;
                 }
                 return;
             }
-            last = self.fetch(&target, position, 1 << 20).await;
-            match last {
-                Some((_, next)) if next > position => (position, empty_fetches) = (next, 0),
+            last_result = self.fetch(&target, position, 1 << 20).await;
+            match last_result {
+                Some((_, next_offset)) if next_offset > position => {
+                    (position, empty_fetches) = (next_offset, 0)
+                }
                 _ => self.client.back_off().await,
             }
         }
@@ -143,7 +145,7 @@ impl LateReader {
     /// Sends three lookups and checks them against the committed log: ListOffsets for a random special
     /// timestamp, ListOffsets for the maximum timestamp of the batch at `offset` (or 1 ms later), and
     /// OffsetForLeaderEpoch for that batch's leader epoch.
-    async fn search(&mut self, target: &ReadTarget, offset: i64) -> Option<()> {
+    async fn check_offset_lookups(&mut self, target: &ReadTarget, offset: i64) -> Option<()> {
         let (special_timestamp, version) = *self.client.rng.pick(&SPECIAL_TIMESTAMPS);
         self.list_offset(target, special_timestamp, version).await?;
         let header =
@@ -222,15 +224,17 @@ impl LateReader {
         };
         let (mut response, bounds) = self.send_request(target, &request).await?;
         let data = response.responses.pop()?.partitions.pop()?;
-        let last = batch::complete_batches(data.records.clone().unwrap_or_default()).last();
-        let next = last.map_or(offset, |(header, _)| header.next_offset().0);
-        self.client
-            .record(format_args!("{} {partition} from {offset} to {next}: {}", topic.name, data.error_code));
+        let last_batch = batch::complete_batches(data.records.clone().unwrap_or_default()).last();
+        let next_offset = last_batch.map_or(offset, |(header, _)| header.next_offset().0);
+        self.client.record(format_args!(
+            "{} {partition} from {offset} to {next_offset}: {}",
+            topic.name, data.error_code
+        ));
         self.client.invalidate_routes_on_error(data.error_code);
-        let is_cold = offset < bounds.0.local_start && next > offset;
+        let is_cold = offset < bounds.0.local_start && next_offset > offset;
         self.client.world.history().totals.store.cold_reads += u64::from(is_cold);
         self.check_against_model(target, bounds, |model| model.check_fetch(offset, &data));
-        Some((data.error_code, next))
+        Some((data.error_code, next_offset))
     }
 
     /// Returns the replica that `target` addresses and its current start and end offsets, read directly from

@@ -10,7 +10,7 @@ pub(crate) use late_reader::LateReader;
 pub(crate) use restorer::RestoreOperator;
 
 use super::producer::Producer;
-use super::{Workload, admin, register_topics};
+use super::{RunningWorkload, admin, register_topics};
 use crate::shared::rng::Rng;
 use crate::whole::client::{SimClient, SimWorld};
 use madsim::runtime::NodeHandle;
@@ -38,14 +38,15 @@ pub(crate) async fn start(
     world: &Arc<SimWorld>,
     clients: &NodeHandle,
     rng: &mut Rng,
-    workload: &mut Workload,
+    workload: &mut RunningWorkload,
 ) {
     let mut client = |name: &str| SimClient::new(world, rng.fork(), name);
     let mut setup = client("setup");
     let created = clients.spawn(async move { admin::create(&mut setup, ARCHIVE, 2, &[]).await });
     let Ok(Some(archive)) = created.await else { return };
     register_topics(world, &[(&archive, true)]);
-    let producer = Producer::new(client("archivist"), archive.clone(), true).paced(Duration::from_millis(30));
+    let producer =
+        Producer::new(client("archivist"), archive.clone(), true).with_pace(Duration::from_millis(30));
     workload.tasks.push(clients.spawn(producer.run()));
     for name in ["late-1", "late-2"] {
         workload.tasks.push(clients.spawn(LateReader::new(client(name)).run()));

@@ -95,8 +95,9 @@ impl LogModel<'_> {
         let is_between = |one: i64, other: i64| (one.min(other)..=one.max(other)).contains(&response.offset);
         // The tiered offsets do not exist without uploaded records, and the end offset of a backup can also
         // decrease.
-        let stays_uploaded = |pointer: &ManifestPointer| pointer.is_tiered() && pointer.end.0 > after.start;
-        let is_uploaded = stays_uploaded(&before.pointer) && stays_uploaded(&after.pointer);
+        let has_uploaded_records =
+            |pointer: &ManifestPointer| pointer.is_tiered() && pointer.end.0 > after.start;
+        let is_uploaded = has_uploaded_records(&before.pointer) && has_uploaded_records(&after.pointer);
         let is_correct = match timestamp {
             EARLIEST => is_between(before.start, after.start),
             EARLIEST_LOCAL => is_between(before.local_start, after.local_start),
@@ -157,8 +158,8 @@ impl LogModel<'_> {
         if !readable.contains(&offset) {
             return Ok(());
         }
-        let later = self.log.batches_within(offset..readable.end);
-        let next = later.iter().find(|batch| batch.header.leader_epoch.0 > leader_epoch);
+        let later_batches = self.log.batches_within(offset..readable.end);
+        let next = later_batches.iter().find(|batch| batch.header.leader_epoch.0 > leader_epoch);
         let is_correct = match next {
             Some(next) => response.end_offset == next.header.base_offset.0,
             None => response.end_offset >= readable.end,

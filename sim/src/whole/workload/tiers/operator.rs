@@ -8,7 +8,7 @@ use crate::whole::workload::admin::{self, TOPIC_RESOURCE};
 use crate::whole::workload::reading::{LATEST, list_offset};
 use highwater_protocol::messages as wire;
 
-const COMPACTED: [&str; 2] = [crate::whole::workload::PLACES, crate::shared::transactions::RECEIPTS];
+const COMPACTED: [&str; 2] = [crate::whole::workload::COMPACTED_TOPIC, crate::shared::transactions::RECEIPTS];
 
 const STOP_UPLOADS: [(&str, &str); 3] =
     [("remote.log.copy.disable", "true"), ("local.retention.bytes", "-2"), ("local.retention.ms", "-2")];

@@ -115,13 +115,13 @@ pub(super) async fn acl_lifecycle(tool: &mut AdminTool) -> Option<()> {
     expect_count(tool, &describe_request(&ids[0], MATCH), 2).await?;
     expect_count(tool, &describe_request(&ids[0], ANY), 1).await?;
     expect_count(tool, &describe_request(&prefix, PatternType::Literal as i8), 0).await?;
-    let narrow = wire::DescribeAclsRequest {
+    let narrow_filter = wire::DescribeAclsRequest {
         principal_filter: Some(ADA.into()),
         host_filter: Some("10.0.1.0/24".into()),
         permission_type: Permission::Allow as i8,
         ..describe_request(&ids[0], MATCH)
     };
-    expect_count(tool, &narrow, 1).await?;
+    expect_count(tool, &narrow_filter, 1).await?;
     let ada = tool.log_in(&Login::Plain("ada".into(), PASSWORD.into())).await?;
     expect_describe_permissions(tool, &ada, &ids, &[false, true, true]).await?;
 

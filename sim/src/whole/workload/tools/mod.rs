@@ -145,14 +145,14 @@ pub struct AdminTool {
     has_unanswered_change: bool,
     /// Whether the broker may have forwarded the last request to the controller twice, so that the response may
     /// be that of the second execution.
-    may_be_retried: bool,
+    may_have_executed_twice: bool,
 }
 
 impl AdminTool {
     /// Creates a tool. `topic` must be a topic that is never deleted.
     pub fn new(client: SimClient, topic: TopicInfo) -> Self {
         let name = client.name.clone();
-        Self { name, client, topic, broker: 1, has_unanswered_change: false, may_be_retried: false }
+        Self { name, client, topic, broker: 1, has_unanswered_change: false, may_have_executed_twice: false }
     }
 
     /// Repeatedly checks the admin APIs for topics, configs, quotas and the cluster until the run stops. If
@@ -177,7 +177,7 @@ impl AdminTool {
         let mut number = self.client.rng.below(rounds.len() as u64) as usize;
         while !self.client.world.is_stopping() {
             number += 1;
-            self.may_be_retried = false;
+            self.may_have_executed_twice = false;
             self.name = format!("{}-{number}", self.client.name);
             self.broker = self.client.rng.within(1, self.node_count() as u64) as i32;
             rounds[number % rounds.len()](&mut self).await;
@@ -210,7 +210,8 @@ impl AdminTool {
         let response =
             self.client.send_to_host(&crate::whole::client::node_host(self.broker), request, version).await;
         let elapsed = self.client.world.now().since(sent_at);
-        self.may_be_retried = elapsed >= FORWARD_RETRY_DELAY && NON_IDEMPOTENT_APIS.contains(&R::KEY);
+        self.may_have_executed_twice =
+            elapsed >= FORWARD_RETRY_DELAY && NON_IDEMPOTENT_APIS.contains(&R::KEY);
         let may_lack_change = elapsed >= APPLY_TIME_MAX;
         response.filter(|_| !may_lack_change)
     }
@@ -226,7 +227,7 @@ impl AdminTool {
         if actual == expected {
             return Some(());
         }
-        if self.may_be_retried {
+        if self.may_have_executed_twice {
             return None;
         }
         let (name, broker) = (&self.name, self.broker);

@@ -23,9 +23,13 @@ pub(super) async fn send_expecting_success<R: Request<Response: Send> + Sync>(
 ) -> Option<()> {
     let version = tool.client.pick_version::<R>();
     let code = code_of(&tool.send_in_versions(request, version, version).await?);
-    let may_be_retried = std::mem::take(&mut tool.may_be_retried);
-    let expected = if may_be_retried && code == duplicate_code { duplicate_code } else { OK };
-    tool.expect_codes(R::KEY.name(), topics::unless_brokers_are_down([code].into_iter())?, &[expected])
+    let may_have_executed_twice = std::mem::take(&mut tool.may_have_executed_twice);
+    let expected = if may_have_executed_twice && code == duplicate_code { duplicate_code } else { OK };
+    tool.expect_codes(
+        R::KEY.name(),
+        topics::collect_codes_unless_brokers_down([code].into_iter())?,
+        &[expected],
+    )
 }
 
 /// Resends a request that has already been executed, and expects the error `duplicate_code`.
@@ -37,7 +41,7 @@ async fn send_duplicate<R: Request<Response: Send> + Sync>(
 ) -> Option<()> {
     let version = tool.client.pick_version::<R>();
     let code = code_of(&tool.send_in_versions(request, version, version).await?);
-    tool.may_be_retried = false;
+    tool.may_have_executed_twice = false;
     tool.expect_codes(&format!("a second {}", R::KEY), [code], &[duplicate_code])
 }
 
@@ -80,10 +84,17 @@ pub(super) async fn repeat_topic_changes(tool: &mut AdminTool) -> Option<()> {
         .await?;
 
     let topics = vec![topics::partition_increase(&names[0], 2, None)];
-    let growth = wire::CreatePartitionsRequest { topics, timeout_ms: TIMEOUT_MS, validate_only: false };
-    send_expecting_success(tool, &growth, |response| response.results[0].error_code, InvalidPartitions)
+    let partition_request =
+        wire::CreatePartitionsRequest { topics, timeout_ms: TIMEOUT_MS, validate_only: false };
+    send_expecting_success(
+        tool,
+        &partition_request,
+        |response| response.results[0].error_code,
+        InvalidPartitions,
+    )
+    .await?;
+    send_duplicate(tool, &partition_request, |response| response.results[0].error_code, InvalidPartitions)
         .await?;
-    send_duplicate(tool, &growth, |response| response.results[0].error_code, InvalidPartitions).await?;
     let ids = topics::expect_partitions(tool, &names, &[2]).await?;
     tool.expect("the id after a second creation", ids, [id])?;
 

@@ -143,7 +143,7 @@ async fn use_and_expire(
     let sent_at = tool.client.world.now();
     let response = ada.send(tool, &expire_request).await?;
     // If the broker forwards the request twice, the second execution does not find the token.
-    tool.may_be_retried = tool.client.world.now().since(sent_at) >= FORWARD_RETRY_DELAY;
+    tool.may_have_executed_twice = tool.client.world.now().since(sent_at) >= FORWARD_RETRY_DELAY;
     tool.expect_codes("the expiry of a token", [response.error_code], &[OK])?;
     tool.client.sleep_between(150, 150).await;
     let is_authenticated = tool.can_authenticate(&login).await?;

@@ -113,7 +113,7 @@ pub(super) async fn topic_lifecycle(tool: &mut AdminTool) -> Option<()> {
     let response = tool.send(&request).await?;
     tool.expect_codes(
         "a dry run",
-        unless_brokers_are_down(response.topics.iter().map(|result| result.error_code))?,
+        collect_codes_unless_brokers_down(response.topics.iter().map(|result| result.error_code))?,
         &expected,
     )?;
     expect_partitions(tool, &names, &[]).await?;
@@ -122,7 +122,7 @@ pub(super) async fn topic_lifecycle(tool: &mut AdminTool) -> Option<()> {
     let response = tool.send(&request).await?;
     tool.expect_codes(
         "two topics",
-        unless_brokers_are_down(response.topics.iter().map(|result| result.error_code))?,
+        collect_codes_unless_brokers_down(response.topics.iter().map(|result| result.error_code))?,
         &expected,
     )?;
     expect_partitions(tool, &names, &[1, 2]).await?;
@@ -134,7 +134,7 @@ pub(super) async fn topic_lifecycle(tool: &mut AdminTool) -> Option<()> {
     let response = tool
         .send(&wire::CreatePartitionsRequest { topics, timeout_ms: TIMEOUT_MS, validate_only: false })
         .await?;
-    let actual = unless_brokers_are_down(response.results.iter().map(|result| result.error_code))?;
+    let actual = collect_codes_unless_brokers_down(response.results.iter().map(|result| result.error_code))?;
     tool.expect_codes("more partitions", actual, &[OK, OK])?;
     let ids = expect_partitions(tool, &names, &[2, 4]).await?;
 
@@ -147,7 +147,9 @@ pub(super) async fn topic_lifecycle(tool: &mut AdminTool) -> Option<()> {
 
 /// Collects the error codes. Returns `None` if one of them indicates that too few brokers were running to place
 /// a new partition.
-pub(super) fn unless_brokers_are_down(codes: impl Iterator<Item = ErrorCode>) -> Option<Vec<ErrorCode>> {
+pub(super) fn collect_codes_unless_brokers_down(
+    codes: impl Iterator<Item = ErrorCode>,
+) -> Option<Vec<ErrorCode>> {
     let codes: Vec<ErrorCode> = codes.collect();
     let has_too_few_brokers =
         codes.contains(&InvalidReplicaAssignment) || codes.contains(&InvalidReplicationFactor);

@@ -31,13 +31,13 @@ impl SimProcess {
         image: &MetadataImage,
         records: &[Record],
     ) {
-        let me = env.current_node.broker();
-        let changes = MetadataChanges::from_records(records, me);
-        changes.apply(image, me, &mut SimReplicaHost { process: self, env, image });
+        let local_broker = env.current_node.broker();
+        let changes = MetadataChanges::from_records(records, local_broker);
+        changes.apply(image, local_broker, &mut SimReplicaHost { process: self, env, image });
         if changes.has_availability_change {
             self.notify_inactive_replicas(env, image);
         }
-        if changes.has_settings_change || !changes.configured.is_empty() {
+        if changes.has_settings_change || !changes.reconfigured_topics.is_empty() {
             self.reconfigure(env, image);
         }
     }
@@ -45,9 +45,9 @@ impl SimProcess {
     /// Opens every replica that `image` assigns to this node. Called once per process, when the metadata first
     /// contains the process's broker registration.
     pub(crate) fn open_all_replicas(&mut self, env: &mut SimEnv, image: &MetadataImage) {
-        let me = env.current_node.broker();
+        let local_broker = env.current_node.broker();
         let mut host = SimReplicaHost { process: self, env, image };
-        image.topics().for_each(|topic| topic.reconcile_replicas(me, &mut host));
+        image.topics().for_each(|topic| topic.reconcile_replicas(local_broker, &mut host));
     }
 
     /// Notifies each local partition leader of the replicas that are inactive in `image`, because a leader
@@ -81,17 +81,17 @@ impl SimProcess {
     /// metadata shows that it has failed, that it is in neither the ISR nor the ELR, and that another broker
     /// leads. Removes corrupt replicas that are no longer assigned to this node.
     pub(crate) fn repair_corrupt_replicas(&mut self, env: &mut SimEnv, image: &MetadataImage) {
-        let me = env.current_node.broker();
+        let local_broker = env.current_node.broker();
         for id in self.log_dir.corrupt.clone() {
-            let state = image.partition(id).filter(|state| state.replicas.contains(&me));
+            let state = image.partition(id).filter(|state| state.replicas.contains(&local_broker));
             let Some((topic, state)) = image.topic_by_id(id.topic_id).zip(state) else {
                 self.remove_replicas(env, &SortedSet::from([id]));
                 continue;
             };
-            if image.repair_source(id, me).is_some() {
+            if image.repair_source(id, local_broker).is_some() {
                 env.record_key_event(format_args!(
                     "discards the corrupt log of {}",
-                    env.ground_truth.name_of(id)
+                    env.oracle_state.name_of(id)
                 ));
                 self.log_dir.remove(id);
                 let mut host = SimReplicaHost { process: self, env, image };
@@ -126,7 +126,7 @@ impl SimProcess {
         }
         for id in ids {
             self.log_dir.remove(*id);
-            self.broker_input(env, registration::LifecycleInput::Removed(*id));
+            self.broker_input(env, registration::LifecycleInput::ReplicaRemoved(*id));
         }
     }
 }
@@ -145,7 +145,7 @@ impl ReplicaHost for SimReplicaHost<'_> {
     }
 
     fn open(&mut self, topic: &Topic, id: TopicPartition) {
-        self.env.ground_truth.track_partition(id, &topic.name, &*topic.name == OFFSETS_TOPIC);
+        self.env.oracle_state.track_partition(id, &topic.name, &*topic.name == OFFSETS_TOPIC);
         let SimProcess { meta, partitions, log_dir, tiering, .. } = &mut *self.process;
         if log_dir.corrupt.contains(&id) {
             // Opening the log detects the corruption. The broker lifecycle reports it to the controller only

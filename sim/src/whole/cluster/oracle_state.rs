@@ -38,7 +38,7 @@ const RECORDS_BETWEEN_SNAPSHOTS: i64 = 25;
 /// The oracles' model of a cluster: its committed offsets, leaders and metadata, as the simulator has observed
 /// them. The oracles check the nodes against it.
 #[derive(Debug, Default)]
-pub(crate) struct GroundTruth {
+pub(crate) struct OracleState {
     /// For each partition, the largest high watermark that any leader has had.
     committed: SortedMap<PartitionKey, i64>,
     /// The node that led each partition in each leader epoch.
@@ -64,7 +64,7 @@ pub(crate) struct GroundTruth {
     newest_image: Option<Arc<MetadataImage>>,
     /// The metadata image at the last check of snapshots and deltas. The next check starts its delta from this
     /// image.
-    snapshotted: Arc<MetadataImage>,
+    last_snapshot_checked_image: Arc<MetadataImage>,
     /// The incarnation id of each node at the previous poll.
     incarnations: SortedMap<i32, [u8; 8]>,
     /// The logs, as node id and partition, that were corrupted at the previous poll, or whose replica has not
@@ -77,7 +77,7 @@ pub(crate) struct GroundTruth {
 /// whose disk still persists writes.
 struct ObservedPartition {
     topic: Arc<str>,
-    views: Vec<ReplicaSnapshot>,
+    snapshots: Vec<ReplicaSnapshot>,
     /// Whether the partition is allowed to lose committed records, for example through an unclean election.
     is_expendable: bool,
 }
@@ -122,7 +122,7 @@ pub(crate) fn has_other_in_sync_replicas(machines: &[SimMachine], image: &Metada
         .all(|state| state.isr.iter().any(is_other))
 }
 
-impl GroundTruth {
+impl OracleState {
     /// Updates the model from the running nodes, and checks the invariants of replication, metadata, the
     /// quorum, coordinators and leases (O5, O7 to O10, O12 to O14, O24, O25, O37 to O39, O44, O48). Does not
     /// read the partitions' records, and so is cheap enough to run every few simulated milliseconds.
@@ -130,21 +130,21 @@ impl GroundTruth {
         let observed = observe_partitions(world, machines);
         // Forget the committed offsets of partitions that are allowed to lose records.
         self.committed.retain(|key, _| observed.get(key).is_none_or(|observed| !observed.is_expendable));
-        for (key, ObservedPartition { topic, views, is_expendable }) in &observed {
+        for (key, ObservedPartition { topic, snapshots, is_expendable }) in &observed {
             let mut history = world.history();
-            for view in views {
-                history.record_verdict("O13", replication::check_bounds_ordered(topic, view));
+            for snapshot in snapshots {
+                history.record_verdict("O13", replication::check_bounds_ordered(topic, snapshot));
                 history.record_verdict(
                     "O8",
-                    replication::check_one_leader_per_epoch(topic, *key, view, &mut self.leaders),
+                    replication::check_one_leader_per_epoch(topic, *key, snapshot, &mut self.leaders),
                 );
                 history.record_verdict(
                     "O44",
-                    replication::check_follower_has_reported_records(topic, view, world.is_durable),
+                    replication::check_follower_has_reported_records(topic, snapshot, world.is_durable),
                 );
-                if view.leader_epoch.is_some() && !is_expendable {
+                if snapshot.leader_epoch.is_some() && !is_expendable {
                     let committed = self.committed.entry(*key).or_default();
-                    *committed = (*committed).max(view.high_watermark);
+                    *committed = (*committed).max(snapshot.high_watermark);
                 }
             }
         }
@@ -162,20 +162,20 @@ impl GroundTruth {
                 image.topic(OFFSETS_TOPIC).map_or(0, |topic| topic.partition_count());
             self.check_isr_members(world, machines, &image, &observed, min_isr);
             record_leaders(world, machines, &image);
-            if image.offset() >= self.snapshotted.offset().plus(RECORDS_BETWEEN_SNAPSHOTS) {
-                let before = std::mem::replace(&mut self.snapshotted, image.clone());
+            if image.offset() >= self.last_snapshot_checked_image.offset().plus(RECORDS_BETWEEN_SNAPSHOTS) {
+                let before = std::mem::replace(&mut self.last_snapshot_checked_image, image.clone());
                 world.history().record_verdict("O37", metadata::check_snapshot_and_delta(&before, &image));
             }
             check_leases(world, machines, &image);
         }
         let incarnations = machines.iter().map(|machine| (machine.id(), machine.incarnation())).collect();
         let before = std::mem::replace(&mut self.incarnations, incarnations);
-        let is_refilled = |(node, key): &(i32, PartitionKey)| {
+        let has_rejoined_isr = |(node, key): &(i32, PartitionKey)| {
             let state = self.newest_image.as_ref().and_then(|image| partition_state(image, *key));
             state.is_none_or(|state| state.isr.contains(&BrokerId(*node)))
         };
         let damaged = std::mem::replace(&mut self.damaged, world.history().damaged_logs.clone());
-        self.damaged.extend(damaged.iter().filter(|log| !is_refilled(log)));
+        self.damaged.extend(damaged.iter().filter(|log| !has_rejoined_isr(log)));
         check_acks(world, machines, &observed, &before, &damaged, min_isr);
     }
 
@@ -225,17 +225,20 @@ impl GroundTruth {
     /// Checks that the metadata quorum satisfies Raft's safety properties (O39), including that a majority has
     /// every committed offset. Does not read the contents of the logs.
     fn check_quorum(&mut self, world: &SimWorld, machines: &[SimMachine]) {
-        let view = |(machine, node): (&SimMachine, &Arc<Node>)| {
-            let view = QuorumReplicaSnapshot::capture(node)?;
+        let snapshot = |(machine, node): (&SimMachine, &Arc<Node>)| {
+            let snapshot = QuorumReplicaSnapshot::capture(node)?;
             let metadata_end_at_start =
-                *self.metadata_end_at_start.entry(machine.incarnation()).or_insert(view.end);
-            Some(QuorumReplicaSnapshot { durable_end: view.durable_end.max(metadata_end_at_start), ..view })
+                *self.metadata_end_at_start.entry(machine.incarnation()).or_insert(snapshot.end);
+            Some(QuorumReplicaSnapshot {
+                durable_end: snapshot.durable_end.max(metadata_end_at_start),
+                ..snapshot
+            })
         };
-        let views: Vec<_> = live_nodes(machines).filter_map(view).collect();
+        let snapshots: Vec<_> = live_nodes(machines).filter_map(snapshot).collect();
         let mut history = world.history();
-        for view in &views {
-            history.record_verdict("O39", self.quorum.observe(view));
-            history.record_verdict("O39", quorum::check_majority_has_committed(view, &views));
+        for snapshot in &snapshots {
+            history.record_verdict("O39", self.quorum.observe(snapshot));
+            history.record_verdict("O39", quorum::check_majority_has_committed(snapshot, &snapshots));
         }
     }
 
@@ -255,20 +258,20 @@ impl GroundTruth {
         for (machine, node) in live_nodes(machines) {
             for partition in node.partition_table().all().iter().filter(|p| &**p.topic() == OFFSETS_TOPIC) {
                 keys.insert(partition.id().partition.0, partition_key(partition));
-                let Some(view) = ReplicaSnapshot::capture(machine.id(), partition) else { continue };
+                let Some(snapshot) = ReplicaSnapshot::capture(machine.id(), partition) else { continue };
                 let verdict = replication::check_one_leader_per_epoch(
                     OFFSETS_TOPIC,
                     partition_key(partition),
-                    &view,
+                    &snapshot,
                     &mut self.leaders,
                 );
                 history.record_verdict("O8", verdict);
-                if let Some(epoch) = view.leader_epoch {
+                if let Some(epoch) = snapshot.leader_epoch {
                     let newest =
                         history.coordinator_epochs.entry(partition.id().partition.0).or_insert(epoch);
                     *newest = epoch.max(*newest);
-                    if self.audited_log_ends.insert((partition_key(partition), epoch), view.end)
-                        != Some(view.end)
+                    if self.audited_log_ends.insert((partition_key(partition), epoch), snapshot.end)
+                        != Some(snapshot.end)
                     {
                         let verdict = partition.inspect_coordinators(|coordinators, _| coordinators.audit());
                         history.record_verdict("O24", verdict.unwrap_or(Ok(())));
@@ -276,7 +279,7 @@ impl GroundTruth {
                 }
             }
         }
-        for commit in std::mem::take(&mut history.fresh_commits) {
+        for commit in std::mem::take(&mut history.unchecked_commits) {
             let Some(key) = keys.get(&commit.partition) else { continue };
             let partition_leaders = self.leaders.range((*key, 0)..=(*key, i32::MAX));
             let mut leaders: SortedMap<i32, i32> =
@@ -299,16 +302,16 @@ impl GroundTruth {
         machines: &[SimMachine],
         observed: &SortedMap<PartitionKey, ObservedPartition>,
     ) {
-        for (key, ObservedPartition { views, .. }) in
+        for (key, ObservedPartition { snapshots, .. }) in
             observed.iter().filter(|(_, observed)| is_internal(&observed.topic))
         {
-            for view in views {
-                let Some(epoch) = view.leader_epoch else { continue };
-                if self.audited_log_ends.insert((*key, epoch), view.end) == Some(view.end) {
+            for snapshot in snapshots {
+                let Some(epoch) = snapshot.leader_epoch else { continue };
+                if self.audited_log_ends.insert((*key, epoch), snapshot.end) == Some(snapshot.end) {
                     continue;
                 }
                 let node =
-                    machines.iter().find(|machine| machine.id() == view.node).and_then(SimMachine::node);
+                    machines.iter().find(|machine| machine.id() == snapshot.node).and_then(SimMachine::node);
                 let Some(partition) =
                     node.and_then(|node| node.partition_table().get(topic_partition_of(*key)))
                 else {
@@ -365,11 +368,12 @@ impl GroundTruth {
     ) {
         let active: Vec<i32> = machines.iter().filter(|m| is_active(m, image)).map(SimMachine::id).collect();
         let mut history = world.history();
-        for (key, ObservedPartition { topic, views, .. }) in observed {
+        for (key, ObservedPartition { topic, snapshots, .. }) in observed {
             let Some(state) = partition_state(image, *key) else { continue };
             let min_isr = min_isr_of(image, TopicId(key.0.0), min_isr);
-            for view in views.iter().filter(|view| view.is_online) {
-                let verdict = replication::check_leader_waits_for_isr_and_elr(topic, view, state, min_isr);
+            for snapshot in snapshots.iter().filter(|snapshot| snapshot.is_online) {
+                let verdict =
+                    replication::check_leader_waits_for_isr_and_elr(topic, snapshot, state, min_isr);
                 history.record_verdict("O10", verdict);
             }
             let Some(committed) = self.committed.get(key) else { continue };
@@ -380,13 +384,13 @@ impl GroundTruth {
             if image.restored_generation() > 0 && pointer.is_some_and(|pointer| *committed <= pointer.end.0) {
                 continue;
             }
-            for view in views {
-                let member = BrokerId(view.node);
+            for snapshot in snapshots {
+                let member = BrokerId(snapshot.node);
                 let is_member = state.isr.contains(&member) || state.elr.contains(&member);
-                if is_member && active.contains(&view.node) && view.is_online {
+                if is_member && active.contains(&snapshot.node) && snapshot.is_online {
                     history.record_verdict(
                         "O7",
-                        replication::check_member_has_committed(topic, view, *committed),
+                        replication::check_member_has_committed(topic, snapshot, *committed),
                     );
                 }
             }
@@ -419,8 +423,8 @@ impl GroundTruth {
                 None => {}
             }
             for (partition, dump) in logs {
-                let view = ReplicaSnapshot::capture(machine.id(), &partition);
-                let Some(view) = view.filter(|view| view.is_online) else { continue };
+                let snapshot = ReplicaSnapshot::capture(machine.id(), &partition);
+                let Some(snapshot) = snapshot.filter(|snapshot| snapshot.is_online) else { continue };
                 match dump {
                     Ok(dump) => {
                         let verdict = partition.inspect(|replica, _| {
@@ -432,17 +436,17 @@ impl GroundTruth {
                             )
                         });
                         world.history().record_verdict("O11", verdict.unwrap_or(Ok(())));
-                        if view.leader_epoch.is_some() {
+                        if snapshot.leader_epoch.is_some() {
                             let verdict = log::check_reads_match_scan(
                                 partition.topic(),
                                 &dump,
-                                view.high_watermark,
+                                snapshot.high_watermark,
                                 |offset| log::read_as_client(&partition, offset),
                             );
                             world.history().record_verdict("O16", verdict);
                         }
                         let full_log = with_cold_records(world, node, &partition, dump);
-                        dumps.entry(partition_key(&partition)).or_default().push((view, full_log));
+                        dumps.entry(partition_key(&partition)).or_default().push((snapshot, full_log));
                     }
                     Err(description) => world.history().report_violation("O41", description),
                 }
@@ -451,10 +455,10 @@ impl GroundTruth {
         for (key, replicas) in &dumps {
             self.compare_replicas(world, *key, replicas);
         }
-        for (index, (view, dump)) in metadata_logs.iter().enumerate() {
+        for (index, (snapshot, dump)) in metadata_logs.iter().enumerate() {
             for (other, other_dump) in &metadata_logs[..index] {
                 let verdict =
-                    replication::check_logs_match(METADATA_TOPIC, (view, dump), (other, other_dump));
+                    replication::check_logs_match(METADATA_TOPIC, (snapshot, dump), (other, other_dump));
                 world.history().record_verdict("O39", verdict);
             }
         }
@@ -471,16 +475,16 @@ impl GroundTruth {
         let mut history = world.history();
         let Some(partition_history) = history.partitions.remove(&key) else { return };
         let is_over_budget = history.is_over_budget;
-        for (index, (view, dump)) in replicas.iter().enumerate() {
+        for (index, (snapshot, dump)) in replicas.iter().enumerate() {
             for (other, other_dump) in &replicas[..index] {
                 // After an unclean election, committed records may be lost. Batches with the same offset and
                 // epoch must still be equal.
                 let comparable =
-                    |view: &ReplicaSnapshot| match is_over_budget || partition_history.is_expendable {
-                        true => ReplicaSnapshot { high_watermark: 0, ..view.clone() },
-                        false => view.clone(),
+                    |snapshot: &ReplicaSnapshot| match is_over_budget || partition_history.is_expendable {
+                        true => ReplicaSnapshot { high_watermark: 0, ..snapshot.clone() },
+                        false => snapshot.clone(),
                     };
-                let (first, other) = ((&comparable(view), dump), (&comparable(other), other_dump));
+                let (first, other) = ((&comparable(snapshot), dump), (&comparable(other), other_dump));
                 history.record_verdict(
                     "O6",
                     replication::check_logs_match(&partition_history.topic, first, other),
@@ -491,7 +495,7 @@ impl GroundTruth {
         // of the newest epoch's leader counts, so check nothing until that leader has taken over.
         let epoch =
             self.newest_image.as_ref().and_then(|image| Some(partition_state(image, key)?.leader_epoch.0));
-        let leader = replicas.iter().find(|(view, _)| view.leader_epoch == epoch && epoch.is_some());
+        let leader = replicas.iter().find(|(snapshot, _)| snapshot.leader_epoch == epoch && epoch.is_some());
         if let Some((_, dump)) = leader
             && !is_over_budget
         {
@@ -537,13 +541,13 @@ fn observe_partitions(
         for partition in
             node.partition_table().all().iter().filter(|partition| &**partition.topic() != OFFSETS_TOPIC)
         {
-            let Some(view) = ReplicaSnapshot::capture(machine.id(), partition) else { continue };
+            let Some(snapshot) = ReplicaSnapshot::capture(machine.id(), partition) else { continue };
             let topic = || ObservedPartition {
                 topic: partition.topic().clone(),
-                views: Vec::new(),
+                snapshots: Vec::new(),
                 is_expendable: history.may_lose_records(partition_key(partition)),
             };
-            observed.entry(partition_key(partition)).or_insert_with(topic).views.push(view);
+            observed.entry(partition_key(partition)).or_insert_with(topic).snapshots.push(snapshot);
         }
     }
     observed
@@ -567,13 +571,13 @@ fn check_leases(world: &SimWorld, machines: &[SimMachine], image: &MetadataImage
 /// Records in the history the current leader of each partition that clients write to.
 fn record_leaders(world: &SimWorld, machines: &[SimMachine], image: &MetadataImage) {
     let mut history = world.history();
-    let reign = |key: &PartitionKey| {
+    let leader_term = |key: &PartitionKey| {
         let state = partition_state(image, *key)?;
         let machine = machines.iter().find(|machine| Some(BrokerId(machine.id())) == state.leader)?;
         let (leader, epoch) = (machine.id(), state.leader_epoch.0);
         Some((*key, LeaderTerm { leader, epoch, incarnation: machine.incarnation() }))
     };
-    history.reigns = history.partitions.keys().filter_map(reign).collect();
+    history.leader_terms = history.partitions.keys().filter_map(leader_term).collect();
 }
 
 /// Returns a topic's `min.insync.replicas`, or the broker default `default` if the topic does not set it.
@@ -610,31 +614,31 @@ fn check_acks(
     damaged: &SortedSet<(i32, PartitionKey)>,
     min_isr: usize,
 ) {
-    let acks = std::mem::take(&mut world.history().fresh_acks);
+    let acks = std::mem::take(&mut world.history().unchecked_acks);
     let running = live_nodes(machines).count();
     let image = newest_image(machines);
     for (key, offset) in acks {
-        let Some(ObservedPartition { topic, views, .. }) = observed.get(&key) else { continue };
+        let Some(ObservedPartition { topic, snapshots, .. }) = observed.get(&key) else { continue };
         let is_known = |node: i32| {
             machines.iter().filter(|machine| machine.id() == node).all(|machine| {
                 previous_incarnations.get(&node) == Some(&machine.incarnation())
                     && image.as_ref().is_none_or(|image| is_active(machine, image))
             })
         };
-        let may_have_record = |view: &&ReplicaSnapshot| {
-            let end = if world.is_durable { view.flushed } else { view.end };
-            end > offset || !is_known(view.node) || damaged.contains(&(view.node, key))
+        let may_have_record = |snapshot: &&ReplicaSnapshot| {
+            let end = if world.is_durable { snapshot.flushed } else { snapshot.end };
+            end > offset || !is_known(snapshot.node) || damaged.contains(&(snapshot.node, key))
         };
         // A node that has just started has not opened its partitions yet.
-        let is_unseen = |id: &&BrokerId| views.iter().all(|view| view.node != id.0);
+        let is_unseen = |id: &&BrokerId| snapshots.iter().all(|snapshot| snapshot.node != id.0);
         let state = image.as_ref().and_then(|image| partition_state(image, key));
         let unseen = state.map_or(0, |state| state.replicas.iter().filter(is_unseen).count());
-        let holders = views.iter().filter(may_have_record).count() + unseen.max(machines.len() - running);
+        let holders = snapshots.iter().filter(may_have_record).count() + unseen.max(machines.len() - running);
         if holders < min_isr.min(machines.len()) {
             world.history().report_violation(
                 "O14",
                 format_args!(
-                    "{topic} {}: offset {offset} was acknowledged, but only {holders} replicas have it: {views:?}",
+                    "{topic} {}: offset {offset} was acknowledged, but only {holders} replicas have it: {snapshots:?}",
                     key.1
                 ),
             );

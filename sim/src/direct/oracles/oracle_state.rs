@@ -11,7 +11,7 @@ use super::tiers::TieringOracle;
 use crate::direct::clients::group_workload::topics_of;
 use crate::direct::mirror::MIRRORED_TOPIC;
 use crate::direct::node::sharing::ShareStartOffsets;
-use crate::direct::node::store::{EMPTY_LOG_HASH, LogEntry, SimLog, StorableBatch, batch_bytes, value_of};
+use crate::direct::node::sim_log::{EMPTY_LOG_HASH, LogEntry, SimLog, StorableBatch, batch_bytes, value_of};
 use crate::direct::run::EXPENDABLE_TOPIC;
 use crate::shared::check::sharing::{LeaderTerm, ShareHistory};
 use crate::shared::group_members::PersistedProtocol;
@@ -59,7 +59,7 @@ pub(crate) struct CommittedBatchSummary {
 
 /// The oracles' model of one partition: its committed batches, its leaders and its log start offset.
 #[derive(Debug)]
-pub(crate) struct PartitionGroundTruth {
+pub(crate) struct PartitionModel {
     pub(crate) name: String,
     summaries: Vec<CommittedBatchSummary>,
     /// The headers and content types of the partition's committed batches, in offset order. Empty for the
@@ -103,11 +103,11 @@ pub(crate) struct PartitionGroundTruth {
 /// The oracles' model of the cluster: the simulator's own record of a run, against which they check nodes and
 /// clients. Also holds the run's first violation.
 #[derive(Debug, Default)]
-pub(crate) struct GroundTruth {
+pub(crate) struct OracleState {
     /// Whether the oracles are enabled. If not, violations are ignored.
     pub(crate) is_checking: bool,
     violation: Option<Violation>,
-    pub(crate) partitions: SortedMap<TopicPartition, PartitionGroundTruth>,
+    pub(crate) partitions: SortedMap<TopicPartition, PartitionModel>,
     pub(crate) groups: ConsumerGroupOracle,
     pub(crate) memberships: crate::shared::group_members::MembershipHistory,
     /// The history of the records that share group members have received and acknowledged.
@@ -131,7 +131,7 @@ pub(crate) struct GroundTruth {
 /// The code of an oracle whose check has failed, and a description of the failure.
 pub(crate) type OracleFailure = (&'static str, String);
 
-impl GroundTruth {
+impl OracleState {
     pub(crate) fn new(is_checking: bool) -> Self {
         // No delivery limit: responses can be lost, and then no member sees the records in them.
         Self { is_checking, shares: ShareHistory::new(i16::MAX), ..Self::default() }
@@ -169,14 +169,14 @@ impl GroundTruth {
     /// tracked.
     pub(crate) fn name_of(&self, partition: TopicPartition) -> String {
         self.partition(partition)
-            .map_or_else(|| format!("{partition:?}"), |partition_truth| partition_truth.name.clone())
+            .map_or_else(|| format!("{partition:?}"), |partition_model| partition_model.name.clone())
     }
 
     /// Returns the tracked partitions of the topic with this name, each with the oracles' model of it.
     pub(crate) fn partitions_of(
         &self,
         topic: &str,
-    ) -> impl Iterator<Item = (&TopicPartition, &PartitionGroundTruth)> {
+    ) -> impl Iterator<Item = (&TopicPartition, &PartitionModel)> {
         let id = self.image.topic(topic).map(|topic| topic.id);
         self.partitions.iter().filter(move |(partition, _)| Some(partition.topic_id) == id)
     }
@@ -184,8 +184,8 @@ impl GroundTruth {
     /// Returns the leader and leader epoch of each partition that has a leader in the newest committed
     /// metadata.
     pub(crate) fn leader_terms(&self) -> SortedMap<TopicPartition, LeaderTerm> {
-        let term_of = |(id, partition_truth): (&TopicPartition, &PartitionGroundTruth)| {
-            let state = partition_truth.state.as_ref()?;
+        let term_of = |(id, partition_model): (&TopicPartition, &PartitionModel)| {
+            let state = partition_model.state.as_ref()?;
             let term_of =
                 LeaderTerm { leader: state.leader?.0, epoch: state.leader_epoch.0, incarnation: [0; 8] };
             Some((*id, term_of))
@@ -199,11 +199,11 @@ impl GroundTruth {
         if self.deleted_topics.contains(&partition.topic_id) || name == MIRRORED_TOPIC {
             return;
         }
-        let partition_truth = || PartitionGroundTruth {
+        let partition_model = || PartitionModel {
             may_lose_records: name == EXPENDABLE_TOPIC,
-            ..PartitionGroundTruth::new(format!("{name}-{}", partition.partition), is_coordinator)
+            ..PartitionModel::new(format!("{name}-{}", partition.partition), is_coordinator)
         };
-        self.partitions.entry(partition).or_insert_with(partition_truth);
+        self.partitions.entry(partition).or_insert_with(partition_model);
     }
 
     /// Records a replica's append, and checks O6: all replicas have the same prefix hash for a batch with the
@@ -217,17 +217,17 @@ impl GroundTruth {
         if !self.is_checking {
             return;
         }
-        let Some(partition_truth) = self.partitions.get_mut(&partition) else { return };
-        let before = *partition_truth
+        let Some(partition_model) = self.partitions.get_mut(&partition) else { return };
+        let before = *partition_model
             .appended_hashes
             .entry((header.leader_epoch, header.base_offset))
             .or_insert(prefix_hash);
         let has_history =
-            header.base_offset >= partition_truth.log_start && !partition_truth.has_unknown_history;
+            header.base_offset >= partition_model.log_start && !partition_model.has_unknown_history;
         if before != prefix_hash && has_history {
             let description = format!(
                 "{}: two replicas hold different logs up to offset {} of epoch {}",
-                partition_truth.name, header.base_offset, header.leader_epoch
+                partition_model.name, header.base_offset, header.leader_epoch
             );
             self.report_violation("O6", description);
         }
@@ -280,12 +280,12 @@ impl GroundTruth {
         for topic in image.topics() {
             for (index, state) in topic.partitions.iter() {
                 let partition = TopicPartition { topic_id: topic.id, partition: *index };
-                if let Some(partition_truth) = self
+                if let Some(partition_model) = self
                     .partitions
                     .get_mut(&partition)
-                    .filter(|partition_truth| partition_truth.state.is_none())
+                    .filter(|partition_model| partition_model.state.is_none())
                 {
-                    partition_truth.state = Some(state.clone());
+                    partition_model.state = Some(state.clone());
                 }
             }
         }
@@ -302,15 +302,15 @@ impl GroundTruth {
         broker: BrokerId,
         log: &SimLog<StampedBatch>,
     ) {
-        let Some(partition_truth) = self.partitions.get_mut(&partition) else { return };
-        let first = *partition_truth.leaders.entry(epoch).or_insert(broker);
+        let Some(partition_model) = self.partitions.get_mut(&partition) else { return };
+        let first = *partition_model.leaders.entry(epoch).or_insert(broker);
         // A node that was offline for long passes through past epochs, in which it needed only the records that
         // were committed then.
-        let is_newest = partition_truth.leaders.keys().next_back() == Some(&epoch)
-            && partition_truth.state.as_ref().is_none_or(|state| state.leader_epoch <= epoch);
-        let verdict = partition_truth.check_log_prefix(log, partition_truth.high_watermark);
-        let name = partition_truth.name.clone();
-        let may_lose_records = partition_truth.may_lose_records;
+        let is_newest = partition_model.leaders.keys().next_back() == Some(&epoch)
+            && partition_model.state.as_ref().is_none_or(|state| state.leader_epoch <= epoch);
+        let verdict = partition_model.check_log_prefix(log, partition_model.high_watermark);
+        let name = partition_model.name.clone();
+        let may_lose_records = partition_model.may_lose_records;
         if first != broker {
             self.report_violation(
                 "O8",
@@ -339,10 +339,10 @@ impl GroundTruth {
         log: &SimLog<StampedBatch>,
         to: Offset,
     ) {
-        let Some(partition_truth) = self.partitions.get_mut(&partition) else { return };
-        if let Err((oracle, reason)) = partition_truth.extend(log, to, PartitionGroundTruth::record_batch) {
-            let description = format!("{}: broker {broker}: {reason}", partition_truth.name);
-            if !partition_truth.may_lose_records {
+        let Some(partition_model) = self.partitions.get_mut(&partition) else { return };
+        if let Err((oracle, reason)) = partition_model.extend(log, to, PartitionModel::record_batch) {
+            let description = format!("{}: broker {broker}: {reason}", partition_model.name);
+            if !partition_model.may_lose_records {
                 self.report_violation(oracle, description);
             }
         }
@@ -351,10 +351,10 @@ impl GroundTruth {
     /// If the committed records of `partition` show that a group has changed its protocol since the last call,
     /// checks that the coordinator has preserved each member's epoch and partitions (O56).
     pub(crate) fn check_protocol_change(&mut self, partition: TopicPartition, now: Instant) {
-        let Some(partition_truth) = self.partitions.get_mut(&partition) else { return };
-        let Some(durable) = partition_truth.durable.as_deref() else { return };
+        let Some(partition_model) = self.partitions.get_mut(&partition) else { return };
+        let Some(durable) = partition_model.durable.as_deref() else { return };
         let Some(logged_protocol) = PersistedProtocol::from_durable(durable) else { return };
-        let has_changed = partition_truth
+        let has_changed = partition_model
             .logged_protocol
             .replace(logged_protocol)
             .is_some_and(|before| before != logged_protocol);
@@ -379,18 +379,18 @@ impl GroundTruth {
     /// Returns the highest offset up to which any node has committed the metadata log, or 0 before the first
     /// commit.
     pub(crate) fn metadata_high_watermark(&self) -> Offset {
-        self.partition(METADATA).map_or(Offset::ZERO, PartitionGroundTruth::high_watermark)
+        self.partition(METADATA).map_or(Offset::ZERO, PartitionModel::high_watermark)
     }
 
     /// Records that a replica of the metadata log considers all offsets before `to` committed, and checks its
     /// log against the committed history (O39).
     pub(crate) fn record_metadata_commit(&mut self, broker: BrokerId, log: &SimLog<LogBatch>, to: Offset) {
         self.track_partition(METADATA, "metadata", false);
-        let Some(partition_truth) = self.partitions.get_mut(&METADATA) else { return };
-        let verdict = if to > partition_truth.high_watermark {
-            partition_truth.extend(log, to, |_, _| Ok(0)).map_err(|(_, reason)| reason)
+        let Some(partition_model) = self.partitions.get_mut(&METADATA) else { return };
+        let verdict = if to > partition_model.high_watermark {
+            partition_model.extend(log, to, |_, _| Ok(0)).map_err(|(_, reason)| reason)
         } else {
-            partition_truth.check_log_prefix(log, to)
+            partition_model.check_log_prefix(log, to)
         };
         self.check(
             "O39",
@@ -400,12 +400,12 @@ impl GroundTruth {
         );
     }
 
-    pub(crate) fn partition(&self, partition: TopicPartition) -> Option<&PartitionGroundTruth> {
+    pub(crate) fn partition(&self, partition: TopicPartition) -> Option<&PartitionModel> {
         self.partitions.get(&partition)
     }
 }
 
-impl PartitionGroundTruth {
+impl PartitionModel {
     fn new(name: String, is_coordinator: bool) -> Self {
         Self {
             name,

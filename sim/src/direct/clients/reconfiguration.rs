@@ -30,7 +30,7 @@ const PARTITIONS_MAX: i32 = 12;
 /// Chooses the simulated operator's random changes to replicas, leaders, partition counts and quorum voters. It
 /// remembers a removed voter until that voter is added back.
 #[derive(Debug)]
-pub(crate) struct ReshapePlanner {
+pub(crate) struct ReconfigurationPlanner {
     kinds: Vec<ReconfigurationKind>,
     /// The probability, in permille, that a timer tick adds a partition to the main topic.
     partitions_permille: u32,
@@ -43,7 +43,7 @@ pub(crate) struct ReshapePlanner {
     replaced: SortedSet<BrokerId>,
 }
 
-impl ReshapePlanner {
+impl ReconfigurationPlanner {
     /// Creates a planner that makes the given kinds of changes to a cluster of `nodes` nodes.
     pub(crate) const fn new(kinds: Vec<ReconfigurationKind>, partitions_permille: u32, nodes: usize) -> Self {
         Self { kinds, partitions_permille, nodes, removed_voter: None, replaced: SortedSet::new() }
@@ -55,7 +55,7 @@ impl ReshapePlanner {
     }
 
     /// Whether no removed voter is waiting to be added back.
-    pub(crate) const fn is_done(&self) -> bool {
+    pub(crate) const fn has_no_removed_voter(&self) -> bool {
         self.removed_voter.is_none()
     }
 
@@ -85,7 +85,7 @@ impl ReshapePlanner {
     }
 
     /// Returns the request that adds the removed quorum voter back, or `None` if no voter is waiting for that.
-    pub(crate) fn finish(&self) -> Option<AdminRequest> {
+    pub(crate) fn restore_voter_request(&self) -> Option<AdminRequest> {
         self.removed_voter.map(AdminRequest::AddVoter)
     }
 

@@ -3,7 +3,7 @@
 //! A premature message does harm only if the node crashes right after sending it, which happens in few seeds.
 //! These checks detect the mistake without a crash.
 
-use crate::direct::node::store::SimLog;
+use crate::direct::node::sim_log::SimLog;
 use highwater_core::batch::StampedBatch;
 use highwater_core::ids::BrokerId;
 use highwater_core::quorum::{LogBatch, QuorumMessage, VoteRecord};
@@ -20,19 +20,19 @@ pub(crate) struct PersistedQuorumState<'a> {
 /// vote other than a pre-vote must be persisted, and a fetch offset must not exceed the flushed offset.
 pub(crate) fn check_quorum_message(
     persisted: PersistedQuorumState<'_>,
-    me: BrokerId,
+    sender: BrokerId,
     to: BrokerId,
     message: &QuorumMessage,
 ) -> Result<(), String> {
     let (epoch, candidate) = match message {
-        QuorumMessage::Vote(request) if !request.is_pre_vote => (request.epoch, me),
+        QuorumMessage::Vote(request) if !request.is_pre_vote => (request.epoch, sender),
         QuorumMessage::VoteReply(reply) if reply.is_granted && !reply.is_pre_vote => {
             (reply.request_epoch, to)
         }
         QuorumMessage::Fetch(fetch) if fetch.offset > persisted.log.flushed() => {
             let flushed = persisted.log.flushed();
             return Err(format!(
-                "node {me} acknowledges metadata up to {}, but has flushed only up to {flushed}",
+                "node {sender} acknowledges metadata up to {}, but has flushed only up to {flushed}",
                 fetch.offset
             ));
         }
@@ -45,7 +45,7 @@ pub(crate) fn check_quorum_message(
         return Ok(());
     }
     Err(format!(
-        "node {me} votes for {candidate} in epoch {epoch}, but its persisted vote is {:?}",
+        "node {sender} votes for {candidate} in epoch {epoch}, but its persisted vote is {:?}",
         persisted.vote
     ))
 }
@@ -72,7 +72,7 @@ mod tests {
     #[test]
     fn unpersisted_vote_is_a_violation() {
         let log = SimLog::default();
-        let (me, peer) = (BrokerId(1), BrokerId(2));
+        let (sender, peer) = (BrokerId(1), BrokerId(2));
         let granted = |is_pre_vote| {
             let (epoch, request_epoch) = (LeaderEpoch(4), LeaderEpoch(4));
             QuorumMessage::VoteReply(VoteReply {
@@ -90,11 +90,11 @@ mod tests {
                 log: &log,
             }
         };
-        assert!(check_quorum_message(persisted(4, peer), me, peer, &granted(false)).is_ok());
-        assert!(check_quorum_message(persisted(3, peer), me, peer, &granted(false)).is_err());
-        assert!(check_quorum_message(persisted(4, me), me, peer, &granted(false)).is_err());
+        assert!(check_quorum_message(persisted(4, peer), sender, peer, &granted(false)).is_ok());
+        assert!(check_quorum_message(persisted(3, peer), sender, peer, &granted(false)).is_err());
+        assert!(check_quorum_message(persisted(4, sender), sender, peer, &granted(false)).is_err());
         assert!(
-            check_quorum_message(persisted(3, me), me, peer, &granted(true)).is_ok(),
+            check_quorum_message(persisted(3, sender), sender, peer, &granted(true)).is_ok(),
             "a pre-vote promises nothing"
         );
     }

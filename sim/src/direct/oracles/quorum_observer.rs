@@ -2,10 +2,10 @@
 //! the log (O24), that the quorum keeps Raft's safety properties (O39), and that votes and acknowledged records
 //! are on disk (O44).
 
-use super::promises::{self, PersistedQuorumState};
+use super::durability::{self, PersistedQuorumState};
 use crate::direct::env::{OracleHook, SimEnv};
 use crate::direct::node::meta_disk::MetaDisk;
-use crate::direct::node::store::LogEntry;
+use crate::direct::node::sim_log::LogEntry;
 use highwater_core::batch;
 use highwater_core::cell::quorum::{QuorumCell, QuorumStepOutput};
 use highwater_core::ids::{BrokerId, Offset};
@@ -44,14 +44,14 @@ impl QuorumObserver {
         for event in &output.events {
             env.record_key_event(format_args!("quorum: {event:?}"));
             if let QuorumEvent::Elected { epoch, .. } = event {
-                env.ground_truth.record_controller_election(*epoch, env.current_node.broker());
+                env.oracle_state.record_controller_election(*epoch, env.current_node.broker());
             }
         }
         let quorum = cell.quorum();
         if let Some(reason) = &output.halt_reason {
             let (start, end, committed) = (quorum.log_start(), quorum.log_end(), quorum.high_watermark());
             let log = format!("its log is from {start:?} to {end}, and committed up to {committed}");
-            env.ground_truth.report_violation(
+            env.oracle_state.report_violation(
                 "O39",
                 format_args!("node {} halts: {reason}; {log}", env.current_node.broker()),
             );
@@ -66,9 +66,9 @@ impl QuorumObserver {
         if std::mem::replace(&mut self.was_active, quorum.is_active()) != quorum.is_active() {
             env.hooks.push(OracleHook::ControllerChanged { node: env.current_node.node });
         }
-        if env.ground_truth.is_checking && cell.is_leading() {
-            let committed = env.ground_truth.metadata_high_watermark().max(quorum.high_watermark());
-            env.ground_truth.check("O39", check_single_voter_change(quorum.local_key(), disk, committed));
+        if env.oracle_state.is_checking && cell.is_leader() {
+            let committed = env.oracle_state.metadata_high_watermark().max(quorum.high_watermark());
+            env.oracle_state.check("O39", check_single_voter_change(quorum.local_key(), disk, committed));
         }
     }
 
@@ -81,12 +81,12 @@ impl QuorumObserver {
         disk: &MetaDisk,
         through: Offset,
     ) {
-        let is_first = through > env.ground_truth.metadata_high_watermark() && cell.is_leading();
+        let is_first = through > env.oracle_state.metadata_high_watermark() && cell.is_leader();
         env.hooks.push(OracleHook::MetadataCommitted { node: env.current_node.node, through, is_first });
-        if !env.ground_truth.is_checking {
+        if !env.oracle_state.is_checking {
             return;
         }
-        env.ground_truth.record_metadata_commit(env.current_node.broker(), &disk.log, through);
+        env.oracle_state.record_metadata_commit(env.current_node.broker(), &disk.log, through);
         for stored in disk.log.read(self.replayed.offset(), through, usize::MAX) {
             if stored.header().attributes.is_control() {
                 self.replayed.skip_records(stored.header().next_offset().0 - self.replayed.offset().0);
@@ -96,7 +96,7 @@ impl QuorumObserver {
         }
         let image = cell.controller().image();
         if self.replayed.offset() == image.offset() && self.replayed != **image {
-            env.ground_truth
+            env.oracle_state
                 .report_violation("O24", "the controller's committed image differs from a replay of its log");
         }
     }
@@ -111,22 +111,26 @@ fn check_sent_message<T, V>(
     to: BrokerId,
     message: &QuorumMessage,
 ) {
-    let me = cell.quorum().local_key();
+    let local_key = cell.quorum().local_key();
     if let QuorumMessage::VoteReply(reply) = message
         && reply.is_granted
         && !reply.is_pre_vote
     {
-        env.ground_truth.record_vote(me, reply.request_epoch, to);
+        env.oracle_state.record_vote(local_key, reply.request_epoch, to);
     }
-    if env.ground_truth.is_checking && !env.has_died() {
+    if env.oracle_state.is_checking && !env.has_died() {
         let persisted = PersistedQuorumState { vote: disk.vote, log: &disk.log };
-        env.ground_truth.check("O44", promises::check_quorum_message(persisted, me.id, to, message));
+        env.oracle_state.check("O44", durability::check_quorum_message(persisted, local_key.id, to, message));
     }
 }
 
 /// Checks O39: a quorum leader has at most one uncommitted change of voters (CQ-05). `committed` should be the
 /// highest offset that any node has committed, because a restarted leader learns that offset only later.
-fn check_single_voter_change(me: ReplicaKey, disk: &MetaDisk, committed: Offset) -> Result<(), String> {
+fn check_single_voter_change(
+    local_key: ReplicaKey,
+    disk: &MetaDisk,
+    committed: Offset,
+) -> Result<(), String> {
     let has_voters = |stored: &&LogEntry<LogBatch>| {
         let records = control_records(&stored.batch.bytes).expect("a leader's control batch decodes");
         records.iter().any(|(_, record)| matches!(record, ControlRecord::Voters(_)))
@@ -137,7 +141,7 @@ fn check_single_voter_change(me: ReplicaKey, disk: &MetaDisk, committed: Offset)
     if changes <= 1 {
         return Ok(());
     }
-    Err(format!("{changes} changes of voters are uncommitted on node {me}, which leads the quorum"))
+    Err(format!("{changes} changes of voters are uncommitted on node {local_key}, which leads the quorum"))
 }
 
 /// Decodes the metadata records of a batch in the metadata log.
