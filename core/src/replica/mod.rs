@@ -40,6 +40,7 @@ mod session_scan;
 mod settings;
 mod tier;
 mod transactions;
+mod writes;
 
 pub use damage::{LostOffsets, LostRange};
 pub use epochs::{EpochEnd, EpochStart, LeaderEpochIndex};
@@ -69,16 +70,15 @@ pub use settings::{BackupRestorePolicy, ReplicaSettings};
 pub use tier::RequiredDownload;
 pub use transactions::{AbortedBatches, AbortedIndex, AbortedTxn};
 
-use crate::batch::{BatchContent, StampedBatch, TimestampType, ValidBatch, stamp};
 use crate::error_code::ErrorCode;
 use crate::fetch::PartitionWatches;
 use crate::ids::{BrokerId, LeaderEpoch, Offset, PartitionEpoch, Token, TopicPartition};
 use crate::machine::{Machine, Outbox};
-use crate::time::{Instant, Now, Timestamp};
+use crate::time::{Instant, Now};
 use crate::{guard, planted};
-use producers::BatchCheckResult;
 use tier::ReplicaTierState;
 use transactions::UnreplicatedTransactions;
+use writes::AppendOptions;
 
 /// The role of a partition replica, together with the state that only this role needs.
 ///
@@ -92,10 +92,7 @@ use transactions::UnreplicatedTransactions;
 /// - Every role can become `Offline(Storage)`, `Offline(Damaged)` or `Offline(Deleted)`. These are final for
 ///   this object: a failed log is reopened with a new replica, not repaired in place.
 #[derive(Debug)]
-#[allow(
-    clippy::large_enum_variant,
-    reason = "one to a partition, and most partitions of a node lead or follow for long"
-)]
+#[allow(clippy::large_enum_variant, reason = "there is one per partition, and replicas are rarely offline")]
 pub enum ReplicaRole {
     /// The replica appends produced batches and advances the high watermark.
     Leader(LeaderState),
@@ -392,93 +389,6 @@ impl Replica {
         self.producers_expire_at = None;
     }
 
-    fn produce(
-        &mut self,
-        now: Now,
-        token: Token,
-        batch: &ValidBatch,
-        request: AppendOptions,
-        out: &mut Outbox<ReplicaEffect>,
-    ) {
-        match self.admit(now, batch, request) {
-            Err(error) => out.push(ReplicaEffect::Reply { token, reply: ReplicaReply::Produced(Err(error)) }),
-            Ok(AdmittedBatch { end, result, stamped }) => {
-                if let Some(stamped) = stamped {
-                    out.push(ReplicaEffect::Append(stamped));
-                }
-                let ReplicaRole::Leader(leader) = &mut self.role else {
-                    unreachable!("only a leader admits a batch")
-                };
-                leader.enqueue_produce(token, end, request.acks, result);
-                self.advance_high_watermark(out);
-            }
-        }
-    }
-
-    /// Checks that this replica leads in the expected epoch and is not a mirror, that the ISR is large enough
-    /// for `acks=all`, and that the batch fits its producer's state. Unless the batch is a duplicate, assigns
-    /// offsets to it and records it in the producer state.
-    fn admit(
-        &mut self,
-        now: Now,
-        batch: &ValidBatch,
-        request: AppendOptions,
-    ) -> Result<AdmittedBatch, ProduceError> {
-        let leader = self.leader()?;
-        let leader_epoch = leader.leader_epoch;
-        let is_expected_epoch = request.leader_epoch.is_none_or(|epoch| epoch == leader_epoch);
-        if !guard!(AppendLeaderEpoch, is_expected_epoch) {
-            return Err(ErrorCode::NotLeaderOrFollower.into());
-        }
-        self.check_accepts_writes(batch)?;
-        if request.acks == Acks::All && !guard!(AppendMinIsr, leader.has_min_isr(&self.settings)) {
-            return Err(ErrorCode::NotEnoughReplicas.into());
-        }
-        let check_result = match BatchContent::from_batch(batch.header(), batch.bytes()) {
-            BatchContent::Marker(_, coordinator_epoch) => {
-                self.producers.check_marker(batch.header(), coordinator_epoch)
-            }
-            BatchContent::Records | BatchContent::OtherControl => self.producers.check(batch.header()),
-        };
-        let is_transactional = batch.header().attributes.is_transactional();
-        if let BatchCheckResult::Duplicate(original) = check_result? {
-            let result = ProduceResult {
-                base_offset: original.base_offset,
-                log_append_time: original.timestamp,
-                log_start: self.log.start,
-                is_duplicate: true,
-                is_transactional,
-            };
-            return Ok(AdmittedBatch { end: original.last_offset.plus(1), result, stamped: None });
-        }
-        let log_append_time =
-            (self.settings.timestamp_type == TimestampType::LogAppendTime).then_some(now.wall);
-        let base_offset = self.log.next;
-        let stamped = stamp(batch, base_offset, leader_epoch, log_append_time);
-        self.log.next = stamped.header.next_offset();
-        self.log.unflushed_since.get_or_insert(now.mono);
-        self.update_producer_state(now, &stamped);
-        let result = ProduceResult {
-            base_offset,
-            log_append_time: log_append_time.unwrap_or(Timestamp::NONE),
-            log_start: self.log.start,
-            is_duplicate: false,
-            is_transactional,
-        };
-        Ok(AdmittedBatch { end: self.log.next, result, stamped: Some(stamped) })
-    }
-
-    /// Updates the producer state with a newly appended batch, and schedules the periodic check for expired
-    /// producers.
-    fn update_producer_state(&mut self, now: Now, batch: &StampedBatch) {
-        if let Some(ended) = self.producers.observe(&batch.header, batch.content) {
-            self.unreplicated_transactions.push(ended);
-        }
-        if batch.header.has_producer_id() {
-            self.producers_expire_at.get_or_insert(now.mono + self.settings.producer_check_interval);
-        }
-    }
-
     fn handle_appended(&mut self, now: Now, through: Offset, out: &mut Outbox<ReplicaEffect>) {
         if self.is_terminated() {
             return; // this append was in flight when another one failed
@@ -542,42 +452,6 @@ impl Replica {
         leader.complete_deletions(durable_start, &self.settings, out);
         if self.high_watermark > before {
             self.wake_readers(out);
-        }
-    }
-
-    fn delete_records(&mut self, token: Token, before: Offset, out: &mut Outbox<ReplicaEffect>) {
-        match self.validate_deletion(before) {
-            Err(code) => {
-                out.push(ReplicaEffect::Reply { token, reply: ReplicaReply::RecordsDeleted(Err(code)) });
-            }
-            Ok(before) => {
-                self.advance_log_start(before, out);
-                let log_start = self.durable_start();
-                let ReplicaRole::Leader(leader) = &mut self.role else {
-                    unreachable!("only a leader deletes records")
-                };
-                leader.enqueue_deletion(token, before);
-                leader.complete_deletions(log_start, &self.settings, out);
-            }
-        }
-    }
-
-    /// Checks a DeleteRecords request and returns the new log start offset. A `before` of −1 means the high
-    /// watermark.
-    fn validate_deletion(&self, before: Offset) -> Result<Offset, ErrorCode> {
-        let leader = self.leader()?;
-        if !self.settings.allow_deletion {
-            return Err(ErrorCode::PolicyViolation);
-        }
-        let HighWatermarkStatus::Known = leader.high_watermark else {
-            return Err(ErrorCode::OffsetOutOfRange);
-        };
-        let before = if before == Offset(-1) { self.high_watermark } else { before };
-        let in_range = before >= Offset::ZERO && before <= self.high_watermark;
-        if guard!(LogStartBelowHighWatermark, in_range) {
-            Ok(before)
-        } else {
-            Err(ErrorCode::OffsetOutOfRange)
         }
     }
 
@@ -680,21 +554,6 @@ impl Replica {
             leader.cancel_request(token);
         }
     }
-}
-
-/// The acknowledgement level and the expected leader epoch with which a produced batch is appended.
-#[derive(Clone, Copy)]
-struct AppendOptions {
-    acks: Acks,
-    leader_epoch: Option<LeaderEpoch>,
-}
-
-/// A produced batch that passed the leader's checks: either a new batch with assigned offsets, or a duplicate
-/// of an earlier one.
-struct AdmittedBatch {
-    end: Offset,
-    result: ProduceResult,
-    stamped: Option<StampedBatch>,
 }
 
 impl ReplicaRole {
