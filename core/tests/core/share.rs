@@ -442,7 +442,7 @@ fn a_dead_letter_has_the_reason_of_the_last_failure_or_none() {
         ReasonStatus::Reported(reason) => (dead_letter.first.0, reason.text().to_owned()),
         reason_status => (dead_letter.first.0, format!("{reason_status:?}")),
     });
-    let expected = [(2, "no price"), (3, "no customer"), (0, "the last try"), (1, "Untold")];
+    let expected = [(2, "no price"), (3, "no customer"), (0, "the last try"), (1, "NotReported")];
     assert_eq!(
         reasons.collect::<Vec<_>>()[..4],
         expected.map(|(offset, reason_status)| (offset, reason_status.to_owned()))
