@@ -46,12 +46,14 @@ fn power_loss_keeps_synced_data_and_may_lose_or_tear_the_rest() {
 fn a_kill_loses_nothing() {
     let disk = SimDisk::new(1);
     write(&disk, "/f", 0, b"unsynced");
+    // All incarnations share the boot counter, so read the id before the kill and the power cut.
+    let id_before = disk.page_cache_id().unwrap();
     let next = disk.kill();
     assert_eq!(read(&next, "/f").unwrap(), b"unsynced");
-    assert_eq!(disk.page_cache_id().unwrap(), next.page_cache_id().unwrap());
+    assert_eq!(next.page_cache_id().unwrap(), id_before, "a kill keeps the page cache");
     write(&disk, "/f", 0, b"zombie");
     assert_eq!(read(&next, "/f").unwrap(), b"unsynced", "an ended incarnation changes nothing");
-    assert_ne!(next.power_cut().page_cache_id().unwrap(), disk.kill().page_cache_id().unwrap() + "x");
+    assert_ne!(next.power_cut().page_cache_id().unwrap(), id_before, "a power cut discards the page cache");
 }
 
 #[test]
