@@ -7,7 +7,7 @@
 
 use crate::finding::{FindingVerdict, MirrorFinding};
 use crate::message::{GroupOffsets, MirrorRejection};
-use crate::status::{CopyState, PartitionReports, Stop};
+use crate::status::{CopyState, MirrorStop, PartitionReports};
 use highwater_core::coordinator::group::{MirroredGroupStatus, MirroredGroupTopic, REMOVED_OFFSET};
 use highwater_core::guard;
 use highwater_core::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
@@ -539,7 +539,7 @@ impl<'a> TargetOffsets<'a> {
             let has_diverged = self
                 .reports
                 .get(&id)
-                .is_some_and(|it| matches!(it.state, CopyState::Stopped(Stop::Diverged(_))));
+                .is_some_and(|it| matches!(it.state, CopyState::Stopped(MirrorStop::Diverged(_))));
             let is_truncated = new.truncations.iter().any(|truncation| {
                 truncation.partition == id.partition
                     && truncation.end_offset < offset

@@ -2,7 +2,7 @@
 //! writable.
 
 use crate::finding::{FindingVerdict, MirrorFinding};
-use crate::status::{CopyState, PartitionReport, PartitionReports, Stop};
+use crate::status::{CopyState, MirrorStop, PartitionReport, PartitionReports};
 use highwater_core::guard;
 use highwater_core::ids::{LeaderEpoch, Offset, TopicId, TopicPartition};
 use highwater_core::metadata::{MetadataImage, PartitionState, Topic};
@@ -50,7 +50,7 @@ pub fn promotion_blockers(
     };
     let name = &topic.name;
     if source.id != mirror_topic.source_id && mirror_topic.source_id != TopicId::ZERO {
-        return vec![format!("{name}: {}", Stop::Recreated)];
+        return vec![format!("{name}: {}", MirrorStop::Recreated)];
     }
     let (target_count, source_count) = (topic.partitions.len(), source.partitions.len());
     if target_count != source_count {
@@ -80,7 +80,7 @@ pub fn stop_findings(image: &MetadataImage, id: TopicId, reports: &PartitionRepo
 pub(crate) fn stopped_partitions<'a>(
     topic: &Topic,
     reports: &'a PartitionReports,
-) -> Vec<(&'a PartitionReport, &'a Stop)> {
+) -> Vec<(&'a PartitionReport, &'a MirrorStop)> {
     let mut stops = Vec::new();
     for (index, state) in topic.partitions.iter() {
         if let Some(report) = reports.get(&TopicPartition { topic_id: topic.id, partition: *index })

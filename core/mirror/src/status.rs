@@ -8,7 +8,7 @@ use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
-pub use highwater_core::metadata::MirrorStop as Stop;
+pub use highwater_core::metadata::MirrorStop;
 
 /// The reports of the mirror's partition leaders, by partition. A partition has no entry if its leader has not
 /// replied.
@@ -174,7 +174,7 @@ pub enum CopyState {
     /// The target leader cannot fetch from the source, and retries automatically.
     Waiting(OngoingFailure),
     /// Copying has stopped and needs an operator's action. The partition keeps its records.
-    Stopped(Stop),
+    Stopped(MirrorStop),
 }
 
 /// A failure of a mirror operation that is being retried.

@@ -41,5 +41,5 @@ pub use reason::{FailureReason, REASON_BYTES_MAX, ReasonStatus};
 pub use runs::{DeadLetterCause, HolderId, RecordRun, RecordRuns, RecordState, StateRevision};
 pub use sessions::{EndedShareSession, ShareSessionContext, ShareSessionKey, ShareSessions};
 pub use stats::ShareStats;
-pub use stats_message::{from_message as heard_figures, to_message as told_figures};
+pub use stats_message::{from_message as stats_from_message, to_message as stats_to_message};
 pub use store::{ShareStateWrite, StateWindow, StoredRecordState, StoredRun, StoredSharePartition};

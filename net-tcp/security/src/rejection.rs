@@ -5,7 +5,7 @@ use crate::signature::{SUPPORTED_ALGORITHMS, unsupported_key, unsupported_signat
 use crate::tls::TlsContext;
 use highwater_core::security::quoted;
 use rustls::pki_types::CertificateDer;
-use rustls::{CertificateError as Fault, Error};
+use rustls::{CertificateError, Error};
 use x509_parser::prelude::X509Certificate;
 
 /// The maximum number of certificates in a chain that are examined for the cause of a rejection.
@@ -26,7 +26,7 @@ impl TlsContext {
         if let Some(reason) = validity_error(&parsed) {
             return reason;
         }
-        if let Fault::NotValidForNameContext { expected, .. } = fault {
+        if let CertificateError::NotValidForNameContext { expected, .. } = fault {
             return wrong_host_reason(&parsed, &expected.to_str());
         }
         if let Some(reason) = self.cause_in_chain(&parsed, issuers) {
@@ -34,23 +34,25 @@ impl TlsContext {
         }
         let trust = &self.trust_origin;
         match fault {
-            Fault::UnknownIssuer => {
+            CertificateError::UnknownIssuer => {
                 format!("its issuer is not in {trust}, or an intermediate certificate is missing")
             }
-            Fault::BadSignature => {
+            CertificateError::BadSignature => {
                 format!("it is signed by another authority than the one of that name in {trust}")
             }
-            Fault::UnsupportedSignatureAlgorithmContext { .. }
-            | Fault::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
+            CertificateError::UnsupportedSignatureAlgorithmContext { .. }
+            | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => {
                 format!(
                     "it or an issuer is signed with an unknown algorithm; Highwater checks {SUPPORTED_ALGORITHMS}"
                 )
             }
-            Fault::Expired | Fault::ExpiredContext { .. } => {
+            CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
                 "an intermediate certificate is not valid at this time".to_owned()
             }
-            Fault::NotValidYetContext { .. } => "an intermediate certificate is not valid yet".to_owned(),
-            Fault::Other(_) if parsed.is_ca() => {
+            CertificateError::NotValidYetContext { .. } => {
+                "an intermediate certificate is not valid yet".to_owned()
+            }
+            CertificateError::Other(_) if parsed.is_ca() => {
                 format!("it is marked as an authority, and is not itself in {trust}")
             }
             other => other.to_string(),

@@ -14,7 +14,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
 use rustls::{
-    AlertDescription as Alert, CertificateError as Fault, DigitallySignedStruct, DistinguishedName, Error,
+    AlertDescription as Alert, CertificateError, DigitallySignedStruct, DistinguishedName, Error,
     HandshakeKind, ServerConnection, SignatureScheme,
 };
 use std::io;
@@ -105,7 +105,7 @@ impl HandshakeVerifier {
             }
             CertificateUsage::Client => {
                 let verifier = WebPkiClientVerifier::builder_with_provider(roots.clone(), provider.clone());
-                let verifier = verifier.build().map_err(|_| Fault::UnknownIssuer)?;
+                let verifier = verifier.build().map_err(|_| CertificateError::UnknownIssuer)?;
                 verifier.verify_client_cert(der, issuers, now).map(drop)
             }
         }
@@ -115,7 +115,8 @@ impl HandshakeVerifier {
     /// rule matches. On connections between nodes, falls back to the distinguished name, and fails unless the
     /// certificate identifies a node of the cluster.
     fn authenticated_user(&self, der: &CertificateDer<'_>) -> Result<String, Error> {
-        let reject = |reason: &str| self.reject(der, reason, Fault::ApplicationVerificationFailure);
+        let reject =
+            |reason: &str| self.reject(der, reason, CertificateError::ApplicationVerificationFailure);
         let subject =
             |der: &CertificateDer<'_>| parse(der).map(|parsed| distinguished_name(parsed.subject()));
         let name = subject(der).map_err(|reason| reject(&reason))?;
@@ -209,12 +210,16 @@ impl HandshakeVerifier {
 
 /// Verifies that a certificate is valid for `host`.
 pub(crate) fn check_host(der: &CertificateDer<'_>, host: &str) -> Result<(), Error> {
-    let name = ServerName::try_from(host).map_err(|_| Fault::NotValidForName)?;
+    let name = ServerName::try_from(host).map_err(|_| CertificateError::NotValidForName)?;
     if parse(der).is_ok_and(|parsed| has_common_name(&parsed, host)) {
         return Ok(());
     }
     if is_version1(der) {
-        return Err(Fault::NotValidForNameContext { expected: name.to_owned(), presented: Vec::new() }.into());
+        return Err(CertificateError::NotValidForNameContext {
+            expected: name.to_owned(),
+            presented: Vec::new(),
+        }
+        .into());
     }
     verify_server_name(&ParsedCertificate::try_from(der)?, &name)
 }
@@ -251,7 +256,7 @@ macro_rules! signature_verification_methods {
             } else if version1::has_signed_tls12(der, message, signed, supported) {
                 Ok(HandshakeSignatureValid::assertion())
             } else {
-                Err(Fault::BadSignature.into())
+                Err(CertificateError::BadSignature.into())
             }
             .map_err(|error| self.reject_signature(der, error))
         }
@@ -326,7 +331,7 @@ impl ClientCertVerifier for HandshakeVerifier {
             self.rejection.set_if_empty(format!(
                 "the client's certificates are refused unread: they have {bytes} bytes, and the limit is {CHAIN_BYTES_MAX}"
             ));
-            return Err(Fault::BadEncoding.into());
+            return Err(CertificateError::BadEncoding.into());
         }
         let mut verified = self.verify_chain(CertificateUsage::Client, der, issuers, now);
         if verified.is_err() && matches!(self.tls.role, TlsRole::Node(_)) {

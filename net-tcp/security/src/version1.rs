@@ -9,7 +9,7 @@ use crate::certificate::{is_authority, parse, validity_error};
 use crate::signature::PublicKey;
 use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm};
-use rustls::{CertificateError as Fault, DigitallySignedStruct};
+use rustls::{CertificateError, DigitallySignedStruct};
 use x509_parser::prelude::{ParsedExtension, X509Certificate, X509Version};
 
 /// The maximum number of intermediate certificates to consider. The peer supplies them, and each can cost one
@@ -26,13 +26,13 @@ pub(crate) fn verify(
     intermediates: &[CertificateDer<'_>],
     authorities: &[CertificateDer<'_>],
     algorithms: &[&dyn SignatureVerificationAlgorithm],
-) -> Result<(), Fault> {
+) -> Result<(), CertificateError> {
     let intermediates = &intermediates[..intermediates.len().min(INTERMEDIATES_MAX)];
     let mut current = der;
     for intermediates_below in 0..=intermediates.len() {
-        let certificate = parse(current).map_err(|_| Fault::BadEncoding)?;
+        let certificate = parse(current).map_err(|_| CertificateError::BadEncoding)?;
         if validity_error(&certificate).is_some() {
-            return Err(Fault::Expired);
+            return Err(CertificateError::Expired);
         }
         let has_issued = |issuer: &X509Certificate<'_>| {
             issuer.subject().as_raw() == certificate.issuer().as_raw()
@@ -47,9 +47,9 @@ pub(crate) fn verify(
         let is_next =
             |issuer: X509Certificate<'_>| issuer.version() == X509Version::V3 && has_issued(&issuer);
         let next = intermediates.iter().find(|issuer| parse(issuer).is_ok_and(is_next));
-        current = next.ok_or(Fault::UnknownIssuer)?;
+        current = next.ok_or(CertificateError::UnknownIssuer)?;
     }
-    Err(Fault::UnknownIssuer)
+    Err(CertificateError::UnknownIssuer)
 }
 
 fn can_issue(issuer: &X509Certificate<'_>, intermediates_below: usize) -> bool {

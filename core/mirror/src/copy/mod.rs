@@ -18,7 +18,7 @@ pub(crate) use desired::compacted_lag_limit_ms;
 pub use desired::{DesiredCopy, desired_copies};
 
 use crate::error::SourceError;
-use crate::status::{CopyState, OngoingFailure, PartitionReport, SourceLogStatus, Stop};
+use crate::status::{CopyState, MirrorStop, OngoingFailure, PartitionReport, SourceLogStatus};
 use highwater_core::batch::BatchHeader;
 use highwater_core::ids::{
     BrokerId, LeaderEpoch, Offset, PartitionIndex, ProducerId, TopicId, TopicPartition,
@@ -128,8 +128,8 @@ pub struct MirrorCopier {
     not_before: Option<Instant>,
     /// The reason why each stopped partition has stopped copying, once that reason has been queued for
     /// `take_stops`. Ensures that each stop is logged only once.
-    reported_stops: SortedMap<TopicPartition, Stop>,
-    pending_stops: Vec<(Arc<str>, PartitionIndex, Stop)>,
+    reported_stops: SortedMap<TopicPartition, MirrorStop>,
+    pending_stops: Vec<(Arc<str>, PartitionIndex, MirrorStop)>,
 }
 
 impl MirrorCopier {
@@ -220,7 +220,7 @@ impl MirrorCopier {
 
     /// Returns the topic name, partition index and reason of each partition that has stopped copying since the
     /// last call, for the caller to log.
-    pub fn take_stops(&mut self) -> Vec<(Arc<str>, PartitionIndex, Stop)> {
+    pub fn take_stops(&mut self) -> Vec<(Arc<str>, PartitionIndex, MirrorStop)> {
         std::mem::take(&mut self.pending_stops)
     }
 

@@ -14,7 +14,7 @@
 use super::compare::{self, BatchProbe, LogComparison};
 use super::{BATCH_BYTES_MAX, DesiredCopy, TargetLogs};
 use crate::error::SourceError;
-use crate::status::{CopyState, OngoingFailure, PartitionReport, SourceLogStatus, Stop};
+use crate::status::{CopyState, MirrorStop, OngoingFailure, PartitionReport, SourceLogStatus};
 use highwater_core::batch::{self, BatchBuilder, Codec, ForeignBatches, StampedBatch};
 use highwater_core::guard;
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, TopicId};
@@ -54,7 +54,7 @@ enum CopyStage {
     Copy,
     /// Copying has stopped. The partition still polls the source's metadata, and compares the logs again if the
     /// source's leader epoch changes or the topic reappears.
-    Stopped(Stop),
+    Stopped(MirrorStop),
 }
 
 /// What `MirrorCopier` must do next for one partition: nothing, wait, or include the partition in a request to
@@ -172,7 +172,7 @@ impl PartitionCopier {
         self.desired = desired;
     }
 
-    pub(super) fn stop_reason(&self) -> Option<&Stop> {
+    pub(super) fn stop_reason(&self) -> Option<&MirrorStop> {
         if let CopyStage::Stopped(stop) = &self.stage { Some(stop) } else { None }
     }
 
@@ -199,7 +199,7 @@ impl PartitionCopier {
         self.failure_count = self.failure_count.saturating_add(1);
     }
 
-    fn stop_copying(&mut self, now: Now, stop: Stop) {
+    fn stop_copying(&mut self, now: Now, stop: MirrorStop) {
         self.back_off(now);
         (self.stage, self.failure) = (CopyStage::Stopped(stop), None);
     }
@@ -280,7 +280,7 @@ impl PartitionCopier {
             if truncation.end_offset < position.tiered_end {
                 // The topic was tiered right after the truncation was requested. Copying must not continue
                 // after records that should have been dropped.
-                self.stop_copying(now, Stop::Diverged(truncation.end_offset));
+                self.stop_copying(now, MirrorStop::Diverged(truncation.end_offset));
                 return None;
             }
             position = self
@@ -358,7 +358,7 @@ impl PartitionCopier {
                 .apply_change(logs, position, CopyChange::StartAt(start))
                 .filter(|now| now.end == start)?;
         } else if position.has_open_transaction {
-            self.stop_copying(now, Stop::Overtaken(position.end));
+            self.stop_copying(now, MirrorStop::Overtaken(position.end));
             return None;
         }
         // Offsets that the source deleted before copying started do not count as missed.
@@ -408,14 +408,16 @@ impl PartitionCopier {
         let is_same_topic = id == self.desired.source_id || self.desired.source_id == TopicId::ZERO;
         match topic.error_code {
             ErrorCode::None => {}
-            ErrorCode::UnknownTopicOrPartition => return self.stop_copying(now, Stop::Deleted),
+            ErrorCode::UnknownTopicOrPartition => return self.stop_copying(now, MirrorStop::Deleted),
             code => return self.fail(now, &to_source_error(code)),
         }
         if !guard!(CopySourceTopicId, is_same_topic) {
-            return self.stop_copying(now, Stop::Recreated);
+            return self.stop_copying(now, MirrorStop::Recreated);
         }
-        let Some((leader, epoch)) = leader_and_epoch else { return self.stop_copying(now, Stop::Deleted) };
-        let has_reappeared = matches!(self.stop_reason(), Some(Stop::Deleted | Stop::Recreated));
+        let Some((leader, epoch)) = leader_and_epoch else {
+            return self.stop_copying(now, MirrorStop::Deleted);
+        };
+        let has_reappeared = matches!(self.stop_reason(), Some(MirrorStop::Deleted | MirrorStop::Recreated));
         // Without topic ids, only the epochs and batches reveal that a topic was recreated.
         let may_be_recreated = has_reappeared && self.desired.source_id == TopicId::ZERO;
         if !guard!(CopySourceEpoch, epoch >= self.source_epoch) && !may_be_recreated {
@@ -468,7 +470,7 @@ impl PartitionCopier {
         match comparison {
             LogComparison::Matches => self.stage = CopyStage::Copy,
             LogComparison::NeedsBatch(probe) => self.stage = CopyStage::Compare(probe),
-            LogComparison::Diverged(at) => self.stop_copying(now, Stop::Diverged(at)),
+            LogComparison::Diverged(at) => self.stop_copying(now, MirrorStop::Diverged(at)),
         }
     }
 
@@ -522,7 +524,7 @@ impl PartitionCopier {
                         probe.advance(guard!(CopyComparesLastBatch, is_same), end, &batch_from),
                     );
                 } else if let Some(fault) = foreign.error {
-                    self.stop_copying(now, Stop::Unreadable(offset, fault.to_string()));
+                    self.stop_copying(now, MirrorStop::Unreadable(offset, fault.to_string()));
                 }
                 0
             }
@@ -549,14 +551,14 @@ impl PartitionCopier {
                 self.first_append_at = Some(now.wall);
             }
             if !guard!(CopyMissesNoTombstone, !self.may_miss_tombstones(now, end, &batches)) {
-                self.stop_copying(now, Stop::Outdated(end));
+                self.stop_copying(now, MirrorStop::Outdated(end));
                 return 0;
             }
             // The source's log can start inside a batch. If the local log has different batches at those
             // offsets, no comparison has covered them.
             let first = batches[0].header.base_offset;
             if first < position.end && position.start < position.end {
-                self.stop_copying(now, Stop::Diverged(first));
+                self.stop_copying(now, MirrorStop::Diverged(first));
                 return 0;
             }
             match self.apply_change(logs, position, CopyChange::Append(batches)) {
@@ -564,7 +566,7 @@ impl PartitionCopier {
                 Some(after) if after.is_settled => {
                     self.stop_copying(
                         now,
-                        Stop::Unreadable(end, "its offsets overlap those before it".to_owned()),
+                        MirrorStop::Unreadable(end, "its offsets overlap those before it".to_owned()),
                     );
                     return 0;
                 }
@@ -577,7 +579,7 @@ impl PartitionCopier {
         }
         self.record_progress(end);
         if let Some(error) = error {
-            self.stop_copying(now, Stop::Unreadable(end, error.to_string()));
+            self.stop_copying(now, MirrorStop::Unreadable(end, error.to_string()));
         }
         bytes
     }

@@ -7,7 +7,7 @@ use crate::catalog::SourceCatalog;
 use crate::message::{MirrorRejection, MirrorScope};
 use crate::offsets::TargetOffsets;
 use crate::promotion::stopped_partitions;
-use crate::status::{PartitionReport, PartitionReports, Stop};
+use crate::status::{MirrorStop, PartitionReport, PartitionReports};
 use highwater_core::ids::{Offset, TopicId, TopicPartition};
 use highwater_core::metadata::{
     ConfigResource, MetadataImage, Mirror, MirrorRecord, MirrorTopic, MirrorTruncation, OffsetConflict,
@@ -95,7 +95,7 @@ pub fn resume(
                     records.push(Record::Mirror(MirrorRecord::Missed(topic.id, Vec::new())));
                 }
             }
-            None if stops.iter().any(|(_, stop)| matches!(stop, Stop::Outdated(_))) => {
+            None if stops.iter().any(|(_, stop)| matches!(stop, MirrorStop::Outdated(_))) => {
                 notes.push(format!("{} goes on, and may keep keys that the source has deleted.", topic.name));
                 next.caught_up_at = None;
             }
@@ -165,7 +165,7 @@ fn check_truncations(
 
 fn plan_truncations(
     topic: &Topic,
-    stops: &[(&PartitionReport, &Stop)],
+    stops: &[(&PartitionReport, &MirrorStop)],
     TruncationContext { catalog, now }: TruncationContext<'_>,
     next: &mut MirrorTopic,
     (records, notes): (&mut Vec<Record>, &mut Vec<String>),
@@ -179,9 +179,9 @@ fn plan_truncations(
     } else {
         for (report, stop) in stops {
             let end_offset = match stop {
-                Stop::Diverged(at) if *at > report.start => *at,
-                Stop::Diverged(_) | Stop::Outdated(_) | Stop::Overtaken(_) => Offset::ZERO,
-                Stop::Deleted | Stop::Recreated | Stop::Unreadable(..) => continue,
+                MirrorStop::Diverged(at) if *at > report.start => *at,
+                MirrorStop::Diverged(_) | MirrorStop::Outdated(_) | MirrorStop::Overtaken(_) => Offset::ZERO,
+                MirrorStop::Deleted | MirrorStop::Recreated | MirrorStop::Unreadable(..) => continue,
             };
             let (index, first, end) = (report.partition.partition, end_offset.max(report.start), report.end);
             notes.push(format!(

@@ -5,7 +5,7 @@ use super::{MirrorPlanResult, mirrored_topics, topic_record, topics_in_scope};
 use crate::copy::compacted_lag_limit_ms;
 use crate::message::MirrorScope;
 use crate::promotion::is_from_current_leader;
-use crate::status::{CopyState, PartitionReport, PartitionReports, Stop};
+use crate::status::{CopyState, MirrorStop, PartitionReport, PartitionReports};
 use highwater_core::ids::{PartitionIndex, TopicPartition};
 use highwater_core::metadata::{
     MetadataImage, MirrorRecord, MirrorTopic, MissedOffsets, PlanContext, Record, Topic,
@@ -23,7 +23,7 @@ const CAUGHT_UP_PERSIST_INTERVAL_MS: i64 = 600_000;
 /// was last caught up, the offsets that the source deleted before they were copied, and its stopped partitions.
 /// To limit metadata writes, the time is updated only at intervals.
 ///
-/// A new leader of a compacted topic uses that time to detect missed tombstones ([`Stop::Outdated`]), and the
+/// A new leader of a compacted topic uses that time to detect missed tombstones ([`MirrorStop::Outdated`]), and the
 /// metrics use it too.
 pub fn record_progress(
     image: &MetadataImage,
@@ -88,7 +88,7 @@ fn current_stops(
     image: &MetadataImage,
     topic: &Topic,
     reports: &PartitionReports,
-) -> Vec<(PartitionIndex, Stop)> {
+) -> Vec<(PartitionIndex, MirrorStop)> {
     let persisted = image.mirrors().stopped_partitions(topic.id);
     let mut stopped = Vec::new();
     for (&partition, state) in topic.partitions.iter() {

@@ -7,7 +7,7 @@ use highwater_core::ids::{Offset, TopicId};
 use highwater_core::metadata::Mirror;
 use highwater_core::random::SplitMix64;
 use highwater_mirror::plan;
-use highwater_mirror::status::{CopyState, Stop};
+use highwater_mirror::status::{CopyState, MirrorStop};
 
 /// Creates a model source with `partitions` partitions, each containing `batches` batches of three records.
 pub(crate) fn source_with_batches(partitions: usize, batches: usize) -> ModelSource {
@@ -155,7 +155,7 @@ pub(crate) fn divergence_is_found_at_its_first_offset_and_truncated_only_on_requ
         }
         fixture.run(500);
         let report = fixture.report(0);
-        assert_eq!(report.state, CopyState::Stopped(Stop::Diverged(Offset(lost_from))), "seed {seed}");
+        assert_eq!(report.state, CopyState::Stopped(MirrorStop::Diverged(Offset(lost_from))), "seed {seed}");
         assert_eq!((report.end.0, fixture.copier.take_stops().len()), (3 * batches as i64, 1), "seed {seed}");
 
         assert!(fixture.resume(false).is_empty());
@@ -184,7 +184,7 @@ fn the_same_last_batch_in_another_epoch_is_not_the_same_log() {
     log.append(&plain_batch("other 2", 3));
     log.append(&plain_batch("first 3", 3));
     fixture.run(500);
-    assert_eq!(fixture.state(0), CopyState::Stopped(Stop::Diverged(Offset(6))));
+    assert_eq!(fixture.state(0), CopyState::Stopped(MirrorStop::Diverged(Offset(6))));
 }
 
 #[test]
@@ -192,12 +192,15 @@ pub(crate) fn a_copy_keeps_its_records_when_the_source_topic_is_deleted_or_recre
     let mut fixture = caught_up_mirror(source_with_batches(1, 4));
     fixture.source.logs.clear();
     fixture.run(500);
-    assert_eq!(fixture.state(0), CopyState::Stopped(Stop::Deleted));
+    assert_eq!(fixture.state(0), CopyState::Stopped(MirrorStop::Deleted));
     // The new topic happens to start with the same batches.
     fixture.source = source_with_batches(1, 5);
     fixture.source.topic.id = TopicId([6; 16]);
     fixture.run(4000);
-    assert_eq!((fixture.state(0), fixture.report(0).end), (CopyState::Stopped(Stop::Recreated), Offset(12)));
+    assert_eq!(
+        (fixture.state(0), fixture.report(0).end),
+        (CopyState::Stopped(MirrorStop::Recreated), Offset(12))
+    );
     fixture.resume(true);
     fixture.run(500);
     fixture.assert_matches_source(0);
@@ -208,7 +211,10 @@ fn a_corrupt_batch_stops_only_its_own_partition() {
     let mut source = source_with_batches(2, 4);
     source.logs[0].batches[2].1[70] ^= 1;
     let mut fixture = caught_up_mirror(source);
-    assert_eq!(fixture.state(0), CopyState::Stopped(Stop::Unreadable(Offset(6), "it is damaged".to_owned())));
+    assert_eq!(
+        fixture.state(0),
+        CopyState::Stopped(MirrorStop::Unreadable(Offset(6), "it is damaged".to_owned()))
+    );
     fixture.assert_matches_source(1);
     fixture.source.logs[0].batches[2].1[70] ^= 1;
     fixture.resume(false);
@@ -251,7 +257,7 @@ fn keep_longer_leaves_a_gap_unless_a_transaction_is_open() {
     fixture.source.logs[0].append(&build_batch(idempotent_builder(0, 0).transactional(), "open", 1));
     fixture.run(50);
     delete_before_copied(&mut fixture);
-    assert_eq!(fixture.state(0), CopyState::Stopped(Stop::Overtaken(Offset(19))));
+    assert_eq!(fixture.state(0), CopyState::Stopped(MirrorStop::Overtaken(Offset(19))));
     fixture.resume(true);
     fixture.run(500);
     fixture.assert_matches_source(0);
@@ -284,7 +290,7 @@ fn a_source_that_starts_inside_a_batch_spanning_the_target_end_has_diverged() {
     log.append(&plain_batch("second", 5));
     log.start = 9;
     fixture.run(500);
-    assert_eq!(fixture.state(0), CopyState::Stopped(Stop::Diverged(Offset(6))));
+    assert_eq!(fixture.state(0), CopyState::Stopped(MirrorStop::Diverged(Offset(6))));
     fixture.resume(true);
     fixture.run(500);
     let report = fixture.report(0);
@@ -295,7 +301,7 @@ fn a_source_that_starts_inside_a_batch_spanning_the_target_end_has_diverged() {
 fn a_last_batch_removed_at_the_source_is_no_divergence_in_a_compacted_topic() {
     for (source, state) in [
         (compacted_source(3), CopyState::Copying),
-        (source_with_batches(1, 3), CopyState::Stopped(Stop::Diverged(Offset(6)))),
+        (source_with_batches(1, 3), CopyState::Stopped(MirrorStop::Diverged(Offset(6)))),
     ] {
         let mut fixture = caught_up_mirror(source);
         fixture.source.logs[0].batches.pop();
@@ -324,7 +330,7 @@ pub(crate) fn a_compacted_topic_stops_only_after_a_long_lag_and_compaction_at_th
         fixture.source.is_offline = false;
         fixture.run(3500);
         if should_stop {
-            assert_eq!(fixture.state(0), CopyState::Stopped(Stop::Outdated(Offset(6))));
+            assert_eq!(fixture.state(0), CopyState::Stopped(MirrorStop::Outdated(Offset(6))));
             assert!(fixture.resume(false)[0].contains("may keep keys"));
             fixture.run(100);
         }
@@ -378,7 +384,7 @@ fn a_batch_compacted_at_the_source_still_matches_and_counts_as_a_gap() {
     compact_batch(&mut fixture.source.logs[0], 3);
     fixture.source.is_offline = false;
     fixture.run(3500);
-    assert_eq!(fixture.state(0), CopyState::Stopped(Stop::Outdated(Offset(9))));
+    assert_eq!(fixture.state(0), CopyState::Stopped(MirrorStop::Outdated(Offset(9))));
 }
 
 #[test]

@@ -11,7 +11,7 @@ use crate::partition::{ListOffsetError, Partition, PartitionWaiter, WakeTarget};
 use crate::requests::backlog::{HEADER_READS_MAX, partition_backlog};
 use crate::runtime::time_slicing::{TaskAborted, TimeSlicedTask};
 use crate::runtime::timers::DeadlineHandler;
-use crate::share::told_figures;
+use crate::share::stats_to_message;
 use crate::tiering::partition_tiers;
 use highwater_core::ids::{LeaderEpoch, Offset, TopicPartition};
 use highwater_core::replica::Isolation;
@@ -338,7 +338,7 @@ fn share_stats(
 ) -> Option<SharePartitionFigures> {
     let share_partition = (!group.is_empty() && broker.is_allowed(Describe, Resource::group(group)))
         .then(|| broker.shares().existing_cell(group, partition))??;
-    share_partition.stats().map(|stats| told_figures(&stats))
+    share_partition.stats().map(|stats| stats_to_message(&stats))
 }
 
 /// Whether ListOffsets `version` supports `timestamp`. The special timestamps were added over time: -3 in

@@ -2,7 +2,7 @@
 //! compaction has left gaps, or where transactions have left markers and aborted records.
 
 use crate::partition::Partition;
-use crate::share::RegionHeaders;
+use crate::share::BatchHeaderReader;
 use crate::storage::log::ReadPlan;
 use highwater_core::batch::BatchHeader;
 use highwater_core::ids::Offset;
@@ -79,7 +79,7 @@ impl RecordCounter {
             return until;
         }
         for region in &plan.regions {
-            let mut headers = RegionHeaders::new(region);
+            let mut headers = BatchHeaderReader::new(region);
             loop {
                 if headers.needs_read() {
                     let Some(remaining) = reads_left.checked_sub(1) else { return offset };

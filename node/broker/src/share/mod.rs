@@ -10,9 +10,9 @@ mod cell;
 mod dead_letters;
 mod state_client;
 
-pub(crate) use batches::{BatchHeaderReader as RegionHeaders, BatchLocation};
+pub(crate) use batches::{BatchHeaderReader, BatchLocation};
 pub(crate) use cell::{AvailableBatches, ShareCell};
-pub(crate) use highwater_core::share::told_figures;
+pub(crate) use highwater_core::share::stats_to_message;
 pub(crate) use state_client::ShareStateClient;
 
 use crate::partition::PartitionShell;

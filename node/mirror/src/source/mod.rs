@@ -23,7 +23,7 @@ use highwater_core::sorted::SortedMap;
 use highwater_mirror::copy::BATCH_BYTES_MAX;
 use highwater_mirror::error::SourceError;
 use highwater_mirror::promotion::{SourceEnd, SourceEnds};
-use highwater_mirror::status::Stop;
+use highwater_mirror::status::MirrorStop;
 use highwater_protocol::messages::{
     FetchRequest, FetchResponse, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsResponse,
     ListOffsetsTopic, MetadataRequest, MetadataRequestTopic, MetadataResponse,
@@ -78,7 +78,7 @@ impl EndOffsetsError {
 
     pub(crate) fn description(self) -> String {
         match self {
-            Self::Deleted => Stop::Deleted.to_string(),
+            Self::Deleted => MirrorStop::Deleted.to_string(),
             Self::Denied => "the mirror's user needs the describe permission on it at the source".to_owned(),
             Self::NoLeader(index) => format!("no leader at the source tells the end of partition {index}"),
             Self::Rejected(code) => format!("the source answers {code}"),

@@ -7,7 +7,7 @@ use crate::client::Client;
 use crate::offsets::{self, Place};
 use highwater_client::ClientError;
 use highwater_core::share::ShareStats;
-use highwater_core::share::heard_figures;
+use highwater_core::share::stats_from_message;
 use highwater_core::sorted::SortedMap;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
@@ -73,7 +73,7 @@ pub async fn progress(cluster: &Client, group: &str) -> Result<SortedMap<Place, 
         for partition in topic.partitions.iter().filter(|partition| partition.start_offset >= 0) {
             let lag = Some(partition.lag).filter(|lag| *lag >= 0);
             let place = Place::new(&topic.topic_name, partition.partition_index);
-            let figures = partition.figures.first().map(heard_figures);
+            let figures = partition.figures.first().map(stats_from_message);
             progress.insert(place, Progress { start: partition.start_offset, lag, figures });
         }
     }
@@ -98,7 +98,7 @@ pub async fn looks(
         let age_ms = Some(answer.age_ms).filter(|ms| *ms >= 0);
         let lag = kept.lag.map_or(Lag::UNKNOWN, |lag| Lag::new(lag, age_ms));
         // Where nobody reads, the leader knows nothing, and what is kept is all there is.
-        let figures = answer.share.first().map(heard_figures).or_else(|| kept.figures.clone());
+        let figures = answer.share.first().map(stats_from_message).or_else(|| kept.figures.clone());
         (place, (lag, figures.unwrap_or_default()))
     };
     let leaderless = progress.iter().filter(|(place, _)| ends.get(place) == Some(&None));

@@ -11,7 +11,9 @@ use highwater_core::metadata::{MirrorOptions, MirrorPhase};
 use highwater_core::time::Timestamp;
 use highwater_mirror::finding::MirrorFinding;
 use highwater_mirror::message::{MirrorControlReply, MirrorControlRequest};
-use highwater_mirror::status::{CopyState, MirrorStatus, OngoingFailure, PartitionStatus, Stop, TopicStatus};
+use highwater_mirror::status::{
+    CopyState, MirrorStatus, MirrorStop, OngoingFailure, PartitionStatus, TopicStatus,
+};
 use serde::{Serialize, Serializer};
 
 /// A mirror, with sums over its topics.
@@ -308,12 +310,13 @@ impl FailureView {
 }
 
 impl StopView {
-    fn of(stop: &Stop) -> Self {
+    fn of(stop: &MirrorStop) -> Self {
         let offset = match stop {
-            Stop::Diverged(at) | Stop::Unreadable(at, _) | Stop::Outdated(at) | Stop::Overtaken(at) => {
-                Some(at.0)
-            }
-            Stop::Deleted | Stop::Recreated => None,
+            MirrorStop::Diverged(at)
+            | MirrorStop::Unreadable(at, _)
+            | MirrorStop::Outdated(at)
+            | MirrorStop::Overtaken(at) => Some(at.0),
+            MirrorStop::Deleted | MirrorStop::Recreated => None,
         };
         Self { reason: stop.label(), offset, message: stop.to_string() }
     }

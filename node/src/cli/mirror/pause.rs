@@ -7,7 +7,7 @@ use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::{self, note};
 use highwater_mirror::message::{MirrorControlRequest, MirrorScope};
 use highwater_mirror::plan::format_name_list;
-use highwater_mirror::status::{CopyState, MirrorStatus, Stop};
+use highwater_mirror::status::{CopyState, MirrorStatus, MirrorStop};
 use highwater_report::CliError;
 use serde::Serialize;
 
@@ -131,12 +131,14 @@ fn cuts(status: &MirrorStatus) -> Vec<Cut> {
     for topic in &status.topics {
         let reports = || topic.partitions.iter().filter_map(|partition| partition.report.as_ref());
         // A topic is copied anew as a whole, also where a leader has not noticed yet.
-        let is_recreated = reports().any(|report| report.state == CopyState::Stopped(Stop::Recreated));
+        let is_recreated = reports().any(|report| report.state == CopyState::Stopped(MirrorStop::Recreated));
         for report in reports() {
             let (stop, from) = match &report.state {
-                _ if is_recreated => (&Stop::Recreated, report.start),
-                CopyState::Stopped(stop @ Stop::Diverged(at)) => (stop, report.start.max(*at)),
-                CopyState::Stopped(stop @ (Stop::Outdated(_) | Stop::Overtaken(_))) => (stop, report.start),
+                _ if is_recreated => (&MirrorStop::Recreated, report.start),
+                CopyState::Stopped(stop @ MirrorStop::Diverged(at)) => (stop, report.start.max(*at)),
+                CopyState::Stopped(stop @ (MirrorStop::Outdated(_) | MirrorStop::Overtaken(_))) => {
+                    (stop, report.start)
+                }
                 _ => continue,
             };
             cuts.push(Cut {

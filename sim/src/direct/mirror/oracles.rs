@@ -12,7 +12,7 @@ use highwater_core::ids::{LeaderEpoch, Offset, TopicId};
 use highwater_core::metadata::MetadataImage;
 use highwater_core::replica::is_promoted;
 use highwater_core::sorted::{SortedMap, SortedSet};
-use highwater_mirror::status::{CopyState, PartitionReports, Stop};
+use highwater_mirror::status::{CopyState, MirrorStop, PartitionReports};
 
 #[derive(Debug, Default)]
 pub(super) struct MirrorOracles {
@@ -76,13 +76,16 @@ pub(super) fn check_stops(
             .filter(|candidate| cell.replica().leader_epoch() == Some(candidate.leader_epoch));
         let Some(CopyState::Stopped(stop)) = report.map(|report| &report.state) else { continue };
         let is_justified = match stop {
-            Stop::Diverged(offset) => {
+            MirrorStop::Diverged(offset) => {
                 let first = cell.log().batches().nth(cell.log().position(*offset));
                 let id = first.map(|batch| batch_id(cell.id().partition.0, batch.header()));
                 id.is_none_or(|id| source.lost.contains(&id))
             }
-            Stop::Recreated => source.topic_id != INITIAL_TOPIC_ID,
-            Stop::Deleted | Stop::Unreadable(..) | Stop::Outdated(_) | Stop::Overtaken(_) => false,
+            MirrorStop::Recreated => source.topic_id != INITIAL_TOPIC_ID,
+            MirrorStop::Deleted
+            | MirrorStop::Unreadable(..)
+            | MirrorStop::Outdated(_)
+            | MirrorStop::Overtaken(_) => false,
         };
         if !is_justified {
             env.oracle_state.report_violation(

@@ -8,7 +8,7 @@ use crate::api::authorization::Operation::{self, Describe, Read};
 use crate::api::share::NOT_FINALIZED;
 use crate::api::{RequestCall, Responder};
 use crate::requests::response_collector::collect;
-use crate::share::told_figures;
+use crate::share::stats_to_message;
 use highwater_core::coordinator::internal_topics::{OFFSETS, SHARE_STATE};
 use highwater_core::coordinator::share_state::peer::SharePeerRequest;
 use highwater_core::coordinator::share_state::requests::{DeleteShareState, ReadGroup, ResetShareState};
@@ -176,7 +176,7 @@ fn described_topic(
             figures: persisted
                 .state()
                 .filter(|_| include_stats)
-                .map(|state| told_figures(&state.stats()))
+                .map(|state| stats_to_message(&state.stats()))
                 .into_iter()
                 .collect(),
             ..without_state

@@ -12,7 +12,7 @@ use highwater_core::ids::ProducerId;
 use highwater_core::metadata::ConfigResource;
 use highwater_core::sorted::SortedMap;
 use highwater_mirror::message::{MirrorControlReply, MirrorControlRequest};
-use highwater_mirror::status::{CopyState, MirrorStatus, PartitionReport, Stop};
+use highwater_mirror::status::{CopyState, MirrorStatus, MirrorStop, PartitionReport};
 use std::sync::Arc;
 use tokio::time::Instant;
 
@@ -91,7 +91,10 @@ impl ClusterPair {
     /// Returns the partitions whose copying has stopped for a valid reason. Returns an error if any other
     /// partition has not caught up, or if none has stopped but the target's topic metadata does not match the
     /// source's yet.
-    fn stopped_partitions(&self, status: &MirrorStatus) -> Result<Vec<(MirrorPartition, Stop)>, String> {
+    fn stopped_partitions(
+        &self,
+        status: &MirrorStatus,
+    ) -> Result<Vec<(MirrorPartition, MirrorStop)>, String> {
         let mut stops = Vec::new();
         for topic_partition in self.source.mirror_partitions() {
             let topic = status.topics.iter().find(|topic| topic.name == topic_partition.0);
@@ -151,26 +154,26 @@ impl ClusterPair {
         &self,
         topic_partition: MirrorPartition,
         report: &PartitionReport,
-        stop: &Stop,
+        stop: &MirrorStop,
     ) -> Result<bool, String> {
         Ok(match stop {
-            Stop::Diverged(offset) => {
+            MirrorStop::Diverged(offset) => {
                 let (target_log, source_log) =
                     (self.target.leader_log(topic_partition)?, self.source.leader_log(topic_partition)?);
                 let first = target_log.batches.iter().find(|batch| batch.header.next_offset() > *offset);
                 topic_partition.0 == LOSSY && first.is_none_or(|batch| !has_batch(&source_log, batch))
             }
-            Stop::Recreated => self.has_source_id_mismatch(topic_partition.0),
-            Stop::Outdated(_) => {
+            MirrorStop::Recreated => self.has_source_id_mismatch(topic_partition.0),
+            MirrorStop::Outdated(_) => {
                 topic_partition.0 == COMPACTED
                     && self.migration.tombstone_retention_ms == MigrationContext::SHORT_TOMBSTONE_RETENTION_MS
             }
-            Stop::Overtaken(offset) => {
+            MirrorStop::Overtaken(offset) => {
                 let was_deleted = offset.0 < self.migration.copy_oracle().source_start(topic_partition);
                 self.migration.is_keep_longer && was_deleted && !report.open_transactions.is_empty()
             }
             // By now all source topics exist again, and the source has no corrupt batch.
-            Stop::Deleted | Stop::Unreadable(..) => false,
+            MirrorStop::Deleted | MirrorStop::Unreadable(..) => false,
         })
     }
 
@@ -189,13 +192,13 @@ impl ClusterPair {
     }
 }
 
-fn count_stop(migration: &MigrationContext, stop: &Stop) {
+fn count_stop(migration: &MigrationContext, stop: &MirrorStop) {
     migration.update_totals(|totals| match stop {
-        Stop::Diverged(_) => totals.diverged += 1,
-        Stop::Recreated => totals.recreated += 1,
-        Stop::Outdated(_) => totals.outdated += 1,
-        Stop::Overtaken(_) => totals.overtaken += 1,
-        Stop::Deleted | Stop::Unreadable(..) => {}
+        MirrorStop::Diverged(_) => totals.diverged += 1,
+        MirrorStop::Recreated => totals.recreated += 1,
+        MirrorStop::Outdated(_) => totals.outdated += 1,
+        MirrorStop::Overtaken(_) => totals.overtaken += 1,
+        MirrorStop::Deleted | MirrorStop::Unreadable(..) => {}
     });
 }
 
