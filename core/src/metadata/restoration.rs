@@ -1,6 +1,6 @@
 //! The messages that `highwater restore` exchanges with the active controller.
 //!
-//! The command requests a [`RestoreTargetSummary`] of the cluster, builds a [`Restoration`] from a backup
+//! The command requests a [`RestoreTargetSummary`] of the cluster, builds a [`RestorePayload`] from a backup
 //! (`highwater_tier::restore`), and sends it. The controller validates it like any other client input, and
 //! commits it as one batch.
 
@@ -13,7 +13,7 @@ use crate::time::Timestamp;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// The maximum size in bytes of an encoded [`Restoration`], the payload of a request to restore a backup, and
+/// The maximum size in bytes of an encoded [`RestorePayload`], the payload of a request to restore a backup, and
 /// of the metadata records that it produces. The records form one batch, which must fit into one network frame
 /// between controllers.
 pub const RESTORATION_BYTES_MAX: usize = 12 << 20;
@@ -86,7 +86,7 @@ pub struct ExistingTopic {
 /// The payload of a restore request: the topics and other metadata from a backup that the controller is to add
 /// to the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub struct Restoration {
+pub struct RestorePayload {
     /// For a full-cluster restore, the generation of the ownership marker, the object in the store that names
     /// the new cluster as the store's owner. `None` restores only topics.
     pub generation: Option<u32>,
@@ -153,13 +153,13 @@ impl RestoreTargetSummary {
     }
 }
 
-impl Restoration {
+impl RestorePayload {
     /// Encodes this payload of a restore request, followed by its `conditions`, for sending to the controller.
     pub fn encode(&self) -> Bytes {
         postcard::to_allocvec(&(self, &self.conditions)).expect("postcard can encode every field").into()
     }
 
-    /// Decodes the output of [`Restoration::encode`]. Returns `None` if the bytes are malformed.
+    /// Decodes the output of [`RestorePayload::encode`]. Returns `None` if the bytes are malformed.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (restoration, rest) = postcard::take_from_bytes::<Self>(bytes).ok()?;
         let conditions =

@@ -9,7 +9,7 @@ use highwater_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 /// The first byte of an encoded `highwater backup` request. It distinguishes the request from the Restore API's
-/// other payload, a `Restoration` (metadata to restore), which never starts with this byte. Older releases
+/// other payload, a `RestorePayload` (metadata to restore), which never starts with this byte. Older releases
 /// therefore reject the request.
 const REQUEST_TAG: u8 = 0xff;
 

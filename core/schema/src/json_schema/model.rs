@@ -117,7 +117,7 @@ pub(super) enum NodeShape {
     Object(Box<ObjectRules>),
     Enum(AllowedValues),
     Const(AllowedValues),
-    Combined(Combination),
+    Combined(SubschemaCombination),
     Not(NodeId),
     Conditional {
         condition: Option<NodeId>,
@@ -285,7 +285,7 @@ pub(super) enum Combinator {
 
 /// An `allOf`, `anyOf` or `oneOf` with its subschemas.
 #[derive(Debug)]
-pub(super) struct Combination {
+pub(super) struct SubschemaCombination {
     pub(super) combinator: Combinator,
     /// Whether the loader synthesized this combination of subschemas: an `anyOf` for a list of types, or an
     /// `allOf` for sibling keywords of different kinds, such as `type` and `enum`. `false` if the schema

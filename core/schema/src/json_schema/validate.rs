@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use super::decimal::ExactDecimal;
 use super::fingerprint::canonical_text;
 use super::model::{
-    AdditionalMembers, AllowedValues, ArrayRules, Combination, Combinator, CountBounds, NodeId, NodeShape,
-    NumberRules, ObjectRules, SchemaGraph, StringRules,
+    AdditionalMembers, AllowedValues, ArrayRules, Combinator, CountBounds, NodeId, NodeShape, NumberRules,
+    ObjectRules, SchemaGraph, StringRules, SubschemaCombination,
 };
 use super::path::{self, PathStep};
 use super::pattern::RegexPattern;
@@ -246,7 +246,7 @@ impl<'a> DocumentValidator<'a> {
     fn check_combination(
         &mut self,
         id: NodeId,
-        combined: &'a Combination,
+        combined: &'a SubschemaCombination,
         json: &'a Json,
     ) -> ValidationResult<'a, EvaluatedIndexes> {
         let mut evaluated = Vec::new();

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::compare::{RefChainMode, SchemaComparison};
 use super::explain;
-use super::model::{Combination, NodeId, NodeShape, ObjectRules, SchemaGraph, SchemaNode, UncheckedKeyword};
+use super::model::{
+    NodeId, NodeShape, ObjectRules, SchemaGraph, SchemaNode, SubschemaCombination, UncheckedKeyword,
+};
 use super::path::{self, PathArena, PathId, PathStep};
 use crate::json::shortened;
 use crate::limits::{BudgetExhausted, FINDINGS_MAX, WorkBudget};
@@ -142,7 +144,7 @@ impl<'a> WarningCollector<'a> {
             }
             (NodeShape::Combined(_), _) | (_, NodeShape::Combined(_)) => {
                 let parts = |node: &'a SchemaNode, id| match &node.shape {
-                    NodeShape::Combined(Combination { parts, .. }) => parts.clone(),
+                    NodeShape::Combined(SubschemaCombination { parts, .. }) => parts.clone(),
                     _ => vec![id],
                 };
                 self.compare_parts(&parts(earlier, earlier_id), &parts(new, new_id), path_id)?;

@@ -15,7 +15,7 @@ use crate::ids::{PartitionIndex, TopicId};
 use crate::metadata::placement::ReplicaPlacer;
 use crate::metadata::records::{ConfigResource, PartitionState, Record, topic_partition};
 use crate::metadata::restoration::{
-    ExistingTopic, RESTORATION_BYTES_MAX, Restoration, RestoreConditions, RestoreTargetSummary,
+    ExistingTopic, RESTORATION_BYTES_MAX, RestoreConditions, RestorePayload, RestoreTargetSummary,
     RestoredTopic, is_restorable,
 };
 use crate::metadata::topic_name::{self, METADATA_TOPIC};
@@ -77,7 +77,11 @@ impl Controller {
 
     /// Plans the restore of topics and other metadata from a backup as one batch: either all of it or nothing.
     /// Repeating a completed restore succeeds without records, so the request can be retried.
-    pub fn plan_restore(&self, context: PlanContext<'_>, restoration: &Restoration) -> Plan<RestoreResponse> {
+    pub fn plan_restore(
+        &self,
+        context: PlanContext<'_>,
+        restoration: &RestorePayload,
+    ) -> Plan<RestoreResponse> {
         let is_done = match restoration.generation {
             Some(generation) => self.latest.restored_generation() >= generation,
             None => restoration.topics.iter().all(|topic| self.has_restored(topic)),
@@ -125,7 +129,7 @@ struct RestorePlanner<'a> {
 }
 
 impl RestorePlanner<'_> {
-    fn restore(&mut self, restoration: &Restoration) -> Result<(), ApiError> {
+    fn restore(&mut self, restoration: &RestorePayload) -> Result<(), ApiError> {
         self.check_request(restoration)?;
         if restoration.generation.is_some() {
             self.prepare_empty_cluster(restoration)?;
@@ -162,7 +166,7 @@ impl RestorePlanner<'_> {
         }
     }
 
-    fn check_request(&self, restoration: &Restoration) -> Result<(), ApiError> {
+    fn check_request(&self, restoration: &RestorePayload) -> Result<(), ApiError> {
         let level = self.controller.latest.feature_level(FORMAT_FEATURE);
         if level < FORMAT_TIERING {
             let message = format!(
@@ -188,7 +192,7 @@ impl RestorePlanner<'_> {
 
     /// Prepares for a full-cluster restore: rejects it if the cluster has user topics, or schemas that would
     /// conflict, and removes the internal topics that the backup replaces.
-    fn prepare_empty_cluster(&mut self, restoration: &Restoration) -> Result<(), ApiError> {
+    fn prepare_empty_cluster(&mut self, restoration: &RestorePayload) -> Result<(), ApiError> {
         let image = self.controller.latest.clone();
         let user_topics =
             Vec::from_iter(image.topics().filter(|topic| !topic.is_internal()).map(|topic| &*topic.name));

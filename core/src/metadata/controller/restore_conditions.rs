@@ -6,7 +6,7 @@ use super::{ApiError, Controller, PlanContext};
 use crate::config::agreed::AGREED_SETTINGS;
 use crate::config::{ConfigMap, TopicConfig};
 use crate::metadata::records::Record;
-use crate::metadata::restoration::{Restoration, RestoreConditions, RestoredTopic};
+use crate::metadata::restoration::{RestoreConditions, RestorePayload, RestoredTopic};
 use crate::metadata::{CHECKS_ACLS, topic_name};
 use crate::security::SecurityRecord;
 use crate::tier::ManifestPointer;
@@ -51,7 +51,7 @@ impl Controller {
     pub(super) fn compare_with_backup(
         &self,
         context: PlanContext<'_>,
-        restoration: &Restoration,
+        restoration: &RestorePayload,
     ) -> Result<SettingsComparison, ApiError> {
         let RestoreConditions { old_defaults, allow_weaker_settings, .. } = &restoration.conditions;
         let static_config = self.latest.with_agreed_values(context.static_config);
@@ -92,7 +92,7 @@ impl Controller {
 
     /// Returns a warning for the operator if the backup contains ACLs and some broker of this cluster has no
     /// authorizer to enforce them.
-    fn unenforced_acls(&self, restoration: &Restoration) -> Option<String> {
+    fn unenforced_acls(&self, restoration: &RestorePayload) -> Option<String> {
         let is_acl = |record: &Record| matches!(record, Record::Security(SecurityRecord::Acl(..)));
         let without_authorizer = self.latest.brokers_announcing(CHECKS_ACLS, false);
         let first = without_authorizer.first().filter(|_| restoration.records.iter().any(is_acl))?;

@@ -50,7 +50,7 @@ use highwater_core::coordinator::internal_topics::{SCHEMAS_TOPIC_ID, TRANSACTION
 use highwater_core::coordinator::schemas::epoch_after_loss;
 use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex, ProducerId, TopicId, TopicPartition};
 use highwater_core::metadata::restoration::{
-    PRODUCER_ID_JUMP, Restoration, RestoredPartition, RestoredTopic, is_restorable,
+    PRODUCER_ID_JUMP, RestorePayload, RestoredPartition, RestoredTopic, is_restorable,
 };
 use highwater_core::metadata::{ConfigResource, MetadataImage, Topic};
 use highwater_core::sorted::SortedMap;
@@ -146,7 +146,7 @@ pub type RepairObjects = SortedMap<ObjectName, Vec<Bytes>>;
 pub struct RestorePlan {
     /// The metadata that the controller must commit after the restore's new objects (`repairs`) have been
     /// written to the store.
-    pub restoration: Restoration,
+    pub restoration: RestorePayload,
     /// The end of each restored partition, ordered by topic name.
     pub partitions: Vec<PartitionEnd>,
     /// The names of the topics that were backed up without being tiered, and are restored with

@@ -10,7 +10,7 @@ use super::authorization::{ClusterAccess, missing_permission_message};
 use super::{RequestCall, Responder};
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::Plan;
-use highwater_core::metadata::restoration::{RESTORATION_BYTES_MAX, Restoration};
+use highwater_core::metadata::restoration::{RESTORATION_BYTES_MAX, RestorePayload};
 use highwater_net_tcp::ApiRange;
 use highwater_protocol::messages::{ApiVersion, RestoreRequest, RestoreResponse};
 use highwater_protocol::{ErrorCode, Message};
@@ -105,7 +105,7 @@ pub(super) fn handle(call: RequestCall<'_>) {
 fn decode_restoration(
     call: &RequestCall<'_>,
     request: &RestoreRequest,
-) -> Result<Restoration, RestoreResponse> {
+) -> Result<RestorePayload, RestoreResponse> {
     let bytes = request.restoration.len();
     if bytes > RESTORATION_BYTES_MAX {
         let reason = format!(
@@ -113,7 +113,7 @@ fn decode_restoration(
         );
         return Err(RestoreResponse::refused(ErrorCode::PolicyViolation, reason));
     }
-    let Some(restoration) = Restoration::decode(&request.restoration) else {
+    let Some(restoration) = RestorePayload::decode(&request.restoration) else {
         let reason = "The request cannot be read: run the command of the same release as the nodes.";
         return Err(RestoreResponse::refused(ErrorCode::InvalidRequest, reason.to_owned()));
     };

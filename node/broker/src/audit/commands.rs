@@ -4,7 +4,7 @@
 use super::AuditOutcome;
 use bytes::Bytes;
 use highwater_core::metadata::Mirror;
-use highwater_core::metadata::restoration::Restoration;
+use highwater_core::metadata::restoration::RestorePayload;
 use highwater_mirror::message as mirror;
 use highwater_protocol::messages::{MirrorRequest, MirrorResponse, RestoreRequest, RestoreResponse};
 use highwater_protocol::{ErrorCode, Message};
@@ -72,7 +72,7 @@ pub(super) fn describe_restore_request(body: &Bytes) -> Option<Value> {
         }
         None if request.validate_only || request.restoration.is_empty() => None,
         None => {
-            let Some(restoration) = Restoration::decode(&request.restoration) else {
+            let Some(restoration) = RestorePayload::decode(&request.restoration) else {
                 return Some(describe_undecoded(body));
             };
             let topics = Vec::from_iter(restoration.topics.iter().map(|topic| &topic.name));

@@ -17,7 +17,7 @@ use super::watch::Watch;
 use super::{RestoreArgs, check_damage, leaders, now, receipts, telling};
 use highwater_cli_common::Output;
 use highwater_cli_common::waiting::format_name_list;
-use highwater_core::metadata::restoration::Restoration;
+use highwater_core::metadata::restoration::RestorePayload;
 use highwater_report::client::Client;
 use highwater_report::{CliError, datetime};
 use highwater_tier::ownership::{self, OwnershipMarker, OwnershipStatus, StoreOwner};
@@ -51,7 +51,8 @@ pub(super) async fn restore(
     let generation = if has_claimed { claim.generation } else { claim.generation.saturating_add(1) };
 
     // What needs no plan is checked first, because the plan may take long.
-    target::check(client, &Restoration { generation: Some(generation), ..Restoration::default() }).await?;
+    target::check(client, &RestorePayload { generation: Some(generation), ..RestorePayload::default() })
+        .await?;
     if !args.force {
         wait_for_nodes(client).await?;
     }

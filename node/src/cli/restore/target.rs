@@ -3,7 +3,7 @@
 use super::source::Source;
 use super::{RestoreArgs, telling};
 use bytes::Bytes;
-use highwater_core::metadata::restoration::{Restoration, RestoreTargetSummary};
+use highwater_core::metadata::restoration::{RestorePayload, RestoreTargetSummary};
 use highwater_protocol::messages::{RestoreRequest, RestoreResponse};
 use highwater_report::CliError;
 use highwater_report::client::Client;
@@ -105,13 +105,13 @@ fn is_another_store(survey: &RestoreTargetSummary, claim: &OwnershipMarker) -> b
 }
 
 /// Asks whether the controller would take this restoration.
-pub(super) async fn check(client: &Client, restoration: &Restoration) -> Result<(), CliError> {
+pub(super) async fn check(client: &Client, restoration: &RestorePayload) -> Result<(), CliError> {
     let request = RestoreRequest { restoration: restoration.encode(), validate_only: true };
     ask(client, &request, "nothing is restored").await.map(drop)
 }
 
 /// Has the controller commit it. Gives the controller's notes.
-pub(super) async fn commit(client: &Client, restoration: &Restoration) -> Result<Vec<String>, CliError> {
+pub(super) async fn commit(client: &Client, restoration: &RestorePayload) -> Result<Vec<String>, CliError> {
     let request = RestoreRequest { restoration: restoration.encode(), validate_only: false };
     Ok(ask(client, &request, "the restore is not complete, and can be run again").await?.notes)
 }

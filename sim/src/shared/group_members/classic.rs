@@ -9,7 +9,7 @@ use highwater_core::coordinator::group::{GroupReply, GroupRequest, JoinContext};
 use highwater_core::time::Instant;
 use highwater_protocol::{ErrorCode, Message, Reader, Uuid, messages as wire};
 
-use super::member::{Membership, MembershipUpdate};
+use super::member::{MembershipUpdate, MembershipView};
 use super::tasks::{
     MemberTask, MemberTasks, TRANSIENT_TOPIC, TaskRole, TopicSelection, WorkloadTopics, by_source,
 };
@@ -84,7 +84,7 @@ impl ClassicClient {
 
     pub(super) fn request(
         &mut self,
-        membership: &mut Membership,
+        membership: &mut MembershipView,
         context: &MemberContext<'_>,
         rng: &mut Rng,
     ) -> GroupRequest {
@@ -111,7 +111,7 @@ impl ClassicClient {
         heartbeat(membership)
     }
 
-    fn join(&mut self, membership: &Membership, topics: &WorkloadTopics, rng: &mut Rng) -> GroupRequest {
+    fn join(&mut self, membership: &MembershipView, topics: &WorkloadTopics, rng: &mut Rng) -> GroupRequest {
         self.joined_subscription = Some(membership.names);
         let subscription = wire::ConsumerProtocolSubscription {
             topics: membership.names.names(topics),
@@ -145,7 +145,7 @@ impl ClassicClient {
         GroupRequest::JoinGroup(context, request)
     }
 
-    pub(super) fn leave_request(membership: &Membership, rng: &mut Rng) -> GroupRequest {
+    pub(super) fn leave_request(membership: &MembershipView, rng: &mut Rng) -> GroupRequest {
         // An operator removes a static member by its instance id alone.
         let is_removed = membership.instance_id.is_some() && rng.happens(500);
         let member = wire::MemberIdentity {
@@ -165,7 +165,7 @@ impl ClassicClient {
 
     pub(super) fn handle_reply(
         &mut self,
-        membership: &mut Membership,
+        membership: &mut MembershipView,
         context: &MemberContext<'_>,
         rng: &mut Rng,
         reply: Option<GroupReply>,
@@ -214,7 +214,7 @@ impl ClassicClient {
 
     fn handle_join_response(
         &mut self,
-        membership: &mut Membership,
+        membership: &mut MembershipView,
         topics: &WorkloadTopics,
         response: wire::JoinGroupResponse,
     ) -> MembershipUpdate {
@@ -242,7 +242,7 @@ impl ClassicClient {
     }
 }
 
-fn heartbeat(membership: &Membership) -> GroupRequest {
+fn heartbeat(membership: &MembershipView) -> GroupRequest {
     GroupRequest::Heartbeat(
         Arc::default(),
         wire::HeartbeatRequest {

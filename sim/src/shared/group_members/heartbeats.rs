@@ -10,7 +10,7 @@ use highwater_core::coordinator::group::share::ShareContext;
 use highwater_core::coordinator::group::{GroupReply, GroupRequest};
 use highwater_protocol::{ErrorCode, messages as wire};
 
-use super::member::{Membership, MembershipUpdate};
+use super::member::{MembershipUpdate, MembershipView};
 use super::tasks::{MemberTask, MemberTasks, TaskRole, TopicSelection, WorkloadTopics, by_source};
 use super::{NO_REPLY, REBALANCE_TIMEOUT_MS};
 use crate::shared::rng::Rng;
@@ -66,7 +66,7 @@ impl ConsumerHeartbeatClient {
         }
     }
 
-    pub(super) fn request(&mut self, membership: &Membership, topics: &WorkloadTopics) -> GroupRequest {
+    pub(super) fn request(&mut self, membership: &MembershipView, topics: &WorkloadTopics) -> GroupRequest {
         let mut request = Self::base_request(membership, membership.epoch);
         if self.sent.settings.if_changed(&()).is_some() {
             request.rack_id.clone_from(&membership.rack);
@@ -91,11 +91,11 @@ impl ConsumerHeartbeatClient {
         GroupRequest::ConsumerHeartbeat(HeartbeatContext::default(), request)
     }
 
-    pub(super) fn leave_request(membership: &Membership, epoch: i32) -> GroupRequest {
+    pub(super) fn leave_request(membership: &MembershipView, epoch: i32) -> GroupRequest {
         GroupRequest::ConsumerHeartbeat(HeartbeatContext::default(), Self::base_request(membership, epoch))
     }
 
-    fn base_request(membership: &Membership, member_epoch: i32) -> wire::ConsumerGroupHeartbeatRequest {
+    fn base_request(membership: &MembershipView, member_epoch: i32) -> wire::ConsumerGroupHeartbeatRequest {
         wire::ConsumerGroupHeartbeatRequest {
             group_id: membership.group_id.clone(),
             member_id: membership.member_id.clone(),
@@ -107,7 +107,7 @@ impl ConsumerHeartbeatClient {
 
     pub(super) fn handle_reply(
         &mut self,
-        membership: &mut Membership,
+        membership: &mut MembershipView,
         topics: &WorkloadTopics,
         reply: Option<GroupReply>,
     ) -> MembershipUpdate {
@@ -134,7 +134,7 @@ pub(super) struct ShareHeartbeatClient {
 }
 
 impl ShareHeartbeatClient {
-    pub(super) fn request(&mut self, membership: &Membership, topics: &WorkloadTopics) -> GroupRequest {
+    pub(super) fn request(&mut self, membership: &MembershipView, topics: &WorkloadTopics) -> GroupRequest {
         let mut request = Self::base_request(membership, membership.epoch);
         if self.sent.settings.if_changed(&()).is_some() {
             request.rack_id.clone_from(&membership.rack);
@@ -144,11 +144,11 @@ impl ShareHeartbeatClient {
         Self::with_context(request)
     }
 
-    pub(super) fn leave_request(membership: &Membership) -> GroupRequest {
+    pub(super) fn leave_request(membership: &MembershipView) -> GroupRequest {
         Self::with_context(Self::base_request(membership, -1))
     }
 
-    fn base_request(membership: &Membership, member_epoch: i32) -> wire::ShareGroupHeartbeatRequest {
+    fn base_request(membership: &MembershipView, member_epoch: i32) -> wire::ShareGroupHeartbeatRequest {
         wire::ShareGroupHeartbeatRequest {
             group_id: membership.group_id.clone(),
             member_id: membership.member_id.clone(),
@@ -173,7 +173,7 @@ impl ShareHeartbeatClient {
 
     pub(super) fn handle_reply(
         &mut self,
-        membership: &mut Membership,
+        membership: &mut MembershipView,
         topics: &WorkloadTopics,
         reply: Option<GroupReply>,
     ) -> MembershipUpdate {

@@ -24,7 +24,7 @@ use crate::shared::rng::Rng;
 
 /// A member's view of its group membership, common to all protocols.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Membership {
+pub(super) struct MembershipView {
     pub(super) group_id: String,
     pub(super) member_id: String,
     pub(super) instance_id: Option<String>,
@@ -89,7 +89,7 @@ enum InFlightMemberRequest {
 /// The part of a member's state that is lost when its process restarts.
 #[derive(Debug, Default)]
 struct MemberIncarnation {
-    membership: Membership,
+    membership: MembershipView,
     revoke_at: Option<Instant>,
     /// Each task that the member's current process was assigned and can commit offsets for, with the epoch of
     /// the assignment. The member picks deliberately stale commits from this list.
@@ -183,12 +183,12 @@ impl SimMember {
         // member's first member id.
         let id = |number: usize, incarnation: u32| format!("member-{number}-{incarnation}");
         let is_classic = matches!(self.protocol, MemberProtocol::Classic(_));
-        let membership = Membership {
+        let membership = MembershipView {
             group_id: group.id().to_owned(),
             member_id: if is_classic { String::new() } else { id(number, self.incarnation_count) },
             instance_id: self.is_static.then(|| id(number + 1, 0)),
             rack: rng.happens(700).then(|| format!("rack-{}", rng.below(3))),
-            ..Membership::default()
+            ..MembershipView::default()
         };
         self.incarnation_count += 1;
         self.previous = std::mem::replace(
@@ -212,7 +212,7 @@ impl SimMember {
     /// Copies the member's current state into `history`, where the invariant checks compare it with the other
     /// members' states.
     pub(super) fn publish(&self, history: &mut MembershipHistory) {
-        let Membership { member_id, epoch, owned, assigned, names, pattern, .. } =
+        let MembershipView { member_id, epoch, owned, assigned, names, pattern, .. } =
             &self.incarnation.membership;
         let is_rebalancing = matches!(&self.protocol, MemberProtocol::Classic(classic) if classic.is_busy());
         let state = MemberState {

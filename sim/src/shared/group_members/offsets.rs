@@ -3,7 +3,7 @@
 use highwater_core::coordinator::group::GroupRequest;
 use highwater_protocol::messages as wire;
 
-use super::member::{MemberProtocol, Membership};
+use super::member::{MemberProtocol, MembershipView};
 use super::tasks::{MemberTask, TaskRole, TaskSource, WorkloadTopics};
 
 /// Whether simulated members commit offsets for `task`. They do so only for active tasks that read the
@@ -13,7 +13,7 @@ pub(super) const fn may_commit(task: MemberTask) -> bool {
 }
 
 pub(super) fn commit_request(
-    membership: &Membership,
+    membership: &MembershipView,
     topics: &WorkloadTopics,
     task: MemberTask,
     epoch: i32,
@@ -41,7 +41,7 @@ pub(super) fn commit_request(
 }
 
 pub(super) fn offset_fetch_request(
-    membership: &Membership,
+    membership: &MembershipView,
     topics: &WorkloadTopics,
     task: MemberTask,
     protocol: &MemberProtocol,

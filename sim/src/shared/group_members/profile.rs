@@ -7,7 +7,7 @@ use highwater_core::coordinator::group::{GroupReply, GroupRequest};
 use highwater_protocol::messages as wire;
 
 use super::MemberContext;
-use super::member::{MemberProtocol, Membership};
+use super::member::{MemberProtocol, MembershipView};
 
 /// The attributes that a member reports to its coordinator. Each type of group uses a subset of the fields.
 #[derive(Debug, Default, PartialEq)]
@@ -26,7 +26,10 @@ struct MemberProfile {
 
 /// Builds a request that describes the member's group, to check that the coordinator retains fields that later
 /// heartbeats omit. Returns `None` for a classic member, which resends all fields with each join.
-pub(super) fn describe_request(membership: &Membership, protocol: &MemberProtocol) -> Option<GroupRequest> {
+pub(super) fn describe_request(
+    membership: &MembershipView,
+    protocol: &MemberProtocol,
+) -> Option<GroupRequest> {
     let group_ids = vec![membership.group_id.clone()];
     match protocol {
         MemberProtocol::Classic(_) => None,
@@ -40,7 +43,7 @@ pub(super) fn describe_request(membership: &Membership, protocol: &MemberProtoco
 }
 
 pub(super) fn check_description(
-    membership: &Membership,
+    membership: &MembershipView,
     protocol: &MemberProtocol,
     context: &mut MemberContext<'_>,
     reply: GroupReply,
@@ -60,7 +63,7 @@ pub(super) fn check_description(
         expected.pattern = membership.pattern.pattern(context.topics);
     }
     if described != expected {
-        let Membership { group_id, member_id, .. } = membership;
+        let MembershipView { group_id, member_id, .. } = membership;
         context.history.report_violation(
             "O54",
             format!("{member_id} of {group_id} sent {expected:?}, but is described as {described:?}"),
@@ -71,7 +74,7 @@ pub(super) fn check_description(
 /// Extracts the member's attributes, such as its rack and subscription, from a describe reply. Returns `None`
 /// unless the reply lists the member with its current epoch, since a deposed coordinator may have an older
 /// epoch.
-fn described_profile(membership: &Membership, reply: GroupReply) -> Option<MemberProfile> {
+fn described_profile(membership: &MembershipView, reply: GroupReply) -> Option<MemberProfile> {
     let is_own_entry =
         |member_id: &str, epoch: i32| member_id == membership.member_id && epoch == membership.epoch;
     match reply {

@@ -10,7 +10,7 @@ use highwater_core::time::Instant;
 use highwater_protocol::{ErrorCode, messages as wire};
 
 use super::heartbeats::LastSent;
-use super::member::{Membership, MembershipUpdate};
+use super::member::{MembershipUpdate, MembershipView};
 use super::tasks::{
     MemberTask, MemberTasks, TRANSIENT_TOPIC, TaskRole, TaskSource, WorkloadTopics, by_source,
 };
@@ -150,7 +150,7 @@ impl StreamsClient {
 
     pub(super) fn request(
         &mut self,
-        membership: &Membership,
+        membership: &MembershipView,
         context: &MemberContext<'_>,
         rng: &mut Rng,
     ) -> GroupRequest {
@@ -198,13 +198,22 @@ impl StreamsClient {
             .collect()
     }
 
-    pub(super) fn leave_request(&self, membership: &Membership, epoch: i32, rng: &mut Rng) -> GroupRequest {
+    pub(super) fn leave_request(
+        &self,
+        membership: &MembershipView,
+        epoch: i32,
+        rng: &mut Rng,
+    ) -> GroupRequest {
         let mut request = self.base_request(membership, epoch);
         request.shutdown_application = self.may_request_shutdown && rng.happens(500);
         GroupRequest::StreamsHeartbeat(HeartbeatContext::default(), Box::new(request))
     }
 
-    fn base_request(&self, membership: &Membership, member_epoch: i32) -> wire::StreamsGroupHeartbeatRequest {
+    fn base_request(
+        &self,
+        membership: &MembershipView,
+        member_epoch: i32,
+    ) -> wire::StreamsGroupHeartbeatRequest {
         wire::StreamsGroupHeartbeatRequest {
             group_id: membership.group_id.clone(),
             member_id: membership.member_id.clone(),
@@ -217,7 +226,7 @@ impl StreamsClient {
 
     pub(super) fn handle_reply(
         &mut self,
-        membership: &mut Membership,
+        membership: &mut MembershipView,
         reply: Option<GroupReply>,
     ) -> MembershipUpdate {
         let response = match reply {

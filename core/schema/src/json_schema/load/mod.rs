@@ -12,7 +12,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use super::documents::{Draft, LocatedJson, RefTarget, SchemaDocuments};
 use super::fingerprint::{self, FingerprintCache};
 use super::model::{
-    AllowedValues, Combination, Combinator, NodeId, NodeShape, SchemaGraph, SchemaNode, UncheckedKeyword,
+    AllowedValues, Combinator, NodeId, NodeShape, SchemaGraph, SchemaNode, SubschemaCombination,
+    UncheckedKeyword,
 };
 use super::warnings::UNCHECKED_KEYWORDS;
 use crate::SchemaError;
@@ -224,8 +225,13 @@ impl<'j> SchemaLoader<'_, 'j> {
     ) -> Result<SchemaNode, SchemaError> {
         let fingerprint = parts.iter().fold(1, |sum: u64, part| sum.wrapping_add(part.fingerprint));
         let parts = parts.into_iter().map(|part| self.push(part)).collect::<Result<_, _>>()?;
-        let combined =
-            Combination { combinator, is_implied: true, parts, compared_parts: Vec::new(), is_single: false };
+        let combined = SubschemaCombination {
+            combinator,
+            is_implied: true,
+            parts,
+            compared_parts: Vec::new(),
+            is_single: false,
+        };
         Ok(SchemaNode { fingerprint, ..SchemaNode::new(NodeShape::Combined(combined)) })
     }
 
@@ -307,7 +313,7 @@ impl<'j> SchemaLoader<'_, 'j> {
 }
 
 fn explicit_combination(combinator: Combinator, parts: Vec<NodeId>) -> NodeShape {
-    NodeShape::Combined(Combination {
+    NodeShape::Combined(SubschemaCombination {
         combinator,
         is_implied: false,
         parts,

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{BreakingChange, Incompatibility, IncompatibilityCause, PairChecker};
 use crate::json_schema::matching::BipartiteMatching;
-use crate::json_schema::model::{Combination, Combinator, NodeId, NodeShape};
+use crate::json_schema::model::{Combinator, NodeId, NodeShape, SubschemaCombination};
 use crate::json_schema::path::PathStep;
 use crate::limits::BudgetExhausted;
 
@@ -47,8 +47,8 @@ impl<'a> PairChecker<'_, 'a> {
 
     pub(super) fn check_combinations(
         &mut self,
-        writer: &'a Combination,
-        reader: &'a Combination,
+        writer: &'a SubschemaCombination,
+        reader: &'a SubschemaCombination,
     ) -> Result<(), BudgetExhausted> {
         let is_rule_same_or_wider = writer.combinator == reader.combinator
             || reader.combinator == Combinator::Any

@@ -45,9 +45,9 @@ impl NewCluster {
         });
     }
 
-    fn restore(&mut self, restoration: &Restoration) -> RestoreResponse {
+    fn restore(&mut self, restoration: &RestorePayload) -> RestoreResponse {
         let fixed = ConfigMap::from([("highwater.tiering.url".to_owned(), "file:///store".to_owned())]);
-        let restoration = Restoration::decode(&restoration.encode()).unwrap();
+        let restoration = RestorePayload::decode(&restoration.encode()).unwrap();
         let plan = Controller::new(self.image.clone())
             .plan_restore(PlanContext { node: BrokerId(1), static_config: &fixed }, &restoration);
         assert!(
@@ -229,7 +229,7 @@ fn invalid_request_is_rejected_and_never_reaches_the_log() {
     let orders = lost.topic("orders", 1, &[])[0];
     lost.save(orders, &plain_batches(1), 1);
     let valid = lost.plan(OPTIONS).restoration;
-    let mistakes: [fn(&mut Restoration); 11] = [
+    let mistakes: [fn(&mut RestorePayload); 11] = [
         |it| it.topics.push(it.topics[0].clone()),
         |it| it.topics.push(RestoredTopic { name: "same-id".to_owned(), ..it.topics[0].clone() }),
         |it| it.topics[0].name = "../orders".to_owned(),
