@@ -211,7 +211,7 @@ mod tests {
             broker: one,
             epoch: BrokerEpoch(epoch),
             is_failed: true,
-            change: 1,
+            sequence: 1,
         };
         let image = MetadataImage::default().replayed(&[
             Record::RegisterBroker { id: one, registration: registration(5) },
@@ -323,7 +323,7 @@ mod tests {
             broker,
             epoch: BrokerEpoch(5),
             is_failed,
-            change: if is_failed { 1 } else { 2 },
+            sequence: if is_failed { 1 } else { 2 },
         };
         let before = MetadataImage::default().replayed(&[
             registered(one),

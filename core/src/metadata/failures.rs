@@ -96,5 +96,5 @@ impl ReplicaFailures {
 
 fn record(partition: TopicPartition, broker: BrokerId, health: ReportedHealth) -> Record {
     let ReportedHealth { epoch, is_failed, sequence } = health;
-    Record::ReplicaHealth { partition, broker, epoch, is_failed, change: sequence }
+    Record::ReplicaHealth { partition, broker, epoch, is_failed, sequence }
 }

@@ -368,8 +368,8 @@ impl MetadataImage {
             Record::Feature { name, level } => {
                 self.features.insert(name.clone(), *level);
             }
-            Record::ReplicaHealth { partition, broker, epoch, is_failed, change } => {
-                let health = ReportedHealth { epoch: *epoch, is_failed: *is_failed, sequence: *change };
+            Record::ReplicaHealth { partition, broker, epoch, is_failed, sequence } => {
+                let health = ReportedHealth { epoch: *epoch, is_failed: *is_failed, sequence: *sequence };
                 self.replay_replica_health(*partition, *broker, health);
             }
         }

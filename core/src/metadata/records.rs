@@ -97,7 +97,7 @@ pub enum Record {
         is_failed: bool,
         /// The number of times that the replica's health has changed under this broker epoch. It orders the
         /// broker's reports: a higher number supersedes a lower one.
-        change: u32,
+        sequence: u32,
     },
     /// Changes an ACL, a SCRAM credential or a delegation token. Requires metadata level
     /// [`FORMAT_SECURITY`](super::FORMAT_SECURITY).
@@ -428,7 +428,7 @@ mod tests {
                 broker,
                 epoch: BrokerEpoch(5),
                 is_failed: true,
-                change: 1,
+                sequence: 1,
             },
             Record::Pointer { partition: topic_partition(id, 3), pointer: pointer() },
             Record::StoreMark { mark: 300 },

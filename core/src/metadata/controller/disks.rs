@@ -82,13 +82,7 @@ impl Controller {
                 .is_some_and(|expected| expected.sequence == sequence);
             if ends_failure && seen.insert(partition) {
                 reopened.push(partition);
-                records.push(Record::ReplicaHealth {
-                    partition,
-                    broker,
-                    epoch,
-                    is_failed: false,
-                    change: sequence,
-                });
+                records.push(Record::ReplicaHealth { partition, broker, epoch, is_failed: false, sequence });
             }
         }
         let after = self.latest.replayed(&records);
@@ -97,8 +91,7 @@ impl Controller {
             let Some(topic) = after.topic_by_id(partition.topic_id) else { continue };
             let Some(before) = after.partition(partition) else { continue };
             let topic_and_index = (&**topic, partition.partition);
-            let state =
-                self.change_partition(context, &brokers, topic_and_index, before, |sequence| sequence);
+            let state = self.change_partition(context, &brokers, topic_and_index, before, |change| change);
             records.extend(state.map(|state| Record::PartitionChange { partition, state }));
         }
         records

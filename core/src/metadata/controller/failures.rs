@@ -67,15 +67,15 @@ impl Controller {
                 broker: sender,
                 epoch: broker_epoch,
                 is_failed,
-                change: sequence,
+                sequence,
             });
             if is_failed {
                 // Force a new leader epoch even if the leader stays. Otherwise the leader's record of the
                 // failed log's progress would let the empty replacement log join the ISR.
                 let data_loss = BrokerDataLoss { broker: sender, is_total: false };
                 let topic_and_index = (&**topic, partition.partition);
-                let state = self.change_partition(context, &brokers, topic_and_index, before, |sequence| {
-                    sequence.without_inactive().with_data_loss(data_loss).with_new_leader_epoch()
+                let state = self.change_partition(context, &brokers, topic_and_index, before, |change| {
+                    change.without_inactive().with_data_loss(data_loss).with_new_leader_epoch()
                 });
                 records.extend(state.map(|state| Record::PartitionChange { partition, state }));
             }
