@@ -58,11 +58,11 @@ impl HostPort {
         if is_bare_port || host.contains(|c: char| c.is_whitespace() || matches!(c, '/' | ',' | '@')) {
             return Err(invalid_address_error(text));
         }
-        let default_port = match port_text {
+        let port = match port_text {
             Some(port_text) => parse_port(port_text)?,
             None => default_port.ok_or_else(|| invalid_address_error(text))?,
         };
-        Ok(Self { host: host.to_owned(), port: default_port })
+        Ok(Self { host: host.to_owned(), port })
     }
 
     /// Whether the host is a wildcard (all interfaces). A listener can bind to a wildcard address, but clients

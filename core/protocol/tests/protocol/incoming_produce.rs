@@ -46,10 +46,10 @@ fn receive(
 ) -> Vec<u8> {
     let mut parser = IncomingProduce::new(version);
     let (mut retained, mut bytes_to_discard) = (Vec::new(), 0);
-    for read_size in sent.chunks(read_size) {
-        let dropped = read_size.len().min(bytes_to_discard);
+    for chunk in sent.chunks(read_size) {
+        let dropped = chunk.len().min(bytes_to_discard);
         bytes_to_discard -= dropped;
-        retained.extend_from_slice(&read_size[dropped..]);
+        retained.extend_from_slice(&chunk[dropped..]);
         while bytes_to_discard == 0
             && let Some(DiscardRange { position, bytes }) =
                 parser.next_discard_range(&mut retained, RETAINED_PREFIX_BYTES, &records_bytes_max)
@@ -97,8 +97,8 @@ proptest! {
     fn arbitrary_input_causes_no_panic(version in 3..=13_i16, sent in prop::collection::vec(any::<u8>(), 0..300), read_size in 1..64_usize) {
         let mut parser = IncomingProduce::new(version);
         let mut retained = Vec::new();
-        for read_size in sent.chunks(read_size) {
-            retained.extend_from_slice(read_size);
+        for chunk in sent.chunks(read_size) {
+            retained.extend_from_slice(chunk);
             if let Some(discarded) = parser.next_discard_range(&mut retained, RETAINED_PREFIX_BYTES, |_, _| RECORDS_BYTES_MAX) {
                 prop_assert!(discarded.position >= RETAINED_PREFIX_BYTES);
                 break;

@@ -177,7 +177,7 @@ impl<'a> WarningCollector<'a> {
         let find = |node: &'_ SchemaNode, keyword| {
             node.unchecked_keywords.iter().position(|unchecked| unchecked.keyword == keyword)
         };
-        for &(keyword, effect) in UNCHECKED_KEYWORDS {
+        for &(keyword, role) in UNCHECKED_KEYWORDS {
             let Some(current) = find(new, keyword).map(|index| &new.unchecked_keywords[index]) else {
                 continue;
             };
@@ -197,10 +197,10 @@ impl<'a> WarningCollector<'a> {
                     )
                 }
                 Some(_) => format!("has changed its `{keyword}`"),
-                None if has_moved || !matches!(effect, KeywordRole::Condition) => continue,
+                None if has_moved || !matches!(role, KeywordRole::Condition) => continue,
                 None => format!("now has `{keyword}`"),
             };
-            let (code, effect, remedy) = match effect {
+            let (code, consequence, remedy) = match role {
                 KeywordRole::Meaning => (
                     "FORMAT_CHANGED",
                     "so readers will misread or refuse old values",
@@ -217,7 +217,7 @@ impl<'a> WarningCollector<'a> {
                     "make sure that old records still fit",
                 ),
             };
-            self.warn(code, path_id, &format!("{change}, {effect}"), remedy);
+            self.warn(code, path_id, &format!("{change}, {consequence}"), remedy);
         }
     }
 

@@ -64,12 +64,16 @@ pub(super) fn insert_mutants(source: &str, mutants: &[(usize, &Mutant)]) -> Stri
     for (number, mutant) in mutants {
         let Range { start, end } = mutant.bytes;
         let (before, after) = match &mutant.mutation {
-            Mutation::DropOperand { neutral } => (format!("crate::switch::part({number}, {neutral}, "), ")"),
+            Mutation::DropOperand { neutral } => {
+                (format!("crate::switch::operand({number}, {neutral}, "), ")")
+            }
             Mutation::ShiftBoundary { operator, switch } => {
                 edits.push((operator.clone(), 0, "), &(".to_owned()));
                 (format!("crate::switch::{switch}({number}, &("), "))")
             }
-            Mutation::SkipStatement => (format!("if crate::switch::is_kept({number}) {{ "), " }"),
+            Mutation::SkipStatement => {
+                (format!("if crate::switch::should_run_statement({number}) {{ "), " }")
+            }
         };
         // When a comparison is also an operand of `&&` or `||`, the operand mutant encloses the comparison
         // mutant.
@@ -273,7 +277,8 @@ mod tests {
         let numbered: Vec<_> = found.iter().enumerate().collect();
         assert_eq!(
             insert_mutants(source, &numbered).replace("crate::switch::", ""),
-            "// ä\nfn f() { if is_kept(0) { x = part(1, false, less(3, &(a ), &( b))) || part(2, false, c); } }"
+            "// ä\nfn f() { if should_run_statement(0) { x = operand(1, false, less(3, &(a ), &( b))) \
+             || operand(2, false, c); } }"
         );
     }
 

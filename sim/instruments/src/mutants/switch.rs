@@ -33,13 +33,13 @@ fn record_hit(mutant: usize) -> bool {
 }
 
 /// Returns whether the statement that `mutant` would skip must run, which it must unless `mutant` is active.
-pub(crate) fn is_kept(mutant: usize) -> bool {
+pub(crate) fn should_run_statement(mutant: usize) -> bool {
     !record_hit(mutant)
 }
 
 /// Returns `value`, an operand of `&&` or `||`. If `mutant` is active, returns `neutral` instead, so that the
 /// operand has no effect on the condition.
-pub(crate) fn part(mutant: usize, neutral: bool, value: bool) -> bool {
+pub(crate) fn operand(mutant: usize, neutral: bool, value: bool) -> bool {
     if value != neutral && record_hit(mutant) { neutral } else { value }
 }
 

@@ -49,7 +49,8 @@ pub(in crate::api) fn txn_offset_commit(call: RequestCall<'_>, mut request: TxnO
         }
     };
     let (commit, responder) = (TxnOffsetCommit(producer, version, commit), call.responder);
-    let respond = move |respond| responder.send(&to_txn_response(with_rejected(respond, rejected), version));
+    let respond =
+        move |response| responder.send(&to_txn_response(with_rejected(response, rejected), version));
     match partition {
         Ok(partition) => partition.commit_offsets_in_transaction(transaction, commit, respond),
         Err(code) => respond(commit.into_error_reply(code)),
