@@ -4,18 +4,18 @@
 
 #[path = "../../../core/mirror/tests/mirror/copying.rs"]
 pub(crate) mod copying;
+#[path = "../../../core/mirror/tests/mirror/fixture.rs"]
+pub(crate) mod fixture;
 #[path = "../../../core/mirror/tests/mirror/moving.rs"]
 mod moving;
 #[path = "../../../core/mirror/tests/mirror/source.rs"]
 pub(crate) mod source;
-#[path = "../../../core/mirror/tests/mirror/world.rs"]
-pub(crate) mod world;
 
 use crate::GuardProof;
+use fixture::MirrorFixture;
 use highwater_core::guard::Guard::*;
 use highwater_core::ids::{LeaderEpoch, Offset};
 use highwater_core::replica::{CopyChange, CopyRequest, ReplicaInput};
-use world::MirrorFixture;
 
 pub(crate) const PROOFS: &[GuardProof] = &[
     (change_planned_for_another_epoch_or_log_end_is_ignored, &[CopyPosition]),

@@ -2,9 +2,9 @@
 //! reports instead.
 
 use crate::copying::{caught_up_mirror, source_with_batches};
+use crate::fixture::{CONTEXT, LOCAL_BROKER, MIRROR_NAME, MirrorFixture, all_topics, mirror};
 use crate::following::{commit_records, config_map};
 use crate::source::{TOPIC, plain_batch};
-use crate::world::{CONTEXT, LOCAL_BROKER, MIRROR_NAME, MirrorFixture, all_topics, mirror};
 use highwater_core::config::ConfigMap;
 use highwater_core::ids::{Offset, TopicId};
 use highwater_core::metadata::{

@@ -1,7 +1,7 @@
 //! Tests of how a mirror copies records, and of the conditions under which a partition stops.
 
+use crate::fixture::{CONTEXT, MIRROR_NAME, MirrorFixture, all_topics, mirror, time_at};
 use crate::source::{ModelLog, ModelSource, build_batch, idempotent_builder, marker, plain_batch};
-use crate::world::{CONTEXT, MIRROR_NAME, MirrorFixture, all_topics, mirror, time_at};
 use highwater_core::batch::{BatchBuilder, TransactionMarker, records, stamp};
 use highwater_core::ids::{Offset, TopicId};
 use highwater_core::metadata::Mirror;

@@ -1,8 +1,8 @@
 //! Tests of how a mirror copies topics, settings, ACLs and quotas, and of creating and deleting a mirror.
 
 use crate::copying::{caught_up_mirror, source_with_batches};
+use crate::fixture::{CONTEXT, LOCAL_BROKER, MIRROR_NAME, MirrorFixture, all_topics, mirror};
 use crate::source::TOPIC;
-use crate::world::{CONTEXT, LOCAL_BROKER, MIRROR_NAME, MirrorFixture, all_topics, mirror};
 use highwater_core::config::ConfigMap;
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::{

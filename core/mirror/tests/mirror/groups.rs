@@ -1,9 +1,9 @@
 //! Tests of the comparison of one group's offsets in source and target.
 
 use crate::copying::{caught_up_mirror, source_with_batches};
+use crate::fixture::{MIRROR_NAME, MirrorFixture, all_topics};
 use crate::following::commit_records;
 use crate::source::TOPIC;
-use crate::world::{MIRROR_NAME, MirrorFixture, all_topics};
 use highwater_core::coordinator::group::{MirroredGroupStatus, MirroredGroupTopic};
 use highwater_core::ids::{Offset, PartitionIndex};
 use highwater_core::metadata::{MirrorRecord, Record};

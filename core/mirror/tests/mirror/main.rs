@@ -2,8 +2,8 @@
 
 mod comparing;
 mod copying;
+mod fixture;
 mod following;
 mod groups;
 mod moving;
 mod source;
-mod world;

@@ -1,8 +1,10 @@
 //! Tests of `promote` and `failover`, and of their effect on copied group offsets.
 
 use crate::copying::{caught_up_mirror, source_with_batches};
+use crate::fixture::{
+    LOCAL_BROKER, MIRROR_NAME, MemoryReplica, MirrorFixture, all_topics, rebuild_producers,
+};
 use crate::source::{TOPIC, build_batch, idempotent_builder, marker, plain_batch};
-use crate::world::{LOCAL_BROKER, MIRROR_NAME, MemoryReplica, MirrorFixture, all_topics, rebuild_producers};
 use highwater_core::batch::TransactionMarker;
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, PartitionEpoch, PartitionIndex, ProducerId};
 use highwater_core::metadata::MirrorPhase;
