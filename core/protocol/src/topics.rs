@@ -87,7 +87,7 @@ impl TopicArray {
     }
 }
 
-const ALREADY_VALIDATED: &str = "the array was walked over when the request was decoded";
+const ALREADY_VALIDATED: &str = "the array was validated when the request was decoded";
 
 /// An iterator that decodes the partitions of all topics in a Produce or Fetch request, in request order.
 #[derive(Debug)]

@@ -96,7 +96,7 @@ struct InFlightRequest {
 
 /// A request that has been sent and whose response can be awaited.
 #[derive(Debug)]
-#[must_use = "the answer may be an error"]
+#[must_use = "the response may be an error"]
 pub struct Pending<R> {
     response: ResponseReceiver,
     version: i16,

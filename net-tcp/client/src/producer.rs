@@ -561,7 +561,7 @@ async fn await_response(
     let response = match pending.answer().await {
         Ok(response) => response,
         Err(error) => {
-            tracing::debug!(%error, "produce request failed without an answer");
+            tracing::debug!(%error, "produce request failed without a response");
             forget_topics(cluster, &batches);
             return report_outcomes(outcome_sender, without_ids(batches), SendResult::Unknown);
         }

@@ -62,7 +62,7 @@ fn crypto_provider() -> rustls::crypto::CryptoProvider {
 }
 
 /// Creates the encrypter for TLS session tickets. It uses a random key that rotates every six hours.
-#[allow(deprecated, reason = "as for `cryptography`")]
+#[allow(deprecated, reason = "as for `crypto_provider`")]
 fn new_ticketer() -> Result<Arc<dyn rustls::server::ProducesTickets>, rustls::Error> {
     rustls::crypto::ring::Ticketer::new()
 }

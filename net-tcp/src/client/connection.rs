@@ -9,7 +9,7 @@ pub struct Connection(pub(super) current::Connection);
 
 /// A request in flight: it has been sent, and its response has not been read yet.
 #[derive(Debug)]
-#[must_use = "the answer may be an error"]
+#[must_use = "the response may be an error"]
 pub struct Pending<R>(current::Pending<R>);
 
 impl Connection {

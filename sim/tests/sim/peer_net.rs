@@ -166,7 +166,7 @@ fn crashed_peer_is_reported_and_can_reconnect() {
             let events = one.take_events().await;
             assert_eq!(events.len(), 3, "{events:?}");
             assert!(events.contains(&"2: my last".to_owned()) && events.contains(&"2 Refused".to_owned()));
-            assert_eq!(two.take_events().await, [""; 0], "what was on its way is lost");
+            assert_eq!(two.take_events().await, [""; 0], "frames in flight are lost");
             assert_eq!(one.send(&two, "?"), Err(SendError::NotConnected));
             assert_eq!(two.send(&one, "?"), Err(SendError::Stopped), "the node has crashed");
             let two = TestNode::start(&net, 2, 2);

@@ -304,7 +304,7 @@ impl FrameHandler for BrokerRegistrar {
         if request.incarnation != from.incarnation {
             return tracing::warn!(
                 broker = from.id.0,
-                "a request of another process than the one that sent it is dropped"
+                "dropping a request that names a process other than its sender"
             );
         }
         let requester = ReceivedBrokerRequest { from: from.id, request: Arc::new(request) };

@@ -201,7 +201,7 @@ fn log_missing_store(shell: &PartitionShell) {
     if let Some(suppressed) = shell.should_log("cold reads without a store".to_owned()) {
         tracing::error!(
             suppressed,
-            "clients request records that lie only in the object store, but this broker has none: check highwater.tiering.url"
+            "clients request records that exist only in the object store, but this broker has none: check highwater.tiering.url"
         );
     }
 }

@@ -200,7 +200,7 @@ async fn without_its_store_a_broker_resets_no_reader_and_a_slow_one_is_timed_out
     assert_eq!(fetch_without_waiting(&client).await.error_code, ErrorCode::KafkaStorageError);
     assert_eq!(list(&client, TOPIC, at(0), 0).await.error_code, ErrorCode::KafkaStorageError);
     assert_eq!(client.fetch(TOPIC, 0, RECORDS).await.error_code, ErrorCode::None);
-    broker.says("lie only in the object store");
+    broker.says("exist only in the object store");
     configure(&client, "workers", &[("share.auto.offset.reset", "earliest")]).await;
     assert_eq!(Member::join(&broker, "workers", "a", TOPIC).await.take(10).await, []);
     broker.stop_cleanly();

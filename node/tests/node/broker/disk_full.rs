@@ -113,7 +113,7 @@ async fn a_full_disk_is_freed_by_deleting_a_topic_and_nothing_has_to_start_anew(
     assert_eq!(append_patiently(&broker, "words").await, 0);
     let log = broker.stop_cleanly();
     let said = |what: &str| log.matches(what).count();
-    assert_eq!((said("the disk is full"), said("the disk has room again")), (1, 1), "{log}");
+    assert_eq!((said("the disk is full"), said("the disk has free space again")), (1, 1), "{log}");
     assert_eq!(said("ERROR"), 1, "{log}");
 }
 

@@ -312,7 +312,7 @@ fn clients_are_settled(world: &SimWorld) -> Result<(), OracleFailure> {
                 return Err(("L8", format!("client {number}, a producer, still waits: {description}")));
             }
             SimClient::Operator(operator) if !operator.is_finished() => {
-                return Err(("L8", format!("client {number}, the operator, still waits for an answer")));
+                return Err(("L8", format!("client {number}, the operator, still waits for a response")));
             }
             SimClient::Consumer(consumer) if !consumer.reader().has_read_all(&world.env.oracle_state) => {
                 return Err((

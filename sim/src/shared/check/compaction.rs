@@ -114,7 +114,7 @@ mod tests {
         assert_eq!(
             check(&history, &[(12, Some(3)), (13, Some(4))]),
             Ok(()),
-            "a write without an answer may be stored"
+            "a write without a response may be stored"
         );
         assert!(check(&history, &[(10, Some(1))]).unwrap_err().contains("write 3 was acknowledged"));
         assert!(check(&history, &[]).is_err(), "no client deleted the key");

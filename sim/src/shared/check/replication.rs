@@ -321,7 +321,7 @@ mod tests {
         let newer = ReplicaSnapshot { partition_epoch: PartitionEpoch(1), ..leader(&[1]) };
         assert!(
             check_leader_waits_for_isr_and_elr("t", &newer, &state(&[1, 2]), 2).is_ok(),
-            "the leader has newer state from an answer of the controller"
+            "the leader has newer state from a reply of the controller"
         );
     }
 

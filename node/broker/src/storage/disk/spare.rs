@@ -161,7 +161,7 @@ impl SpareSpace {
         if !has_free_space {
             self.mark_exhausted(notifier.as_ref());
         } else if self.is_exhausted.swap(false, Ordering::Relaxed) {
-            tracing::info!(dir = %self.dir.display(), "the disk has room again: accepting records");
+            tracing::info!(dir = %self.dir.display(), "the disk has free space again: accepting records");
             self.changed.notify_one();
         }
     }

@@ -119,7 +119,11 @@ pub(super) async fn token_lifecycle(tool: &mut AdminTool) -> Option<()> {
         let carol =
             UserSession::open(tool, &Login::Scram(Hash::Sha256, "carol".into(), PASSWORD.into())).await?;
         let response = carol.send(tool, &renewal).await?;
-        tool.expect_codes("a stranger's renewal", [response.error_code], &[DelegationTokenOwnerMismatch])?;
+        tool.expect_codes(
+            "a renewal by an unrelated user",
+            [response.error_code],
+            &[DelegationTokenOwnerMismatch],
+        )?;
         expect_listed(tool, &carol, None, &token.token_id, false).await?;
     }
     use_and_expire(tool, &ada, &token).await

@@ -18,7 +18,7 @@ impl AdminTool {
     /// or rejects `login`; a rejection counts as a violation.
     pub(super) async fn log_in(&self, login: &Login) -> Option<Connection> {
         let outcome = self.client.try_login(&node_host(self.broker), login).await?;
-        self.expect(&format!("the refusal of {login:?}"), outcome.as_ref().err(), None::<&String>)?;
+        self.expect(&format!("the rejection of {login:?}"), outcome.as_ref().err(), None::<&String>)?;
         outcome.ok()
     }
 
