@@ -10,11 +10,11 @@
 //! machine. Like Kafka 4, this crate rejects the older formats 0 and 1 (KIP-724).
 //!
 //! ```text
-//!  0        8       12      16    17   21    23         27       35       43      51     53     57     61
+//!  0        8       12      16    17   21     23         27       35       43      51     53     57     61
 //!  | base   | length| leader|magic| CRC| attri| last     | base   | max    | pro-  | pro- | base | record| records
 //!  | offset |       | epoch |     |    | butes| offset   | time-  | time-  | ducer | ducer| se-  | count |
-//!  |        |       |       |     |    |      | delta    | stamp  | stamp  | id    | epoch| quence       |
-//!  '--- prefix, not under CRC ---' CRC-32C covers everything from the attributes on
+//!  |        |       |       |     |    |      | delta    | stamp  | stamp  | id    | epoch|quence|       |
+//!  '-------- prefix --------'          '-- CRC-32C covers everything from the attributes on
 //! ```
 //!
 //! This is the only code that iterates over every record, so it is a separate crate that the compiler optimises
