@@ -4,7 +4,7 @@
 //! ```text
 //!  queue ──event──> world ──> node { cells { replica, coordinator, log } } ──effects──> queue, network, disk
 //!                     │  └──> client (producer, consumer, member, operator)
-//!                     └─hooks─> ground truth (committed records) ── violation
+//!                     └─hooks─> oracle state (committed records) ── violation
 //! ```
 //!
 //! The state machines are the production ones. Everything around them is simulated: time, network, disks,
