@@ -14,7 +14,7 @@ mod tier;
 
 use highwater_core::guard::{Guard, run as guards};
 // The tests of `core/mirror` expect these modules at the crate root.
-use mirror::{copying, source, world};
+use mirror::{copying, fixture, source};
 use std::panic::catch_unwind;
 
 /// A test function and the guards (safety checks that can be disabled) that it proves necessary: the test fails
