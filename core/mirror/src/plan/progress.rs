@@ -23,8 +23,8 @@ const CAUGHT_UP_PERSIST_INTERVAL_MS: i64 = 600_000;
 /// was last caught up, the offsets that the source deleted before they were copied, and its stopped partitions.
 /// To limit metadata writes, the time is updated only at intervals.
 ///
-/// A new leader of a compacted topic uses that time to detect missed tombstones ([`MirrorStop::Outdated`]), and the
-/// metrics use it too.
+/// A new leader of a compacted topic uses that time to detect missed tombstones ([`MirrorStop::Outdated`]),
+/// and the metrics use it too.
 pub fn record_progress(
     image: &MetadataImage,
     context: PlanContext<'_>,
