@@ -82,7 +82,7 @@ fn a_node_finds_the_quorum_by_addresses_without_ids() {
 
     // Nobody is there yet: it founds nothing, and waits.
     let mut two = joiner(1, "broker,controller").spawn();
-    two.says(&format!("nobody is found at {founder}"));
+    two.says(&format!("no node found at {founder}"));
     let one = found().start();
     two.wait_ready();
     two.says(&format!("node 1 is found at {founder}"));
