@@ -1,5 +1,6 @@
 #!/bin/sh
-# Makes the files beside it with the tools that Kafka's users have. They protect nothing, and are valid for a hundred years.
+# This script generates the test files in this directory with the tools that Kafka's users have.
+# The keys protect nothing, and the certificates are valid for 100 years.
 set -eu
 rm -f ./*.jks
 issue() {

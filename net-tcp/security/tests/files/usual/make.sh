@@ -1,6 +1,7 @@
 #!/bin/sh
-# Makes the files beside it as the usual scripts do. They protect nothing, and are valid for a hundred years. Needs OpenSSL 3.0,
-# whose `x509 -req` writes version 1 unless it is given extensions.
+# This script generates the test files in this directory in the same way as common certificate scripts.
+# The keys protect nothing, and the certificates are valid for 100 years.
+# The script needs OpenSSL 3.0, whose `x509 -req` writes a version 1 certificate unless it receives extensions.
 set -eu
 ec='-newkey ec -pkeyopt ec_paramgen_curve:P-256'
 # usage: root NAME ARGUMENTS...
@@ -9,7 +10,8 @@ root() {
   shift
   faketime 2020-01-01 openssl req -x509 -nodes -days 36500 -subj "/CN=$name" -keyout "$name.key" -out "$name.crt" "$@"
 }
-# usage: issue NAME ISSUER EXTENSIONS ARGUMENTS...    NAME.pem gets the key, the certificate and that of its issuer.
+# usage: issue NAME ISSUER EXTENSIONS ARGUMENTS...
+# This function writes the key, the certificate and the issuer's certificate to NAME.pem.
 issue() {
   name=$1 issuer=$2 extensions=$3
   shift 3
