@@ -25,7 +25,7 @@ pub fn is_usual_spelling(sent: &[u8], name: &str) -> bool {
     for character in quoted.chars() {
         match character.encode_utf16(&mut [0; 2]) {
             [high, low] => {
-                write!(stored, "\\u{high:04X}\\u{low:04X}").expect("writing to a String cannot fail")
+                write!(stored, "\\u{high:04X}\\u{low:04X}").expect("writing to a String cannot fail");
             }
             _ => stored.push(character),
         }

@@ -228,7 +228,7 @@ pub struct LeaderFetchResult {
 }
 
 /// The outcome of a follower's fetch of one partition. Any batches have been validated by
-/// [`crate::batch::replicated`].
+/// [`crate::batch::parse_replicated_batches`].
 #[derive(Clone, Debug)]
 pub enum LeaderFetchOutcome {
     /// The fetch succeeded, and returned the next batches of the leader's log.

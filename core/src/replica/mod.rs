@@ -618,7 +618,7 @@ impl Machine for Replica {
             ReplicaInput::ColdReadReady => self.wake_cold_readers(out),
             ReplicaInput::CancelWaiter { token } => self.cancel_waiter(token),
             ReplicaInput::AbortedTransactionsCompacted(markers) => {
-                self.producers.aborted_mut().remove(&markers)
+                self.producers.aborted_mut().remove(&markers);
             }
             ReplicaInput::Inactive(brokers) => {
                 if let ReplicaRole::Leader(leader) = &mut self.role {

@@ -89,7 +89,7 @@ impl SharePartitionHarness {
                 }
                 SharePartitionEffect::Store(write) => self.pending_write = Some(write),
                 SharePartitionEffect::WriteDeadLetters(dead_letters) => {
-                    self.dead_letters.extend(dead_letters)
+                    self.dead_letters.extend(dead_letters);
                 }
                 SharePartitionEffect::Wake => self.wakes += 1,
                 SharePartitionEffect::Paused(_) => self.pauses += 1,

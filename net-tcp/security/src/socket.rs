@@ -167,7 +167,7 @@ impl MaybeTlsStream {
         let connector = TlsConnector::from(tls.client_config(verifier.clone()));
         let connected = connector
             .connect_with(name, BufferedTcpStream::new(stream), |session| {
-                session.set_buffer_limit(Some(WRITE_BYTES))
+                session.set_buffer_limit(Some(WRITE_BYTES));
             })
             .await;
         let stream = connected.map_err(|error| match error.kind() {

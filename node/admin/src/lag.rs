@@ -34,7 +34,7 @@ pub(crate) async fn of_coordinator(node: &Node) -> GroupLags {
     let (tell, told) = oneshot::channel();
     // Whoever asked may have gone.
     query_backlogs(node.shares().state_client(), (node.view(), node.shell()), asked, move |left| {
-        drop(tell.send(left))
+        drop(tell.send(left));
     });
     match told.await {
         Ok(left) => of(groups.into_iter().zip(left)),

@@ -413,10 +413,10 @@ impl SimWorld {
                 }
                 OracleHook::Truncated { node, partition } => self.check_truncation(node, partition),
                 OracleHook::LocalRecordsDeleted { node, partition, to } => {
-                    self.env.oracle_state.check_local_deletion(partition, node, to)
+                    self.env.oracle_state.check_local_deletion(partition, node, to);
                 }
                 OracleHook::RecordsDeleted { partition, before } => {
-                    self.env.oracle_state.record_deletion(partition, before)
+                    self.env.oracle_state.record_deletion(partition, before);
                 }
                 OracleHook::BecameLeader { node, partition } => self.check_new_leader(node, partition),
                 OracleHook::Committed { node, partition } => self.check_commit(node, partition),

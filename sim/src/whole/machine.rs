@@ -420,7 +420,7 @@ impl SimMachine {
             // Writes to a frozen disk are lost with this incarnation, so a shutdown that relied on them does
             // not count as clean.
             Ok(Ok(())) if self.disk.is_frozen() => {
-                self.record_key_event("the disk was frozen before the stop was done")
+                self.record_key_event("the disk was frozen before the stop was done");
             }
             Ok(Ok(())) => {
                 self.snapshot_logs();
@@ -673,7 +673,7 @@ pub fn check_node(
         match producers {
             Ok(verdict) => world.history().record_verdict("O15", verdict),
             Err(cell_error) => {
-                world.history().report_violation("panic", format_args!("{topic}: {cell_error}"))
+                world.history().report_violation("panic", format_args!("{topic}: {cell_error}"));
             }
         }
         match &dump {

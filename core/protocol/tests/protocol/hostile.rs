@@ -95,7 +95,7 @@ fn mutate(message: &mut Vec<u8>, random: &mut XorShiftRng) {
     match random.next_below(8) {
         0 if position < message.len() => message[position] ^= 1 << random.next_below(8),
         1 if position < message.len() => {
-            message[position] = [0, 1, 2, 0x7f, 0x80, 0xff][random.next_below(6)]
+            message[position] = [0, 1, 2, 0x7f, 0x80, 0xff][random.next_below(6)];
         }
         2 | 3 => {
             let length = EXTREME_LENGTHS[random.next_below(EXTREME_LENGTHS.len())];

@@ -408,10 +408,9 @@ impl ClientShareMember {
 
     fn report_lost(&self, lost: Vec<LostAcknowledgementRange>, out: &mut Outbox<ShareMemberEffect>) {
         if !lost.is_empty() {
-            let to_public =
-                |LostAcknowledgementRange { partition: partition, first, last, error }: LostAcknowledgementRange| {
-                    LostAcknowledgement { lane: self.partition_name(partition), first, last, error }
-                };
+            let to_public = |LostAcknowledgementRange { partition, first, last, error }| {
+                LostAcknowledgement { lane: self.partition_name(partition), first, last, error }
+            };
             out.push(ShareMemberEffect::AcknowledgementsLost(lost.into_iter().map(to_public).collect()));
         }
     }

@@ -114,7 +114,7 @@ impl CoordinatorFixture {
 
     fn fire_timer(&mut self, timer: TransactionTimer) -> Option<TransactionReply> {
         self.step(|this, plan| {
-            this.coordinator.plan_timeout(this.now, &mut this.volatile, &this.durable, timer, plan)
+            this.coordinator.plan_timeout(this.now, &mut this.volatile, &this.durable, timer, plan);
         })
     }
 

@@ -92,8 +92,7 @@ impl Controller {
         after: ConfigMap,
     ) -> Result<ConfigMap, ApiError> {
         let ConfigResource::Topic(id) = before.resource else { return Ok(after) };
-        let Some(MirrorRole { name: mirror, has_local_retention: has_local_retention, .. }) =
-            self.latest.mirrors().role_of(*id)
+        let Some(MirrorRole { name: mirror, has_local_retention, .. }) = self.latest.mirrors().role_of(*id)
         else {
             return Ok(after);
         };

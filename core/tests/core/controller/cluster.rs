@@ -285,7 +285,7 @@ pub(super) fn run_scenario(lines: &[(&str, &str)]) {
                     .report_disk_health(ids[0], Some(DiskFault::Full), Vec::new())
                     .expect("the broker is registered"),
                 "well" => {
-                    cluster.report_disk_health(ids[0], None, Vec::new()).expect("the broker is registered")
+                    cluster.report_disk_health(ids[0], None, Vec::new()).expect("the broker is registered");
                 }
                 "beats" => drop(cluster.send_heartbeat(ids[0]).expect("the broker is registered")),
                 "isr" => {

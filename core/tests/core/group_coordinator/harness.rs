@@ -188,7 +188,7 @@ impl ShardHarness {
                 ShardEffect::Reply { token, reply } => self.outputs.push(ShardOutput::Reply(token, reply)),
                 ShardEffect::Event(event) => self.outputs.push(ShardOutput::Event(event.to_string())),
                 ShardEffect::ReplayFailed(error) => {
-                    self.outputs.push(ShardOutput::ReplayFailed(format!("{error:?}")))
+                    self.outputs.push(ShardOutput::ReplayFailed(format!("{error:?}")));
                 }
             }
         }

@@ -92,7 +92,7 @@ impl BrokerDisk {
     fn recovery(&self) -> ReplicaRecovery {
         let mut recovery = ReplicaRecovery::from_log_start(Offset::ZERO);
         self.batches.iter().for_each(|batch| {
-            recovery.observe(&batch.header, BatchContent::Records).expect("the log's batches are in order")
+            recovery.observe(&batch.header, BatchContent::Records).expect("the log's batches are in order");
         });
         recovery
     }
@@ -284,9 +284,9 @@ impl ReplicationHarness {
 
     fn request_decision(&mut self, decision: ControllerDecision) {
         if self.has_external_commit {
-            self.pending_decisions.push(decision)
+            self.pending_decisions.push(decision);
         } else {
-            self.apply_decision(decision)
+            self.apply_decision(decision);
         }
     }
 
@@ -319,10 +319,10 @@ impl ReplicationHarness {
             ReplicationOp::Lose(n) => drop(self.take_message(n)),
             ReplicationOp::UpdateMetadata(n) => self.update_metadata(usize::from(n) % BROKERS),
             ReplicationOp::Fence(n) => {
-                self.request_decision(ControllerDecision::Fence(usize::from(n) % BROKERS))
+                self.request_decision(ControllerDecision::Fence(usize::from(n) % BROKERS));
             }
             ReplicationOp::Unfence(n) => {
-                self.request_decision(ControllerDecision::Unfence(usize::from(n) % BROKERS))
+                self.request_decision(ControllerDecision::Unfence(usize::from(n) % BROKERS));
             }
             ReplicationOp::Elect(n) => self.request_decision(ControllerDecision::Elect(usize::from(n))),
             ReplicationOp::Flush(n) => self.flush(usize::from(n) % BROKERS),
@@ -403,7 +403,7 @@ impl ReplicationHarness {
                     self.network.push(NetworkMessage::ProposeIsr(proposal));
                 }
                 ReplicaEffect::AdvanceLogStart { to } => {
-                    self.input(n, ReplicaInput::LogStartPersisted { through: to })
+                    self.input(n, ReplicaInput::LogStartPersisted { through: to });
                 }
                 ReplicaEffect::Flush { .. } | ReplicaEffect::Wake { .. } => {}
                 ReplicaEffect::Reply { .. } => {}
@@ -445,7 +445,7 @@ impl ReplicationHarness {
                 }
             }
             NetworkMessage::ProposeIsr(proposal) => {
-                self.request_decision(ControllerDecision::AlterIsr(proposal))
+                self.request_decision(ControllerDecision::AlterIsr(proposal));
             }
             NetworkMessage::IsrReply(proposal, result) => {
                 let IsrProposal { from, broker_epoch, leader_epoch, partition_epoch, isr } = proposal;

@@ -94,7 +94,7 @@ impl QuorumAndPartition {
             // Only controller decisions may be proposed in this test, so replace a random proposal with a
             // flush.
             TestAction::Quorum(QuorumAction::Propose(n)) => {
-                apply_action(&mut self.quorum, QuorumAction::FinishFlush(n), 0)
+                apply_action(&mut self.quorum, QuorumAction::FinishFlush(n), 0);
             }
             // Forced timeouts skip ahead in time and would depose every leader, so allow only 1 in 16. The
             // quorum's own tests cover them.

@@ -97,7 +97,7 @@ impl LostCluster {
         for bytes in &stamped[..saved] {
             let start = manifest.producer_snapshot.end;
             let observe = |header: &_, batch: &_| {
-                assert!(manifest.producer_snapshot.observe(header, BatchContent::from_batch(header, batch)))
+                assert!(manifest.producer_snapshot.observe(header, BatchContent::from_batch(header, batch)));
             };
             let mut chunk = Chunk::from_batches(start, bytes, 1 << 20, observe).unwrap();
             chunk.set_aborted(&producers.aborted().overlapping(start, chunk.footer.end));

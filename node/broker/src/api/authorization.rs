@@ -436,7 +436,7 @@ impl<'a> RequestCall<'a> {
             if !topics.is_empty() {
                 let auto_topic_creator = node.auto_topic_creator().clone();
                 node.jobs().submit(move || {
-                    auto_topic_creator.create_streams_topics(&(&conn, &principal, client_id), topics)
+                    auto_topic_creator.create_streams_topics(&(&conn, &principal, client_id), topics);
                 });
             }
         }

@@ -185,7 +185,7 @@ impl Flusher {
             let sync = self.pending_ops().syncs.remove(&id);
             match (sync, result) {
                 (Some(InFlightFlush { log, job, next_target }), Ok(())) => {
-                    has_synced_sealed |= self.sync(log, job, next_target)
+                    has_synced_sealed |= self.sync(log, job, next_target);
                 }
                 (Some(InFlightFlush { log, job, .. }), Err(error)) => log.on_flushed(&job.ticket, Err(error)),
                 // No log waits for this operation.

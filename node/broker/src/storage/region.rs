@@ -49,7 +49,7 @@ impl FilePart for FollowerPart {
         match read {
             Ok(read @ 1..) if !is_invalidated => return Ok(read),
             Err(error) if !is_invalidated => {
-                tracing::error!(%error, "a segment cannot be read for a follower")
+                tracing::error!(%error, "a segment cannot be read for a follower");
             }
             _ => {}
         }

@@ -296,7 +296,7 @@ impl SimProducer {
             // Batches after a lost batch are out of order until it arrives, but the oldest pending batch must
             // never be.
             ErrorCode::OutOfOrderSequenceNumber if is_first => {
-                self.restart_session(env, partition, rejected_by, error)
+                self.restart_session(env, partition, rejected_by, error);
             }
             ErrorCode::InvalidProducerEpoch | ErrorCode::UnknownProducerId => {
                 self.restart_session(env, partition, rejected_by, error);

@@ -211,10 +211,10 @@ impl ProcessCopier {
                 phase if time < due_at => self.requests.push((due_at, phase)),
                 RequestPhase::Outbound(request) => self.requests.push(link.handle_request(time, request)),
                 RequestPhase::Waiting(broker, until) => {
-                    self.requests.push(link.poll_fetch(time, broker, until))
+                    self.requests.push(link.poll_fetch(time, broker, until));
                 }
                 RequestPhase::Inbound(SourceResponse::Metadata(response)) => {
-                    self.copier.handle_metadata(now, response)
+                    self.copier.handle_metadata(now, response);
                 }
                 RequestPhase::Inbound(SourceResponse::ListOffsets(broker, responses)) => {
                     self.copier.handle_list_offsets(now, &logs, broker, responses);

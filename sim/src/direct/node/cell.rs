@@ -395,7 +395,7 @@ impl SimPartitionCell {
             CellTimer::Flushed { through, cell_number, truncations } => {
                 match disk.complete_flush(through, cell_number, truncations) {
                     LogResult::Done(through) => {
-                        self.core.handle_input(now, ReplicaInput::Flushed { through })
+                        self.core.handle_input(now, ReplicaInput::Flushed { through });
                     }
                     LogResult::Failed => self.core.handle_input(now, ReplicaInput::FlushFailed),
                     LogResult::Pending => return,
@@ -440,7 +440,7 @@ impl SimPartitionCell {
                 CellDelivery::Wake(waiter) => self.wake(env, waiter),
                 CellDelivery::CoordinatorReply(callback) => callback(env),
                 CellDelivery::Transaction(message) => {
-                    env.local_tasks.push_back(LocalTask::Transaction(message))
+                    env.local_tasks.push_back(LocalTask::Transaction(message));
                 }
                 CellDelivery::Event(event) => env.record_key_event(event),
                 CellDelivery::ReplayFailed(error) => {
@@ -468,16 +468,16 @@ impl SimPartitionCell {
     fn wake(&self, env: &mut SimEnv, waiter: SimPartitionWaiter) {
         match waiter {
             SimPartitionWaiter::Fetch { watcher, watch_key } => {
-                env.local_tasks.push_back(LocalTask::FetchUpdate { watcher, watch: watch_key })
+                env.local_tasks.push_back(LocalTask::FetchUpdate { watcher, watch: watch_key });
             }
             SimPartitionWaiter::ShareGroup { watch } => {
                 env.local_tasks.push_back(LocalTask::ShareUpdate { partition: self.id(), watch });
             }
             SimPartitionWaiter::Follower { broker, watch_key } => {
-                env.local_tasks.push_back(LocalTask::FollowerUpdate { broker, watch: watch_key })
+                env.local_tasks.push_back(LocalTask::FollowerUpdate { broker, watch: watch_key });
             }
             SimPartitionWaiter::ShareColdRead => {
-                env.local_tasks.push_back(LocalTask::ShareStoreReadDone { partition: self.id() })
+                env.local_tasks.push_back(LocalTask::ShareStoreReadDone { partition: self.id() });
             }
             SimPartitionWaiter::Producer { .. }
             | SimPartitionWaiter::MirrorWriter { .. }

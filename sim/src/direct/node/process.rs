@@ -93,7 +93,7 @@ impl SimProcess {
                 self.meta.input(env, quorum::QuorumInput::Received { from, message, payload });
             }
             SimMessage::BrokerRequest(request) => {
-                self.broker.handle_request(env, &mut self.meta, broker, request)
+                self.broker.handle_request(env, &mut self.meta, broker, request);
             }
             SimMessage::BrokerReply(reply) => self.broker_input(env, LifecycleInput::Reply(reply)),
             SimMessage::ReplicaFetch(fetch) => self.partitions.handle_follower_fetch(env, broker, &fetch),
@@ -109,7 +109,7 @@ impl SimProcess {
             }
             SimMessage::ShareStateReply { correlation, reply } => {
                 self.step_share_group(env, |shares, context| {
-                    shares.handle_coordinator_reply(context, correlation, Ok(reply))
+                    shares.handle_coordinator_reply(context, correlation, Ok(reply));
                 });
             }
             SimMessage::Transaction(route) => self.transaction_message(env, *route),
@@ -140,7 +140,7 @@ impl SimProcess {
                 None => env.respond(caller, SimResponse::Produce(Err(unknown.into()))),
             },
             SimRequest::Fetch(request) => {
-                self.fetches.handle_request(&mut SimFetchHost { env, cells }, caller, *request)
+                self.fetches.handle_request(&mut SimFetchHost { env, cells }, caller, *request);
             }
             SimRequest::LatestOffset { partition, leader_epoch } => {
                 let latest = cells.get(&partition).map(|cell| cell.latest_offset(leader_epoch));
@@ -151,11 +151,11 @@ impl SimProcess {
                 None => env.respond(caller, SimResponse::RecordsDeleted),
             },
             SimRequest::Group { coordinator, request } => {
-                self.group_request(env, caller, coordinator, *request)
+                self.group_request(env, caller, coordinator, *request);
             }
             SimRequest::Share(request) => {
                 self.step_share_group(env, |shares, context| {
-                    shares.handle_request(context, caller, *request)
+                    shares.handle_request(context, caller, *request);
                 });
             }
             SimRequest::Transactional(txn_request) => {
@@ -186,7 +186,7 @@ impl SimProcess {
             }
             NodeTimer::Quorum => self.meta.handle_timeout(env),
             NodeTimer::QuorumFlushed { through, truncations } => {
-                self.meta.handle_flushed(env, through, truncations)
+                self.meta.handle_flushed(env, through, truncations);
             }
             NodeTimer::VoteStored(vote) => self.meta.handle_vote_stored(env, vote),
             NodeTimer::Broker => {
@@ -208,15 +208,15 @@ impl SimProcess {
                     .handle_timeout(&mut SimFetchHost { env, cells: &mut self.partitions.cells }, fetch);
             }
             NodeTimer::Share(partition) => {
-                self.step_share_group(env, |shares, context| shares.handle_timeout(context, partition))
+                self.step_share_group(env, |shares, context| shares.handle_timeout(context, partition));
             }
             NodeTimer::ShareFetch(fetch) => {
-                self.step_share_group(env, |shares, context| shares.handle_fetch_timeout(context, fetch))
+                self.step_share_group(env, |shares, context| shares.handle_fetch_timeout(context, fetch));
             }
             NodeTimer::ShareStateTimeout(correlation) => {
                 let timed_out = Err(ErrorCode::RequestTimedOut);
                 self.step_share_group(env, |shares, context| {
-                    shares.handle_coordinator_reply(context, correlation, timed_out)
+                    shares.handle_coordinator_reply(context, correlation, timed_out);
                 });
             }
         }
@@ -381,7 +381,7 @@ impl SimProcess {
                 self.broker_input(env, LifecycleInput::Health { partition, is_failed: true });
             }
             LocalTask::FollowerUpdate { broker, watch: watch_key } => {
-                self.partitions.handle_watch_fired(env, broker, watch_key)
+                self.partitions.handle_watch_fired(env, broker, watch_key);
             }
             LocalTask::FetchUpdate { watcher, watch: watch_key } => {
                 self.fetches.handle_watch_fired(
@@ -392,32 +392,32 @@ impl SimProcess {
             }
             LocalTask::ShareUpdate { partition, watch } => {
                 self.step_share_group(env, |shares, context| {
-                    shares.handle_watch_fired(context, partition, watch)
+                    shares.handle_watch_fired(context, partition, watch);
                 });
             }
             LocalTask::ShareStoreReadDone { partition } => {
                 self.step_share_group(env, |shares, context| {
-                    shares.handle_store_response(context, partition)
+                    shares.handle_store_response(context, partition);
                 });
             }
             LocalTask::ShareStateReplied { correlation, reply } => {
                 self.step_share_group(env, |shares, context| {
-                    shares.handle_coordinator_reply(context, correlation, reply)
+                    shares.handle_coordinator_reply(context, correlation, reply);
                 });
             }
             LocalTask::Transaction(message) => match message.route(self.meta.image()) {
                 Some((leader, route)) if leader == env.current_node.broker() => {
-                    self.transaction_message(env, route)
+                    self.transaction_message(env, route);
                 }
                 Some((leader, route)) => env.send_to(leader, SimMessage::Transaction(Box::new(route))),
                 None => {}
             },
             LocalTask::PatternMatched { caller, coordinator: coordinator_partition, request } => {
-                self.group_request(env, caller, coordinator_partition, *request)
+                self.group_request(env, caller, coordinator_partition, *request);
             }
             LocalTask::Schemas(work) => self.advance_schema_request(env, *work),
             LocalTask::FollowChanged { partition, change } => {
-                self.partitions.queue_follow_change(partition, change)
+                self.partitions.queue_follow_change(partition, change);
             }
         }
     }

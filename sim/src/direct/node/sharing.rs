@@ -473,10 +473,10 @@ impl NodeShareState {
         while let Some(task) = self.cells.get_mut(&partition).and_then(|instance| instance.cell.next_task()) {
             match task {
                 ShareTask::Acknowledged(requester, result) => {
-                    self.complete_acknowledgement(requester, result)
+                    self.complete_acknowledgement(requester, result);
                 }
                 ShareTask::Store(revision, request) => {
-                    self.send_state_request(context, partition, Some(revision), request)
+                    self.send_state_request(context, partition, Some(revision), request);
                 }
                 ShareTask::Wake => {
                     let Some(ShareCellInstance { cell, .. }) = self.cells.get_mut(&partition) else { break };
@@ -553,7 +553,7 @@ impl NodeShareState {
                     context.env.oracle_state.share_starts.initial_partition_count.get_or_insert(partitions);
                     match resolve_start_offsets(context, cell, &persisted, partition) {
                         Ok((start_offset, log_start)) => {
-                            cell.start_serving(now, &persisted, start_offset, log_start)
+                            cell.start_serving(now, &persisted, start_offset, log_start);
                         }
                         Err(_) => cell.schedule_claim_retry(now),
                     }

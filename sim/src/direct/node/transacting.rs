@@ -123,7 +123,7 @@ fn serve_in_cell(
         TransactionOperation::Produce(.., batch) => {
             let token = cell.add_waiter(SimPartitionWaiter::Producer { caller, acks: Acks::All, records: 1 });
             cell.step(env, |core, now| {
-                core.produce_in_transaction(now, transaction, token, batch, Acks::All)
+                core.produce_in_transaction(now, transaction, token, batch, Acks::All);
             });
         }
         TransactionOperation::CommitOffset { partition, offset, is_unknown_member } => {
@@ -137,13 +137,13 @@ fn serve_in_cell(
                         TransactionResponse::Done.unless_error(result.topics[0].partitions[0].error_code),
                     );
                 });
-            })
+            });
         }
         TransactionOperation::FetchOffset(_) if !can_serve_offsets(env.current_node.holds_lease) => {
             return None;
         }
         TransactionOperation::FetchOffset(partition) => {
-            call_coordinator(env, cell, caller, stable_offset_fetch(partition), to_offset_response)
+            call_coordinator(env, cell, caller, stable_offset_fetch(partition), to_offset_response);
         }
         TransactionOperation::Fetch(_, offset) => {
             let read = read_committed(env, cell, offset);

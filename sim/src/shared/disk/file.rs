@@ -88,10 +88,10 @@ impl Inode {
                 (_, 0) => {}
                 (FileChange::Truncate { len }, _) => self.device.resize(len, 0),
                 (FileChange::Write { position, bytes }, 1 | 2) => {
-                    write_at(&mut self.device, position, &bytes)
+                    write_at(&mut self.device, position, &bytes);
                 }
                 (FileChange::Write { position, bytes }, _) => {
-                    write_torn(&mut self.device, position, &bytes, sector, rng)
+                    write_torn(&mut self.device, position, &bytes, sector, rng);
                 }
             }
         }

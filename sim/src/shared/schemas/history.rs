@@ -120,7 +120,7 @@ impl SchemaHistory {
                 }
             }
             RegistryOperation::SetCompatibilityLevel(subject, level) => {
-                self.subject(subject).levels.push((level, span))
+                self.subject(subject).levels.push((level, span));
             }
             RegistryOperation::Delete { subject, version, is_permanent } => {
                 self.subject(subject).deletions.push(DeletionAttempt {
@@ -168,7 +168,7 @@ impl SchemaHistory {
     fn discard_write(&mut self, &RegistryCall { ref operation, started_at }: &RegistryCall) {
         match *operation {
             RegistryOperation::SetCompatibilityLevel(subject, _) => {
-                self.subject(subject).levels.retain(|(_, span)| span.started_at != started_at)
+                self.subject(subject).levels.retain(|(_, span)| span.started_at != started_at);
             }
             RegistryOperation::Delete { subject, .. } => {
                 self.subject(subject).deletions.retain(|deletion| deletion.span.started_at != started_at);

@@ -156,7 +156,7 @@ impl TransactionHistory {
                 }
             }
             Err((oracle, description)) => {
-                self.report_violation(oracle, format!("{partition:?}: {description}"))
+                self.report_violation(oracle, format!("{partition:?}: {description}"));
             }
         }
     }

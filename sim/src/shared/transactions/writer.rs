@@ -339,7 +339,7 @@ impl TransactionalWriter {
             Err(ErrorCode::ProducerFenced)
                 if matches!(request.operation, TransactionOperation::InitProducerId) =>
             {
-                self.crash()
+                self.crash();
             }
             Err(ErrorCode::InvalidTxnState)
                 if matches!(request.operation, TransactionOperation::EndTransaction(_)) =>

@@ -310,10 +310,10 @@ impl FaultInjector {
                 }
                 FaultRecovery::Resume(at) => cluster.machine(at).resume(),
                 FaultRecovery::UnblockLinks(links) => {
-                    links.into_iter().for_each(|(from, to)| cluster.world.net.unblock_link(from, to))
+                    links.into_iter().for_each(|(from, to)| cluster.world.net.unblock_link(from, to));
                 }
                 FaultRecovery::ClearDiskFaults(at) => {
-                    cluster.machine(at).inject_disk_faults(DiskFaults::default())
+                    cluster.machine(at).inject_disk_faults(DiskFaults::default());
                 }
                 FaultRecovery::Crash(at, crash_kind) => {
                     self.crash_node_with_failed_disk(cluster, at, crash_kind);
@@ -384,7 +384,7 @@ impl FaultInjector {
             // In this driver all clients share one machine, so faults of individual clients do not apply.
             Fault::PauseClient { .. } | Fault::ResumeClient { .. } | Fault::KillClient { .. } => {}
             Fault::Cut { from, to, is_cut: is_blocked } => {
-                cluster.set_link_blocked(index_of(from), index_of(to), is_blocked)
+                cluster.set_link_blocked(index_of(from), index_of(to), is_blocked);
             }
             Fault::Isolate { node, is_cut: is_blocked } => {
                 for other in (0..cluster.len()).filter(|other| *other != index_of(node)) {

@@ -107,7 +107,7 @@ impl GroupActorClient {
         match history.memberships.check_converged(topics) {
             Ok(()) => self.has_settled.store(true, Ordering::Relaxed),
             Err((oracle, description)) if Instant::now() > deadline => {
-                history.report_violation(oracle, description)
+                history.report_violation(oracle, description);
             }
             Err(_) => {}
         }
@@ -138,20 +138,20 @@ impl GroupActorClient {
                 let (client, topic_name) = (&mut self.client, self.main_topic.clone());
                 match *request {
                     GroupRequest::ShareCreate(_) => {
-                        set_share_start_offset(client, group_id, topic_name).await
+                        set_share_start_offset(client, group_id, topic_name).await;
                     }
                     GroupRequest::ShareMembers(_) => delete_share_offsets(client, group_id, topic_name).await,
                     request => return send_to_coordinator(client, group_id, request).await,
                 }
             }
             MemberRequest::CreateTopics(request) => {
-                drop(self.client.send(RequestTarget::Controller, &request).await)
+                drop(self.client.send(RequestTarget::Controller, &request).await);
             }
             MemberRequest::CreatePartitions(request) => {
-                drop(self.client.send(RequestTarget::Controller, &request).await)
+                drop(self.client.send(RequestTarget::Controller, &request).await);
             }
             MemberRequest::DeleteTopics(request) => {
-                drop(self.client.send(RequestTarget::Controller, &request).await)
+                drop(self.client.send(RequestTarget::Controller, &request).await);
             }
         }
         self.cached_metadata = None;

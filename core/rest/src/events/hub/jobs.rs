@@ -153,7 +153,7 @@ impl StreamHub {
         match (job.query, reply) {
             (_, LeaderReply::Failed(code)) => failure = Some(code),
             (_, LeaderReply::Page(page)) if page.start == page.end => {
-                failure = Some(ErrorCode::RequestTimedOut)
+                failure = Some(ErrorCode::RequestTimedOut);
             }
             (_, LeaderReply::Page(mut page)) => {
                 if let Some(stream) = stream.as_mut().filter(|it| it.subscription.is_charged_for_search) {

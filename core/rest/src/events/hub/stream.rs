@@ -371,7 +371,7 @@ impl HubStream {
         match self.stalls.get(&index).map(|it| it.since.max(context.disconnected_at)) {
             None => self.record_stall(index, StallCause::NewerEpoch, context.now),
             Some(since) if context.now.since(since) >= ELECTION_PROPAGATION_MAX => {
-                self.enqueue_job(partition, context)
+                self.enqueue_job(partition, context);
             }
             Some(_) => {}
         }

@@ -270,7 +270,7 @@ impl SpareSpace {
             let is_release_pending = self.pending_releases.load(Ordering::Relaxed) > 0;
             match operation() {
                 Err(error) if is_full(&error) && is_release_pending && self.disk.waits_for_room(attempts) => {
-                    attempts += 1
+                    attempts += 1;
                 }
                 result => return result,
             }

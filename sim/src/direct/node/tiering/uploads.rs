@@ -269,7 +269,7 @@ impl SimProcess {
                     UploadOutcome::Done(
                         body.map_err(|error| UploaderError::from_get_error(error, name, offsets)),
                     )
-                })
+                });
             }
             UploaderTask::Put { name, parts } => {
                 env.totals.tier.chunks_uploaded += u64::from(name.kind == ObjectKind::Chunk);

@@ -202,7 +202,7 @@ impl ClusterPair {
                 FaultRecovery::StartNode(ClusterSide::Target, due_at) => self.target.start(due_at).await,
                 FaultRecovery::StartNode(ClusterSide::Source, due_at) => self.source.start(due_at).await,
                 FaultRecovery::ReconnectLink => {
-                    set_link_disconnected(&self.migration, &Vec::from_iter(0..NODES), false)
+                    set_link_disconnected(&self.migration, &Vec::from_iter(0..NODES), false);
                 }
             }
         }

@@ -63,7 +63,7 @@ async fn send(
     match &reply {
         Ok(MirrorControlReply::Status(_)) => {}
         Ok(MirrorControlReply::FailedOver(_)) => {
-            client.world.record_key_event(format_args!("{command:?}: done"))
+            client.world.record_key_event(format_args!("{command:?}: done"));
         }
         other => client.world.record_key_event(format_args!("{command:?}: {other:?}")),
     }

@@ -254,7 +254,7 @@ fn live_keys(log: &LogDump) -> SortedMap<Bytes, i64> {
                 committed.extend(open.remove(&producer).unwrap_or_default());
             }
             BatchContent::Marker(TransactionMarker::Abort, _) | BatchContent::OtherControl => {
-                drop(open.remove(&producer))
+                drop(open.remove(&producer));
             }
         }
     }

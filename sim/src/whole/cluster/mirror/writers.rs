@@ -251,7 +251,7 @@ impl MirrorWriter {
                 // The topic is still a mirror. The producer retains its id, so that it is among the first to
                 // write after the promotion.
                 ErrorCode::PolicyViolation | ErrorCode::NotEnoughReplicas => {
-                    self.client.sleep_between(20, 200).await
+                    self.client.sleep_between(20, 200).await;
                 }
                 code @ (ErrorCode::OutOfOrderSequenceNumber | ErrorCode::InvalidProducerEpoch) => {
                     if is_first && self.transactional_id.is_none() {

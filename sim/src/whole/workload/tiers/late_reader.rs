@@ -127,7 +127,7 @@ impl LateReader {
             last_result = self.fetch(&target, position, 1 << 20).await;
             match last_result {
                 Some((_, next_offset)) if next_offset > position => {
-                    (position, empty_fetches) = (next_offset, 0)
+                    (position, empty_fetches) = (next_offset, 0);
                 }
                 _ => self.client.back_off().await,
             }

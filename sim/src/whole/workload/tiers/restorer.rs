@@ -211,7 +211,7 @@ impl RestoreOperator {
                 Ok(false) => {}
                 Err(error) => {
                     self.wait_before_retry(&format!("{} {partition} cannot be read", topic.name), error)
-                        .await?
+                        .await?;
                 }
             }
         }
