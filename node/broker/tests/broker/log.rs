@@ -1,5 +1,7 @@
 //! Tests of the partition log on real files: appends, reads, recovery, truncation and retention.
 
+mod damage;
+
 use bytes::Bytes;
 use highwater_broker::storage::disk::{Disk, RealDisk, Submitted};
 use highwater_broker::storage::log::{

@@ -84,7 +84,7 @@ impl Log {
     /// Plans a read of at most `bytes_max` bytes, from the batch that contains `from` to the batch boundary at
     /// or before `until`. `until` is exclusive, and is the high watermark or another limit on what the reader
     /// may see. With `min_one_batch`, the plan includes the entire first batch even if it exceeds `bytes_max`
-    /// (KIP-74).
+    /// (KIP-74). The plan ends before a confirmed damaged range, so that the reader's next fetch reports it.
     ///
     /// Reads only index entries and batch headers. Fails if `from` is outside the log. Returns an empty plan if
     /// `from` is at or after `until`, or if the first batch exceeds `bytes_max` and `min_one_batch` is not set.
@@ -111,36 +111,39 @@ impl Log {
             if segment.base >= until {
                 break;
             }
-            let position = match plan.first_offset {
-                Some(_) => 0,
+            let planned_end = match plan.first_offset {
+                Some(_) if plan.bytes_available >= bytes_max => break,
+                Some(_) => self.extend_plan(&mut plan, segment, i, 0, until, bytes_max)?,
                 None => match self.locate_batch(segment, i, from)? {
                     Some(batch) if batch.header.base_offset < until => {
                         plan.first_offset = Some(batch.header.base_offset);
-                        self.extend_plan(&mut plan, segment, i, batch.position, until, bytes_max)?;
+                        let planned_end =
+                            self.extend_plan(&mut plan, segment, i, batch.position, until, bytes_max)?;
                         let first_bytes = batch.header.size_bytes();
                         if plan.bytes < first_bytes
                             && !extend_to_first_batch(&mut plan, first_bytes, min_one_batch)
                         {
                             return Ok(ReadPlan::default());
                         }
-                        continue;
+                        planned_end
                     }
                     Some(_) => break,
                     // Compaction removed everything from this offset to the segment's end.
                     None => continue,
                 },
             };
-            if plan.bytes_available >= bytes_max {
+            // The reader would take the omitted rest of this segment for a gap left by compaction, and never
+            // request it. So the next segment may follow only one that is planned to its end.
+            if planned_end < segment.size {
                 break;
             }
-            self.extend_plan(&mut plan, segment, i, position, until, bytes_max)?;
         }
         Ok(plan)
     }
 
     /// Adds a byte range of `segment` to the read plan. The range starts at the file position `from`, which is
     /// a batch boundary. It ends at the offset `until`, the size limit, a damaged range or the segment's end,
-    /// whichever comes first.
+    /// whichever comes first. Returns the file position at which the range ends.
     fn extend_plan(
         &self,
         plan: &mut ReadPlan,
@@ -149,7 +152,7 @@ impl Log {
         from: u64,
         until: Offset,
         bytes_max: usize,
-    ) -> Result<(), LogError> {
+    ) -> Result<u64, LogError> {
         let end = if until >= segment.end {
             segment.size
         } else {
@@ -175,7 +178,7 @@ impl Log {
             plan.bytes += len;
             plan.truncation_count += segment.file.truncation_count();
         }
-        Ok(())
+        Ok(from + len as u64)
     }
 
     /// Returns the first batch in `segment` whose last offset is at least `offset`. Uses the cache of recent

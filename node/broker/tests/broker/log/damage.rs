@@ -1,0 +1,42 @@
+//! Tests of reads from a log that has a confirmed damaged range.
+
+use super::{LogFixture, batch, fill, read_offsets, small_segments};
+use highwater_broker::storage::log::{Log, LogError};
+use highwater_core::batch::Codec;
+use highwater_core::ids::Offset;
+
+/// Plans a read from `from` to the log end, and verifies its batches as a fetch does.
+fn verified_read(log: &Log, from: i64) -> Result<(), LogError> {
+    log.read(Offset(from), 1 << 20, log.end(), true)?.check()
+}
+
+#[test]
+fn a_read_ends_at_a_damaged_range_and_does_not_jump_to_the_next_segment() {
+    let mut fixture = LogFixture::new(small_segments());
+    let (mut log, _) = fixture.open();
+    fill(&mut log, 100);
+    let first_segment_end = log.segments().next().unwrap().end.0;
+    assert!(
+        (6..100).contains(&first_segment_end),
+        "the first segment is sealed and has three batches or more"
+    );
+    fixture.close(log);
+
+    // Damage the last byte of the second batch, which has the offsets 2 and 3.
+    let batch_bytes = batch(Offset(0), 0, &[0, 1], Codec::None).header.size_bytes();
+    let path = fixture.file("00000000000000000000.log");
+    let mut content = std::fs::read(&path).unwrap();
+    content[2 * batch_bytes - 1] ^= 0xff;
+    std::fs::write(&path, content).unwrap();
+
+    let (mut log, _) = fixture.open();
+    let Err(LogError::Corrupt(suspect)) = verified_read(&log, 0) else {
+        panic!("the damage was not detected")
+    };
+    let damage = log.confirm_damage(&suspect).unwrap();
+    assert_eq!((damage.corruption.offset, damage.next_offset), (Offset(2), Offset(4)));
+
+    assert_eq!(read_offsets(&log, 0, 1 << 20, 100), [0, 1]);
+    assert!(matches!(verified_read(&log, 2), Err(LogError::Corrupt(_))));
+    assert_eq!(read_offsets(&log, 4, 1 << 20, 100), (4..100).collect::<Vec<_>>());
+}
