@@ -60,7 +60,8 @@ pub enum CompatibilityDirection {
     Forward,
 }
 
-/// The value of the `compatibilityPolicy` setting. Only JSON Schema comparisons distinguish the two policies.
+/// Selects how strictly a compatibility check treats added or removed optional properties in a JSON Schema. It
+/// is the value of the registry's `compatibilityPolicy` setting, and has no effect on Avro and Protobuf.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CompatibilityPolicy {
     /// The reader's schema must accept every document that the writer's schema allows.
@@ -78,7 +79,7 @@ pub enum CompatibilityLevel {
     /// The new schema can read records written with the latest version.
     #[default]
     Backward,
-    /// The new schema can read records written with any earlier version.
+    /// The new schema can read the records of every earlier version.
     BackwardTransitive,
     /// The latest version can read records written with the new schema.
     Forward,

@@ -109,12 +109,12 @@ pub fn join(id: SchemaId, payload: &[u8]) -> Vec<u8> {
     }
 }
 
-/// Whether serializers register the schemas of `topic`'s keys (if `is_key`) or values under `subject`, which
-/// must not include a context prefix. Keys use `TOPIC-key`. Values use `TOPIC-` with any other suffix that has
-/// no hyphen, such as `value` or a record name.
+/// Returns whether `subject` is a name under which serializers register the schemas of `topic`'s keys (if
+/// `is_key`) or values. Keys use `TOPIC-key`. Values use `TOPIC-` with any other suffix that has no hyphen,
+/// such as `value` or a record name. `subject` must not include a schema context prefix.
 ///
-/// Unrelated bytes, such as an eight-byte integer, can happen to start like a schema id. An id that resolves to
-/// any other subject is therefore only a guess.
+/// Unrelated bytes, such as an eight-byte integer, can happen to start like a schema id. If a record's id
+/// belongs to none of its topic's subjects, the record may therefore have no schema at all.
 pub fn is_subject_of(subject: &str, topic: &str, is_key: bool) -> bool {
     match subject.strip_prefix(topic).and_then(|rest| rest.strip_prefix('-')) {
         None => false,

@@ -5,7 +5,8 @@ use md5::{Digest, Md5};
 
 use crate::json::{Json, java_order};
 
-/// A reference to another schema, in the REST API's form, as input to the GUID.
+/// A reference from one schema to another, in the form that the registry's REST API uses. It is an input to the
+/// hash that forms the referring schema's GUID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GuidReference<'a> {
     /// The name under which the referring schema uses the referenced schema.

@@ -10,9 +10,9 @@ use highwater_schema::frame::{self, SchemaId};
 use highwater_schema::{Schema, SchemaType};
 use std::borrow::Cow;
 
-/// The fixed part of the limit on the JSON size of a decoded key or value; the limit grows by
-/// `DECODED_BYTES_PER_BYTE` for each stored byte. A limit is needed because field names can make the JSON far
-/// larger than the stored bytes, on which the readers' memory budget is based.
+/// The fixed part of the limit on the JSON size of a decoded key or value. The limit grows by
+/// `DECODED_BYTES_PER_BYTE` for each stored byte. Without a limit, field names could make the JSON far larger
+/// than the stored record, and so exceed the memory that a read request reserves from the stored size.
 const DECODED_BYTES_BASE: usize = 256 << 10;
 const DECODED_BYTES_PER_BYTE: usize = 32;
 
@@ -61,7 +61,8 @@ pub enum DecodedPart {
     Failed(String),
 }
 
-/// The results of decoding a record's key and value. A field is `None` if that part has no schema id.
+/// The results of decoding a record's key and value with their schemas. A field is `None` if that part has no
+/// schema id, or if the render mode does not use schemas.
 #[derive(Debug, Default)]
 pub struct DecodedRecord {
     pub key: Option<DecodedPart>,

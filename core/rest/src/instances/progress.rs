@@ -16,17 +16,20 @@ use highwater_core::time::Timestamp;
 /// A consumer instance's progress in one partition.
 #[derive(Debug, Default)]
 pub struct PartitionProgress {
-    /// The position after all records delivered to the client, or `None` until the start position is known.
+    /// The position of the next record to deliver to the client. A seek sets it, and each delivered response
+    /// advances it. `None` until the start position is known.
     position: Option<Position>,
     /// The position after all records that the current poll has read, but not delivered yet.
     staged: Option<Position>,
-    /// The first position in each leader epoch that the instance has read since the last seek.
+    /// The position of the last seek, followed by the first position that a poll reached in each later leader
+    /// epoch. `InstanceProgress::with_epoch` uses them to find the leader epoch for a commit.
     epochs: Vec<Position>,
     committed: Option<Offset>,
     /// The offset after the last record that is in the current poll's response or that the client is still
     /// processing. `None` if the client has finished all records, by polling again or by committing them.
     unfinished_end: Option<Offset>,
-    /// Whether the group has revoked the partition in order to assign it to another member.
+    /// Whether the partition is no longer assigned to the instance, after a group rebalance or a change of the
+    /// manual assignment.
     is_revoked: bool,
     /// The number of the last poll that returned records from this partition, or 0 if none has. The least
     /// recently served partitions are fetched first.
@@ -37,9 +40,9 @@ pub struct PartitionProgress {
     /// that starts at the log end goes back to this time, so that it skips no records produced since. Cleared
     /// once the position is set.
     pub lookup_started_at: Option<Timestamp>,
-    /// A fetch offset whose response is known to contain a very large record, which a poll had to discard
-    /// because the permit for such records was unavailable. The next poll from this offset acquires that permit
-    /// before it decompresses anything.
+    /// The offset of a fetch whose response contained a very large record and had to be discarded. A poll needs
+    /// a node-wide permit to hold such a record in memory, and none was free. The next poll from this offset
+    /// acquires the permit first, so that it does not decompress the response in vain again.
     pub huge_fetch_offset: Option<Offset>,
     /// The error from the last attempt to read the partition, if that attempt failed.
     pub error: Option<RestApiError>,
@@ -250,8 +253,9 @@ impl InstanceProgress {
         Position { offset, leader_epoch: first.map_or(LeaderEpoch::NONE, |first| first.leader_epoch) }
     }
 
-    /// Returns the offset after the delivered records of each partition. A commit request without explicit
-    /// offsets commits these.
+    /// Returns the offset of the next record to deliver, for each partition whose position is known. If nothing
+    /// was delivered since the start or the last seek, that is the offset at which reading starts. A commit
+    /// request without explicit offsets commits these.
     pub fn delivered_offsets(&self) -> Vec<(TopicPartition, Offset)> {
         self.partitions
             .iter()

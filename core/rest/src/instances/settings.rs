@@ -22,7 +22,8 @@ const ISOLATION: &str = "isolation.level";
 pub enum OffsetReset {
     /// Start at the first record of the partition.
     Earliest,
-    /// Start after the last record of the partition.
+    /// Start after the last record of the partition. A partition that was created after the subscription starts
+    /// at its first record instead, because all its records are new.
     Latest,
     /// Do not reset: polls fail until the client seeks to a position.
     None,
@@ -37,7 +38,8 @@ pub struct InstanceSettings {
     pub format: EmbeddedFormat,
     /// `auto.offset.reset`: where to start if the committed offset is missing or out of range.
     pub reset: OffsetReset,
-    /// `auto.commit.enable`: whether the offsets of finished records are committed automatically.
+    /// `auto.commit.enable`: whether the instance commits offsets automatically. An automatic commit covers a
+    /// poll's records only after the client has polled again, which shows that it has processed them.
     pub auto_commit: bool,
     /// `fetch.min.bytes`: the number of key and value bytes that a poll waits for, until its timeout.
     pub poll_bytes_min: usize,

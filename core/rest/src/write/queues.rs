@@ -17,8 +17,9 @@ use std::time::Duration;
 /// is also the retry backoff.
 pub const TICK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The maximum total memory of the requests that wait for stalled partitions. Above this limit, the oldest
-/// requests fail before their deadline.
+/// The maximum total memory of the HTTP requests that wait for stalled partitions. A partition is stalled if it
+/// has pending records, but has stored none for `STALLED_AFTER`. Above this limit, the oldest of these requests
+/// fail before their deadline.
 pub const STALLED_BYTES_MAX: usize = 32 << 20;
 
 /// A partition counts as stalled after it has stored no record for this long.
@@ -65,7 +66,8 @@ pub enum LeaderStatus {
 /// A callback that looks up a partition's leader in the latest metadata.
 pub type LeaderLookup<'a> = &'a dyn Fn(TopicPartition) -> LeaderStatus;
 
-/// Identifies one of the producer's two connections to a broker: one for first attempts and one for retries.
+/// Identifies one of the producer's two connections to a broker. One carries the batches of healthy partitions.
+/// The other, the connection for retries, serves partitions that recently had an error or no leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ProduceLink {
     /// The destination broker.
@@ -262,9 +264,13 @@ impl ProduceQueues {
         }
     }
 
-    /// Fails the HTTP requests whose deadline has passed, whose topic was deleted, or that exceed
-    /// `STALLED_BYTES_MAX` while they wait for stalled partitions. Also abandons attempts to former leaders,
-    /// schedules failed batches for retry, and periodically drops the producer sequences of deleted topics.
+    /// Applies timeouts and leader changes to the open HTTP requests:
+    ///
+    /// - Fails the requests whose deadline has passed or whose topic was deleted.
+    /// - Fails the oldest requests that wait for partitions without progress for `STALLED_AFTER`, if such
+    ///   requests together exceed `STALLED_BYTES_MAX`.
+    /// - Abandons attempts to former leaders, and schedules failed batches for retry.
+    /// - Periodically drops the producer sequences of deleted topics.
     pub fn tick(&mut self, now: Instant, leaders: LeaderLookup<'_>) {
         let mut expired = SortedSet::new();
         let mut stalled = SortedSet::new();

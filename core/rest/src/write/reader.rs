@@ -14,7 +14,8 @@ pub(super) struct JsonReader<'a> {
     /// The error code for JSON that is well-formed, but does not have the structure that the route expects.
     structure_error_code: RestErrorCode,
     out: BytesMut,
-    /// While a value is being copied: the position of the first byte of `text` that is not yet in `out`.
+    /// The position in `text` up to which the `json` method has copied the current value to the output buffer
+    /// `out`. Meaningless outside a call of `json`.
     copied_until: usize,
     /// The path of the field or item that failed, such as `.records[3].value`. Each enclosing level prepends
     /// its segment as the error propagates.
@@ -118,8 +119,9 @@ impl<'a> JsonReader<'a> {
         Ok(())
     }
 
-    /// Consumes the opening bracket. Returns `true` if the closing bracket follows immediately, and then
-    /// consumes it too.
+    /// Consumes the opening bracket `open`. If the closing bracket `close` follows immediately, consumes it too
+    /// and returns `true`. `expectation`, such as "an object", describes the expected value in the error
+    /// message.
     fn open(&mut self, open: u8, close: u8, expectation: &str) -> ParseResult<bool> {
         if self.consume_token(open) {
             Ok(self.consume_token(close))
@@ -165,7 +167,8 @@ impl<'a> JsonReader<'a> {
         Ok(text)
     }
 
-    /// Parses a number or a string, and returns the number's literal text or the string's contents.
+    /// Parses a number or a string, and returns the number's literal text or the string's contents. Fails for
+    /// any other value; `expectation` describes the expected value in the error message.
     pub(super) fn number_or_string(&mut self, expectation: &str) -> ParseResult<Cow<'a, str>> {
         match self.peek() {
             Some(b'"') => self.string(),
@@ -270,8 +273,8 @@ impl<'a> JsonReader<'a> {
         self.out.extend_from_slice(&self.text.as_bytes()[self.copied_until..self.position]);
     }
 
-    /// Skips whitespace and returns the next byte, like [`Self::peek`], but also omits the whitespace from the
-    /// value being copied.
+    /// Skips whitespace and returns the next byte, like [`Self::peek`]. Also leaves that whitespace out of the
+    /// compact copy that the `json` method is writing to the output buffer.
     fn strip_whitespace(&mut self) -> Option<u8> {
         if self.byte().is_some_and(is_space) {
             self.flush();
@@ -397,8 +400,8 @@ impl<'a> JsonReader<'a> {
         RestApiError::new(self.structure_error_code, message)
     }
 
-    /// Returns the error for an unknown field. Such fields are rejected because a misspelled `value` would
-    /// otherwise store a tombstone.
+    /// Returns the error for an unknown field. `known` lists the valid field names for the error message.
+    /// Unknown fields are rejected because a misspelled `value` would otherwise store a tombstone.
     pub(super) fn unknown_field(&self, known: &str) -> RestApiError {
         self.invalid(format!("unknown field; expected {known}"))
     }

@@ -11,7 +11,8 @@ use highwater_core::metadata::Topic;
 use highwater_core::time::Timestamp;
 use std::sync::Arc;
 
-/// A writable topic, with the rules that its records must satisfy.
+/// The destination topic of an HTTP produce request. It validates records against the topic's settings for
+/// size, timestamps and compaction, and assigns them to partitions.
 #[derive(Debug)]
 pub struct ProduceTarget {
     topic: Arc<Topic>,
@@ -95,7 +96,9 @@ impl ProduceTarget {
         self.rules.batch_bytes_max.min(self.rules.segment_bytes_max)
     }
 
-    /// Chooses one partition for all keyless records of a request, so that they stay in order.
+    /// Chooses one partition for all keyless records of a request, so that they stay in order. `bytes` is the
+    /// total size of the request's records; the sticky `partitioner` uses it to decide when to switch
+    /// partitions.
     pub fn choose_keyless_partition(&self, partitioner: &mut Partitioner, bytes: usize) -> PartitionIndex {
         let has_leader =
             |index| self.topic.partitions.get(&index).is_some_and(|state| state.leader.is_some());
@@ -103,7 +106,7 @@ impl ProduceTarget {
     }
 
     /// Assigns each record to a partition, as the Java producer does. Records with neither a partition nor a
-    /// key go to `keyless_partition`.
+    /// key go to `keyless_partition`. `memory_bytes` is the estimated memory that the HTTP request occupies.
     pub fn assign(
         &self,
         drafts: Vec<RecordDraft>,

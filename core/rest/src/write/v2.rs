@@ -14,7 +14,7 @@ const EXAMPLE: &str = r#"a body such as {"records": [{"key": ..., "value": ...}]
 /// The approximate size of each record's entry in the response.
 pub const OFFSET_BYTES: usize = 64;
 
-/// The parsed body of a version 2 produce request.
+/// The parsed body of a produce request to version 2 of the REST API.
 #[derive(Debug)]
 pub struct ProduceBody {
     /// The records to produce. Never empty.
@@ -104,8 +104,9 @@ pub fn with_record_index(index: usize, error: RestApiError) -> RestApiError {
     RestApiError { message: format!("records[{index}]: {}", error.message), ..error }
 }
 
-/// Builds the HTTP status and body of the response. Many tools check only the status, so it is 200 only if
-/// every record was stored, and 4xx only if no record was stored.
+/// Builds the HTTP status and body of a produce response. Many tools check only the status, so it is 200 only
+/// if every record was stored, and 4xx only if no record was stored. `schema_ids` holds the ids of the key
+/// schema and the value schema, in that order, if the records use them.
 pub fn build_response(outcomes: &[RecordOutcome], schema_ids: [Option<i32>; 2]) -> (u16, String) {
     let error = summarize_failures(outcomes);
     let mut out = String::with_capacity(OFFSET_BYTES * (outcomes.len() + 1));

@@ -17,7 +17,7 @@ pub const EXAMPLE: &str = r#"{"value": {"type": "JSON", "data": ...}}"#;
 /// The approximate size of one record's delivery report.
 pub const REPORT_BYTES: usize = 200;
 
-/// One parsed record of a version 3 produce request.
+/// One parsed record of a produce request to version 3 of the REST API.
 #[derive(Debug)]
 pub struct ParsedRecord {
     /// The record to produce.
@@ -29,10 +29,11 @@ pub struct ParsedRecord {
 /// The way in which a record's key or value is converted to bytes.
 #[derive(Debug)]
 pub enum PartEncoding {
-    /// The request contains no data for this key or value.
+    /// The key or value is null, and needs no conversion. The request omits it, or gives no data, no schema
+    /// fields and none of the types `BINARY`, `JSON` and `STRING`.
     Absent,
-    /// The type is `BINARY`, `JSON` or `STRING`, and the parsed record already holds the final bytes of this
-    /// key or value.
+    /// The key or value has no schema, and the parsed record already holds its final bytes. The string is the
+    /// request's `type` field: `BINARY`, `JSON` or `STRING`.
     Plain(&'static str),
     /// The parsed record holds this key or value as JSON, which still has to be encoded with the selected
     /// schema.
@@ -41,8 +42,8 @@ pub enum PartEncoding {
     Encoded(UsedSchema),
 }
 
-/// Counts the records of a completely received body. A truncated or malformed body fails here, before any
-/// record is produced.
+/// Counts the records of a completely received body. Fails if the body is truncated, is malformed, or has more
+/// than `RECORDS_MAX` records, so that such a request is rejected before any record is produced.
 pub fn count_records(body: &[u8]) -> Result<usize, RestApiError> {
     JsonReader::new(body, RestErrorCode::BadRequest)?.count_objects()
 }
