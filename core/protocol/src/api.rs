@@ -240,8 +240,7 @@ pub struct IncomingRequest {
     pub header: RequestHeader,
     /// The request body.
     pub body: RequestBody,
-    /// The number of bytes in the request frame after the decoded body. Like Kafka, the broker tolerates them;
-    /// they merit only a debug log message.
+    /// The number of bytes in the request frame after the decoded body. Like Kafka, the broker ignores them.
     pub trailing_bytes: usize,
 }
 

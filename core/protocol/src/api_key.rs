@@ -11,7 +11,7 @@ macro_rules! api_keys {
         }
 
         impl ApiKey {
-            /// All of Kafka's API keys.
+            /// All API keys, in numeric order. Omits the keys 4 to 7, whose APIs Kafka 4 has removed.
             pub const ALL: &'static [Self] = &[$(Self::$name,)*];
 
             /// Returns the API key with this number, or `None` if the number is unknown.

@@ -40,7 +40,8 @@ error_codes! {
     None = 0 "NONE",
     /// The offset is outside the range from the partition's log start offset to its end offset.
     OffsetOutOfRange = 1 "OFFSET_OUT_OF_RANGE",
-    /// A bad checksum or size, a null key on a compacted topic, or other corruption.
+    /// A record batch is corrupt: its checksum, length or magic byte is invalid. A fetch also fails with this
+    /// code if the records at its offset are permanently lost.
     CorruptMessage = 2 "CORRUPT_MESSAGE",
     /// The topic or partition is unknown to this broker.
     UnknownTopicOrPartition = 3 "UNKNOWN_TOPIC_OR_PARTITION",
@@ -66,13 +67,13 @@ error_codes! {
     NetworkException = 13 "NETWORK_EXCEPTION",
     /// The coordinator is still replaying its log.
     CoordinatorLoadInProgress = 14 "COORDINATOR_LOAD_IN_PROGRESS",
-    /// The coordinator is not available yet.
+    /// The coordinator is not available, or could not replicate a write to its log.
     CoordinatorNotAvailable = 15 "COORDINATOR_NOT_AVAILABLE",
     /// This broker is not the coordinator for the group or transactional id.
     NotCoordinator = 16 "NOT_COORDINATOR",
     /// The topic name is invalid, or the operation is not allowed on this topic.
     InvalidTopicException = 17 "INVALID_TOPIC_EXCEPTION",
-    /// A batch is larger than a segment.
+    /// A batch is larger than a segment, or a transaction has too many partitions for its coordinator to store.
     RecordListTooLarge = 18 "RECORD_LIST_TOO_LARGE",
     /// Fewer replicas than `min.insync.replicas` are in sync, so the records were not appended.
     NotEnoughReplicas = 19 "NOT_ENOUGH_REPLICAS",
@@ -82,7 +83,8 @@ error_codes! {
     InvalidRequiredAcks = 21 "INVALID_REQUIRED_ACKS",
     /// The generation id is not the group's current generation.
     IllegalGeneration = 22 "ILLEGAL_GENERATION",
-    /// The member supports none of the group's protocols.
+    /// The member supports none of the group's protocols, or its protocol or protocol type does not match the
+    /// group's.
     InconsistentGroupProtocol = 23 "INCONSISTENT_GROUP_PROTOCOL",
     /// The group id is invalid.
     InvalidGroupId = 24 "INVALID_GROUP_ID",
@@ -106,13 +108,16 @@ error_codes! {
     UnsupportedSaslMechanism = 33 "UNSUPPORTED_SASL_MECHANISM",
     /// The request is not valid in the current state of the SASL exchange.
     IllegalSaslState = 34 "ILLEGAL_SASL_STATE",
-    /// The broker does not support this version of the API.
+    /// The broker does not support this version of the API, or the request needs a feature that the cluster has
+    /// not enabled.
     UnsupportedVersion = 35 "UNSUPPORTED_VERSION",
     /// A topic with this name already exists.
     TopicAlreadyExists = 36 "TOPIC_ALREADY_EXISTS",
-    /// The partition count is less than one, or less than the topic's current count.
+    /// The requested partition count is invalid: it is less than one, is not greater than the topic's current
+    /// count, or exceeds the limit for a topic or a request.
     InvalidPartitions = 37 "INVALID_PARTITIONS",
-    /// The replication factor is below one or above the number of brokers.
+    /// The replication factor is below one or above the number of brokers, or a reassignment changes it without
+    /// allowing that change.
     InvalidReplicationFactor = 38 "INVALID_REPLICATION_FACTOR",
     /// The replica assignment has unknown brokers, duplicate brokers, or different replica counts among
     /// partitions.
@@ -127,7 +132,8 @@ error_codes! {
     UnsupportedForMessageFormat = 43 "UNSUPPORTED_FOR_MESSAGE_FORMAT",
     /// The request violates a policy of the cluster.
     PolicyViolation = 44 "POLICY_VIOLATION",
-    /// The batch's sequence number leaves a gap after the producer's previous batch (KIP-98).
+    /// The batch's first sequence number is not the next one that the partition expects from the producer
+    /// (KIP-98).
     OutOfOrderSequenceNumber = 45 "OUT_OF_ORDER_SEQUENCE_NUMBER",
     /// The batch is a duplicate whose original offset is no longer known (KIP-98).
     DuplicateSequenceNumber = 46 "DUPLICATE_SEQUENCE_NUMBER",
@@ -137,7 +143,7 @@ error_codes! {
     InvalidTxnState = 48 "INVALID_TXN_STATE",
     /// The producer id does not belong to the transactional id.
     InvalidProducerIdMapping = 49 "INVALID_PRODUCER_ID_MAPPING",
-    /// The transaction timeout exceeds `transaction.max.timeout.ms`.
+    /// The transaction timeout is not positive, or exceeds `transaction.max.timeout.ms`.
     InvalidTransactionTimeout = 50 "INVALID_TRANSACTION_TIMEOUT",
     /// Another operation on the same transaction is in progress.
     ConcurrentTransactions = 51 "CONCURRENT_TRANSACTIONS",
@@ -149,7 +155,8 @@ error_codes! {
     SecurityDisabled = 54 "SECURITY_DISABLED",
     /// This part of the request was not attempted, because another part failed.
     OperationNotAttempted = 55 "OPERATION_NOT_ATTEMPTED",
-    /// A disk error occurred.
+    /// The broker cannot read or write the partition's log, for example because of a disk error, a full disk,
+    /// corrupt records or unavailable tiered storage.
     KafkaStorageError = 56 "KAFKA_STORAGE_ERROR",
     /// There is no such log directory.
     LogDirNotFound = 57 "LOG_DIR_NOT_FOUND",
@@ -175,7 +182,7 @@ error_codes! {
     InvalidPrincipalType = 67 "INVALID_PRINCIPAL_TYPE",
     /// The group still has members.
     NonEmptyGroup = 68 "NON_EMPTY_GROUP",
-    /// There is no such group.
+    /// There is no such group, or the group has another type than the request needs.
     GroupIdNotFound = 69 "GROUP_ID_NOT_FOUND",
     /// There is no such fetch session (KIP-227).
     FetchSessionIdNotFound = 70 "FETCH_SESSION_ID_NOT_FOUND",
@@ -199,7 +206,7 @@ error_codes! {
     MemberIdRequired = 79 "MEMBER_ID_REQUIRED",
     /// The preferred leader cannot be elected.
     PreferredLeaderNotAvailable = 80 "PREFERRED_LEADER_NOT_AVAILABLE",
-    /// The group has reached `group.max.size` members.
+    /// The group has reached its maximum number of members, such as `group.max.size` for a classic group.
     GroupMaxSizeReached = 81 "GROUP_MAX_SIZE_REACHED",
     /// Another member has taken over the static instance id (KIP-345).
     FencedInstanceId = 82 "FENCED_INSTANCE_ID",
@@ -319,8 +326,9 @@ impl ErrorCode {
         !matches!(self, Self::None)
     }
 
-    /// Returns whether the error means that no coordinator processed the request: the coordinator is
-    /// unavailable, is still loading, or is another broker.
+    /// Returns whether the error means that the coordinator is unavailable, is still loading, or is another
+    /// broker. The request may still have taken effect, because a coordinator also returns such an error if a
+    /// write to its log times out.
     pub const fn is_coordinator_missing(self) -> bool {
         matches!(self, Self::CoordinatorNotAvailable | Self::CoordinatorLoadInProgress | Self::NotCoordinator)
     }

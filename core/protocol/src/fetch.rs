@@ -112,7 +112,8 @@ impl FetchView {
 /// A contiguous part of an encoded response: bytes in memory, or a reference to bytes elsewhere, such as a file
 /// region.
 pub trait ResponsePart: From<Bytes> {
-    /// Returns the number of bytes that this part contributes to the response.
+    /// Returns the length, in bytes, of this chunk of an encoded response, whether its bytes are in memory or
+    /// in a file.
     fn size(&self) -> usize;
 }
 
@@ -158,7 +159,7 @@ impl<P: ResponsePart> FetchResponseWriter<P> {
 
     /// Starts a topic of the Fetch response that will contain exactly `partitions` partitions. Panics if
     /// `topic` is not in the form that the version requires (a name, or an id from version 13), if the previous
-    /// topic lacks partitions, or if all announced topics have been written.
+    /// topic has fewer partitions than announced, or if all announced topics have been written.
     pub fn topic(&mut self, topic: TopicRef<'_>, partitions: usize) {
         self.topics.topic(&mut self.writer, topic, partitions);
     }

@@ -12,8 +12,9 @@ use crate::message::Message;
 use crate::messages::ProduceRequest;
 use crate::topics::{TOPIC_ID_VERSION_MIN, TopicRef};
 
-/// An incremental parser for the body of a partially received Produce request. It finds oversized records
-/// fields.
+/// An incremental parser for the body of a partially received Produce request. It finds records fields that
+/// exceed their partition's size limit, so that the connection can discard the excess bytes instead of
+/// buffering them.
 #[derive(Clone, Debug)]
 pub struct IncomingProduce {
     format: Format,

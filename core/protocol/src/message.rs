@@ -39,7 +39,8 @@ pub trait Message: Field {
     /// field.
     fn set_throttle_time_ms(&mut self, _throttle_time_ms: i32) {}
 
-    /// Returns the wire format of `version`.
+    /// Returns the `Format` with which this message's fields are encoded in `version`: the version itself, and
+    /// whether it is flexible (KIP-482).
     fn format(version: i16) -> Format {
         Format { version, flexible: Self::FLEXIBLE.contains(version) }
     }

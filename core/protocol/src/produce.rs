@@ -78,7 +78,7 @@ impl ProduceResponseWriter {
 
     /// Starts a topic of the Produce response that will contain exactly `partitions` partitions. Panics if
     /// `topic` is not in the form that the version requires (a name, or an id from version 13), if the previous
-    /// topic lacks partitions, or if all announced topics have been written.
+    /// topic has fewer partitions than announced, or if all announced topics have been written.
     pub fn topic(&mut self, topic: TopicRef<'_>, partitions: usize) {
         self.topics.topic(&mut self.writer, topic, partitions);
     }

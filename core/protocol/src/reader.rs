@@ -8,8 +8,8 @@ use bytes::Bytes;
 
 use crate::ErrorCode;
 
-/// The reason why bytes cannot be decoded as the expected message. No response is possible, so the receiver
-/// must close the connection.
+/// The reason why bytes cannot be decoded as the expected message. If the message is a request, no response is
+/// possible, so the broker must close the connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DecodeError {
     /// A field, length or count extends beyond the end of the input.
@@ -45,8 +45,8 @@ impl std::fmt::Display for DecodeError {
 
 impl std::error::Error for DecodeError {}
 
-/// A decoding cursor over a frame. Strings and bytes fields are copied out of the frame, whereas records remain
-/// slices of it.
+/// A cursor that decodes the primitive types of the wire format from a frame. It checks every length against
+/// the remaining bytes, and limits the memory of the decoded arrays.
 #[derive(Clone, Debug)]
 pub struct Reader<'a> {
     frame: &'a Bytes,
@@ -74,10 +74,10 @@ impl<'a> Reader<'a> {
     /// Returns the limit on the total memory, in bytes, of the arrays decoded from a frame of `len` bytes: 32
     /// times `len` plus 4 KiB, or 4 times `len` plus 16 MiB if that is less.
     ///
-    /// An element whose fields are empty can be 32 times as large in memory as on the wire, so checking counts
-    /// against the remaining bytes is not enough. A message with real contents needs less than 4 times its
-    /// encoded size. Small messages may use the full factor of 32, because the number of connections bounds
-    /// their number.
+    /// The limit keeps a malicious frame from exhausting the broker's memory. An array element with only empty
+    /// fields can be 32 times as large in memory as on the wire, so checking counts against the remaining bytes
+    /// is not enough. A message with real contents needs less than 4 times its encoded size. Small messages may
+    /// use the full factor of 32, because the number of connections limits how many of them exist at once.
     pub const fn memory_max(len: usize) -> usize {
         let (small, large) = (32 * len + 4096, 4 * len + (16 << 20));
         if small < large { small } else { large }
@@ -226,9 +226,11 @@ impl<'a> Reader<'a> {
 /// The wire encoding of a length prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Length {
-    /// An unsigned varint of the length plus one, or 0 for null. Used for all lengths in flexible versions.
+    /// An unsigned varint of the length plus one, or 0 for null. Used for strings, bytes fields and arrays in
+    /// the bodies of flexible versions.
     Compact,
-    /// A 16-bit length, or −1 for null. Used for strings in non-flexible versions.
+    /// A 16-bit length, or −1 for null. Used for strings in non-flexible versions, and for the request header's
+    /// client id in all versions.
     Short,
     /// A 32-bit length, or −1 for null. Used for bytes fields and arrays in non-flexible versions.
     Int,

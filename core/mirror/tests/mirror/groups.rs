@@ -22,8 +22,9 @@ struct GroupFixture {
 }
 
 impl GroupFixture {
-    /// Creates a test fixture for one consumer group, with a mirror that has copied 30 records.
-    /// `is_active_in_target` indicates whether the group consumes in the target.
+    /// Creates a test fixture for one consumer group, with a mirror that has copied 30 records from the source
+    /// cluster to the target cluster. `is_active_in_target` indicates whether the group consumes the copied
+    /// topic in the target cluster, so that the mirror must not overwrite its offsets there.
     fn new(is_active_in_target: bool) -> Self {
         Self {
             mirror: caught_up_mirror(source_with_batches(1, 10)),
@@ -64,9 +65,11 @@ impl GroupFixture {
         ([group], [(GROUP.to_owned(), target_group)].into_iter().collect())
     }
 
-    /// Compares the group's offsets in source and target once, given these committed offsets. Returns the
-    /// offset that the mirror would commit in the target, if any, and the highest severity among the reported
-    /// differences, if any.
+    /// Runs one comparison of the group's committed offsets: `source_offset` in the cluster that is mirrored,
+    /// and `target_offset` in the cluster that holds the copy. `None` means that the group has no offset there.
+    ///
+    /// Returns the offset that the mirror would commit in the target cluster, if any, where -1 removes the
+    /// offset. Also returns the most severe verdict among the reported differences, if any.
     fn compare(
         &mut self,
         source_offset: Option<i64>,

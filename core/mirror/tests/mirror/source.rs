@@ -50,7 +50,8 @@ impl ModelLog {
         self.batches.push((stamped.header, [stamped.head(), stamped.rest()].concat()));
     }
 
-    /// Simulates an unclean election: the new leader has only the batches that start before `offset`.
+    /// Simulates an unclean leader election in this partition of the source cluster: drops the batches that
+    /// start at or after `offset`, sets the log end to `offset`, and increments the leader epoch.
     pub(crate) fn lose_records_from(&mut self, offset: i64) {
         self.batches.retain(|(header, _)| header.base_offset.0 < offset);
         (self.end, self.epoch) = (offset, self.epoch + 1);
@@ -104,8 +105,8 @@ pub(crate) struct ModelSource {
     pub(crate) logs: Vec<ModelLog>,
     pub(crate) is_offline: bool,
     pub(crate) has_fetch_sessions: bool,
-    /// The model source's only fetch session: the epoch that the next incremental fetch must have, and the
-    /// partitions by index.
+    /// The only fetch session of the simulated cluster from which the mirror copies: the epoch that the next
+    /// incremental fetch must have, and the session's partitions by index.
     pub(crate) session: (i32, BTreeMap<i32, SessionPartition>),
 }
 
