@@ -160,11 +160,13 @@ impl GroupOffsetTracker {
 }
 
 impl GroupActivity {
-    /// Returns why a group whose offsets in the target are ahead of the source's may skip records, given the
-    /// earlier reason `before` and this latest activity. Returns `None` if there is no such conflict.
+    /// Returns the reason why a group may skip records when its offsets in the target are ahead of the
+    /// source's, or `None` if there is no such risk. `before` is the reason from the previous comparison, and
+    /// `self` is the group's activity since then.
     ///
-    /// A conflict that arose from a return to the source or from a truncation ends only with an offset reset in
-    /// the target. Advancing there is not enough, because a second trial run looks like a migration.
+    /// `Returned` (the group went back to the source) and `Truncated` (records that it had read were dropped)
+    /// end only with an offset reset in the target. Newer commits in the target do not end them, because
+    /// another test of the consumer there is indistinguishable from a real migration.
     fn next_conflict(
         self,
         before: Option<OffsetConflict>,
@@ -227,7 +229,8 @@ struct GroupTopicOffsets<'a> {
     mirror_topic: &'a MirrorTopic,
     /// The offsets as the group committed them at the source.
     committed: PartitionOffsets,
-    /// The source's offsets, clamped to the end of the records that the mirror has copied.
+    /// The group's offsets at the source, each clamped to the end of the records that the mirror has copied. An
+    /// offset stays unchanged if that end is unknown.
     source: PartitionOffsets,
     target: &'a MirroredGroupTopic,
 }
@@ -385,8 +388,10 @@ impl<'a> TargetOffsets<'a> {
     }
 
     /// Returns the offset up to which a partition is known to contain the same records in source and target.
-    /// Returns `None` if that is unknown: the partition's leader does not report that it is copying, or a
-    /// failover has started.
+    /// For a promoted topic, this is the end offset at the promotion.
+    ///
+    /// Returns `None` once a failover has started. Before a promotion, also returns `None` unless the target
+    /// leader reports that it is copying and knows how far its in-sync replicas have the log.
     fn common_end(&self, partition: TopicPartition) -> Option<Offset> {
         match &self.image.mirrors().topic(partition.topic_id)?.phase {
             // Consumers may finish reading at the source after the producers have moved.
@@ -398,9 +403,12 @@ impl<'a> TargetOffsets<'a> {
         }
     }
 
-    /// Returns the source's offsets to commit in the target for a group that is not active on this topic there,
-    /// and records the group's status in `comparison`. Omits partitions that are paused or not being copied,
-    /// and returns nothing if the remaining offsets already match.
+    /// Returns the commits that copy a group's source offsets in one topic to the target, as (partition,
+    /// offset, commit metadata). The group must not be active on that topic in the target. Also records the
+    /// group's status in `comparison`.
+    ///
+    /// Omits partitions that are paused or not being copied, and returns nothing if the remaining offsets
+    /// already match.
     fn follow_source(
         &self,
         pair: &GroupTopicOffsets<'_>,
@@ -566,8 +574,9 @@ impl<'a> TargetOffsets<'a> {
 }
 
 impl GroupTopicOffsets<'_> {
-    /// Returns the commits that make the group's target offsets equal to its source offsets, sorted by
-    /// partition.
+    /// Returns the commits that make the group's target offsets equal to its source offsets, as (partition,
+    /// offset, commit metadata), sorted by partition. A partition without a source offset gets
+    /// `REMOVED_OFFSET`, which deletes its offset in the target.
     fn replacement_offsets(&self) -> Vec<(TopicPartition, Offset, String)> {
         let partitions = SortedSet::from_iter(self.source.keys().chain(self.target.offsets.keys()).copied());
         let entry = |partition| {

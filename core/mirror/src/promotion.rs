@@ -37,8 +37,11 @@ pub struct SourceEnd {
 }
 
 /// Returns the reasons why a mirror topic cannot be promoted (made writable) yet, as messages for the operator.
-/// The list is empty if the source topic was not recreated, has the same partition count and no open
-/// transaction, and the target's current leaders report that every in-sync replica has all of its records.
+/// The list is empty if all of these conditions hold:
+///
+/// - The source topic was not recreated, has the same partition count, and has no open transaction.
+/// - Each partition's current target leader reports that it is copying from the source's current leader epoch.
+/// - Every in-sync replica in the target has all of the source's records.
 pub fn promotion_blockers(
     image: &MetadataImage,
     id: TopicId,

@@ -46,7 +46,7 @@ pub struct MirrorSelection {
     pub copy_schemas: bool,
 }
 
-/// Whether a mirror copies a topic of the source, and if not, why.
+/// The decision to copy a topic of the source, or the reason why the mirror does not copy it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TopicDecision {
     Copied,
@@ -114,6 +114,9 @@ impl MirrorSelection {
     /// Returns the vendor, such as Confluent or MirrorMaker, whose own software writes the topic `name`.
     /// Returns `None` for other topics, and if `--topics` selects the topic explicitly by its name or a literal
     /// prefix.
+    ///
+    /// `has_mirror_maker` indicates that the source has MirrorMaker's state topics. Only then does a
+    /// `heartbeats` topic count as MirrorMaker's.
     pub fn vendor_unless_named(&self, name: &str, has_mirror_maker: bool) -> Option<&'static str> {
         // Applications also use the name `heartbeats`, so it indicates MirrorMaker only if the source has
         // MirrorMaker's other topics.

@@ -40,8 +40,8 @@ pub struct TargetTopic<'a> {
     pub current: Option<&'a ConfigMap>,
     /// The smallest replica count among the mirror topic's partitions.
     pub replicas: usize,
-    /// Whether the mirror was created with `--keep-longer`, so that the target applies its own retention
-    /// instead of deleting records when the source does.
+    /// Whether the mirror has the option `--keep-longer`, so that the target applies its own retention instead
+    /// of deleting records when the source does.
     pub has_local_retention: bool,
     /// The mirror's options, which list the excluded settings.
     pub options: &'a MirrorOptions,

@@ -28,11 +28,13 @@ pub struct MirrorStatus {
     /// The failure that currently prevents the controller from copying topics, settings and group offsets, if
     /// any.
     pub sync_failure: Option<OngoingFailure>,
-    /// Messages for the operator about items that the mirror cannot copy.
+    /// Messages for the operator about the differences between source and target, and about items that could
+    /// not be compared. Omits differences with the verdict `Excluded` or `Pending`.
     pub notes: Vec<String>,
     /// The ids of the groups whose offsets the mirror copies from the source.
     pub copied_groups: Vec<String>,
-    /// The ids of the groups that have been active in the target and therefore keep their own offsets.
+    /// The ids of the source's groups that keep their own offsets in the target: they have been active there on
+    /// a mirror topic, or a group of another type has their id there.
     pub moved_groups: Vec<String>,
     /// The status of each of the mirror's topics, sorted by name.
     pub topics: Vec<TopicStatus>,
@@ -47,8 +49,8 @@ pub struct MirrorStatus {
 pub struct MirrorDetails {
     /// The mirror's options: what it excludes from copying, and whether its topics use tiered storage.
     pub options: MirrorOptions,
-    /// The differences that the last comparison of source and target found. `None` if the active controller has
-    /// not compared them yet, or runs an earlier release.
+    /// The differences in topics, settings, ACLs and group offsets that the active controller found when it
+    /// last compared source and target. `None` if it has not compared them yet, or runs an earlier release.
     pub findings: Option<Vec<MirrorFinding>>,
     /// The ids of the groups whose offsets the mirror copies, and which still have members at the source or
     /// keep committing there.
@@ -64,9 +66,11 @@ pub struct MirrorDetails {
 }
 
 impl MirrorStatus {
-    /// Returns the differences that the last comparison of source and target found. If the comparison failed or
-    /// has not run yet, prepends an entry with the verdict `Unknown`, unless another entry already states the
-    /// reason.
+    /// Returns the differences in topics, settings, ACLs and group offsets that the controller found when it
+    /// last compared source and target.
+    ///
+    /// If the comparison failed or has not run yet, the list starts with an entry that has the verdict
+    /// `Unknown` and gives the cause. That entry is omitted if another entry already contains the cause.
     pub fn findings(&self) -> Vec<MirrorFinding> {
         let mut findings = self.details.findings.clone().unwrap_or_default();
         let reason = match (&self.sync_failure, &self.details.findings) {
@@ -92,7 +96,7 @@ pub struct TopicStatus {
     /// The topic's mirroring phase (copying, promoted, failed over and so on), which determines whether the
     /// mirror or producers write to it.
     pub phase: MirrorPhase,
-    /// Whether the topic or its entire mirror is paused.
+    /// Whether the topic or its entire mirror is paused. Always `false` once the topic is writable.
     pub is_paused: bool,
     /// The number of offsets that were appended at the source beyond the end offsets at which the topic became
     /// writable in the target.
@@ -120,7 +124,7 @@ pub struct PartitionReport {
     pub partition: TopicPartition,
     /// The leader epoch of the target leader that produced this report.
     pub leader_epoch: LeaderEpoch,
-    /// Whether the partition's copying is starting, running, paused, retrying or stopped.
+    /// The state of the partition's copying: starting, running, paused, retrying or stopped.
     pub state: CopyState,
     /// The log start offset in the target.
     pub start: Offset,
@@ -135,10 +139,12 @@ pub struct PartitionReport {
     /// The latest time for which the copy contains all records that the source had at that time. `None` if the
     /// current target leader has never caught up.
     pub caught_up_at: Option<Timestamp>,
-    /// The number of offsets that the source deleted before the current target leader could fetch them.
+    /// The number of offsets that the source deleted before the current target leader could fetch them. In a
+    /// `MirrorStatus`, the controller includes the offsets that earlier leaders missed, and omits those whose
+    /// loss the operator has accepted.
     pub missed: i64,
     /// The most recent range of offsets that the source deleted before they were fetched, as (inclusive start,
-    /// exclusive end).
+    /// exclusive end). `None` if `missed` is 0.
     pub last_missed: Option<(Offset, Offset)>,
     /// The number of bytes that the current target leader has copied into the partition.
     pub bytes: u64,
@@ -155,7 +161,8 @@ pub struct SourceLogStatus {
     pub end: Offset,
     /// The leader epoch of the source leader that reported these offsets.
     pub leader_epoch: LeaderEpoch,
-    /// When the mirror sent the request that returned the source partition's start and end offsets.
+    /// When the mirror sent the latest request that returned or confirmed the source partition's start and end
+    /// offsets.
     pub requested_at: Timestamp,
 }
 
@@ -208,9 +215,11 @@ impl PartitionReport {
         self.source.is_some_and(|source| source.start < self.start)
     }
 
-    /// Returns the milliseconds since the copy was last known to be caught up with the source, or 0 if the
-    /// partition is copying and has no lag. Otherwise returns `None` if the current target leader has never
-    /// caught up.
+    /// Returns how many milliseconds the copy lags behind the source. The result is 0 if the partition is
+    /// copying and has all known source records.
+    ///
+    /// In any other case it is the time since the copy was last caught up, or `None` if the current target
+    /// leader has never caught up.
     pub fn lag_ms(&self, now: Timestamp) -> Option<i64> {
         if self.state == CopyState::Copying && self.lag_records() == Some(0) {
             return Some(0);

@@ -88,7 +88,8 @@ impl SourceBrokerLink {
         self.should_recreate_session = true;
     }
 
-    /// Whether the last fetch was incremental, listing only the partitions that had changed.
+    /// Whether the fetch in flight is incremental, listing only the partitions that have changed. Call it
+    /// before the response advances or resets the fetch session.
     pub(super) const fn is_incremental(&self) -> bool {
         self.session_epoch != 0
     }
@@ -154,14 +155,15 @@ impl SourceBrokerLink {
         self.session_epoch = if session_id == 0 { 0 } else { self.session_epoch.checked_add(1).unwrap_or(1) };
     }
 
-    /// Updates the fetch session after an empty, throttled fetch response. A throttled incremental fetch still
-    /// advances the session epoch, whereas a throttled full fetch must be repeated.
+    /// Updates the fetch session after an empty, throttled fetch response. `session_id` is the session id in
+    /// that response. A throttled incremental fetch still advances the session epoch, whereas a throttled full
+    /// fetch must be repeated.
     pub(super) fn handle_throttled(&mut self, session_id: i32) {
         if self.is_incremental() { self.advance_session(session_id) } else { self.reset_session() }
     }
 
-    /// Discards the fetch session's id and epoch because the source broker does not know the session. The next
-    /// fetch is a full fetch.
+    /// Discards the fetch session's id and epoch, so that the next fetch is a full fetch. Called when the
+    /// source broker rejects an incremental fetch or throttles a full fetch.
     pub(super) fn reset_session(&mut self) {
         (self.session_id, self.session_epoch) = (0, 0);
     }

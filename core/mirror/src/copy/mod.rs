@@ -43,8 +43,9 @@ pub const BATCH_BYTES_MAX: usize = 100 << 20;
 
 const FETCH_BYTES_MAX: u64 = 16 << 20;
 const FETCH_WAIT_MAX: Duration = Duration::from_millis(500);
-/// If a request to the source is in flight for longer than this many milliseconds, its partitions are reported
-/// as `CopyState::Waiting`, so that the operator sees the problem long before the request times out.
+/// If a Fetch or ListOffsets request to the source is in flight for longer than this many milliseconds, its
+/// partitions are reported as `CopyState::Waiting`, so that the operator sees the problem long before the
+/// request times out.
 const SLOW_REQUEST_MS: i64 = 2000;
 /// The upper limit on how long a mirror pauses when a source broker throttles its fetches.
 const THROTTLE_MAX: Duration = Duration::from_secs(60);

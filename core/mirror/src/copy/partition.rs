@@ -82,8 +82,9 @@ pub(super) struct PartitionCopier {
     /// Metadata response has named it.
     source_leader: Option<BrokerId>,
     pub(super) source_epoch: LeaderEpoch,
-    /// The source's leader epoch of the last copied batch, or `NONE` if this leader has not fetched that batch.
-    /// Sent as the last fetched epoch, so that the source can detect divergence.
+    /// The source's leader epoch of the last copied batch. Sent as the last fetched epoch, so that the source
+    /// can detect divergence. `NONE` if this leader has not fetched that batch, or the source has since deleted
+    /// the records that followed it before they were copied.
     last_epoch: LeaderEpoch,
     source: Option<SourceLogStatus>,
     failure: Option<OngoingFailure>,
@@ -372,8 +373,8 @@ impl PartitionCopier {
 
     /// Closes a gap at the end of the local log, which arises when the mirror retains records longer than the
     /// source (`--keep-longer`) and the source deletes records before they are copied. If the source has no
-    /// batch after the gap, appends an empty batch that moves the log end to the source's end. Otherwise the
-    /// copy would never catch up and could not be promoted.
+    /// batch after the gap, appends an empty batch that moves the log end to the source's end. Without that
+    /// batch, the copy would never catch up and could not be promoted.
     ///
     /// Returns the log's new position, or `None` if the local replica no longer leads.
     fn close_trailing_gap(&self, logs: &dyn TargetLogs, position: CopyPosition) -> Option<CopyPosition> {

@@ -16,9 +16,9 @@ use highwater_core::security::{
 };
 use highwater_core::sorted::{SortedMap, SortedSet};
 
-/// The operations that remain denied in the target when the source has an ACL that denies all operations on a
-/// topic. The mirror copies such an ACL as one ACL per operation in this list, so that producers can still
-/// write.
+/// The operations that remain denied in the target when a source ACL denies all operations on a topic, and may
+/// be meant to force producers to migrate. The mirror copies such an ACL as one ACL per operation in this list,
+/// so that producers can still write in the target.
 const NON_WRITE_OPERATIONS: [Operation; 6] = [
     Operation::Read,
     Operation::Create,
@@ -250,8 +250,11 @@ impl SyncDraft<'_> {
         }
     }
 
-    /// Returns the ACLs that the target should have: the source's ACLs, without the new deny ACLs (or their
-    /// write operations) that would block applications in the target. Reports each omission to the operator.
+    /// Returns the ACLs that the target should have: the source's ACLs, without the deny ACLs (or their write
+    /// operations) that would block applications in the target. Reports each omission to the operator.
+    ///
+    /// An ACL that the target already has, or that the mirror has copied, is kept. The exception is a copied
+    /// ACL that denies writes to all users: until the first promotion, it is evaluated like a new one.
     fn desired_acls(
         &mut self,
         source_acls: &SortedSet<Acl>,

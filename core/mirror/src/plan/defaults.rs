@@ -7,10 +7,13 @@ use highwater_core::metadata::{
     ConfigResource, CopiedRule, MetadataImage, MirrorRecord, PlanContext, Record, SettingRule,
 };
 
-/// Plans the metadata records that persist the target's current defaults for the settings that delete records,
-/// such as `retention.ms`, so that a later call detects a changed default. If the change must not apply to the
-/// mirror's topics, each topic that is still being copied and relies on the default gets the old value as an
-/// explicit setting.
+/// Plans the metadata records that protect the topics of the mirror `name` from a change to the target's
+/// defaults for the settings that delete records, such as `retention.ms`. The records persist the current
+/// defaults, so that a later call detects a change.
+///
+/// After a change, each topic that is still being copied and relies on the default gets the old value as an
+/// explicit setting. This does not apply to a setting that the mirror does not copy, or to a limit that has
+/// risen under `--keep-longer`.
 pub fn preserve_defaults(image: &MetadataImage, context: PlanContext<'_>, name: &str) -> Vec<Record> {
     let mut records = Vec::new();
     let Some(mirror) = image.mirrors().get(name) else { return records };

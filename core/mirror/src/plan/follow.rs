@@ -92,8 +92,8 @@ pub fn follow(
 /// The working state of `follow` while it plans how to make the target match the source: the metadata records
 /// planned so far, and the differences to report to the operator.
 pub(super) struct SyncDraft<'a> {
-    /// A scratch controller with the records planned so far applied, so that each change is validated against
-    /// the earlier changes.
+    /// A scratch controller that validates each planned change against the earlier ones. It has applied the
+    /// planned changes to topics, settings and quotas, but not those to ACLs or `CopiedRule` entries.
     pub(super) controller: Controller,
     pub(super) context: PlanContext<'a>,
     pub(super) name: &'a str,
@@ -102,12 +102,13 @@ pub(super) struct SyncDraft<'a> {
     /// This mirror's entries in the metadata before the current batch: the ACLs, quotas and group settings that
     /// it has copied, and markers such as the groups that consume in the target.
     pub(super) copied_rules: SortedSet<CopiedRule>,
-    /// The ACLs, quotas and group settings that other mirrors of the same source have copied, and those
-    /// mirrors' markers. If such a copied item is missing in the target, an operator has removed it.
+    /// The metadata entries of the other mirrors of the same source: the ACLs, quotas and group settings that
+    /// they have copied, and other facts such as the groups that consume in the target. If such a copied item
+    /// is missing in the target, an operator has removed it.
     pub(super) copied_by_siblings: SortedSet<CopiedRule>,
-    /// Whether the mirror only adds ACLs, quotas and group settings, and no longer changes or removes any, as
-    /// it does once its first topic has become writable. Decommissioning the source must not revoke the
-    /// permissions of applications that run in the target.
+    /// Whether the mirror only adds ACLs, quotas and group settings, and no longer changes or removes any. Set
+    /// once any mirror of the same source has made a topic writable. Decommissioning the source must not revoke
+    /// the permissions of applications that run in the target.
     pub(super) is_add_only: bool,
     pub(super) records: Vec<Record>,
     pub(super) findings: Vec<MirrorFinding>,
@@ -229,7 +230,8 @@ impl SyncDraft<'_> {
     }
 
     /// Reports to the operator that a source topic is not copied because the target already has `topic`, which
-    /// has the same name and does not belong to this mirror.
+    /// has the same name and does not belong to this mirror. `mirror_topic` is the mirroring state of `topic`
+    /// if another mirror owns it.
     fn report_name_conflict(&mut self, topic: &Topic, mirror_topic: Option<&MirrorTopic>) {
         let name = &*topic.name;
         let mirror = mirror_topic.and_then(|mirror_topic| {
@@ -325,10 +327,13 @@ impl SyncDraft<'_> {
         }
     }
 
-    /// Reports to the operator the problems found while reading the source's `catalog`, except those about
-    /// promoted topics. Also reports each copied topic that the catalog lacks without such an explanation,
-    /// which means that the source has deleted it, and a `_schemas` topic that is copied without its schema
-    /// registry.
+    /// Reports these problems to the operator:
+    ///
+    /// - the problems found while reading the source's `catalog`, except those about topics that are already
+    ///   writable;
+    /// - each copied topic that the source has deleted. A topic counts as deleted if the catalog lacks it and
+    ///   no problem that blocks a promotion names it;
+    /// - a `_schemas` topic that is copied without its schema registry.
     fn report_catalog_findings(&mut self, catalog: &SourceCatalog) {
         let image = self.image().clone();
         let mirror_topic_named =

@@ -118,9 +118,9 @@ pub fn resume(
     Ok((records, notes))
 }
 
-/// Appends to the `records` that [`resume`] planned a metadata record which marks the groups that have consumed
-/// records which the truncation drops, because such groups would skip new records. Returns a warning for the
-/// operator, or `None` if there are no such groups.
+/// Marks the groups that would skip new records after `resume --truncate`, because they have consumed records
+/// that the truncation drops. `records` holds the plan from [`resume`], and this function appends the marking
+/// metadata record to it. Returns a warning for the operator, or `None` if there are no such groups.
 pub fn record_truncation_conflicts(target: TargetOffsets<'_>, records: &mut Vec<Record>) -> Option<String> {
     let groups = target.truncated_groups(&target.image.replayed(records.iter()));
     if groups.is_empty() {
@@ -145,8 +145,9 @@ pub(super) fn is_tiered(image: &MetadataImage, topic: &Topic) -> bool {
         || topic.partitions.iter().any(|(index, _)| is_in_store(*index))
 }
 
-/// Rejects new truncations of a tiered topic: replicas rely on the records in the object store, and a leader
-/// may be uploading more.
+/// Rejects `resume --truncate` if it would truncate a tiered topic. `before` and `after` are the topic's
+/// mirroring state without and with the command. Truncating is unsafe because replicas rely on the records in
+/// the object store, and a leader may be uploading more.
 fn check_truncations(
     image: &MetadataImage,
     topic: &Topic,

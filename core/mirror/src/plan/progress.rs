@@ -11,12 +11,13 @@ use highwater_core::metadata::{
     MetadataImage, MirrorRecord, MirrorTopic, MissedOffsets, PlanContext, Record, Topic,
 };
 
-/// The metadata persist the time at which each mirror topic was last caught up with the source. For a lagging
-/// topic, that time is updated once it trails the leaders' reports by more than this many milliseconds.
+/// The interval, in milliseconds, at which the controller persists the time when a lagging mirror topic was
+/// last caught up with the source. The controller writes the time once it has advanced by more than this
+/// interval. A compacted topic may use a shorter interval.
 const LAGGING_PERSIST_INTERVAL_MS: i64 = 30_000;
-/// The metadata persist the time at which each mirror topic was last caught up with the source. For a topic
-/// that does not lag, that time is updated once it trails the leaders' reports by more than this many
-/// milliseconds.
+/// The interval, in milliseconds, at which the controller persists the time when a mirror topic without lag was
+/// last caught up with the source. The controller writes the time once it has advanced by more than this
+/// interval. A compacted topic may use a shorter interval.
 const CAUGHT_UP_PERSIST_INTERVAL_MS: i64 = 600_000;
 
 /// Plans the metadata records that persist, for each topic that the mirror still copies, the time at which it
