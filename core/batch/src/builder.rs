@@ -50,13 +50,14 @@ impl BatchBuilder {
     }
 
     /// Creates a builder with which compaction rewrites the batch `original` with a subset of its records. The
-    /// records keep their offsets. The record count, maximum timestamp, length and CRC are recomputed, and the
-    /// other header fields are preserved.
+    /// records keep their offsets. The record count, maximum timestamp, length and CRC are recomputed. If any
+    /// record remains, the other header fields are preserved.
     ///
-    /// The last offset delta is preserved too, so that compaction never loses the log end offset or a
+    /// The last offset delta is always preserved, so that compaction never loses the log end offset or a
     /// producer's sequence number (ST-10). A batch that retains no records exists only for its offsets and its
     /// producer's sequence numbers. Such a batch has no codec, because readers would try to decompress empty
-    /// data. It keeps the original's maximum timestamp, which determines when its producer was last active.
+    /// data. It also has no base timestamp or delete horizon. It keeps the original's maximum timestamp, which
+    /// determines when its producer was last active.
     pub fn retaining(original: &BatchHeader) -> Self {
         let codec = original.attributes.codec().unwrap_or_default();
         let header = BatchHeader { record_count: 0, max_timestamp: Timestamp::NONE, ..*original };

@@ -25,9 +25,9 @@ pub enum TransactionMarker {
 }
 
 impl TransactionMarker {
-    /// Builds the control batch that commits or aborts a producer's transaction, according to `self`. The batch
-    /// stores the coordinator epoch of `transaction_number` in its record's value, and the serial number in its
-    /// base sequence.
+    /// Builds the control batch that commits or aborts a producer's transaction, according to `self`.
+    /// `transaction_number` identifies the transaction among those of the producer `id`. Its coordinator epoch
+    /// is stored in the record's value, and its `number` in the batch's base sequence.
     pub fn batch(
         self,
         (id, epoch): (ProducerId, ProducerEpoch),
@@ -50,8 +50,8 @@ impl TransactionMarker {
 /// partition compares them with its last commit or abort marker to detect a stale or duplicate message from a
 /// coordinator.
 ///
-/// Older clients reuse their producer epoch across transactions, so the epoch cannot distinguish a delayed
-/// marker from a current one.
+/// The producer epoch cannot distinguish a delayed marker from a current one, because older clients reuse it
+/// across transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TransactionNumber {
     /// The epoch of the transaction coordinator, which is the leader epoch of its partition of the transaction
@@ -63,7 +63,8 @@ pub struct TransactionNumber {
 }
 
 impl TransactionNumber {
-    /// The transaction number of a marker that ends whichever transaction is open, such as an operator's abort.
+    /// The placeholder (−1) for a transaction's serial number in a marker that ends whichever transaction the
+    /// producer has open, such as an operator's abort.
     pub const UNNUMBERED: Sequence = Sequence(-1);
 
     /// Returns whether the transaction `self` has a later coordinator epoch than `earlier`, or the same epoch

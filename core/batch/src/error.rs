@@ -80,7 +80,8 @@ pub enum BatchError {
     TimestampType,
     /// The batch's records are malformed.
     Records {
-        /// The index of the record at which parsing failed.
+        /// The index of the record at which parsing failed, or the record count if bytes remain after the last
+        /// record.
         index: i32,
         /// A description of the parse error.
         fault: &'static str,

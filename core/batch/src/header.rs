@@ -31,7 +31,8 @@ impl BatchAttributes {
         Codec::from_id(self.0 & Self::CODEC)
     }
 
-    /// Returns whether the producer or the broker set the batch's timestamps.
+    /// Returns the batch's timestamp type: `CreateTime` if the producer set the timestamps, or `LogAppendTime`
+    /// if the broker did.
     pub const fn timestamp_type(self) -> TimestampType {
         if self.0 & Self::LOG_APPEND_TIME == 0 {
             TimestampType::CreateTime
@@ -136,7 +137,9 @@ pub struct BatchHeader {
     pub producer_id: ProducerId,
     /// The epoch of the producer that wrote the batch.
     pub producer_epoch: ProducerEpoch,
-    /// The sequence number of the first record, or −1 if the batch has no producer id.
+    /// The sequence number of the first record, normally −1 if the batch has no producer id. A commit or abort
+    /// marker that Highwater builds stores the transaction's serial number here instead; see
+    /// `TransactionNumber`.
     pub base_sequence: Sequence,
     /// The number of records in the batch.
     pub record_count: i32,

@@ -16,7 +16,7 @@ use bytes::Bytes;
 pub struct StampedBatch {
     /// The batch's header, as the log will store it.
     pub header: BatchHeader,
-    /// Whether the batch contains data records, a transaction marker or another control record.
+    /// The kind of content in the batch: data records, a transaction marker or another control record.
     pub content: BatchContent,
     head: [u8; HEADER_BYTES],
     head_len: usize,

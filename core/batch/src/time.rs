@@ -47,18 +47,18 @@ impl Sub<Duration> for Instant {
     }
 }
 
-/// Tracks the earliest deadline for which a state machine has requested a timer from its host, the code that
-/// owns the clock.
+/// The deadline of a state machine's pending timer, if it has one. The state machine uses it to avoid
+/// requesting redundant timers from its host, the code that owns the clock.
 ///
-/// Hosts cannot cancel timers. So the machine requests a timer only for a deadline earlier than the tracked
-/// one, and recomputes its next deadline when the tracked one fires.
+/// Hosts cannot cancel timers. So the state machine requests another timer only for an earlier deadline, and
+/// recomputes its next deadline when the pending timer fires.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ArmedDeadline(Option<Instant>);
 
 impl ArmedDeadline {
-    /// Tracks `next`, a state machine's next deadline, if it is earlier than the deadline of the running timer
-    /// or no timer runs. Returns the deadline for which the caller must then start a timer. Returns `None` if
-    /// `next` is `None` or the running timer fires no later.
+    /// Decides whether a state machine needs a new timer for `next`, its next deadline. If no timer is pending
+    /// or `next` is earlier than the pending one, stores and returns `next`, and the caller must start a timer
+    /// for it. Otherwise, or if `next` is `None`, returns `None`.
     #[must_use]
     pub fn arm(&mut self, next: Option<Instant>) -> Option<Instant> {
         let next = next.filter(|next| self.0.is_none_or(|armed| *next < armed))?;
@@ -66,8 +66,8 @@ impl ArmedDeadline {
         Some(next)
     }
 
-    /// Records that the timer for `deadline` has fired, so that [`Self::arm`] requests a new timer. Does
-    /// nothing if the tracked deadline is later, because its timer is still running.
+    /// Records that the timer for `deadline` has fired, so that [`Self::arm`] can request a new timer. Does
+    /// nothing if the most recently requested timer has a later deadline, because that timer is still pending.
     pub fn on_fired(&mut self, deadline: Instant) {
         self.0.take_if(|armed| *armed <= deadline);
     }

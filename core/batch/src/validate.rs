@@ -18,7 +18,8 @@ use crate::time::Timestamp;
 use bytes::Bytes;
 use std::io::{ErrorKind, Read};
 
-/// Whether the broker recompresses produced batches (`compression.type`).
+/// A topic's policy for the codec of produced batches: keep the producer's codec, or recompress
+/// (`compression.type`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Recompression {
     /// Stores batches with the producer's codec (`compression.type=producer`).
@@ -46,12 +47,13 @@ pub struct ValidationRules {
     /// The topic's timestamp type (`message.timestamp.type`).
     pub timestamp_type: TimestampType,
     /// The maximum time by which a record's timestamp may precede `now` (`message.timestamp.before.max.ms`,
-    /// KIP-937).
+    /// KIP-937). Applies only to topics that use `CreateTime`.
     pub timestamp_before_ms_max: i64,
     /// The maximum time by which a record's timestamp may exceed `now` (`message.timestamp.after.max.ms`,
-    /// KIP-937).
+    /// KIP-937). Applies only to topics that use `CreateTime`.
     pub timestamp_after_ms_max: i64,
-    /// Whether to recompress batches, and with which codec and level (`compression.type`).
+    /// The topic's policy for the codec of produced batches: keep the producer's codec, or recompress with a
+    /// given codec and level (`compression.type`).
     pub recompression: Recompression,
     /// Whether the request's version supports zstd: Produce version 7 and later (KIP-110).
     pub allow_zstd: bool,

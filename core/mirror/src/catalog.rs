@@ -10,8 +10,9 @@ use highwater_core::sorted::{SortedMap, SortedSet};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
-/// The delay between two reads of the source cluster's topics, ACLs and settings, per partition, ACL or group
-/// that the source lists. Large sources are read less often because cloud providers bill for traffic.
+/// The time that each partition, ACL or group of the source cluster adds to the delay between two reads of the
+/// source's topics, ACLs and settings. Large sources are read less often because cloud providers bill for
+/// traffic.
 const REFRESH_DELAY_PER_ITEM: Duration = Duration::from_millis(20);
 const REFRESH_DELAY_MAX: Duration = Duration::from_secs(60);
 
@@ -26,26 +27,32 @@ const REREAD_ALL_WITHIN: Duration = Duration::from_secs(300);
 pub struct SourceCatalog {
     /// The source's cluster id, or an empty string if the source reports none.
     pub cluster_id: String,
-    /// The source cluster's topics that the mirror selects for copying, sorted by name.
+    /// The source cluster's topics that the mirror selects for copying or already copies, sorted by name. Omits
+    /// a topic that the source is still creating, that the mirror's user may not read, or whose settings cannot
+    /// be read.
     pub topics: Vec<SourceTopic>,
-    /// The source's ACLs that the mirror selects. `None` if the mirror does not copy ACLs or cannot read them.
+    /// The source's ACLs that the mirror selects for copying. `None` if the mirror does not copy ACLs, the
+    /// source has no authorizer, or the mirror's user may not describe ACLs.
     pub acls: Option<SortedSet<Acl>>,
     /// The source's ACLs that the operator has excluded with `--exclude-acls`.
     pub excluded_acls: SortedSet<Acl>,
     /// The source's quota values, by entity and quota key. `None` if the mirror does not copy quotas or cannot
     /// read them.
     pub quotas: Option<SortedMap<(QuotaEntity, String), f64>>,
-    /// The settings of the selected groups, by group id and setting name. `None` if the mirror cannot read
-    /// them.
+    /// The settings that are set explicitly on the source's groups that the mirror copies, by group id and
+    /// setting name. `None` if the source is too old to list group settings, or if the mirror cannot read all
+    /// of them.
     pub group_settings: Option<SortedMap<(String, String), String>>,
-    /// A finding (a problem to report to the operator) for each permission that the mirror's user lacks at the
-    /// source. `topics` omits the topics for which a permission is missing.
+    /// A finding (a problem to report to the operator) for each permission that the mirror's user lacks to read
+    /// the source's topics, ACLs or quotas. `topics` omits the affected topics. Missing permissions for groups
+    /// are reported in `findings` instead.
     pub missing_permissions: Vec<MirrorFinding>,
-    /// The problems and notes for the operator that arose from reading the source, other than missing
-    /// permissions. An example is a topic that the mirror does not copy.
+    /// The problems and notes for the operator that arose from reading the source, other than those in
+    /// `missing_permissions`. An example is a topic that the mirror does not copy.
     pub findings: Vec<MirrorFinding>,
-    /// The number of partitions, ACLs and groups with settings that the source listed. Partitions and ACLs
-    /// count even if they are not selected. Determines the delay before the next refresh.
+    /// The size of the source cluster, which determines how long the mirror waits before it reads the catalog
+    /// again. Counts the listed ACLs and partitions of non-internal topics, even if the mirror does not copy
+    /// them. Also counts the groups that the mirror copies and that have their own settings.
     pub listed_items: usize,
 }
 

@@ -11,7 +11,9 @@ pub enum SourceError {
     Unavailable(String),
     /// The source rejects the mirror's credentials, or the mirror's user lacks a permission.
     Denied(String),
-    /// The mirror's connection settings are invalid, or they reach a server that is not the expected source.
+    /// A request to the source failed permanently, for a reason other than credentials or permissions. For
+    /// example, the mirror's connection settings are invalid, they reach another cluster, or the source returns
+    /// an error that is not retriable.
     Unusable(String),
 }
 

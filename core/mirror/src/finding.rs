@@ -126,7 +126,8 @@ pub fn merge_findings(findings: impl IntoIterator<Item = MirrorFinding>) -> Vec<
     merged
 }
 
-/// Formats the findings whose verdicts `is_selected` accepts, one string per finding.
+/// Formats findings (differences between source and target) as messages for the operator, one per finding.
+/// Includes only the findings whose severity `is_selected` accepts.
 pub fn format_findings(
     findings: &[MirrorFinding],
     is_selected: impl Fn(FindingVerdict) -> bool,

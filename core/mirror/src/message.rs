@@ -45,8 +45,9 @@ pub enum MirrorControlRequest {
     Resume {
         /// The mirror and the topics to resume.
         scope: MirrorScope,
-        /// Whether to truncate stopped partitions, dropping the records that the source does not have
-        /// (`--truncate`).
+        /// Whether to drop the copied records that prevent a partition from resuming, for example because they
+        /// diverge from the source's log (`--truncate`). This can drop the partition's entire copy, which the
+        /// mirror then fetches again.
         truncate: bool,
     },
     /// Makes one attempt to promote all topics in the scope atomically, that is, to end their copying and make
@@ -61,8 +62,9 @@ pub enum MirrorControlRequest {
     /// Ends the copying of the mirror topics in the scope and makes them writable at once, without waiting for
     /// the source's remaining records. The reply is [`MirrorControlReply::FailedOver`].
     Failover(MirrorScope),
-    /// Deletes a mirror, but keeps the topics that a promotion or failover has made writable. The reply is
-    /// [`MirrorControlReply::Done`].
+    /// Deletes a mirror. Topics that a promotion or failover has made writable remain. If the mirror still
+    /// copies any topics, the request is rejected unless `delete_topics` is set, which deletes them too. The
+    /// reply is [`MirrorControlReply::Done`].
     Delete {
         /// The name of the mirror to delete.
         name: String,
@@ -80,14 +82,14 @@ pub enum MirrorControlRequest {
     /// Compares the topics, settings, ACLs and group offsets of source and target immediately, and copies the
     /// differences that can be copied. The reply is [`MirrorControlReply::Described`].
     Compare {
-        /// The name of the mirror to compare.
+        /// The name of the mirror whose source and target clusters are compared.
         name: String,
         /// A random number that distinguishes this request and its retries from earlier requests, so that it
         /// does not join a comparison that started earlier.
         nonce: u64,
     },
-    /// Creates or updates a mirror like `Create`, and also sets its `MirrorOptions`: its exclusions, and
-    /// whether its topics use tiered storage.
+    /// Creates or updates a mirror like `Create`, and also sets its `MirrorOptions`. They specify which topics,
+    /// groups, ACLs and settings the mirror does not copy, and whether its topics use tiered storage.
     Define {
         /// The name of the mirror to create or update.
         name: String,
@@ -158,8 +160,9 @@ pub enum MirrorControlReply {
     /// The promotion succeeded. Holds the names of the topics that are now writable, including topics that an
     /// earlier attempt promoted.
     Promoted(Vec<String>),
-    /// The failover succeeded. Holds the status of the topics when copying stopped, with their new phase.
-    /// Topics that failed over in an earlier attempt have no partition reports.
+    /// The failover succeeded. Holds the mirror's status, restricted to the requested topics that are now
+    /// writable. It includes each partition's offsets when copying stopped, unless the partition's leader did
+    /// not report in time or an earlier request already made the topic writable.
     FailedOver(Box<MirrorStatus>),
     /// The reply to `Describe` or `Compare`: the status of each requested mirror with its details, such as its
     /// remaining differences from the source. Sorted by name.
@@ -212,13 +215,14 @@ pub enum MirrorPeerMessage {
 /// A mirror-related request from the active controller to a broker.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MirrorBrokerRequest {
-    /// Requests a report on each partition of the named mirror that the broker leads.
+    /// Requests the copying state and offsets of each partition that the broker leads in the named mirror.
     Report(String),
     /// Requests that the broker's group coordinators commit these offsets, which were copied from the source. A
     /// group keeps its own offsets for the topics in which it has been active in the target.
     Offsets(Vec<GroupOffsets>),
-    /// Requests that the broker's coordinators commit these copied offsets, even if that overwrites offsets
-    /// that clients committed in the target. This variant and the next need level 7 of
+    /// Requests that the broker's coordinators commit these group offsets from the source cluster, even if that
+    /// overwrites offsets that clients committed in the target. A group that is currently consuming any of the
+    /// topics in the target keeps all its offsets. This variant and `GroupStatuses` need level 7 of
     /// `highwater.metadata.version`.
     Attach(Vec<GroupOffsets>),
     /// Queries the offsets that groups have in the named mirror's topics, for all groups in the given
@@ -229,11 +233,13 @@ pub enum MirrorBrokerRequest {
 /// A broker's reply to a [`MirrorBrokerRequest`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MirrorBrokerReply {
-    /// A report for each partition of the mirror that the broker leads.
+    /// The copying state and offsets of each partition that the broker leads in the requested mirror. Empty if
+    /// the broker is not running that mirror.
     Report(Vec<PartitionReport>),
     /// The outcome of committing each group's offsets, in the order of the request.
     Offsets(Vec<GroupCommitOutcome>),
-    /// The broker rejected the request because it considers another node the active controller.
+    /// The broker rejected an `Offsets` or `Attach` request because it does not know the sender as the active
+    /// controller.
     NotFromController,
     /// The offsets and activity of the queried groups in the mirror's topics, or a Kafka error code.
     GroupStatuses(Result<Vec<MirroredGroupStatus>, i16>),
@@ -256,7 +262,8 @@ pub struct GroupOffsets {
 pub enum GroupCommitOutcome {
     /// The coordinator committed the copied offsets.
     Committed,
-    /// The group has been active in the target, so it keeps its own offsets.
+    /// The group has been active in the target, so it keeps its own offsets for at least one of the topics. An
+    /// `Offsets` request still commits a consumer group's copied offsets for the other topics.
     ActiveInTarget,
     /// The commit of a group's copied offsets failed with this Kafka error code.
     Failed(i16),
