@@ -28,7 +28,7 @@ pub enum SchemaFormat {
     Resolved,
     /// A Protobuf schema as a Base64-encoded file descriptor.
     Serialized,
-    /// A Protobuf schema without extensions and custom options.
+    /// A Protobuf schema without extensions and custom options. Confluent's own options (`confluent.*`) remain.
     IgnoreExtensions,
 }
 
@@ -154,8 +154,12 @@ impl Schema {
         }))
     }
 
-    /// Returns the text that earlier releases stored for `normalize=true`, or `None` if it cannot differ from
-    /// the current normalized text.
+    /// Returns the text that earlier Highwater releases stored when a client registered this schema with
+    /// `normalize=true`. The registry searches for this text too, to find the versions that those releases
+    /// registered.
+    ///
+    /// Returns `None` if normalizing fails, or if the text cannot differ from the current normalized text. Only
+    /// a Protobuf schema with both a `oneof` and a `group` can differ.
     pub fn legacy_normalized_text(&self) -> Option<String> {
         match &self.0 {
             ParsedSchema::Protobuf(schema) => schema.legacy_normalized_text(),
@@ -182,20 +186,20 @@ impl Schema {
         }
     }
 
-    /// Checks that this schema can succeed `writer` at level `BACKWARD`. Returns the incompatibilities, or an
-    /// empty list if compatible.
+    /// Checks `BACKWARD` compatibility: this new schema must be able to read records written with the earlier
+    /// schema `writer`. Returns the incompatibilities, or an empty list if compatible.
     pub fn check_backward(&self, writer: &Schema) -> Vec<CompatibilityFinding> {
         self.check_compatibility(writer, CompatibilityDirection::Backward, CompatibilityPolicy::Strict)
     }
 
-    /// Checks that this schema can succeed `reader` at level `FORWARD`. Returns the incompatibilities, or an
-    /// empty list if compatible.
+    /// Checks `FORWARD` compatibility: the earlier schema `reader` must be able to read records written with
+    /// this new schema. Returns the incompatibilities, or an empty list if compatible.
     pub fn check_forward(&self, reader: &Schema) -> Vec<CompatibilityFinding> {
         self.check_compatibility(reader, CompatibilityDirection::Forward, CompatibilityPolicy::Strict)
     }
 
-    /// Checks this new schema against `earlier` in one direction. Returns the incompatibilities, or an empty
-    /// list if compatible.
+    /// Checks that this new schema is backward or forward compatible with `earlier`, as `direction` selects.
+    /// Returns the incompatibilities, or an empty list if compatible. `policy` affects only JSON schemas.
     pub fn check_compatibility(
         &self,
         earlier: &Schema,
@@ -294,8 +298,9 @@ impl Schema {
         }
     }
 
-    /// Returns the name of a payload's Protobuf message type, which the decoded JSON does not show. Returns
-    /// `None` for the file's first message type and for other schema types.
+    /// Returns the full name of a payload's Protobuf message type, which the decoded JSON does not show.
+    /// Returns `None` for the file's first message type, for a payload with invalid message indexes, and for
+    /// other schema types.
     pub fn non_default_message(&self, payload: &[u8]) -> Option<&str> {
         match &self.0 {
             ParsedSchema::Protobuf(schema) => schema.non_default_message_name(payload),
@@ -303,9 +308,12 @@ impl Schema {
         }
     }
 
-    /// Returns the Protobuf fields that may have been proto2 groups in the binary descriptor from which the
-    /// schema's text was printed. The encoder writes such a field as a group only if its JSON has
-    /// `"@group": true`. The list is empty for other schema types.
+    /// Returns the full names of the Protobuf message fields that may really be proto2 groups, which have a
+    /// different wire format. If a schema is registered as a binary descriptor, its stored text shows a group
+    /// as an ordinary message field.
+    ///
+    /// The encoder writes such a field as a group only if its JSON has `"@group": true`. The list is empty for
+    /// proto3 and for other schema types.
     pub fn possible_groups(&self) -> Vec<String> {
         match &self.0 {
             ParsedSchema::Protobuf(schema) => schema.possible_groups(),

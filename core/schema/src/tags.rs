@@ -10,7 +10,7 @@ use crate::{Schema, SchemaError, SchemaType};
 /// The attribute that contains the tags in Avro and JSON Schema.
 pub(crate) const TAGS_KEY: &str = "confluent:tags";
 
-/// The kind of schema element that can have tags.
+/// The kind of schema element that can have tags, which are labels such as `PII`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum EntityType {
     /// An Avro record or a Protobuf message.
@@ -18,7 +18,8 @@ pub enum EntityType {
     Field,
 }
 
-/// The tags of one record or field.
+/// The tags that a schema attaches to one record or field. A tag is a label such as `PII`, by which client-side
+/// rules select fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EntityTags {
     pub entity: EntityType,
@@ -28,12 +29,13 @@ pub struct EntityTags {
     pub tags: Vec<String>,
 }
 
-/// A callback that receives a record's or field's entity type, its alternative paths (most qualified first) and
-/// its tags, which it may modify.
+/// A callback that may modify the tags (labels such as `PII`) of one record or field. It receives the kind of
+/// element, the paths that name the element, and the tags. The most qualified path comes first:
+/// `shop.Order.buyer`, then `Order.buyer`.
 pub(crate) type TagVisitor<'a> =
     dyn FnMut(EntityType, &[String], &mut Vec<String>) -> Result<(), SchemaError> + 'a;
 
-/// The tags to add and remove at one path.
+/// The tags (labels such as `PII`) to add to and remove from one record or field.
 #[derive(Default)]
 struct TagEdit<'a> {
     added: Vec<&'a String>,
@@ -66,8 +68,9 @@ impl Schema {
         Ok(tagged_entities)
     }
 
-    /// Returns the schema's text after adding the `added` tags and then removing the `removed` tags. Fails if a
-    /// path matches no record or field, and always for a JSON schema.
+    /// Returns the schema's text with modified tags (labels such as `PII`) on its records and fields. Adds the
+    /// tags in `added`, and then removes those in `removed`. Fails if an entry's `path` matches no record or
+    /// field. Always fails for a JSON schema.
     pub fn retagged(&self, added: &[EntityTags], removed: &[EntityTags]) -> Result<String, SchemaError> {
         let mut edits: BTreeMap<_, TagEdit<'_>> = BTreeMap::new();
         for tagged in added {

@@ -28,7 +28,8 @@ pub(super) struct AvroType {
     pub shape: TypeShape,
     /// The type's name, doc and aliases. `Some` only for records, enums and fixed types.
     pub named: Option<NamedTypeInfo>,
-    /// The attributes that Avro does not reserve for this kind of type, including `logicalType`.
+    /// The type's custom attributes, such as `logicalType`: all keys except those that Avro reserves for type
+    /// definitions, such as `name`, `items` or an enum's `default`.
     pub attributes: JsonObject,
     pub position: TextPosition,
 }

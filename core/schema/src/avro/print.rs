@@ -24,8 +24,8 @@ pub(super) fn print_schema(
 
 struct AvroPrinter<'a> {
     types: &'a AvroTypes,
-    /// The named types that are already defined, in the output or in a referenced schema. These types are
-    /// printed by name only.
+    /// The named types that the printer writes by name only: those that the output already defines, and
+    /// initially the `referenced` types passed to `print_schema`.
     defined: BTreeSet<TypeId>,
     out: String,
     budget: WorkBudget,

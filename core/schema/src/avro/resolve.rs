@@ -14,12 +14,13 @@ use crate::limits::{BudgetExhausted, WorkBudget};
 #[derive(Debug)]
 pub(super) enum ResolutionError {
     Exhausted(BudgetExhausted),
-    /// A reader's field matches two of the writer's fields. Boxed to keep the error small, because every frame
-    /// of the recursion contains several results.
+    /// A reader's field matches the writer's fields twice through its name and aliases. Boxed to keep the error
+    /// small, because every frame of the recursion contains several results.
     Ambiguous(Box<AliasAmbiguity>),
 }
 
-/// A reader's field whose name and aliases match two fields of the writer's record.
+/// A reader's field whose name and aliases match the fields of the writer's record twice. Both matches are the
+/// same field if the reader's field has its own name as an alias.
 #[derive(Debug)]
 pub(super) struct AliasAmbiguity {
     pub record: String,

@@ -32,7 +32,8 @@ pub(super) struct NodePair {
 /// How far a comparison follows a `$ref` that points to another `$ref`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RefChainMode {
-    /// Follows only the first `$ref`, like Confluent, which misses any change beyond the second `$ref`.
+    /// Follows only the first `$ref` of a chain of `$ref`s, as Confluent does. The comparison therefore misses
+    /// any change in the schema that the second `$ref` points to.
     FirstLink,
     WholeChain,
 }
@@ -111,9 +112,10 @@ impl<'a> SchemaComparison<'a> {
         NodePair { writer: follow(writer, pair.writer), reader: follow(reader, pair.reader), ..pair }
     }
 
-    /// Returns the reasons why the pair's reader node is incompatible with its writer node, after evaluating
-    /// all nested pairs that the result depends on. An empty list means that the pair is compatible. The caller
-    /// must already have applied `follow_refs` to `pair`.
+    /// Returns the reasons why the reader's schema node in `pair` is incompatible with the writer's node, or an
+    /// empty list if it is compatible. First evaluates all pairs of nested nodes that the result depends on.
+    /// The caller must already have replaced the `$ref` nodes in `pair` with their targets, using
+    /// `follow_refs`.
     pub(super) fn incompatibilities(
         &mut self,
         pair: NodePair,
@@ -145,8 +147,8 @@ impl<'a> SchemaComparison<'a> {
     }
 
     /// Whether the pair's reader node is compatible with its writer node, as far as is known. A new pair is
-    /// assumed compatible and queued for evaluation, so `false` is final, but `true` may be revised. If it is,
-    /// the pair currently being evaluated is evaluated again.
+    /// assumed compatible and queued for evaluation, so `false` is final, but `true` is provisional. If `pair`
+    /// later proves incompatible, the comparison re-evaluates the enclosing pair that made this call.
     pub(super) fn is_compatible(&mut self, pair: NodePair) -> Result<bool, BudgetExhausted> {
         self.budget.spend(1)?;
         let pair = self.follow_refs(pair);

@@ -81,8 +81,9 @@ impl ExactDecimal {
     /// only multiple of zero. If the divisor has more than 37 significant digits, only zero and the divisor
     /// times a power of ten count as multiples.
     pub(super) fn is_multiple_of(&self, divisor: &ExactDecimal) -> bool {
-        /// The maximum number of trailing zeros to append to the dividend. The divisor fits in 128 bits, so it
-        /// has fewer factors of 2 or 5 than this, and more zeros cannot change the result.
+        /// The maximum number of trailing zeros that `is_multiple_of` appends to a number's digits before it
+        /// divides them by the divisor's digits. The divisor fits in 128 bits, so it has fewer factors of 2 or
+        /// 5 than this, and more zeros cannot change the result.
         const ZEROS_MAX: i64 = 128;
         const DIGITS_MAX: usize = 37;
         if self.is_zero() {

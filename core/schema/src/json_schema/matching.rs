@@ -69,8 +69,9 @@ impl BipartiteMatching {
         Ok(())
     }
 
-    /// Walks an augmenting path backwards from the reader's unmatched subschema `free`, and matches each writer
-    /// subschema on the path with the reader subschema that it reached.
+    /// Adds one pair to the matching by applying an augmenting path that ends at the reader's unmatched
+    /// subschema `free`. For each reader subschema, `reached_from` holds the writer subschema from which the
+    /// search reached it. Each reader subschema on the path becomes the partner of that writer subschema.
     fn apply_augmenting_path(&mut self, free: usize, reached_from: &[Option<usize>]) {
         let mut next = Some(free);
         while let Some(reader) = next {

@@ -47,7 +47,8 @@ pub struct JsonSchema {
 }
 
 impl JsonSchema {
-    /// Parses a schema. Each `$ref` must point into the schema itself or into one of `references`.
+    /// Parses a schema. Each `$ref` must point into the schema itself, into one of `references`, or to a
+    /// standard meta-schema from json-schema.org.
     pub fn parse(text: &str, references: &[ResolvedReference<'_>]) -> Result<JsonSchema, SchemaError> {
         let root = parse_schema_text(text)?;
         let mut parsed_references = Vec::new();
@@ -154,8 +155,8 @@ impl JsonSchema {
     }
 }
 
-/// Parses a schema's JSON text like Confluent, which ignores text after the first value and reads fractions as
-/// `BigDecimal`.
+/// Parses a schema's JSON text as Confluent does. Ignores any text after the first value, and rewrites each
+/// number as Java's `BigDecimal` prints it, so `1e3` becomes `1E+3`.
 fn parse_schema_text(text: &str) -> Result<Json, SchemaError> {
     let mut root =
         json::parse_with(text, SyntaxExtensions { trailing_text: true, ..SyntaxExtensions::default() })?;

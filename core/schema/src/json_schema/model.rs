@@ -64,8 +64,9 @@ pub(super) struct SchemaNode {
     pub(super) shape: NodeShape,
     /// A hash of the node's JSON, which is equal for schemas that differ only in the order of their keys.
     pub(super) fingerprint: u64,
-    /// Whether the schema node has a `default` that the compatibility rules take into account. Such a default
-    /// lets a reader require a property that old records may lack.
+    /// Whether the schema node has a `default`, which lets a reader require a property that old records may
+    /// lack. As in Confluent, a default does not count on a `$ref` node. From draft 2019-09 on, a `null`
+    /// default does not count either.
     pub(super) has_default: bool,
     /// Whether the schema node has `"connect.type": "bytes"`. Kafka Connect's converter once changed the JSON
     /// type of bytes, so the compatibility rules allow a type change between two such nodes.
@@ -73,9 +74,11 @@ pub(super) struct SchemaNode {
     /// The schema node's keywords that Confluent's compatibility rules ignore, such as `format`. The `warnings`
     /// module compares them between versions instead.
     pub(super) unchecked_keywords: Vec<UncheckedKeyword>,
-    /// The schema of `unevaluatedProperties`.
+    /// The schema of `unevaluatedProperties`. `None` if the keyword is absent, or if the draft is older than
+    /// 2019-09.
     pub(super) unevaluated_properties: Option<NodeId>,
-    /// The schema of `unevaluatedItems`.
+    /// The schema of `unevaluatedItems`. `None` if the keyword is absent, or if the draft is older than
+    /// 2019-09.
     pub(super) unevaluated_items: Option<NodeId>,
 }
 
@@ -258,7 +261,8 @@ pub(super) struct ObjectRules {
 }
 
 impl ObjectRules {
-    /// Whether properties that the schema does not list may have any value.
+    /// Whether the object schema is an open content model: it has no `patternProperties`, and its
+    /// `additionalProperties` is absent or `true`.
     pub(super) fn is_open(&self) -> bool {
         self.patterns.is_empty() && self.additional.is_open()
     }
@@ -293,11 +297,13 @@ pub(super) struct SubschemaCombination {
     pub(super) is_implied: bool,
     /// The subschemas of the `allOf`, `anyOf` or `oneOf`, against which a document is validated.
     pub(super) parts: Vec<NodeId>,
-    /// The subschemas of the `allOf`, `anyOf` or `oneOf` that compatibility checks count and match. Unlike in
-    /// `parts`, identical subschemas appear only once, and from draft 2019-09 on, an `allOf` that the loader
-    /// synthesized is replaced by its subschemas.
+    /// The subschemas of the `allOf`, `anyOf` or `oneOf` that compatibility checks count and match. Identical
+    /// subschemas appear only once. From draft 2019-09 on, a subschema with keywords of different kinds, such
+    /// as `type` and `enum`, is split into one entry per kind, as in Confluent. Document validation uses the
+    /// unchanged list, `parts`.
     pub(super) compared_parts: Vec<NodeId>,
-    /// Whether the `allOf`, `anyOf` or `oneOf` has exactly one subschema, counted in `compared_parts` before
-    /// duplicates were removed. The compatibility rules allow such a combination to change its keyword.
+    /// Whether the compatibility rules treat the `allOf`, `anyOf` or `oneOf` as having exactly one subschema,
+    /// which lets it change to another of these keywords. Duplicate subschemas count separately. From draft
+    /// 2019-09 on, a subschema with keywords of different kinds, such as `type` and `enum`, counts as several.
     pub(super) is_single: bool,
 }

@@ -222,8 +222,9 @@ impl PatternTranslator<'_> {
         Ok(())
     }
 
-    /// Translates a character class after its `[`. Both Java and the regex engine support nested classes and
-    /// intersections.
+    /// Translates a character class from Java's regex syntax to that of `regex_automata`. The caller has
+    /// consumed the opening `[`. Nested classes and intersections (`&&`) carry over, because both syntaxes
+    /// support them.
     fn translate_class(&mut self) -> Result<(), PatternSyntaxError> {
         let mut depth = 0;
         let mut next = Some('[');
@@ -251,7 +252,8 @@ impl PatternTranslator<'_> {
         }
     }
 
-    /// Translates one member of a character class: a character, a range or a named class.
+    /// Translates one member of a regular expression's character class: a character, a range such as `a-z`, or
+    /// a named class such as `\d`. `start` is the member's first character, which the caller has consumed.
     fn translate_class_member(&mut self, start: char) -> Result<(), PatternSyntaxError> {
         let Some(first) = self.parse_class_character(start)? else { return Ok(()) };
         let mut last = first;

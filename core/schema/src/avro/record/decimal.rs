@@ -3,8 +3,8 @@
 
 use std::fmt;
 
-/// The maximum number of digits in a decimal. The conversion takes quadratic time, and PostgreSQL declares
-/// columns of up to 1,000 digits.
+/// The maximum number of digits in a decimal. A limit is needed because converting between digits and bytes
+/// takes quadratic time. This one covers PostgreSQL, which declares columns of up to 1,000 digits.
 const DIGITS_MAX: usize = 1_024;
 /// The maximum size of an encoded decimal: the number of bytes that `DIGITS_MAX` digits need.
 pub(super) const BYTES_MAX: usize = 426;

@@ -142,11 +142,12 @@ pub(super) fn encode(
     Some(())
 }
 
-/// Encodes a value of a logical type from the JSON encoding of the Avro specification. Like [`encode`], but
-/// also accepts the underlying value, such as the raw bytes of a UUID.
+/// Appends the binary encoding of a value of a logical type to `out`, for JSON in the format of the Avro
+/// specification. Accepts the same JSON as [`encode`], and also the underlying value, such as the raw bytes of
+/// a UUID. Returns `None` if the JSON does not match the type.
 ///
-/// For a decimal, a JSON string always means the underlying bytes. Returns `None` if that string looks like a
-/// number or is not a valid decimal, or if the JSON does not match the type.
+/// Decimals are an exception: a JSON string always means the underlying bytes. The function rejects a string
+/// that looks like a number, such as "12.50", or whose bytes are not a valid decimal.
 pub(super) fn encode_standard(
     scalar: &AvroType,
     logical: LogicalType,
@@ -167,8 +168,10 @@ pub(super) fn encode_standard(
 }
 
 /// Whether a string given as a decimal's raw bytes looks like a number instead. Read as bytes, "12.50" would be
-/// stored as over two billion, which the sender is unlikely to intend. Returns `false` for a string of at most
-/// two bytes if the decimal has a positive scale.
+/// stored as over two billion, which the sender is unlikely to intend.
+///
+/// Returns `false` for a string of at most two bytes if the decimal has a positive scale, because the bytes of
+/// common amounts look like digits: 0.49 is "1".
 fn looks_like_number(text: &str, logical: LogicalType) -> bool {
     // The bytes of common amounts can look like one or two digits: 0.49 is "1". With a scale of zero, the
     // readable form looks the same, so the exception does not apply.

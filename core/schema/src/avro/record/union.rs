@@ -14,7 +14,8 @@ use crate::limits::{BudgetExhausted, WorkBudget};
 /// ordered from best to worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum BranchMatch {
-    /// The JSON value has exactly the form that the decoder prints for the union branch.
+    /// The JSON value is of the union branch's own kind: null, a boolean or an array for that type, an integer
+    /// for a plain int or long, a string for an enum, or an object with exactly the record's field names.
     Exact,
     /// The JSON value names the union branch explicitly, as `{"Branch": ...}`.
     Tagged,
