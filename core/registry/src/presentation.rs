@@ -27,7 +27,8 @@ impl RequestContext {
         }
     }
 
-    /// Renders a subject version and its schema as an unfinished JSON object, without the schema id.
+    /// Renders a subject version and its schema as a JSON object for a response. The object lacks the schema id
+    /// and is left open, so that the caller can add more fields.
     pub(crate) fn render_version(
         &self,
         subject: &Subject,

@@ -7,8 +7,8 @@ use highwater_core::coordinator::schemas::{
     SchemaChange, SchemaChangeOutcome, SchemaRegistration, SchemaRejection, StoredSchema,
 };
 
-/// An authorized change to the registry that awaits the coordinator's decision. The change has passed all
-/// checks that require parsing a schema.
+/// An authorized change to the registry that awaits the decision of the `SchemaCoordinator`, which stores the
+/// registry's state in the `__schemas` topic. The change has passed all checks that require parsing a schema.
 #[derive(Debug)]
 pub struct ChangeProposal {
     change: SchemaChange,
@@ -42,7 +42,7 @@ impl ChangeProposal {
         )
     }
 
-    /// Returns the change to submit to the coordinator.
+    /// Returns the change to submit to the `SchemaCoordinator`, which stores the registry's state.
     pub const fn change(&self) -> &SchemaChange {
         &self.change
     }

@@ -52,8 +52,8 @@ impl RequestContext {
     /// Otherwise validates the schema and starts a compatibility check, which ends with a proposal to the
     /// coordinator if the schema is compatible.
     ///
-    /// An import (a schema with an id, for a subject in import mode) is proposed directly, without any of these
-    /// steps.
+    /// An import (a schema with an id, for a subject in `IMPORT` or `FORWARD` mode) is proposed directly,
+    /// without any of these steps.
     pub(crate) fn register(
         &self,
         subject: Subject,

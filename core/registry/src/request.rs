@@ -144,7 +144,8 @@ impl RegistryRequest {
         matches!(self.route, RegistryRoute::ClusterId)
     }
 
-    /// Builds the response to `GET /v1/metadata/id`. The registry reports Confluent's default name,
+    /// Builds the response to `GET /v1/metadata/id`, which reports the Kafka `cluster_id`, or an empty string
+    /// for `None`. The registry's own cluster id in the response is always Confluent's default,
     /// `schema-registry`.
     pub fn cluster_id_response(cluster_id: Option<&str>) -> RegistryResponse {
         let clusters = JsonObjectWriter::new()
@@ -179,9 +180,10 @@ impl RegistryRequest {
         )
     }
 
-    /// Whether the request fetches a schema by id or GUID. These never change their meaning, so the broker may
-    /// serve a schema that it knows from a cache, or from registry state that may be stale because the leader
-    /// has no lease.
+    /// Whether the request fetches a schema by id or GUID. An id or GUID always refers to the same schema, so
+    /// the broker may serve such a request from a cache or from stale registry state, if it finds the schema
+    /// there. The state can be stale while the registry's leader has lost contact with the cluster and holds no
+    /// lease.
     pub const fn is_lookup_by_id(&self) -> bool {
         matches!(self.route, RegistryRoute::Schema(_) | RegistryRoute::SchemaText(_) | RegistryRoute::Guid(_))
     }

@@ -64,9 +64,10 @@ impl RequestContext {
         RegistryResponse::ok(describe_settings(object, settings))
     }
 
-    /// Starts the JSON object of a `/config` or `/mode` response. With `listInherited=true`, the field
-    /// `inherited` lists `names`: the values that the subject or context inherits rather than sets itself. An
-    /// import requests this list so that the same values are inherited in the target registry.
+    /// Starts the JSON object of a `/config` or `/mode` response. If the request has `listInherited=true`, adds
+    /// the field `inherited` with `names`: the settings that the subject or context inherits rather than sets
+    /// itself. A client that copies this registry into another uses the list to keep those settings inherited
+    /// in the copy.
     fn start_response<'a>(&self, names: impl IntoIterator<Item = &'a str>) -> JsonObjectWriter {
         if !self.request.flag("listInherited") {
             return JsonObjectWriter::new();

@@ -26,8 +26,9 @@ struct ReferenceResolver<'a> {
 }
 
 impl<'a> ReferenceResolver<'a> {
-    /// Collects the schemas that `references` point to, depth first. Only the first reference with a given name
-    /// is followed, which also breaks cycles. The limit on the number of references bounds the recursion depth.
+    /// Collects the schemas that `references` point to, depth first. Unqualified subject names belong to
+    /// `context`, a namespace of subjects. Only the first reference with a given name is followed, which also
+    /// breaks cycles. The limit on the number of references bounds the recursion depth.
     fn resolve(&mut self, context: &str, references: &'a [SchemaReference]) -> Result<(), RegistryApiError> {
         for reference in references {
             if !self.visited_names.insert(&reference.name) {
@@ -56,6 +57,7 @@ impl<'a> ReferenceResolver<'a> {
 }
 
 /// Returns the texts of the schemas that `references` point to, directly or transitively, in dependency order.
+/// Only the first reference with a given name is followed. Unqualified subject names belong to `context`.
 pub(crate) fn resolve_sources<'a>(
     catalog: &'a Catalog,
     context: &str,

@@ -51,9 +51,11 @@ impl TagEdits {
 }
 
 impl RequestContext {
-    /// Applies the registration's tag edits to the schema text in `submitted`, and with `propagateSchemaTags`
-    /// also adds the tags of the subject's latest version. If the request adds or removes tags and names no
-    /// version, sets the version to -1, so that only the latest version can count as an existing match.
+    /// Applies a registration's tag edits to the schema text in `submitted`. With `propagateSchemaTags`, also
+    /// adds the tags of the subject's latest version.
+    ///
+    /// If the request adds or removes tags and has no version number, sets `submitted.version` to -1. The
+    /// registration then creates a new version unless the latest one matches, and never reuses an older one.
     pub(crate) fn apply_tags(
         &self,
         subject: &Subject,

@@ -39,7 +39,8 @@ pub trait SubjectPermissions: Send + Sync {
 pub enum RegistryTaskOutcome {
     /// The final HTTP response to send to the client.
     Response(RegistryResponse),
-    /// A change that the caller must submit to the coordinator before it can respond.
+    /// A change to the registry. The caller must submit it to the `SchemaCoordinator`, which stores the
+    /// registry's state, and build the HTTP response from the reply.
     Proposal(ChangeProposal),
 }
 
@@ -95,7 +96,8 @@ impl fmt::Debug for RegistryTask {
 }
 
 impl RegistryTask {
-    /// Creates a task that has not started yet.
+    /// Creates a task that evaluates a registry request against a snapshot of the registry's state, with the
+    /// client's permissions. Nothing runs until `step` or `run` is called.
     pub fn new(
         request: Arc<RegistryRequest>,
         catalog: Catalog,
@@ -276,13 +278,15 @@ impl RequestContext {
         }
     }
 
-    /// Whether the client may read the schemas of `subject`, which requires `Describe` permission on the
-    /// subject's topic. Permission to read or write a topic implies `Describe`.
+    /// Whether the client may read the schemas of `subject`. That requires `Describe` permission on topic `T`
+    /// for the subjects `T-key` and `T-value`, and otherwise on the topic with the subject's name. Permission
+    /// to read or write a topic implies `Describe`.
     pub(crate) fn can_read(&self, subject: &Subject) -> bool {
         self.permissions.allows(Operation::Describe, Resource::topic(subject.topic()))
     }
 
-    /// Fails with `Forbidden` unless the client may perform `operation` on the topic of `subject`.
+    /// Fails with `Forbidden` unless the client may perform `operation` on the topic whose ACLs govern
+    /// `subject`: `T` for `T-key` and `T-value`, and otherwise the topic with the subject's name.
     pub(crate) fn authorize_subject(
         &self,
         operation: Operation,

@@ -70,8 +70,12 @@ pub(crate) fn reserved_field_violations(
         .collect()
 }
 
-/// Rejects data contract rules that no client could execute: those with an invalid or duplicate name, no type,
-/// a mode that their list does not allow, or two actions in a mode that has only one direction.
+/// Rejects a data contract's rule set if it contains a rule that no client could execute. Each rule needs:
+///
+/// - a valid, unique name, and a type;
+/// - the mode `UPGRADE`, `DOWNGRADE` or `UPDOWN` if it is a migration rule, and otherwise `WRITE`, `READ` or
+///   `WRITEREAD`;
+/// - the mode `UPDOWN` or `WRITEREAD` if `onSuccess` or `onFailure` lists two actions.
 pub(crate) fn validate_rules(rule_set: Option<&Json>) -> Result<(), RegistryApiError> {
     let mut names = BTreeSet::new();
     for (list, rule) in contracts::rules(rule_set) {

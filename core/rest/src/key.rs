@@ -15,9 +15,9 @@ use std::borrow::Cow;
 use std::fmt::Write;
 
 /// Returns whether the key bytes `sent` are either the text `name` itself, or that text as the quoted JSON
-/// string that the HTTP API would store. A token that is bound to a key may write only these two forms. Key
-/// filters also match other forms, such as other JSON escapes, but compaction and consumers treat each form as
-/// a different key.
+/// string that the HTTP API would store. A client whose access token restricts it to one record key may write
+/// only these two forms. Key filters also match other forms, such as other JSON escapes, but compaction and
+/// consumers treat each form as a different key.
 pub fn is_usual_spelling(sent: &[u8], name: &str) -> bool {
     let mut quoted = String::new();
     json::write_string(&mut quoted, name);

@@ -4,9 +4,9 @@
 use crate::{RestApiError, RestErrorCode};
 use highwater_schema::json::shortened;
 
-/// The media type of version 2 bodies that contain no records.
+/// The media type of bodies that contain no records, in version 2 of the REST Proxy API.
 pub const V2: &str = "application/vnd.kafka.v2+json";
-/// The media type of all version 3 bodies.
+/// The media type of plain JSON, which version 3 of the REST Proxy API uses for all bodies.
 pub const JSON: &str = "application/json";
 /// The media type of server-sent events.
 pub const EVENTS: &str = "text/event-stream";

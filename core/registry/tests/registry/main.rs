@@ -23,7 +23,8 @@ use highwater_registry::{
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// A test user's permissions, each written as `OPERATION NAME`. `None` allows every operation.
+/// A test user's permissions, each an operation followed by a topic name or `cluster`, such as
+/// `describe orders`. `None` allows every operation.
 struct TestUser(Option<Vec<String>>);
 
 impl SubjectPermissions for TestUser {

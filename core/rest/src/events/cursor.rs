@@ -24,8 +24,8 @@ const LOG_START: Timestamp = Timestamp(-2);
 const LOOKUP: i32 = -2;
 
 /// The contents of an event id: the format version, the checksum of the topic id, and a pair for each
-/// partition. A pair holds the offset or timestamp, as a delta from the previous partition's, and the leader
-/// epoch.
+/// partition. A pair's first number is the offset or timestamp, as a delta from the previous partition's. Its
+/// second is the leader epoch for an offset, or a marker of at most `LOOKUP` for a timestamp.
 type EncodedCursor = (u8, [u8; 4], Vec<(i64, i32)>);
 
 /// An event stream's read position in one partition.

@@ -83,8 +83,9 @@ impl OutgoingEvents {
         fits
     }
 
-    /// Returns the next fragment of a stream's buffered event. `None` before the last fragment means that the
-    /// event was evicted, and the stream must end.
+    /// Removes and returns the next fragment, at most `FRAGMENT_BYTES`, of a stream's buffered event. Returns
+    /// `None` if the stream has no buffered event. If the caller still expects more bytes, the event was
+    /// evicted, and the stream must end.
     pub fn next_fragment(&mut self, stream: StreamId, now: Instant) -> Option<Bytes> {
         let event = self.events.get_mut(&stream)?;
         let end = event.text.len().min(event.sent_bytes + FRAGMENT_BYTES);

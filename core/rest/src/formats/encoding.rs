@@ -39,7 +39,9 @@ pub struct PartEncoder {
 }
 
 impl PartEncoder {
-    /// Creates an encoder for the given JSON texts. Nothing is encoded until `step` is called.
+    /// Creates an encoder that serializes the keys or the values of a produce request with a schema. `texts`
+    /// holds the JSON of each record's key or value, or `None` for null. Nothing is encoded until `step` is
+    /// called.
     pub fn new(
         schema: Arc<Schema>,
         part: RecordPart,

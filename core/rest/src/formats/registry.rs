@@ -172,8 +172,8 @@ impl VersionRequest {
 }
 
 impl SchemaVersion {
-    /// Returns a cache key for the schema. The key is equal for all versions with this schema, and changes if
-    /// the id is reassigned to another schema.
+    /// Returns a cache key for the schema, made of its GUID, id and context. Versions that agree in all three
+    /// share the key. The key changes if the id is reassigned to another schema.
     pub fn fingerprint(&self) -> String {
         format!("{} {} {}", self.guid, self.id, self.subject.context)
     }
@@ -276,12 +276,14 @@ impl ReferenceResolver {
         Ok(())
     }
 
-    /// Returns the total size of the root schema's text and all referenced texts.
+    /// Returns the total text size of the schema that this resolver was created for, and of the referenced
+    /// schemas added so far.
     pub fn text_bytes(&self) -> usize {
         self.root.text.len() + self.bytes
     }
 
-    /// Parses the root schema with its resolved references. Parsing can be slow.
+    /// Parses the schema that this resolver was created for, together with its resolved references. Parsing can
+    /// be slow.
     pub fn parse(&self) -> Result<Schema, RegistryFailure> {
         let sources =
             Vec::from_iter(self.resolved.iter().map(|(name, text)| ResolvedReference { name, text }));

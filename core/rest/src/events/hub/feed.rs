@@ -23,7 +23,8 @@ pub(super) struct TopicFeed {
     /// An index of the streams by key, as pairs of a key hash and a stream's serial number. A hash of `None`
     /// marks a stream that receives all keys.
     subscribers: SortedSet<(Option<u32>, u64)>,
-    /// The partitions that are currently stalled.
+    /// The partitions in which the node's fetching of new records was stalled at the last tick, which affects
+    /// all their streams. The stalls of individual lagging streams are not included.
     pub(super) stalls: Vec<StreamStall>,
     pub(super) used_at: Instant,
 }
@@ -39,11 +40,12 @@ pub(super) struct FeedPartition {
     /// it tracks its own position.
     pub(super) head: Option<Offset>,
     pub(super) log_start: Offset,
-    /// An offset that the leader's log is known to have reached. A stream's position up to this offset needs no
-    /// further verification with the leader.
+    /// An offset that the leader's log is known to have reached. If a stream's position has the current leader
+    /// epoch and is at most this offset, the stream need not verify it with the leader.
     pub(super) verified_end: Offset,
     /// The end offsets of earlier leader epochs in the current leader's log. Contains only the epochs that
-    /// streams have queried.
+    /// streams have queried. An epoch that the leader does not know has the offset `i64::MAX`, so that it
+    /// implies no truncation.
     pub(super) epoch_ends: SortedMap<LeaderEpoch, Offset>,
     /// The serial numbers of the streams to wake when the partition's fetch offset, `head`, becomes known or
     /// advances.
@@ -202,8 +204,8 @@ impl FeedPartition {
         PartitionSource { topic: topic.clone(), partition: self.id, epoch: self.leadership.epoch }
     }
 
-    /// Returns the partition's fetch offset with the current leader epoch, or `None` if the offset is unknown.
-    /// Every stream without a position of its own is at this position.
+    /// Returns the position that all caught-up event streams share in this partition: the offset from which the
+    /// node fetches new records, with the current leader epoch. Returns `None` if that offset is unknown.
     pub(super) fn head_position(&self) -> Option<StreamPosition> {
         self.head.map(|head| StreamPosition::At(head, self.leadership.epoch))
     }

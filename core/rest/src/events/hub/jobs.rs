@@ -48,9 +48,12 @@ pub enum LeaderQuery {
     Offset { time: Timestamp, head: Offset, back: i32 },
     /// Looks up the end offset of this leader epoch in the leader's log.
     EpochEnd(LeaderEpoch),
-    /// Checks whether the current leader can have served a stream's position, given as offset and leader epoch.
-    /// If so, the reply is the leader's log end offset, but at least the given offset. If not, the cluster was
-    /// restored from a copy and is reusing epochs, and the reply is the start offset of the current epoch.
+    /// Checks whether the leader's log has reached a stream's position, given as offset and leader epoch.
+    ///
+    /// If the epoch is the leader's current one and the log has reached the offset, the reply is the log end
+    /// offset. If the leader's log does not know that epoch, the reply is the given offset. Otherwise the
+    /// position is presumed to come from another history, as after a restore of the cluster from a copy, and
+    /// the reply is the start offset of the current epoch.
     Verify(Offset, LeaderEpoch),
 }
 
@@ -58,7 +61,9 @@ pub enum LeaderQuery {
 #[derive(Debug)]
 pub enum LeaderReply {
     Page(RecordPage),
-    /// The requested offset, or −1 if there is none. If a fetch was out of range, this is the log start offset.
+    /// The offset that an `Offset`, `EpochEnd` or `Verify` query returned; −1 if the leader does not know the
+    /// epoch of an `EpochEnd` query. For a `Records` query, this means that the fetch was out of range, and
+    /// holds the log start offset.
     Offset(Offset),
     Failed(ErrorCode),
 }
@@ -117,7 +122,7 @@ impl JobQueues {
     }
 }
 
-/// Methods that worker tasks call.
+/// Methods for the worker tasks, which send requests to partition leaders on behalf of lagging event streams.
 impl StreamHub {
     /// Returns the next request that a worker task of `queue` sends to the leader for a lagging stream. Skips
     /// queued entries that no longer need a request. `None` means that the queue is empty and the worker must
@@ -189,9 +194,12 @@ impl StreamHub {
     }
 }
 
-/// Applies `resolved`, a leader's reply to a timestamp lookup or to a position check, to a stream, unless the
-/// stream has moved since the query. If a checked position is beyond `resolved`, a truncation gap is queued,
-/// which later moves the stream back.
+/// Updates a stream's position from `resolved`, the offset that the leader returned for `query`. Does nothing
+/// if the stream has moved since the query.
+///
+/// After a timestamp lookup, the stream moves to `resolved`. After a `Verify` query, the stream keeps its
+/// offset and adopts the current leader epoch, unless the offset is beyond `resolved`. In that case a
+/// truncation gap is queued, which later moves the stream back to `resolved`.
 fn resolve_position(stream: &mut HubStream, partition: &FeedPartition, query: LeaderQuery, resolved: Offset) {
     let index = partition.id.partition;
     match (query, stream.pinned.get(&index).copied()) {

@@ -96,8 +96,8 @@ pub enum HubEffect {
     StartWorker(QueueId),
 }
 
-/// Tracks all event streams of a node, and decides what to fetch and what each stream sends next. See the
-/// [module documentation](self).
+/// Serves all server-sent event streams of a node from shared fetches. It holds each stream's positions, and
+/// decides what the node fetches and what each stream sends next. See the [module documentation](self).
 #[derive(Debug)]
 pub struct StreamHub {
     feeds: SortedMap<TopicId, TopicFeed>,
@@ -114,7 +114,8 @@ struct HubContext {
     queues: JobQueues,
     effects: Vec<HubEffect>,
     now: Instant,
-    /// The last time at which the node was disconnected from its cluster.
+    /// The last time at which the node was reported as disconnected from its cluster, or `Instant::ZERO` if it
+    /// never was. A stream's timeout for newer metadata runs only from this time.
     disconnected_at: Instant,
 }
 

@@ -9,12 +9,12 @@ use highwater_core::sorted::SortedMap;
 use highwater_core::time::Instant;
 use std::time::Duration;
 
-/// How long a page (a cached range of records) that holds newly produced records stays cached. This can be
+/// The maximum time that a page (a cached range of records) of newly produced records stays cached. This can be
 /// short, because streams that are caught up read it immediately.
 const LIVE_AGE_MAX: Duration = Duration::from_secs(2);
 
-/// How long a page (a cached range of records) that was fetched for a lagging stream stays cached. The streams
-/// of a failed node reconnect within seconds, and need the same pages.
+/// The maximum time that a page (a cached range of records) that was fetched for a lagging stream stays cached.
+/// The streams of a failed node reconnect within seconds, and need the same pages.
 const BACKLOG_AGE_MAX: Duration = Duration::from_secs(10);
 
 /// Newly fetched records are appended to their partition's latest page (a cached range of records) until that
@@ -31,7 +31,8 @@ pub struct PageCacheLimits {
     pub backlog_bytes: usize,
 }
 
-/// All committed records of one partition in the offset range `start..end`.
+/// All committed records of one partition in the offset range `start..end`. A page that marks its range as
+/// damaged holds no records.
 #[derive(Debug)]
 pub struct RecordPage {
     pub(super) start: Offset,
@@ -80,8 +81,8 @@ pub(super) fn hash(name: &[u8]) -> u32 {
     crc32c(name)
 }
 
-/// Whether a cached range of records was fetched at the end of the log for caught-up streams (live), or at an
-/// older offset for a lagging stream (backlog).
+/// The reason why a cached range of records was fetched: `Live` at the end of the log for caught-up streams, or
+/// `Backlog` at an older offset for a lagging stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PageOrigin {
     Live,

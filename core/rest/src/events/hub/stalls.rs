@@ -20,16 +20,18 @@ pub struct StreamStall {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StallCause {
     NoLeader,
-    /// The partition's leader, this broker, does not respond or returns errors.
+    /// The partition's leader, whose id the variant holds, does not respond or returns errors.
     LeaderUnavailable(BrokerId),
     OpenTransaction,
     /// The stream's position is this offset, which is beyond the end of the partition.
     Ahead(Offset),
     /// The stream's position has a leader epoch that is newer than the local metadata.
     NewerEpoch,
-    /// The stream's request for older records is queued or in flight.
+    /// A request to the leader on the stream's behalf is queued or in flight: a fetch of older records, an
+    /// offset lookup, or a check of the stream's position.
     Backlog,
-    /// The stream's request for older records failed with this error.
+    /// A request to the leader on the stream's behalf failed with this error: a fetch of older records, an
+    /// offset lookup, or a check of the stream's position.
     Unreadable(ErrorCode),
 }
 

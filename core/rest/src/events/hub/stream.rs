@@ -37,8 +37,9 @@ pub struct StreamSubscription {
     /// Identifies the client for fair scheduling: the fetches for lagging streams of different clients are
     /// served in round-robin order.
     pub client: Arc<str>,
-    /// Whether the stream is replaying old records: it started in the past or was moved back, and has not
-    /// caught up yet.
+    /// Whether the stream is replaying old records, so that its requests to leaders use a separate queue. Set
+    /// if a new stream starts anywhere but at the latest offset, or if a leader's check of its position moves
+    /// it back. Resuming from an event id does not set it. Cleared once the stream has caught up.
     pub is_replay: bool,
     /// Whether fetched records that the stream's key filter discards also count against the client's quota.
     /// Cleared once the stream has caught up.
@@ -64,7 +65,8 @@ pub enum StreamStep {
     /// The stream has not caught up, and must wait. Its task is woken when it can continue, so no timer is
     /// needed.
     Waiting,
-    /// The stream has read all available records. Its task is woken when more arrive.
+    /// The stream has read all records that the node has fetched so far. Its task is woken when records arrive
+    /// that may match its keys.
     CaughtUp,
 }
 
@@ -113,7 +115,8 @@ struct PartitionStall {
     retry_at: Instant,
 }
 
-/// The action or event that an event stream needs in order to advance from its own position in a partition.
+/// The next step that an event stream needs in order to catch up in one partition, such as a query to the
+/// leader or a read from the cache.
 pub(super) enum ReadRequirement<'a> {
     /// The stream has caught up: its position is the offset from which the node fetches the partition's new
     /// records.
