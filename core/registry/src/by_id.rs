@@ -114,8 +114,10 @@ impl RequestContext {
         self.find_visible([&id].into_iter(), Some(&subject), &number.to_string())
     }
 
-    /// Returns the schema id `number` in the first context where a subject with the name of `subject` uses it.
-    /// As in Confluent's registry, a consumer then need not know the context of its topic's subject.
+    /// Finds the context (a namespace of subjects and schema ids) to which the id `number` belongs, and returns
+    /// the id qualified with that context. Selects the first context in which a subject with the same name as
+    /// `subject` uses the id. As in Confluent's registry, a consumer then need not know the context of its
+    /// topic's subject.
     ///
     /// Returns `None` if no context matches, or if `subject` is not a subject of the default context.
     fn id_by_subject(&self, subject: &Subject, number: i32) -> Option<SchemaId> {

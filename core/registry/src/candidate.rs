@@ -101,9 +101,11 @@ impl RequestContext {
         Ok(Some(self.schema_of(subject, version)?))
     }
 
-    /// Returns the metadata and rules that `submitted` would have as a new version of `subject`. If the request
-    /// omits either, the new version inherits it from the latest version, except for the version number
-    /// property. The defaults and overrides from the settings are then merged in.
+    /// Returns the metadata and rule set that `submitted` would have as a new version of `subject`.
+    ///
+    /// If the request omits either, the new version inherits it from the latest version, except for the
+    /// metadata property `confluent:version`. The result also includes the defaults and overrides that are
+    /// configured for the subject, such as `defaultMetadata` and `overrideRuleSet`.
     pub(crate) fn effective_contract(
         &self,
         subject: &Subject,

@@ -16,7 +16,8 @@ const QUOTED_CHARS_MAX: usize = 500;
 pub(crate) enum CheckPurpose {
     /// Only report the result to the client.
     ReportOnly,
-    /// Register the schema as a new version by submitting this proposal.
+    /// The check is part of a registration. If the schema is compatible, the broker submits this proposal to
+    /// the registry's coordinator, which stores the schema as a new version.
     Register(ChangeProposal),
 }
 
@@ -27,7 +28,8 @@ pub(crate) struct CompatibilityCheck {
     level: CompatibilityLevel,
     policy: CompatibilityPolicy,
     validate_fields: bool,
-    /// The earlier versions that remain to be compared, oldest first.
+    /// The subject's earlier versions that remain to be compared with the new schema, oldest first. Each is
+    /// paired with its version number.
     earlier_versions: Vec<(i32, SubjectVersion)>,
     purpose: CheckPurpose,
 }
@@ -69,9 +71,14 @@ impl CompatibilityCheck {
         }
     }
 
-    /// Compares the new schema with the newest earlier version that remains, and returns the `TaskStage` with
-    /// which the request continues: this check again, or its response or proposal once no version remains. Like
-    /// Confluent's registry, the check stops at the first incompatible version.
+    /// Advances the check by comparing the new schema with one earlier version, newest first. Returns the
+    /// request's next `TaskStage`:
+    ///
+    /// - If the version is compatible: this check, which the caller must step again.
+    /// - If no version was left to compare: a positive response for a report-only check, or the proposal to
+    ///   store the schema for a registration.
+    /// - If the version is incompatible: a negative response for a report-only check. A registration fails with
+    ///   an error instead. Like Confluent's registry, the check stops at the first incompatible version.
     pub(crate) fn step(
         mut self: Box<Self>,
         request_context: &RequestContext,

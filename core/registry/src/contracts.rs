@@ -101,8 +101,11 @@ pub(crate) fn parse_metadata(json: &Json) -> Result<Json, RegistryApiError> {
     Ok(merge_metadata(&[Some(json)]).expect("there is one layer"))
 }
 
-/// Merges layers of metadata. A later layer overrides an earlier layer's tags for the same path and properties
-/// of the same name; the `sensitive` lists are combined. Returns `None` if all layers are `None`.
+/// Merges several `metadata` objects of a schema into one. `layers` lists them from lowest to highest
+/// precedence, such as the configured default, the submitted metadata and the configured override.
+///
+/// In `tags` and `properties`, a later entry replaces an earlier entry with the same key. The `sensitive` lists
+/// are combined. Returns `None` if all layers are `None`.
 pub(crate) fn merge_metadata(layers: &[Option<&Json>]) -> Option<Json> {
     let (mut tags, mut properties, mut sensitive) = (SortedMap::new(), SortedMap::new(), SortedSet::new());
     for layer in layers.iter().flatten() {
@@ -182,9 +185,11 @@ pub(crate) fn rule_name(rule: &Json) -> &str {
     rule.get("name").and_then(Json::as_str).unwrap_or_default()
 }
 
-/// Merges the rule sets in `layers`, in order. A rule in a later layer replaces an earlier rule with the same
-/// name in the same list (such as `domainRules`), and is ordered after the remaining earlier rules. Returns
-/// `None` if all layers are `None`.
+/// Merges several `ruleSet` objects of a schema into one. `layers` lists them from lowest to highest
+/// precedence, such as the configured default, the submitted rule set and the configured override.
+///
+/// A later rule replaces an earlier rule with the same name in the same list, such as `domainRules`. It is
+/// ordered after the remaining earlier rules. Returns `None` if all layers are `None`.
 pub(crate) fn merge_rule_sets(layers: &[Option<&Json>]) -> Option<Json> {
     let mut merged = SortedMap::new();
     for layer in layers.iter().flatten() {

@@ -82,8 +82,8 @@ impl RegistryApiError {
         )
     }
 
-    /// Converts the coordinator's rejection of a change into an API error. `scope` is the subject or context
-    /// that the change targeted.
+    /// Converts the reason why a change to the registry was rejected, such as a registration in read-only mode,
+    /// into the error for the REST client. `scope` is the subject or context that the change targeted.
     pub(crate) fn from_rejection(rejection: SchemaRejection, scope: &Subject) -> Self {
         use SchemaRejection as R;
         let scope_label = if scope.is_context() {

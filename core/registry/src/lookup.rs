@@ -70,11 +70,13 @@ impl RequestContext {
 }
 
 impl SchemaSearch<'_> {
-    /// Returns the subject's newest version that matches the searched schema, or `None` if no version does.
-    /// Soft-deleted versions count only if `with_deleted` is true.
+    /// Finds the subject's newest version that has the schema which the client submitted. Returns the version
+    /// with its number, or `None` if no version matches. Soft-deleted versions count only if `with_deleted` is
+    /// true.
     ///
-    /// An identical version takes precedence over versions that are only equivalent. If `submitted` inherits
-    /// its metadata from a latest version that has a version number property, that version is tried first.
+    /// An identical version takes precedence over versions that are only equivalent. `submitted` is the parsed
+    /// request body. If it has no metadata and inherits that of the latest version, and that version has the
+    /// property `confluent:version`, the search tries the latest version first.
     pub(crate) fn find_newest(
         mut self,
         submitted: &SubmittedSchema,
@@ -111,8 +113,9 @@ impl SchemaSearch<'_> {
         self.first_match(similar.filter_map(version))
     }
 
-    /// Returns the subject's version that `selector` names if it matches the searched schema. Returns `None` if
-    /// that version differs, is soft-deleted or does not exist.
+    /// Checks whether the one version that `selector` names has the schema, metadata and rule set that this
+    /// search looks for. If so, returns the version with its number. Returns `None` if that version differs, is
+    /// soft-deleted or does not exist.
     pub(crate) fn match_version(
         mut self,
         selector: VersionSelector,

@@ -49,8 +49,8 @@ pub struct DescribedGroup {
     /// Highwater extension: the group's type. Empty for a classic group.
     #[kafka(tag = 10001, tagged = "5+")]
     pub group_type: String,
-    /// Highwater extension: the reason why a streams group is not ready. Empty if the group is ready or is not
-    /// a streams group.
+    /// Highwater extension: the reason why a streams group is not ready, such as a missing source topic. Empty
+    /// if the group is ready, has no members, or is not a streams group.
     #[kafka(tag = 10002, tagged = "5+")]
     pub obstacle: String,
 }
@@ -63,12 +63,12 @@ pub struct DescribedRebalance {
     pub generation: i32,
     pub member_id: String,
     pub cause: String,
-    /// The time in milliseconds from the start of the rebalance until the group was stable. -1 if the group is
-    /// not stable yet, or if the broker does not report the duration.
+    /// The time in milliseconds from the start of the rebalance until the group was stable or empty. -1 if the
+    /// rebalance is still in progress, or if the broker does not report the duration.
     #[kafka(tag = 10000, tagged = "5+", default = -1)]
     pub duration_ms: i64,
-    /// Whether the rebalance paused the entire group: all members stopped consuming, as they do with an eager
-    /// assignor.
+    /// Whether all members had to stop consuming for this rebalance. `true` only for a classic group that was
+    /// using one of the eager assignors `range`, `roundrobin` and `sticky`.
     #[kafka(tag = 10001, tagged = "5+")]
     pub is_pause: bool,
 }
@@ -83,7 +83,7 @@ pub struct DescribedGroupMember {
     pub member_metadata: Bytes,
     pub member_assignment: Bytes,
     /// Highwater extension: the member's target assignment as computed by the broker, encoded like
-    /// `member_assignment`.
+    /// `member_assignment`. Empty in a classic group.
     #[kafka(tag = 10000, tagged = "5+")]
     pub target_assignment: Bytes,
     /// Highwater extension: how many milliseconds the group has been waiting for this member to revoke

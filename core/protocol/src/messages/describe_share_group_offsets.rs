@@ -64,7 +64,8 @@ pub struct DescribeShareGroupOffsetsResponsePartition {
     #[kafka(nullable = "0+")]
     pub error_message: Option<String>,
     /// Highwater extension: the share group's delivery statistics for the partition's unfinished records,
-    /// derived from the persisted share state. Empty unless the request set `include_figures`.
+    /// derived from the persisted share state. Has one element if the request set `include_figures` and the
+    /// group has such state for the partition; otherwise empty.
     ///
     /// These statistics omit the currently acquired records, which only the partition leader knows. ListOffsets
     /// reports those.

@@ -27,7 +27,8 @@ pub struct DescribeTransactionsResponseTransactionState {
     pub producer_id: i64,
     pub producer_epoch: i16,
     pub topics: Vec<DescribeTransactionsResponseTopicData>,
-    /// Highwater extension: the producer's `client.id` and network address.
+    /// Highwater extension: the `client.id` and network address of the client that last initialized this
+    /// transactional id with InitProducerId.
     #[kafka(tag = 10000, tagged = "0+")]
     pub client: String,
 }

@@ -112,8 +112,9 @@ pub struct PartitionData {
     pub current_leader: LeaderIdAndEpoch,
     #[kafka(tag = 2, tagged = "12+")]
     pub snapshot_id: SnapshotId,
-    /// Highwater extension: with the error CORRUPT_MESSAGE, the next readable offset if the records before that
-    /// offset are permanently lost; otherwise -1. Other clients ignore this field (KIP-482).
+    /// Highwater extension: the offset at which a consumer can resume after the error CORRUPT_MESSAGE. The
+    /// broker sets it if the record at the fetch offset is lost on disk, or is damaged or missing in the object
+    /// store; otherwise it is -1. Other clients ignore this field (KIP-482).
     #[kafka(tag = 10000, tagged = "12+", default = -1)]
     pub readable_from: i64,
     #[kafka(nullable = "0+")]

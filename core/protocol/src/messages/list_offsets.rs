@@ -76,7 +76,8 @@ pub struct ListOffsetsPartitionResponse {
     #[kafka(versions = "4+", default = -1)]
     pub leader_epoch: i32,
     /// Highwater extension: the age in milliseconds of the first record at or after the request's `age_at`
-    /// offset. −1 if there is no such record, or if the request did not set `age_at`.
+    /// offset. −1 if the request did not set `age_at`, if there is no such record, or if the broker could not
+    /// read the timestamp, for example because the object store was too slow.
     #[kafka(tag = 10000, tagged = "6+", default = -1)]
     pub age_ms: i64,
     /// Highwater extension: the partition's delivery statistics for the share group that the request names in
@@ -84,8 +85,9 @@ pub struct ListOffsetsPartitionResponse {
     /// describe the group, or if the group does not read the partition on this broker.
     #[kafka(tag = 10001, tagged = "6+")]
     pub share: Vec<SharePartitionFigures>,
-    /// Highwater extension: the number of records remaining from the request's `age_at` offset onwards. −1 if
-    /// the request did not set `age_at`.
+    /// Highwater extension: the number of records remaining from the request's `age_at` offset onwards. The
+    /// number can be an estimate if some offsets hold no consumable record. −1 if the request did not set
+    /// `age_at`, or if `error_code` is an error.
     #[kafka(tag = 10002, tagged = "6+", default = -1)]
     pub left: i64,
     /// Highwater extension: the partition's tiered storage status. Has one element if the request set
@@ -106,15 +108,17 @@ pub struct PartitionTiers {
     pub kind: i8,
     pub local_start: i64,
     pub local_bytes: i64,
-    /// The partition's first offset in the object store; −1 before the first upload.
+    /// The partition's first offset in the object store; −1 if the store holds no records of the partition.
     pub store_start: i64,
-    /// The offset that follows the partition's last record in the object store; −1 before the first upload.
+    /// The offset that follows the partition's last record in the object store; −1 if the store holds no
+    /// records of the partition.
     pub store_end: i64,
     pub store_bytes: i64,
-    /// The number of bytes that have not been uploaded to the object store yet.
+    /// The number of bytes that await upload to the object store. Only records below the last stable offset
+    /// count.
     pub lag_bytes: i64,
-    /// How many milliseconds the oldest data not yet uploaded has been waiting. 0 if everything is uploaded,
-    /// and −1 if the time is unknown.
+    /// How many milliseconds the oldest record that awaits upload to the object store has been waiting. 0 if
+    /// all records below the last stable offset are uploaded, and −1 if the time is unknown.
     pub lag_ms: i64,
 }
 

@@ -46,8 +46,9 @@ pub struct MetadataResponse {
     pub cluster_authorized_operations: i32,
     #[kafka(versions = "13+")]
     pub error_code: ErrorCode,
-    /// Highwater extension: the time in milliseconds since the broker's last contact with a controller. −1 if
-    /// the request did not set `include_age`, or if the broker does not report the time.
+    /// Highwater extension: how stale this metadata may be, in milliseconds since the broker's last contact
+    /// with a working metadata quorum. −1 if the request did not set `include_age`, or if the broker does not
+    /// report the time.
     #[kafka(tag = 10000, tagged = "9+", default = -1)]
     pub age_ms: i64,
 }

@@ -8,27 +8,37 @@ use bytes::Bytes;
 
 use crate::{DecodeError, EncodeError, ErrorCode, Length, Message, Reader, Writer};
 
-/// Carries one step of `highwater restore`, which either queries a summary of the cluster to restore into or
-/// restores topics from a backup. Also carries the commands of `highwater backup`.
+/// The request that the commands `highwater restore` and `highwater backup` send to the active controller.
+/// Depending on the payload in `restoration`, the controller does one of the following:
+///
+/// - Describes its cluster, including the existing topics and offline nodes, so that a restore can be prepared.
+/// - Restores topics and other metadata from a backup.
+/// - Runs a command of `highwater backup`.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0")]
 pub struct RestoreRequest {
     /// The encoded metadata to restore from a backup, or an encoded command of `highwater backup`. If empty,
     /// the request only queries a summary of the cluster to restore into.
     pub restoration: Bytes,
-    /// If `true`, the controller validates the restore and changes nothing.
+    /// If `true`, the controller only validates the metadata to restore and changes nothing. The flag has no
+    /// effect on a command of `highwater backup`.
     pub validate_only: bool,
 }
 
-/// The result of a restore or backup command, or the requested summary of the cluster to restore into.
+/// The active controller's response to `highwater restore` or `highwater backup`. Holds the result of the
+/// command. If the request had no payload, describes the cluster instead, including its existing topics and
+/// offline nodes.
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0")]
 pub struct RestoreResponse {
     pub error_code: ErrorCode,
     #[kafka(nullable = "0+")]
     pub error_message: Option<String>,
-    /// The encoded summary of the cluster to restore into if the request's `restoration` was empty, or the
-    /// encoded reply to a command of `highwater backup`.
+    /// The encoded payload of the response, which depends on the request's `restoration` field:
+    ///
+    /// - If that field was empty: a `RestoreTargetSummary`, which describes the cluster to restore into.
+    /// - If it held a command of `highwater backup`: the reply to that command.
+    /// - If it held metadata to restore, or if the request failed: empty.
     pub survey: Bytes,
     /// Messages for the operator that describe where the cluster differs from the backup.
     pub notes: Vec<String>,

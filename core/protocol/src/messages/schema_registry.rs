@@ -26,8 +26,8 @@ pub struct SchemaRegistryRequest {
 #[derive(Clone, Debug, PartialEq, Message)]
 #[kafka(versions = "0")]
 pub struct SchemaRegistryResponse {
-    /// `COORDINATOR_NOT_AVAILABLE` if no registry leader responded and a retry may succeed. Otherwise no error,
-    /// regardless of the HTTP status.
+    /// `COORDINATOR_NOT_AVAILABLE` if the registry had no leader or was too busy, so that the client may retry
+    /// the request. Otherwise no error, regardless of the HTTP status.
     pub error_code: ErrorCode,
     /// The HTTP status.
     pub status: i16,

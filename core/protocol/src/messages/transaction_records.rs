@@ -49,7 +49,8 @@ pub struct TransactionLogValue {
     /// `former_cause` is not 0.
     #[kafka(tag = 10004, tagged = "1+")]
     pub former_producer_epoch: i16,
-    /// Highwater extension: the producer's `client.id` and network address.
+    /// Highwater extension: the `client.id` and network address of the client that last initialized this
+    /// transactional id with InitProducerId.
     #[kafka(tag = 10005, tagged = "1+")]
     pub client: String,
 }

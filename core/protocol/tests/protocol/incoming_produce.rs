@@ -91,8 +91,9 @@ proptest! {
         prop_assert_eq!(decode_records(version, retained), expected);
     }
 
-    /// Checks that arbitrary input causes no panic, and that the first range to discard starts at least
-    /// `RETAINED_PREFIX_BYTES` into the buffer.
+    /// Checks that the streaming parser `IncomingProduce` does not panic on arbitrary bytes. If the parser
+    /// reports a byte range to discard from an oversized `records` field, at least `RETAINED_PREFIX_BYTES` of
+    /// the input must precede that range.
     #[test]
     fn arbitrary_input_causes_no_panic(version in 3..=13_i16, sent in prop::collection::vec(any::<u8>(), 0..300), read_size in 1..64_usize) {
         let mut parser = IncomingProduce::new(version);
