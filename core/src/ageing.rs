@@ -11,13 +11,15 @@ use crate::time::millis;
 use crate::time::{Instant, Now, Timestamp};
 use std::time::Duration;
 
-/// The largest difference between the wall clock and its expected time that does not count as a jump.
+/// The largest difference between the wall clock and the time that the monotonic clock predicts that does not
+/// count as a jump.
 const TOLERANCE_MS: i64 = 60_000;
 
 /// A detected jump of the wall clock away from the time that the monotonic clock predicts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClockJump {
-    /// The milliseconds by which the wall clock is ahead of the expected time; negative if it jumped backwards.
+    /// The milliseconds by which the wall clock is ahead of the time that the monotonic clock predicts.
+    /// Negative if the wall clock jumped backwards.
     pub ahead_ms: i64,
     /// The monotonic time at which the node first detected this jump.
     pub detected_at: Instant,
@@ -26,11 +28,13 @@ pub struct ClockJump {
 /// A change in the state of the wall clock, which the node logs for the operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClockEvent {
-    /// The wall clock has jumped away from the expected time.
+    /// The wall clock has jumped by more than a minute from the time that the monotonic clock predicts.
     Jumped(ClockJump),
-    /// The wall clock has returned to the expected time after a jump.
+    /// After a jump, the wall clock has returned to within a minute of the time that the monotonic clock
+    /// predicts.
     Reverted,
-    /// The wall clock has stayed at its new time for long enough, so ages are computed from it from now on.
+    /// After a jump, the wall clock has stayed at its new time for the `wait` period of
+    /// `ClockJumpDetector::check`. The node now trusts that time, and computes the age of data from it.
     Accepted(ClockJump),
 }
 
@@ -48,8 +52,8 @@ impl ClockJumpDetector {
         Self { trusted: now, jump: None }
     }
 
-    /// Compares the wall clock at startup with `persisted_time`, the last expected wall time of the node's
-    /// previous process.
+    /// Detects at startup whether the wall clock has jumped while the node was down. `persisted_time` is the
+    /// last value of `expected_wall_time` that the node's previous process stored.
     ///
     /// A node cannot distinguish a long downtime from a clock that has been wrong since boot, so a gap of more
     /// than `gap_max` counts as a jump, as does a clock that went backwards. A difference of up to one minute
@@ -79,8 +83,9 @@ impl ClockJumpDetector {
         guard!(ClockJumpWaits, is_within_tolerance(self.ahead_ms(now)))
     }
 
-    /// Returns the time from which ages are computed: the wall clock or, after a jump, the earlier of the wall
-    /// clock and the expected time.
+    /// Returns the time from which the node computes the age of data, such as records under retention. This is
+    /// normally the wall clock. If the wall clock has jumped away from the time that the monotonic clock
+    /// predicts, it is the earlier of the two, so that no data expires because of the jump.
     ///
     /// Do not use it for timestamps: data stamped with it would appear too old later.
     pub fn ageing_time(&self, now: Now) -> Timestamp {

@@ -75,8 +75,8 @@ guards! {
     /// Checks that a leader rejects a batch whose producer epoch is older than the newest known epoch of that
     /// producer (KIP-98).
     ProducerEpochNotStale,
-    /// Checks that a produced batch starts at the producer's next sequence number, or at 0 in a new producer
-    /// epoch (KIP-98).
+    /// Checks that a batch of a known producer starts at the producer's next sequence number, or at 0 in a new
+    /// producer epoch (KIP-98).
     ProducerSequenceIsNext,
     /// Checks that a leader reports an out-of-order sequence, or a duplicate in a transaction, only while it
     /// holds its lease: the period in which the controller cannot have replaced it. Without the lease, a new
@@ -93,8 +93,8 @@ guards! {
     /// Checks that a produce with acks=all succeeds only if enough replicas are still in sync when the leader
     /// responds (KAFKA-1555).
     AckMinIsr,
-    /// Checks that the high watermark advances only while at least `min.insync.replicas` replicas are in sync
-    /// (KIP-966).
+    /// Checks that the high watermark advances only while at least `min.insync.replicas` replicas are in sync,
+    /// and no replica outside the ISR is eligible to lead (KIP-966).
     HighWatermarkMinIsr,
     /// Checks that a new leader treats its high watermark as accurate only once the high watermark has reached
     /// the start offset of the leader's epoch.
@@ -140,9 +140,9 @@ guards! {
     /// Checks that, if a follower's log diverges from the leader's, the leader reports the divergence and sends
     /// no records (KIP-320).
     FollowerNotDiverged,
-    /// Checks that a follower whose empty log starts after the leader's log start restarts from the leader's
-    /// log start. The exception is an electable follower that has skipped only records which an earlier leader
-    /// may have deleted.
+    /// Checks that a leader resets a follower whose empty log starts after the leader's log start, because the
+    /// follower would lack the records in between. The leader makes an exception if the controller may elect
+    /// that follower and an earlier leader may have deleted those records.
     FollowerSkipsNoRecords,
     /// Ensures that a follower retains the records above its high watermark until the leader reports that they
     /// diverge (known bug PR-01).
@@ -175,9 +175,9 @@ guards! {
     /// Checks that a follower's fetch carries the next sequence number of its fetch session, and comes from the
     /// newest process of its broker.
     ReplicaSessionSequence,
-    /// Ensures that the leader's fetch session for a follower repeats the follower's position to the partition
-    /// until the partition accepts it, because a replica that rejects the position may become the leader a
-    /// moment later.
+    /// Ensures that a leader's fetch session passes a follower's fetch position to the local replica again and
+    /// again until that replica records it. The replica may reject the position just before it becomes the
+    /// leader, and an idle follower does not send the position again.
     ReplicaPositionTaken,
     /// Checks that a follower's fetcher ignores a fetch reply that does not belong to its current fetch
     /// session.
@@ -187,12 +187,14 @@ guards! {
     ProducersRebuilt,
     /// Ensures that recovery accepts a log whose start offset is in the middle of its first batch (KIP-107).
     LogStartInsideBatch,
-    /// Ensures that a fetch whose read stops before a gap of lost records waits for records beyond the
-    /// partition's readable end. Waiting at the gap would wake the fetch at once, again and again (oracle L12:
-    /// no component wakes itself indefinitely).
+    /// Ensures that a waiting fetch wakes only for records beyond the high watermark, or beyond the last stable
+    /// offset for `read_committed`. A read stops early before records that were lost to damage, and waiting at
+    /// that offset would wake the fetch at once, again and again (oracle L12: no component wakes itself
+    /// indefinitely).
     WatchBehindGap,
-    /// Checks that a follower advances its log start offset only when its leader does, and never by its own
-    /// retention (oracle O13: replicas agree on deletions, and the log start never decreases).
+    /// Checks that a follower advances its log start offset only when its leader does, and not by its own
+    /// retention, unless its storage has failed (oracle O13: replicas agree on deletions, and the log start
+    /// never decreases).
     RetentionOnLeader,
     /// Checks that age-based deletion does not use a wall clock that has just jumped (oracle O1: acknowledged
     /// records are retained; oracle O15: producer state matches a replay of the log).
@@ -204,12 +206,12 @@ guards! {
     /// directory.
     PeerDirectoryId,
     // -- storage
-    /// Checks that recovery assumes that a log's directory entries and identity are synced only if the log has
-    /// contained a record, because an empty log is closed without syncing them (known bug ST-03).
+    /// Checks that recovery treats a log's directory as synced to disk only if the log has contained a record.
+    /// A clean shutdown does not sync the directory of a log that never had one (known bug ST-03).
     LogNamesOnceSynced,
-    /// Checks that a replica's checkpoint of state derived from its log, such as producer state, is used only
-    /// if the log still contains the checkpoint's last batch, and does not start before the checkpoint's start
-    /// offset (oracle O15: producer state matches a replay of the log).
+    /// Checks that a replica uses a checkpoint of state derived from its log, such as producer state, only if
+    /// the checkpoint matches the log. The log must still contain the checkpoint's last batch, and must not
+    /// start before the checkpoint's start offset (oracle O15: producer state matches a replay of the log).
     SnapshotFitsLog,
     /// Checks that the batches that an index points to are verified, by checksum, to be the batches that were
     /// appended to that segment (oracle O41: no damaged or misplaced record is served).
@@ -220,8 +222,8 @@ guards! {
     /// batch has the leader's epoch. Such a follower rejects the data if a truncation changes the file during
     /// the send.
     FileForFollowerEpoch,
-    /// Checks that every batch is checked for corruption before it is served or replicated (oracle O41: no
-    /// damaged or misplaced record is served).
+    /// Checks that a simulated broker serves or replicates batches only if none of them is damaged (oracle O41:
+    /// no damaged or misplaced record is served).
     RecordsChecked,
     /// Ensures that, after a possible power loss, a node records that its files can be trusted (the page cache
     /// is intact) only once it has recovered all logs. Otherwise a restart during the recovery would skip the
@@ -258,8 +260,8 @@ guards! {
     /// Checks that the offsets of a group that has members can expire only while the group is stable (known bug
     /// OF-05).
     OffsetExpiryStable,
-    /// Checks that a committed offset is returned only for the topic id for which it was committed (known bug
-    /// OF-06).
+    /// Checks that a committed offset is returned only for the topic id for which it was committed, if both
+    /// topic ids are known. Also ensures that deleting a topic deletes its committed offsets (known bug OF-06).
     OffsetTopicId,
     /// Ensures that a group member that is loaded from the log has the same timeouts as before the reload
     /// (oracle O24: a coordinator's state matches a replay of its log, and has all its deadlines).
@@ -344,10 +346,12 @@ guards! {
     /// Checks that votes, voter entries and leader announcements identify a replica by directory id as well as
     /// node id (known bug CQ-09, KIP-853).
     QuorumDirectoryId,
-    /// Checks that a replica that has learned of a recovered quorum neither votes nor campaigns with its log
-    /// from the lost quorum.
+    /// Checks that a metadata replica neither votes nor campaigns with an obsolete log. Its log is obsolete
+    /// once it learns that an operator has replaced the lost quorum with a new one, recovered from another
+    /// node.
     QuorumLogNotSuperseded,
-    /// Checks that a recovered quorum rejects messages from a competing recovery of the same lost quorum.
+    /// Checks that, if an operator recovers a lost metadata quorum twice from different surviving nodes, each
+    /// of the two new quorums rejects the other's messages.
     QuorumRivalRefused,
     /// Checks that a voter syncs a new epoch or vote to disk before it sends any message that depends on it
     /// (known bug CQ-02).
@@ -428,8 +432,8 @@ guards! {
     /// Ensures that a replica that leaves an ISR below its minimum size remains eligible to lead (ELR), and an
     /// inactive replica is removed even if it is the last ISR member (known bug PR-06, KIP-966).
     EligibleLeadersKept,
-    /// Checks that the controller unfences a broker only after the broker has applied its own registration
-    /// record.
+    /// Checks that the controller unfences a broker only after the broker has applied the metadata up to its
+    /// own registration and its latest fencing.
     UnfenceCaughtUp,
     /// Checks that a broker is unfenced only after it has persisted its broker epoch. Otherwise a process crash
     /// right afterwards would count as an unclean shutdown (known bug PR-06, KIP-966).
@@ -461,7 +465,7 @@ guards! {
     /// or requested.
     ElectionClean,
     /// Checks that a reassignment removes replicas only after at least `min.insync.replicas` of the remaining
-    /// replicas are in sync (KIP-455, KIP-966).
+    /// replicas are in sync, or all of them if fewer remain (KIP-455, KIP-966).
     ReassignmentKeepsMinimum,
     /// Checks that the controller replies only once the state on which the reply depends is committed, even if
     /// the request wrote no records (known bug CQ-11).
@@ -607,7 +611,8 @@ AssignmentEpoch,
     /// Checks that a mirror copies only from a source topic with the same topic id as when copying started.
     CopySourceTopicId,
     /// Checks that a mirror rejects a leader in the source cluster whose epoch is older than the newest epoch
-    /// that the mirror has seen for the source partition.
+    /// that the mirror has seen for the source partition. The exception is a source topic without a topic id
+    /// that may have been recreated.
     CopySourceEpoch,
     /// Checks that a mirror of a compacted topic stops if the source may have removed tombstones before they
     /// were copied.
@@ -660,15 +665,17 @@ AssignmentEpoch,
     /// in the manifest pointer, the metadata entry that describes the uploaded records (oracle O13: replicas
     /// agree on deletions, and the log start never decreases).
     DeletionWaitsForPointer,
-    /// Checks that the upload of a compacted log to the object store starts again if the log cleaner has
-    /// rewritten the records that it covers (oracle O75: a restored backup is a prefix of the committed log).
+    /// Checks that the upload of a compacted log to the object store is abandoned or restarted if the log
+    /// cleaner has rewritten the records that it covers (oracle O75: a restored backup is a prefix of the
+    /// committed log).
     CleanedLogUploadedAnew,
     /// Ensures that garbage collection of the object store does not delete uploaded objects that a leader can
     /// still propose to reference in the metadata (oracle O72: the object store holds every referenced object,
     /// and matches the committed log).
     SweepSparesUploads,
-    /// Checks that a cluster deletes objects only while it holds the store's lease and newest ownership marker,
-    /// the object that names the cluster allowed to write. The controller also rejects uploads made under an
+    /// Checks that garbage collection deletes from the object store only while this cluster owns the store. The
+    /// newest ownership marker, an object that names the cluster allowed to write, must be this cluster's, and
+    /// the cluster must not have lost its lease on the store. The controller also rejects uploads made under an
     /// older marker (oracle O72: the object store holds every referenced object, and matches the committed
     /// log).
     SweepHoldsClaim,
@@ -687,8 +694,8 @@ pub mod run {
     pub struct GuardCounts {
         /// The number of times that the guard's condition was true.
         pub accepts: u64,
-        /// The number of times that the guard's condition was false, even if the guard was switched off and
-        /// evaluated to `true`.
+        /// The number of times that the guard's condition was false. This includes the times when `guard!`
+        /// returned `true` because the guard was switched off.
         pub rejects: u64,
     }
 
@@ -708,8 +715,8 @@ pub mod run {
         static RUN: [GuardSwitch; Guard::ALL.len()] = const { [const { GuardSwitch::new() }; Guard::ALL.len()] };
     }
 
-    /// Starts a run on this thread: switches off the guards in `off`, switches on all others, and resets all
-    /// counters.
+    /// Starts a simulation run on this thread: switches off the guards in `off`, switches on all others, and
+    /// resets all counters.
     pub fn start(off: impl IntoIterator<Item = Guard>) {
         RUN.with(|run| {
             for switch in run {
@@ -720,13 +727,13 @@ pub mod run {
         });
     }
 
-    /// Returns the counters of every guard that this thread's run has evaluated so far.
+    /// Returns the counters of every guard that the simulation on this thread has evaluated so far.
     pub fn counts() -> SortedMap<Guard, GuardCounts> {
         let all = Guard::ALL.iter().map(|guard| (*guard, RUN.with(|run| run[*guard as usize].count.get())));
         all.filter(|(_, count)| *count != GuardCounts::default()).collect()
     }
 
-    /// Whether this thread's run switched the guard off.
+    /// Whether the simulation on this thread has switched `guard` off.
     pub fn is_off(guard: Guard) -> bool {
         RUN.with(|run| run[guard as usize].is_off.get())
     }

@@ -73,7 +73,8 @@ impl MessagePairWalk {
 /// An incompatible difference between the types of a field in two schemas.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum TypeChange {
-    /// The field's type moves to another of three categories: scalar or enum, map, and message.
+    /// The field's type changes from one category to another. The three categories are maps, messages and
+    /// scalars, and enums count as scalars.
     Kind,
     /// The field's type changes between scalars that have different wire encodings.
     Encoding,
@@ -110,7 +111,8 @@ pub(super) fn type_change(
     }
 }
 
-/// Maps a type to the scalar that represents its wire encoding. Wire-compatible types map to the same scalar.
+/// Maps a type to the scalar that represents its wire encoding. Wire-compatible scalars and enums map to the
+/// same scalar. Strings and messages map to `Bytes`.
 fn canonical_scalar(value_type: ValueType) -> Scalar {
     match value_type {
         ValueType::Enum(_)

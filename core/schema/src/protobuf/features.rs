@@ -4,7 +4,7 @@
 use super::ast::{OptionDecl, OptionValue};
 
 /// The values of the edition features that affect a field's encoding. A value is `None` if no option sets that
-/// feature.
+/// feature, except that any `features` option makes `is_packed` default to `Some(true)`.
 #[derive(Clone, Copy, Default)]
 pub(super) struct EditionFeatures {
     pub is_implicit: Option<bool>,
@@ -13,9 +13,10 @@ pub(super) struct EditionFeatures {
 }
 
 impl EditionFeatures {
-    /// Returns these features, overridden by the `features` options among `options`. Only editions have such
-    /// options, so any of them also applies the editions' default of packing repeated fields, unless an option
-    /// sets their encoding.
+    /// Returns these features, overridden by the `features` options among `options`.
+    ///
+    /// A `features` option shows that the file uses an edition, and editions pack repeated fields by default.
+    /// If there is such an option and nothing has set `is_packed`, it therefore becomes `Some(true)`.
     pub(super) fn with_options(mut self, options: &[OptionDecl]) -> Self {
         for option in options.iter().filter(|option| !option.is_custom && option.name == "features") {
             let OptionValue::Map(entries) = option.expanded_value() else { continue };

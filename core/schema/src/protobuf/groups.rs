@@ -22,10 +22,12 @@ pub(super) fn markable_message(types: &TypeTable, field: &LinkedField) -> Option
     (!field.is_delimited && !message.is_map_entry && message.well_known.is_none()).then_some(id)
 }
 
-/// Returns the full names of the message fields that may have been groups in the descriptor from which `file`
-/// was printed. The type of such a field is the fully qualified name of a message nested in the same parent,
-/// and the field's name is that message's name in lower case. Returns an empty list for proto3, which has no
-/// groups.
+/// Returns the full names of the fields that `file` declares as messages, but that may be proto2 groups on the
+/// wire. A text that is printed from a descriptor declares each group as a message field, so the two look
+/// alike.
+///
+/// A field qualifies if its type is the fully qualified name of a message nested in the same parent, and its
+/// name is that message's name in lower case. Returns an empty list for proto3, which has no groups.
 pub(super) fn possible_group_fields(file: &ProtoFile) -> Vec<String> {
     let mut paths = Vec::new();
     if file.syntax == Some(Syntax::Proto3) {

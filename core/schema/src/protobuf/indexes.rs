@@ -62,7 +62,8 @@ pub(super) fn write(
     Ok((message, writer.0))
 }
 
-/// Looks up a message type and its indexes. `name` is a fully qualified name, a name without the package, or a
+/// Returns the message type called `name` and its message indexes: its position among the declared messages at
+/// each nesting level, outermost first. `name` is a fully qualified name, a name without the package, or a
 /// simple name that only one message has.
 fn find_message(schema: &ProtobufSchema, name: &str) -> Result<(MessageId, Vec<usize>), RecordEncodeError> {
     const LISTED_MAX: usize = 20;

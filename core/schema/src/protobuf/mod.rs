@@ -173,13 +173,15 @@ impl ProtobufSchema {
         STANDARD.encode(descriptor::write(&self.parse_stored_text(), &self.types))
     }
 
-    /// Returns the schema's text for display. This is the stored text, which already has one line per field.
+    /// Returns the schema's text for display. This is the text that the registry stores, which already has one
+    /// line per field.
     pub fn pretty(&self) -> String {
         self.text.clone()
     }
 
-    /// Returns the reasons why this schema cannot read records that were written with `writer`. An empty list
-    /// means that it can.
+    /// Returns the reasons why this schema cannot read records that were written with `writer`, according to
+    /// Confluent's compatibility rules. An empty list means that the rules accept the pair. `direction`
+    /// determines which of the two schemas the messages call old and new.
     pub fn compare(
         &self,
         writer: &ProtobufSchema,

@@ -14,15 +14,16 @@ use super::types::{TypeTable, ValueType, search_scopes, search_steps};
 use super::{print, too_large_error};
 use crate::limits::{SCHEMA_BYTES_MAX, WorkBudget};
 
-/// Whether groups count as fields of a oneof when normalisation removes empty oneofs and sorts the remaining
-/// ones.
+/// Selects how normalisation treats the proto2 groups in a oneof. Normalisation removes oneofs without fields
+/// and sorts the remaining oneofs by their lowest field number, and groups may or may not count as fields for
+/// this.
 #[derive(Clone, Copy, PartialEq)]
 pub(super) enum OneofGroupHandling {
-    /// Groups do not count as fields when normalisation removes empty oneofs and sorts the others, as in
-    /// Confluent's registry.
+    /// Normalisation removes a oneof that contains only groups, and ignores groups when it sorts oneofs by
+    /// field number, as Confluent's registry does.
     Ignored,
-    /// Groups count as fields when normalisation removes empty oneofs and sorts the others, as in earlier
-    /// releases of Highwater.
+    /// Normalisation retains a oneof that contains only groups, and includes groups when it sorts oneofs by
+    /// field number, as earlier releases of Highwater did.
     Counted,
 }
 
@@ -260,8 +261,9 @@ impl ProtoNormalizer<'_> {
     }
 }
 
-/// Merges several assignments of the same option into one. Message values are combined, and any other value
-/// replaces the earlier assignments. Panics if `assignments` is empty.
+/// Merges several assignments of the same option into one. Message values are combined, and a key that occurs
+/// in several of them gets a list of its distinct values. Any other value replaces the earlier assignments.
+/// Panics if `assignments` is empty.
 fn merge_options(mut assignments: Vec<OptionDecl>) -> OptionDecl {
     let mut merged = assignments.pop().expect("the option has at least one assignment");
     let OptionValue::Map(last) = &mut merged.value else { return merged };
@@ -303,8 +305,9 @@ fn sort_reserved(statements: &mut Vec<Vec<ReservedItem>>) {
 }
 
 /// Formats a numeric literal as Confluent does with Java's `DecimalFormat`: without an exponent, and with at
-/// most three decimal places. Returns `None` unless `literal` is a finite number that starts with a digit,
-/// after an optional minus sign.
+/// most three decimal places. Converts hexadecimal and octal integers to decimal. Returns `None` unless
+/// `literal` is a finite number that starts with a digit, after an optional minus sign. An integer must also
+/// fit in 128 bits.
 fn format_decimal(literal: &str) -> Option<String> {
     let (sign, digits) = literal.strip_prefix('-').map_or(("", literal), |digits| ("-", digits));
     if !digits.starts_with(|first: char| first.is_ascii_digit()) {

@@ -371,8 +371,8 @@ impl ProtoParser<'_> {
     }
 }
 
-/// Moves the options `default` and `json_name` to the end, where the stored text has them. The field's type
-/// determines whether the default value is quoted.
+/// Moves the options `default` and `json_name` to the end of a field's `options`, as Confluent's registry does
+/// in the schema text that it stores. `field_type` determines whether the default value is quoted.
 pub(super) fn order_field_options(mut options: Vec<OptionDecl>, field_type: &FieldType) -> Vec<OptionDecl> {
     let has_text = matches!(field_type, FieldType::Single(TypeName::Scalar(Scalar::String | Scalar::Bytes)));
     for name in ["default", "json_name"] {

@@ -79,8 +79,10 @@ fn visit_messages(
     Ok(())
 }
 
-/// Calls `visit` with the tags in the Confluent meta option of a message or field. The option can be spread
-/// over several assignments; if `visit` changes the tags, those are merged into one.
+/// Lets `visit` read and edit the Confluent tags of the message or field at `path`. The tags are in the
+/// `confluent.message_meta` or `confluent.field_meta` option, which may have several assignments in `options`.
+/// If `visit` changes the tags, this function merges those assignments into one, or removes them if nothing
+/// remains.
 fn visit_options(
     options: &mut Vec<OptionDecl>,
     entity: EntityType,

@@ -114,7 +114,7 @@ impl<'a> ProtoScanner<'a> {
     }
 
     /// Reads a dotted name such as `.google.type.Date`. Allows whitespace around the dots, because formatters
-    /// wrap long names there.
+    /// wrap long names there. `expectation` describes the name in the error message if none follows.
     pub(super) fn read_dotted_name(&mut self, expectation: &str) -> Result<String, ProtoError> {
         let start = self.offset;
         let mut name = String::new();
@@ -136,7 +136,7 @@ impl<'a> ProtoScanner<'a> {
     }
 
     /// Reads a decimal or hexadecimal integer. As in Confluent's registry, a leading zero does not make the
-    /// number octal.
+    /// number octal. `expectation` describes the number in the error message if none follows.
     pub(super) fn read_integer(&mut self, expectation: &str) -> Result<i32, ProtoError> {
         let word = self.peek_word();
         let number = match word.split_once(['x', 'X']) {
@@ -248,8 +248,9 @@ impl<'a> ProtoScanner<'a> {
         Ok(OptionValue::Literal(word.to_owned()))
     }
 
-    /// Reads a message in Protobuf's text format, up to the `closing` delimiter. The values of a repeated key
-    /// are merged into one list.
+    /// Reads an option value that is a message in Protobuf's text format, up to the `closing` delimiter. The
+    /// values of a repeated key are merged into one list. `depth` is the message's nesting level within the
+    /// option, which `NESTING_MAX` limits.
     fn read_map(&mut self, closing: char, depth: usize) -> Result<OptionValue, ProtoError> {
         let mut entries: Vec<(String, OptionValue)> = Vec::new();
         let mut index_by_key = BTreeMap::new();

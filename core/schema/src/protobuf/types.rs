@@ -102,7 +102,7 @@ impl EnumType {
 pub(super) struct QualifiedName {
     pub full: String,
     pub package_length: usize,
-    /// The import path of the file that declares the type.
+    /// The import path of the file that declares the type, or an empty string for the schema's own file.
     pub file: Arc<str>,
 }
 
@@ -119,7 +119,8 @@ impl QualifiedName {
 }
 
 pub(super) struct LinkedField {
-    /// The field's declared name. For an extension, this is the fully qualified name in brackets, as in JSON.
+    /// The field's declared name, in lower case for a group. For an extension, this is the fully qualified name
+    /// in brackets, as in JSON.
     pub name: String,
     pub json_name: String,
     pub number: i32,
@@ -135,7 +136,8 @@ pub(super) struct LinkedField {
     pub is_delimited: bool,
     pub is_packed: bool,
     /// Whether writers omit the field when its value is zero or empty (implicit presence), as they do for
-    /// proto3 fields without a label.
+    /// proto3 scalar and enum fields without a label. Always `false` for messages, repeated fields, members of
+    /// a oneof and extensions.
     pub omits_zero: bool,
 }
 
@@ -226,7 +228,8 @@ impl TypeTable {
         entry.is_map_entry.then(|| (&entry.fields[0], &entry.fields[1]))
     }
 
-    /// Formats a type in `.proto` syntax, for use in findings.
+    /// Formats a type in `.proto` syntax, such as `map<string, int32>`. Compatibility errors and warnings show
+    /// types in this form.
     pub(super) fn describe(&self, value_type: ValueType) -> String {
         let plain = |value_type: ValueType| match value_type {
             ValueType::Scalar(scalar) => scalar.name(),

@@ -12,9 +12,9 @@ impl ProtobufSchema {
         fields.map(|field| field.name.clone()).collect()
     }
 
-    /// Checks that the type of every field is declared in the schema's own file or in a file that it imports,
-    /// directly or through public imports. Parsing a schema accepts types from all references and built-in
-    /// files, but clients find only imported types.
+    /// Checks that the type of every field in the schema's messages is declared in the schema's own file or in
+    /// a file that it imports, directly or through public imports. Parsing a schema accepts types from all
+    /// references and built-in files, but clients find only imported types.
     pub(crate) fn check_imports(&self, references: &[ResolvedReference<'_>]) -> Result<(), SchemaError> {
         let mut visible = BTreeSet::from([OWN_FILE.to_owned()]);
         let mut pending = self.parse_stored_text().imports;

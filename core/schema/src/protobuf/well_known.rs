@@ -21,7 +21,8 @@ pub(super) enum WellKnownType {
     Wrapper,
 }
 
-/// The name, the expected field types and the kind of each well-known type. The fields are numbered
+/// The table by which `WellKnownType::detect` recognises the well-known types. Each entry holds the name within
+/// `google.protobuf`, the expected field types separated by `; `, and the kind. The fields are numbered
 /// consecutively from 1.
 const EXPECTED_FIELDS: [(&str, &str, WellKnownType); 16] = [
     ("Any", "string; bytes", WellKnownType::Any),

@@ -50,9 +50,9 @@ struct SchemaLoader<'d, 'j> {
     /// Maps the address of each schema's JSON to its node, so that all `$ref`s to one schema share a node.
     by_address: BTreeMap<*const Json, NodeId>,
     pending: VecDeque<(NodeId, LocatedJson<'j>)>,
-    /// The nodes of schemas in draft 2019-09 or later. If such a node is an `allOf` that the loader
-    /// synthesized, `choose_compared_parts` flattens it into an enclosing `allOf`, `anyOf` or `oneOf`, as
-    /// Confluent does.
+    /// The nodes of schemas in draft 2019-09 or later. The loader represents a schema with sibling keywords of
+    /// different kinds as an implied `allOf`. For these nodes, `choose_compared_parts` flattens that `allOf`
+    /// into an enclosing `allOf`, `anyOf` or `oneOf`, as Confluent does.
     to_flatten: BTreeSet<NodeId>,
     fingerprints: FingerprintCache,
     budget: WorkBudget,
@@ -166,8 +166,8 @@ impl<'j> SchemaLoader<'_, 'j> {
         Ok(NodeShape::Reference(target))
     }
 
-    /// Appends a shape for each keyword that applies to values of any type: `enum`, `const`, the combinators,
-    /// `not` and `if`.
+    /// Loads the keywords of `schema` that apply to values of any type: `enum`, `const`, `allOf`, `anyOf`,
+    /// `oneOf`, `not` and `if`. Appends each keyword to `shapes`, together with the constraint that it imposes.
     fn load_untyped_shapes(
         &mut self,
         schema: &LocatedJson<'j>,
@@ -282,9 +282,9 @@ impl<'j> SchemaLoader<'_, 'j> {
     /// If node `id` is an `allOf`, `anyOf` or `oneOf`, sets `compared_parts`, the deduplicated subschemas that
     /// compatibility checks compare.
     ///
-    /// From draft 2019-09 on, Confluent flattens an `allOf` that the loader synthesized into the enclosing
-    /// combination, even into a `oneOf`. That changes the schema's meaning, so document validation does not use
-    /// the flattened list.
+    /// The loader represents a subschema with sibling keywords of different kinds as an implied `allOf`. From
+    /// draft 2019-09 on, Confluent flattens that `allOf` into the enclosing combination, even into a `oneOf`.
+    /// That changes the schema's meaning, so document validation does not use the flattened list.
     fn choose_compared_parts(&mut self, id: NodeId) -> Result<(), SchemaError> {
         let NodeShape::Combined(combined) = &self.nodes[id].shape else { return Ok(()) };
         let mut compared = Vec::new();

@@ -90,9 +90,9 @@ impl<'a> PairChecker<'_, 'a> {
         Ok(())
     }
 
-    /// Matches the subschemas of the writer's `allOf`, `anyOf` or `oneOf` one-to-one with compatible subschemas
-    /// of the reader's. The matching is complete if each subschema on the side with fewer subschemas has a
-    /// partner.
+    /// Pairs the subschemas of the writer's `allOf`, `anyOf` or `oneOf` one-to-one with compatible subschemas
+    /// of the reader's. Returns a matching with as many pairs as possible, which leaves the other subschemas
+    /// without a partner.
     fn match_subschemas(
         &mut self,
         writer: &[NodeId],

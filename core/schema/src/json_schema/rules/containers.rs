@@ -19,8 +19,9 @@ const ITEM_COUNT_LIMITS: LimitKeywordPair = [
     limit_keyword("maxItems", "MAX_ITEMS_ADDED", "MAX_ITEMS_DECREASED"),
 ];
 
-/// Confluent's codes for incompatible changes to the properties of an object or the items of a tuple, with the
-/// keyword and path step for unlisted ones.
+/// The names under which the rules report incompatible changes to an object's properties or a tuple's items. It
+/// holds Confluent's error codes. For the properties or items that a schema does not list, it also holds the
+/// keyword that governs them, such as `additionalProperties`, and their step in the reported path.
 struct ContentModelCodes {
     additional_keyword: &'static str,
     additional_step: PathStep<'static>,

@@ -23,9 +23,10 @@ pub(super) struct Incompatibility<'a> {
     /// The path step from the two compared schema nodes to the property or item that is incompatible.
     /// `SameValue` if the incompatibility concerns the value as a whole.
     pub(super) step: PathStep<'a>,
-    /// Confluent's code for the incompatible change, such as `TYPE_CHANGED`. `None` if the cause is a pair of
-    /// subschemas whose own incompatibilities supply the code. If it is set for such a cause, it overrides
-    /// their codes, because Confluent reports the change at this level.
+    /// Confluent's code for the incompatible change, such as `TYPE_CHANGED`.
+    ///
+    /// If `cause` is a `NestedPair`, `None` means that the incompatibilities of those subschemas supply the
+    /// codes. `Some` overrides their codes, because Confluent reports the change for the enclosing schema.
     pub(super) code: Option<&'static str>,
     pub(super) cause: IncompatibilityCause<'a>,
 }
@@ -82,7 +83,7 @@ pub(super) enum BreakingChange<'a> {
     NotSchemaWidened,
 }
 
-/// The value of a schema keyword, for display in a finding.
+/// The value of a schema keyword, for display in the message about an incompatibility.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum KeywordValue<'a> {
     Count(i64),
@@ -315,7 +316,8 @@ impl<'c, 'a> PairChecker<'c, 'a> {
         self.comparison.is_compatible(self.nested_pair(writer, reader))
     }
 
-    /// Records an incompatibility at `step` if the subschemas `writer` and `reader` are incompatible.
+    /// Records an incompatibility if the subschemas `writer` and `reader` are incompatible. `step` identifies
+    /// the part of the value that they describe, such as a property or an array item.
     fn check_nested(
         &mut self,
         step: PathStep<'a>,

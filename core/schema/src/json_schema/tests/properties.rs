@@ -9,8 +9,9 @@ use crate::json_schema::JsonSchema;
 struct SchemaGenerator {
     state: u64,
     choice_count: usize,
-    /// Which of the generator's random choices, counting from 1, has its result shifted by one, so that the
-    /// generated schema differs slightly from the seed's unaltered schema. Zero alters no choice.
+    /// The position, counting from 1, of the one random choice that the generator alters by picking the next
+    /// option instead. This yields a schema that is similar to the seed's unaltered schema. Zero alters no
+    /// choice.
     altered_choice: usize,
 }
 

@@ -43,8 +43,9 @@ impl InputGenerator {
         }
     }
 
-    /// Generates the text of a random message. It uses only options that survive the conversion to a
-    /// descriptor.
+    /// Generates the text of a random message called `name`. Its plain fields get a random label from `labels`,
+    /// and it has at most `depth` levels of nested messages. It uses only options that survive the conversion
+    /// to a descriptor.
     fn message(&mut self, name: &str, labels: &[&str], depth: usize) -> String {
         let mut members = String::new();
         for number in 1..=self.below(7) {

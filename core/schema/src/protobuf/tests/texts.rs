@@ -8,7 +8,8 @@ use super::{parse, proto3, schema};
 use crate::protobuf::NESTING_MAX;
 use crate::protobuf::wire::ProtoWireWriter;
 
-/// A schema with every kind of declaration, in a different order from the stored text.
+/// A schema with every kind of declaration, in a different order from the one in which the registry prints and
+/// stores them.
 pub(super) const ALL_DECLARATIONS: &str = r#"
     syntax = 'proto2';
     service Fleet { rpc Find(Ride) returns (stream .city.Ride) { option deprecated = true; } rpc Ping(Ride) returns (Ride) {} }

@@ -6,7 +6,8 @@ use crate::random::SeededRng;
 const PRIMITIVES: [&str; 8] = ["null", "boolean", "int", "long", "float", "double", "bytes", "string"];
 const NAMES: [&str; 5] = ["a", "b", "c", "d", "e"];
 
-/// An Avro type in the reference model. A named type has a random number as its name.
+/// An Avro type in the independent implementation of Avro against which the property tests compare the crate. A
+/// named type has a random number as its name.
 #[derive(Clone, Debug)]
 pub(super) enum ModelType {
     Primitive(&'static str),
