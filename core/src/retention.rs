@@ -15,7 +15,7 @@ pub struct SegmentSummary {
     /// The offset after the segment's last record: the base offset of the next segment, or the log end offset.
     pub next_offset: Offset,
     pub size_bytes: u64,
-    /// The largest record timestamp in the segment, or the file's modification time if no record has a
+    /// The largest record timestamp in the segment, or the segment's creation time if no record has a
     /// timestamp.
     pub max_timestamp: Timestamp,
 }

@@ -134,8 +134,8 @@ mod tests {
     use crate::time::{Instant, Timestamp};
     use std::time::Duration;
 
-    /// A delivery task must carry its batches, because the connection's thread may pass a reply in while the
-    /// fetcher's thread takes the resulting task first.
+    /// A task that delivers a fetch result to its partition must contain the fetched batches, because the
+    /// thread that executes the task may not be the thread that received the leader's reply.
     #[test]
     fn delivery_task_carries_its_batches_to_any_thread() {
         let partition = TopicPartition { topic_id: TopicId([1; 16]), partition: PartitionIndex(0) };

@@ -109,8 +109,9 @@ pub trait PartitionLog {
     /// Advances the log start offset to `to`. Returns whether the new start is already durable. If it is not,
     /// the log's owner later sends [`ReplicaInput::LogStartPersisted`] to the replica.
     ///
-    /// `is_leader` is set on a leader, where the requester of the change persists the new start. It is not set
-    /// on a follower or on the leader of a mirror's target partition, where the log's owner must persist it.
+    /// `is_leader` means that the requester of the change persists the new start. Otherwise the log's owner
+    /// must persist it. The flag is `false` on a follower, and also on a leader that copies its partition from
+    /// another cluster.
     fn advance_start(&mut self, now: Now, to: Offset, is_leader: bool) -> LogResult<bool>;
 
     /// Starts flushing the log up to its end. The log's owner reports completion to the replica with

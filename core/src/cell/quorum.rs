@@ -100,11 +100,11 @@ pub trait MetadataLog {
     ) -> Result<(), Self::Error>;
 
     /// Reads the chunk of a snapshot at byte `position`. Returns the snapshot's total size and the chunk, or
-    /// `None` if the snapshot no longer exists.
+    /// `None` if the snapshot no longer exists or the read fails.
     fn read_snapshot_chunk(&self, id: SnapshotId, position: u64) -> Option<(u64, Bytes)>;
 
-    /// Reads complete batches from `from` that start before `until`. The first batch is returned regardless of
-    /// its size.
+    /// Reads complete batches from offset `from` that start before `until`. A size limit may end the read
+    /// earlier, but the first batch is returned regardless of its size.
     fn read(&self, from: Offset, until: Offset) -> Result<Vec<LogBatch>, Self::Error>;
 }
 

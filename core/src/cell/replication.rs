@@ -10,8 +10,8 @@ use crate::replica::{
 };
 use crate::time::Now;
 
-/// The result of a leader's read of one partition for a follower. `B` locates the batches, and `W` is the
-/// handle that removes a watch.
+/// The result of a leader's read of one partition for a follower. `B` is the location of the batches in the
+/// log. `W` is the handle of a watch, a one-time wake-up for new data.
 #[derive(Debug)]
 pub struct FollowerRead<B, W = Token> {
     /// The partition's fetch result, to be sent to the follower.
@@ -42,8 +42,8 @@ impl<B: Default, W> FollowerRead<B, W> {
 pub enum ReplicateOutcome {
     /// The replica follows this leader, and fetches next from this position.
     Following(BrokerId, FetchPosition),
-    /// The replica has no leader, or is still waiting for its disk. It reports its position to the fetcher
-    /// later.
+    /// The replica cannot fetch at present: it follows no leader, or waits for its disk or the object store. It
+    /// reports its position to the fetcher later.
     Deferred,
     /// The replica rejected the fetched batches, for the given reason.
     InvalidBatches(&'static str),

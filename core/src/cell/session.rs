@@ -43,7 +43,8 @@ pub enum BatchLoadResult<P> {
     /// A disk read has started. The broker calls [`ReplicaSessionCell::handle_batches_loaded`] when it
     /// completes.
     Pending,
-    /// The reply has reached its size limit, so the batches must wait for the next reply.
+    /// The reply already contains batches from the maximum number of partitions, so these batches must wait for
+    /// the next reply.
     ReplyFull,
     /// The batches cannot be read.
     Failed(ErrorCode),
@@ -68,7 +69,8 @@ pub trait ReplicaSessionHost {
     /// (KIP-73), or `None` if it is not throttled. Called before each [`ReplicaSessionHost::serve`].
     fn throttled_until(&mut self, partition: TopicPartition) -> Option<Instant>;
 
-    /// Plans the read of one partition for the follower.
+    /// Finds the batches of one partition to send to the follower, without loading them. Returns the
+    /// partition's fetch result and the batches' location, which `load` receives later.
     fn serve(&mut self, request: &SessionPartitionRequest) -> FollowerRead<Self::Batches, Self::Watch>;
 
     /// Loads the batches of one partition for the reply to the follower. `batches` is their location, as
@@ -140,8 +142,9 @@ impl<W> ReplicaSessionCell<W> {
         self.session.unthrottle_all();
     }
 
-    /// Marks the partition in `slot` to be read again, because its watch has reported new data. Ignores a stale
-    /// watch, identified by `number`, because the slot may have been reused.
+    /// Marks the partition in `slot` to be read again, because its watch (a one-time wake-up for new data) has
+    /// fired. Does nothing if `number` does not identify the slot's current watch, since the slot may have been
+    /// reused.
     pub fn handle_watch_fired(&mut self, slot: FetchSlot, number: WatchNumber) {
         if self.watches.handle_fired(slot, number) {
             self.session.wake(slot);
@@ -168,9 +171,9 @@ impl<W> ReplicaSessionCell<W> {
         }
     }
 
-    /// Reads the partitions that have updates. Returns the reply to the follower's waiting fetch if there is
-    /// enough to send or its deadline has passed. Returns `None` if the fetch continues to wait, no fetch is
-    /// waiting, or `host` chose to yield.
+    /// Reads the partitions that have updates, and returns the reply to the follower's waiting fetch if there
+    /// is enough to send or its deadline has passed. Returns `None` if the fetch continues to wait, no fetch is
+    /// waiting, or `host.start_scan` postpones the read.
     pub fn advance<H: ReplicaSessionHost<Watch = W>>(
         &mut self,
         now: Instant,
@@ -202,7 +205,8 @@ impl<W> ReplicaSessionCell<W> {
         Some(ReplicaSessionReply { session, sequence, results, payload })
     }
 
-    /// Plans a read of every partition that may have updates for the follower.
+    /// Finds the new batches and offsets of every partition that may have updates for the follower. Does not
+    /// load the batches.
     fn scan<H: ReplicaSessionHost<Watch = W>>(&mut self, host: &mut H) -> SessionScan<H::Batches> {
         let mut scan = SessionScan::default();
         let mut budget = FetchBudget::new(self.session.response_bytes_max(), usize::MAX);

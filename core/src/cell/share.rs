@@ -54,7 +54,8 @@ enum ShareCellState {
     Closed(ErrorCode),
 }
 
-/// Whether a leader serves a share group on a partition, and from which offset a ShareFetch can read.
+/// The state of a share group on a partition's leader, which determines whether a ShareFetch can read, and from
+/// which offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ShareCellStatus {
     /// No records are available yet, because the leader is waiting for the group's state from the share
@@ -82,8 +83,8 @@ pub enum ShareTask<A> {
     /// Write these records to the dead-letter queue, and report the result with
     /// [`SharePartitionInput::DeadLettersWritten`] or [`SharePartitionInput::DeadLettersFailed`].
     WriteDeadLetters(Vec<DeadLetterRequest>),
-    /// Log that the circuit breaker has paused the share group on this partition, because the group gave up on
-    /// too many records.
+    /// Log that delivery to the share group on this partition is paused for a minute, because the group has
+    /// reached its limit of dead-letter records per minute (the circuit breaker).
     Paused,
 }
 
@@ -95,7 +96,8 @@ pub enum ShareClaimOutcome {
     Granted(PersistedShareState),
     /// The share coordinator knows a newer leader epoch, so another broker leads the partition.
     Deposed,
-    /// The request failed for another reason, or its outcome is unknown, so it must be retried.
+    /// The request's outcome is unknown, or it failed with an error other than `FENCED_LEADER_EPOCH`. The
+    /// leader must retry it.
     Retry,
 }
 
@@ -491,9 +493,9 @@ impl<A, F> ShareCell<A, F> {
         task
     }
 
-    /// Queues a fetch that found no records at offset `at`, while the partition was readable up to `end`.
-    /// Returns `false` without queueing if the next offset to read is no longer `at`, or this `ShareCell` is
-    /// closed; the fetch must then read again.
+    /// Queues a fetch that found no records at offset `at`, while the partition was readable up to `end`. `at`
+    /// is `None` if `status` gave no offset to read. Returns `false` without queueing if this `ShareCell` is
+    /// closed, or is serving and its next offset to read is no longer `at`. The fetch must then read again.
     ///
     /// A fetch is queued at most once: only the earlier entries for which `is_other` returns `true` are
     /// retained.
