@@ -61,7 +61,8 @@ pub struct MirrorOptions {
     /// The names of topic and group settings that the mirror does not copy, so that the target cluster controls
     /// them.
     pub excluded_settings: Vec<String>,
-    /// Whether the mirror's topics use tiered storage in the target cluster.
+    /// Whether the mirror enables tiered storage for its topics in the target cluster. It skips compacted
+    /// topics, and topics that already have their own tiering setting.
     #[serde(rename = "tiers")]
     pub is_tiered: bool,
 }
@@ -89,11 +90,12 @@ pub struct MirrorTopic {
     pub phase: MirrorPhase,
     /// Whether the copying of this topic's records is paused.
     pub is_paused: bool,
-    /// Whether the mirror has created an ACL in the source cluster that denies writes to the topic, so that the
-    /// copy can catch up for a promotion. That ACL must not be copied.
+    /// Whether the operator has started a promotion of this topic with `promote --fence`, which creates an ACL
+    /// in the source cluster that denies writes to the topic. The flag is set before that ACL exists, and is
+    /// never cleared.
     pub is_fenced: bool,
-    /// A counter that each `highwater mirror resume` increments, so that the topic's partitions that stopped
-    /// copying after an error try again.
+    /// A counter that `highwater mirror resume` increments to make the topic's stopped partitions retry
+    /// copying.
     pub attempt: u32,
     /// A time at which all partitions of the mirrored topic were fully caught up with the source cluster, used
     /// to detect that the copy may lack compacted tombstones. It is updated only occasionally. `None` after the
@@ -141,13 +143,15 @@ pub struct MirrorTruncation {
     pub end_offset: Offset,
 }
 
-/// An ACL, quota or setting that a mirror has copied, or a fact that governs how it copies them. When the
-/// source cluster removes such an item, the mirror removes it from the target cluster only if it is recorded as
-/// copied.
+/// An entry that a mirror stores in the metadata to decide what it may later change in the target cluster.
+///
+/// Most entries name an ACL, quota or setting that the mirror has copied. When the source cluster removes such
+/// an item, the mirror removes it from the target only if it has an entry.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum CopiedRule {
     Acl(Acl),
-    /// A copied client quota, identified by its entity and key.
+    /// A client quota that a mirror copied, identified by its entity and key. Mirrors write this only below
+    /// metadata format level 7. From that level on they write `Value`, which also holds the copied value.
     Quota(QuotaEntity, String),
     /// A client quota or group setting that a mirror copied: the client entity or group, the key, and the
     /// copied value. If the current value differs, it was set in the target cluster. Requires metadata format
@@ -158,14 +162,15 @@ pub enum CopiedRule {
     /// metadata format level 7.
     #[serde(rename = "OnlyAdds")]
     AddOnly,
-    /// Records that a since deleted mirror of the same source cluster made this topic writable for producers.
-    /// Requires metadata format level 7.
+    /// Marks a topic that a mirror of the same source cluster made writable for producers before that mirror
+    /// was deleted. The remaining mirrors exclude the topic from copying. Requires metadata format level 7.
     Promoted(TopicId),
     /// Records that this group consumes this topic in the mirror's target cluster, so ACL changes in the source
     /// cluster must not revoke its permissions. Requires metadata format level 7.
     Consumer(String, TopicId),
-    /// The mirror's topics rely on the target cluster's default for a setting. Contains the setting's name and
-    /// the default's recorded value. Requires metadata format level 7.
+    /// The name and last observed value of the target cluster's default for a topic setting that deletes
+    /// records, such as `retention.ms`. The mirror uses it to detect a changed default, so that its topics can
+    /// keep the old value. Requires metadata format level 7.
     Default(String, String),
 }
 
@@ -202,8 +207,8 @@ pub enum MirrorRecord {
     Mirror(String, Option<Box<Mirror>>),
     /// Sets a topic's mirroring state, or (with `None`) releases the topic from its mirror.
     Topic(TopicId, Option<Box<MirrorTopic>>),
-    /// Records that the named mirror has copied an ACL, quota or setting (`true`), or no longer manages it
-    /// (`false`). Also adds or removes the other facts that a `CopiedRule` can hold.
+    /// Adds (`true`) or removes (`false`) one `CopiedRule` entry of the named mirror, such as the entry for an
+    /// ACL that the mirror has copied.
     Rule(String, CopiedRule, bool),
     /// Replaces the options of the named mirror. This and all later variants require metadata format level 7.
     Options(String, Box<MirrorOptions>),
@@ -219,8 +224,8 @@ pub enum MirrorRecord {
     Stopped(TopicId, Vec<(PartitionIndex, MirrorStop)>),
 }
 
-/// The facts about a topic's mirror that affect the topic's effective settings while it is read-only for
-/// producers.
+/// Describes the mirror that copies into a topic, for computing the topic's effective settings. A topic has a
+/// role only while producers may not write to it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MirrorRole {
     /// The name of the mirror that writes to the topic.
@@ -358,8 +363,8 @@ impl MirrorsImage {
         self.topics.iter().filter(move |(_, topic)| topic.mirror == name).map(|(id, topic)| (*id, topic))
     }
 
-    /// Iterates over the ACLs, quotas and settings that the named mirror has copied, and the recorded facts
-    /// that govern how it copies them.
+    /// Iterates over all `CopiedRule` entries of the named mirror, such as those for the ACLs, quotas and
+    /// settings that it has copied.
     pub fn rules_of<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a CopiedRule> {
         self.rules.iter().filter(move |((mirror, _), ())| mirror == name).map(|((_, rule), ())| rule)
     }

@@ -58,8 +58,8 @@ pub enum BrokerRequestBody {
     ReplicaHealth {
         /// The sender's broker epoch.
         broker_epoch: BrokerEpoch,
-        /// The health reports, one per replica. Of several reports on one replica, the controller uses the one
-        /// with the highest sequence number.
+        /// The health reports for the broker's replicas. If several name the same replica, the controller uses
+        /// the one with the highest sequence number.
         items: Vec<ReplicaHealth>,
     },
     /// Proposes new manifest pointers, which locate a partition's data in the object store, for partitions that
@@ -67,7 +67,8 @@ pub enum BrokerRequestBody {
     ProposePointers {
         /// The sender's broker epoch.
         broker_epoch: BrokerEpoch,
-        /// The proposed pointer changes. The controller accepts or rejects each independently.
+        /// The proposed manifest pointers, each of which locates one partition's data in the object store. The
+        /// controller accepts or rejects each independently.
         items: Vec<PointerProposal>,
     },
     /// Reports the health of the broker's disk. Requires metadata format level 7. The reply is
@@ -123,8 +124,8 @@ pub struct BrokerHeartbeat {
     pub broker_epoch: BrokerEpoch,
     /// The offset up to which the broker has applied the metadata log.
     pub metadata_offset: Offset,
-    /// Whether the broker cannot serve requests yet and asks to stay fenced. The controller ignores this flag
-    /// once the broker is active.
+    /// Whether the broker requests to stay fenced, because it has not yet persisted its broker epoch. The
+    /// controller ignores this flag once the broker is active.
     pub wants_fence: bool,
     /// Whether the broker requests a controlled shutdown, in which other brokers first take over its
     /// leaderships (KIP-841).
@@ -240,7 +241,8 @@ pub enum BrokerRejection {
     /// The registering broker does not support a feature level that the cluster has finalized, or the cluster's
     /// metadata level is too low for the health report that the broker sent.
     UnsupportedVersion,
-    /// The request has too many items, or is otherwise out of bounds.
+    /// The request is out of bounds. This release's controller never sends this rejection: a request with too
+    /// many items already fails to decode.
     InvalidRequest,
     /// All producer ids have been allocated.
     NoProducerIds,
@@ -255,7 +257,7 @@ pub enum AlterPartitionRejection {
     UnknownPartition,
     /// The request's leader epoch or partition epoch is newer than the one that the controller knows.
     NewerEpochs,
-    /// The request's leader epoch is outdated, because a newer leader was elected.
+    /// The request's leader epoch is older than the partition's current leader epoch.
     FencedLeaderEpoch,
     /// The sender is not the leader, or the proposed ISR lacks the leader, contains a non-replica or contains a
     /// duplicate.

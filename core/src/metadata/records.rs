@@ -80,7 +80,7 @@ pub enum Record {
     },
     /// Sets the finalized level of a feature (KIP-584). Level 0 removes the feature.
     Feature {
-        /// The name of the feature, such as `metadata.version`.
+        /// The name of the feature, such as `highwater.metadata.version`.
         name: String,
         level: i16,
     },
@@ -174,7 +174,8 @@ pub struct BrokerRegistration {
     pub incarnation: [u8; 16],
     /// The broker epoch. The controller assigns a higher one to each new registration.
     pub epoch: BrokerEpoch,
-    /// The advertised address of each listener that clients may use.
+    /// The broker's advertised address for each listener, including the reserved listener for traffic between
+    /// nodes.
     pub endpoints: Vec<Endpoint>,
     /// The broker's rack, from `broker.rack`.
     pub rack: Option<String>,
@@ -189,7 +190,7 @@ pub struct BrokerRegistration {
 /// The inclusive range of levels that a broker supports for one feature.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FeatureRange {
-    /// The name of the feature, such as `metadata.version`.
+    /// The name of the feature, such as `highwater.metadata.version`.
     pub name: String,
     /// The lowest supported level of the feature.
     pub min: i16,
@@ -205,7 +206,8 @@ pub struct FeatureRange {
 /// - `Active` or `Stopping` to `Fenced`: the broker's session expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BrokerState {
-    /// The broker may neither lead nor be in an ISR, because it has just registered or its session has expired.
+    /// The broker may neither lead nor be in an ISR. It has just registered, its session has expired, or an
+    /// operator has recovered the metadata quorum.
     Fenced,
     /// The broker may lead partitions and be in an ISR.
     Active,

@@ -68,8 +68,8 @@ pub struct RestoreTargetSummary {
     pub delete_delay_ms: u64,
     /// Whether the cluster compacts topics that do not set `cleanup.policy`.
     pub is_compacted_by_default: bool,
-    /// The target cluster's brokers and voters that are not running. `highwater restore` waits for them to
-    /// start.
+    /// The target cluster's fenced or stopping brokers, and its offline voters. `highwater restore` waits for
+    /// them to become available.
     pub offline_nodes: Vec<BrokerId>,
     pub topics: Vec<ExistingTopic>,
 }
@@ -142,7 +142,7 @@ pub struct RestoredPartition {
 }
 
 impl RestoreTargetSummary {
-    /// Encodes the summary for the response to `highwater restore`.
+    /// Encodes this summary of a restore's target cluster, which the controller sends to `highwater restore`.
     pub fn encode(&self) -> Bytes {
         postcard::to_allocvec(self).expect("postcard can encode every field").into()
     }
@@ -210,7 +210,8 @@ pub fn is_restorable(record: &Record) -> bool {
 }
 
 impl MetadataImage {
-    /// Returns the lowest producer id that brokers may assign, even if they still hold a block of lower ids.
+    /// Returns the lowest producer id that a broker may assign to a new producer. A broker discards any lower
+    /// ids that the controller allocated to it earlier.
     ///
     /// An empty cluster already serves producers before it is restored. If their ids started at 0, the restored
     /// partitions would mistake them for the lost cluster's producers, and drop or reject their batches. Each
