@@ -11,8 +11,8 @@ use crate::batch::{Codec, Compression, Recompression, TimestampType, ValidationR
 use crate::metadata::MirrorRole;
 use crate::time::Timestamp;
 
-/// The parsed `cleanup.policy` of a topic. Both policies, either one or, since Kafka 4.1, neither may be
-/// enabled.
+/// The parsed `cleanup.policy` of a topic, with one flag per policy. Both flags may be set. Since Kafka 4.1,
+/// both may also be unset, so that the topic retains all records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CleanupPolicy {
     /// Whether compaction is enabled, which retains only the newest record of each key.
@@ -24,7 +24,7 @@ pub struct CleanupPolicy {
 /// The effective settings of a topic. A limit of `None` means unlimited.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TopicConfig {
-    /// `cleanup.policy`: whether old records are compacted, deleted, or both.
+    /// `cleanup.policy`: which of compaction and deletion apply to old records.
     pub cleanup_policy: CleanupPolicy,
     /// `compression.type` and the codec's level: whether and how the broker recompresses produced batches.
     pub recompression: Recompression,
@@ -106,9 +106,10 @@ impl TopicConfig {
         self.tiering.is_enabled && !self.cleanup_policy.compact
     }
 
-    /// Resolves the effective settings of a topic with the given overrides. Values are validated when they are
-    /// set (overrides by [`validate_topic`], the broker's file when it is loaded); a value that is invalid
-    /// nevertheless falls back to the default.
+    /// Resolves the effective settings of a topic from its `overrides` and from `layers`, the broker's dynamic
+    /// and static configuration. An invalid value falls back to the setting's default. That is only a
+    /// safeguard: [`validate_topic`] checks overrides when they are set, and the broker checks its
+    /// configuration file when it loads it.
     pub fn resolve(layers: &ConfigLayers<'_>, overrides: &ConfigMap) -> Self {
         let reader = TopicSettingsReader { layers, overrides };
         let cleanup_policy = reader.text("cleanup.policy");
@@ -243,7 +244,9 @@ pub enum InvalidTopicConfig {
 }
 
 /// Validates a topic's overrides: their names, their values, and that the minimum compaction lag does not
-/// exceed the maximum. `validate_topic_tiering` checks the constraints between the tiered storage settings.
+/// exceed the maximum. `layers` is the broker's configuration, which supplies the minimum segment size and the
+/// settings that the topic does not override. `validate_topic_tiering` checks the constraints between the
+/// tiered storage settings.
 pub fn validate_topic(layers: &ConfigLayers<'_>, overrides: &ConfigMap) -> Result<(), InvalidTopicConfig> {
     let segment_bytes_min = segment_bytes_min(layers);
     for (name, value) in overrides {

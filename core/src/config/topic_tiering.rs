@@ -27,9 +27,10 @@ pub struct TopicTieringConfig {
     /// retention applies instead where the value is -2, and while uploads are disabled. Unlimited for a
     /// compacted topic.
     pub local_retention: RetentionLimits,
-    /// `remote.copy.lag.ms` and `remote.copy.lag.bytes`: the delay before an upload. A closed segment may be
-    /// uploaded once it exceeds the age limit or enough newer bytes follow it. `None` means no delay: either
-    /// setting is 0, or the topic is compacted.
+    /// `remote.copy.lag.ms` and `remote.copy.lag.bytes`: how long the upload of a closed segment is delayed.
+    /// The segment may be uploaded once it exceeds the age limit, or once the newer records reach the size
+    /// limit. `None` means no delay. The field is `None` if one of the two limits is 0, and for a compacted
+    /// topic.
     pub copy_lag: Option<RetentionLimits>,
 }
 
@@ -127,11 +128,11 @@ impl TopicTieringConfig {
 }
 
 /// Validates the tiered storage settings when a topic's overrides change from `before` to `after`. For a new
-/// topic, `before` is empty.
+/// topic, `before` is empty. `layers` is the broker's configuration.
 ///
 /// Enabling tiered storage requires an object store, and disabling it requires `remote.log.delete.on.disable`.
-/// While it is enabled, the upload lag must not exceed the local retention, nor the local retention the total
-/// retention. While uploads are disabled, local and total retention must be equal.
+/// While it is enabled, a finite upload lag must not exceed the local retention, nor the local retention the
+/// total retention. While uploads are disabled, local and total retention must be equal.
 pub(crate) fn validate_topic_tiering(
     layers: &ConfigLayers<'_>,
     before: &ConfigMap,

@@ -7,9 +7,11 @@
 use super::client_match;
 use super::definition::{SettingDefinition, SettingType, SupportLevel, ValidValues};
 
-/// The lowest allowed value of `highwater.segment.bytes.min`.
+/// The smallest segment size that any configuration can allow. It is the lower bound of
+/// `highwater.segment.bytes.min`, the broker setting that defines the minimum of `segment.bytes`.
 pub(super) const SEGMENT_BYTES_FLOOR: i64 = 1024;
-/// The default of `highwater.segment.bytes.min`, which equals Kafka's minimum segment size.
+/// The default minimum of `segment.bytes`, which equals Kafka's minimum. The broker setting
+/// `highwater.segment.bytes.min` overrides it.
 const SEGMENT_BYTES_MIN_DEFAULT: i64 = 1 << 20;
 
 /// The error for an invalid setting value. It contains a message for the user who set the value.
@@ -29,7 +31,8 @@ const BUILT_IN_CLASSES: [(&str, &str); 2] = [
 
 impl SettingDefinition {
     /// Checks that `text` has this setting's type and is among its valid values. An unsupported setting that
-    /// would be unsafe to ignore accepts only its default. The error explains the violated constraint.
+    /// would be unsafe to ignore accepts only its default, or the name of the Java class that Kafka uses by
+    /// default. The error explains the violated constraint.
     pub fn validate(&self, text: &str) -> Result<(), InvalidSettingValue> {
         let text = text.trim();
         match self.kind {

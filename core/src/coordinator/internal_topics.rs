@@ -136,7 +136,8 @@ pub const SCHEMAS: CoordinatorTopic = CoordinatorTopic {
     coordinator_types: &[CoordinatorType::Schemas],
 };
 
-/// An internal topic, classified by its writer. Each value is a row of [`INTERNAL_TOPICS`].
+/// One of the internal topics listed in [`INTERNAL_TOPICS`]. The variant determines who writes to the topic:
+/// its coordinators or client tools.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum InternalTopic {
     /// A topic that only coordinators write. The cluster creates it when one of its coordinators is first
@@ -185,7 +186,8 @@ pub struct CoordinatorTopic {
     /// The topic's id, if it is the same in every cluster. A topic with this name and a different id is a
     /// user's topic.
     pub id: Option<TopicId>,
-    /// The [`key_type`] with which FindCoordinator requests select this topic's coordinators.
+    /// The [`key_type`] with which FindCoordinator requests select this topic's coordinators. The schema
+    /// registry's topic has a key type that FindCoordinator does not accept.
     pub key_type: i8,
     /// The name of the broker setting that specifies this topic's replication factor.
     pub replication_factor_setting: &'static str,

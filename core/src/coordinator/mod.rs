@@ -91,11 +91,11 @@ pub fn batch_bytes<'a>(records: impl IntoIterator<Item = &'a CoordinatorRecord>)
 /// The reason why a coordinator could not replay a record from its log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReplayError {
-    /// The record has the given type or version, which this release does not know. The coordinator skips the
-    /// record, as in Kafka (KIP-915).
+    /// The record's key has the given type, which Kafka calls the key's version, and this release does not know
+    /// that type. The coordinator skips the record, as in Kafka (KIP-915).
     UnknownType(i16),
-    /// The record's bytes cannot be decoded as its declared type. This error fails the coordinator's load of
-    /// its log.
+    /// The record cannot be decoded: its key has no type, its value has an unknown version, or its bytes do not
+    /// match its type. The string gives the reason. This error fails the coordinator's load of its log.
     Malformed(&'static str),
 }
 

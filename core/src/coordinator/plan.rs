@@ -28,8 +28,8 @@ pub(crate) struct PlannedReply<R> {
     pub(crate) timing: ReplyTiming,
 }
 
-/// A change to a coordinator's timers, which takes effect when the coordinator's decision is executed. `T` is
-/// the key that identifies a timer.
+/// A coordinator's request to arm or cancel one of its timers. It is part of a `CoordinatorPlan`, and takes
+/// effect when that plan is executed. `T` is the key that identifies a timer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum TimerChange<T> {
     /// Sets the deadline of the given timer, replacing its previous deadline.

@@ -72,9 +72,10 @@ impl Default for ShardConfig {
 #[derive(Debug)]
 pub enum ShardInput<C: Coordinator> {
     /// The epoch in which the local replica leads the coordinator's partition, or `None` if it is not the
-    /// leader. This input follows each input that the replica handles, so that the coordinator leads exactly as
-    /// long as the replica and never outlives its log. A change drops the coordinator's state, and every append
-    /// is bound to the epoch.
+    /// leader. The caller sends this input after each input that the replica handles, so that the coordinator
+    /// leads exactly as long as the replica does. When the value changes, the coordinator drops its state,
+    /// because the log may have changed; in a new epoch, it reloads the log. Each append is valid only in the
+    /// epoch in which the coordinator requested it.
     Leadership(Option<LeaderEpoch>),
     /// The next entries of the log, in log order, in response to [`ShardEffect::Load`]. One load may deliver
     /// any number of these inputs.
@@ -235,7 +236,8 @@ struct ActiveState<C: Coordinator> {
     /// The commit or abort decisions whose markers are sent to the listed partitions once the given append is
     /// committed.
     decisions: VecDeque<(AppendId, TransactionDecision, Vec<TopicPartition>)>,
-    /// The appends that are in the log but not committed yet, each with its end offset.
+    /// The appends that are in the log but not committed yet, each with its end offset. The log that the
+    /// coordinator has loaded counts as one such append.
     appended: VecDeque<(AppendId, Offset)>,
     /// The replies that wait for a commit, ordered by the append that they require, and therefore also by
     /// deadline.
@@ -310,8 +312,8 @@ impl<C: Coordinator> CoordinatorShard<C> {
         self.markers.is_empty() && self.active().is_some_and(|active| active.in_flight.is_none())
     }
 
-    /// Returns the producer to whose transaction a [`ShardEffect::Append`] belongs, or `None` if the append is
-    /// not transactional.
+    /// Returns the producer to whose transaction a [`ShardEffect::Append`] belongs. Returns `None` if the
+    /// append is not transactional, or is no longer queued or in flight.
     pub(crate) fn transactional_producer(&self, append: AppendId) -> Option<ProducerIdAndEpoch> {
         self.active()?.transactional.get(&append).copied()
     }

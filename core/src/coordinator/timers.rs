@@ -10,7 +10,8 @@ use crate::sorted::SortedMap;
 use crate::time::Instant;
 
 /// The deadline of an armed timer, and the key `(queued_at, token)` of its entry in the queue of timers.
-/// `queued_at` may be earlier than `deadline`, because postponing a timer does not move its entry.
+/// `token` is a unique number that distinguishes entries with the same instant. `queued_at` may be earlier than
+/// `deadline`, because postponing a timer does not move its entry.
 #[derive(Clone, Copy, Debug)]
 struct ArmedTimer {
     deadline: Instant,
