@@ -12,18 +12,20 @@ use super::{BROKER, SettingDefinition, TOPIC};
 /// The rule that selects, from two values of a setting, the value with the lower risk of data loss.
 #[derive(Clone, Copy, Debug)]
 enum SafetyRule {
-    /// Of two numeric values of the setting, the larger is safer.
+    /// If two nodes configure different numbers for the setting, the larger number applies.
     Larger,
-    /// Of two limits, the larger is safer, and a negative number (unlimited) is safest.
+    /// If two nodes configure different limits for the setting, the larger limit applies. A negative number
+    /// means unlimited, and takes precedence over any other limit.
     LargerOrUnlimited,
-    /// The given boolean is the safer value.
+    /// If two nodes configure different booleans for the setting, the given boolean applies.
     PreferBoolean(bool),
-    /// Of two list values, the safe value is the list of the items that both contain, which may be empty.
+    /// If two nodes configure different lists for the setting, only the items in both lists apply. The result
+    /// may be empty.
     Intersection,
 }
 
 /// A broker setting that must have the same value on all nodes. If the nodes' static configurations differ, the
-/// safest value applies.
+/// value with the lowest risk of data loss applies, such as the longest retention.
 #[derive(Debug)]
 pub(crate) struct AgreedSetting {
     /// The name of the broker setting. If the setting has synonyms, this is the name with the highest
@@ -32,8 +34,9 @@ pub(crate) struct AgreedSetting {
     /// The name of the topic setting for which this broker setting supplies the default, if any.
     topic_setting: Option<&'static str>,
     safety_rule: SafetyRule,
-    /// Whether the active controller uses the setting. If so, a node selects the safest value from the brokers'
-    /// announced values and its own, because a node that is only a controller announces nothing.
+    /// Whether the active controller uses the setting. Each broker announces its value when it registers, and
+    /// nodes normally apply the announced value with the lowest risk of data loss. If this is `true`, a node
+    /// also includes its own value in that choice, because a node that is only a controller announces nothing.
     pub(crate) is_used_by_controller: bool,
 }
 
@@ -130,8 +133,9 @@ impl AgreedSetting {
         self.safer_value(value, value)
     }
 
-    /// Returns the safer of two values of this setting. The result is normalized, so equal values have the same
-    /// text however they were written.
+    /// Combines two nodes' values of this setting into the value with the lower risk of data loss, such as the
+    /// longer retention. For a list, that is the intersection. The result is normalized, so equal values have
+    /// the same text however they were written.
     pub(crate) fn safer_value(&self, first: &str, second: &str) -> String {
         let number = |text| parse_long(text).unwrap_or_default();
         match self.safety_rule {

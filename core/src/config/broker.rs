@@ -194,8 +194,8 @@ pub struct OffsetsConfig {
     pub topic_replication_factor: i16,
     /// `offsets.topic.segment.bytes`: the segment size of `__consumer_offsets`.
     pub topic_segment_bytes: i32,
-    /// `offsets.retention.minutes`, converted to milliseconds: how long committed offsets are retained after
-    /// their group becomes empty.
+    /// `offsets.retention.minutes`, converted to milliseconds: how long the coordinator retains a committed
+    /// offset that is no longer in use, because its group is empty or no longer subscribes to the topic.
     pub retention_ms: i64,
     /// `offsets.retention.check.interval.ms`: the interval between checks for expired offsets.
     pub retention_check_interval_ms: i64,

@@ -124,7 +124,7 @@ pub enum Importance {
     High,
 }
 
-/// Whether a setting can be changed while the broker runs, and at which scope (KIP-226).
+/// The scope at which a setting can be changed while the broker runs, if it can be changed at all (KIP-226).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UpdateMode {
     /// The setting is read only at startup.

@@ -105,7 +105,9 @@ impl<'a> ConfigLayers<'a> {
         self.collect_synonyms(if family.is_empty() { &only_itself } else { &family })
     }
 
-    /// Returns all configured and default values that could apply to a topic setting, highest precedence first.
+    /// Returns the synonyms that DescribeConfigs lists for a topic setting, highest precedence first: the
+    /// topic's override, then the configured and default values of the broker settings that it falls back to.
+    /// The topic setting's own default is not listed.
     pub(crate) fn topic_synonyms(
         &self,
         overrides: &ConfigMap,

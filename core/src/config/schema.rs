@@ -67,7 +67,8 @@ impl ConfigSchema {
             .or_else(|| self.definition(strip_sasl_mechanism(split_listener_setting(name)?.1)))
     }
 
-    /// Returns the definition of the setting `name`, or an error that suggests a similar name.
+    /// Returns the definition of the setting `name`. For an unknown name, returns an error that suggests a
+    /// similar name if there is one.
     pub fn lookup(&self, name: &str) -> Result<&'static SettingDefinition, UnknownSetting> {
         self.definition(name).ok_or_else(|| UnknownSetting {
             resource_type: self.resource_type,

@@ -3,10 +3,11 @@
 use super::value::split_list;
 use crate::ids::{BrokerId, PartitionIndex};
 
-/// The parsed value of `leader.replication.throttled.replicas` or `follower.replication.throttled.replicas`.
+/// The replicas of a topic to which a replication throttle applies, parsed from
+/// `leader.replication.throttled.replicas` or `follower.replication.throttled.replicas`.
 ///
-/// Each pair names the broker that applies the throttle: the leader in the leader list, and the follower in the
-/// follower list.
+/// Each `partition:broker` pair in these settings names the broker that applies the throttle: the leader in the
+/// first setting, and the follower in the second.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum ThrottledReplicas {
     /// No replica is throttled.

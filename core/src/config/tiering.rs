@@ -74,10 +74,11 @@ pub struct TieringConfig {
     /// `highwater.tiering.delete.delay.ms`: how long the store retains objects that the cluster no longer
     /// needs. A restore can go back this far.
     pub delete_delay: Duration,
-    /// `highwater.tiering.metadata.interval.ms`: the interval between backups of the cluster metadata.
+    /// `highwater.tiering.metadata.interval.ms`: the interval between backups of the cluster metadata to the
+    /// object store, while the metadata changes.
     pub backup_interval: Duration,
     /// `highwater.tiering.stop.timeout.ms`: how long a graceful shutdown or a topic deletion waits for the
-    /// backup to catch up.
+    /// backup in the object store to catch up. A deletion waits at most 5 seconds.
     pub stop_timeout: Duration,
     /// `highwater.tiering.request.timeout.ms`: the base timeout of a request to the object store. A request
     /// gets additional time in proportion to its size.

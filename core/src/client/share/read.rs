@@ -58,6 +58,7 @@ pub(super) fn decode_acquired(data: &ShareFetchResponsePartitionData) -> Decoded
 }
 
 /// Decodes all records of a batch, and fails if any part is corrupt. Returns no records for a control batch.
+/// `stated_crc` is the checksum from the batch header, which the error reports if the checksum does not match.
 fn decode_batch(batch: &bytes::Bytes, is_control: bool, stated_crc: u32) -> Result<Vec<Record>, BatchError> {
     if !batch::is_crc_valid(batch) {
         return Err(BatchError::Crc { stated: stated_crc });

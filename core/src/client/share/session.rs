@@ -40,7 +40,8 @@ type RecordPosition = (TopicPartition, Offset);
 /// An error code from a broker, with its optional error message.
 pub(super) type ApiError = (ErrorCode, Option<String>);
 
-/// The client's own record of the acquisition lock that it holds on one record.
+/// The client's view of an acquisition lock, which reserves one delivered record for this member until the
+/// member acknowledges it or the lock expires.
 #[derive(Clone, Copy, Debug)]
 struct RecordLock {
     /// The number of the delivery that acquired the record, counted over all deliveries to this member. It
@@ -115,12 +116,13 @@ pub(super) struct ClientShareSession {
     /// The duration of the broker's acquisition locks, from the last fetch response. Zero before the first
     /// response.
     lock_duration: Duration,
-    /// The next time at which an acquisition lock is half expired and due for renewal.
+    /// The next time at which an acquisition lock is half expired and due for renewal. `None` if no renewal is
+    /// scheduled: the member holds no locks, or all of them have passed that time.
     renew_at: Option<Instant>,
     backoff_until: Instant,
     last_fetch_at: Instant,
-    /// Whether the last fetch returned records. If it returned none, `empty_since` holds the time of its
-    /// response.
+    /// Whether the last fetch response delivered records; `false` before the first response. If the response
+    /// delivered none, `empty_since` holds its time.
     has_recent_records: bool,
     empty_since: Option<Instant>,
 }
@@ -357,8 +359,9 @@ impl ClientShareSession {
         topics
     }
 
-    /// Builds a ShareAcknowledge request with all queued acknowledgements. With `is_closing`, the request
-    /// closes the session, which releases all records that the member still holds.
+    /// Builds a ShareAcknowledge request from the queued acknowledgements, and marks it as in flight. With
+    /// `is_closing`, the request omits lock renewals and closes the session, which releases all records that
+    /// the member still holds.
     pub(super) fn acknowledge_request(
         &mut self,
         settings: &ShareMemberSettings,
@@ -564,8 +567,9 @@ impl ClientShareSession {
     }
 }
 
-/// Returns the acknowledgements for partition `at` as lost with `error`, except for those for offsets without a
-/// record (gaps). Returns nothing if `error` indicates success.
+/// Returns the offset ranges of the `acknowledgements` for partition `at`, each marked as failed with `error`.
+/// Skips acknowledgements of gaps, which are offsets without a record. The result is empty if `error` indicates
+/// success.
 fn lost_acknowledgements(
     acknowledgements: &PendingAcknowledgements,
     at: TopicPartition,
