@@ -204,7 +204,8 @@ pub struct ShareFetchParams {
     pub partitions: Vec<TopicPartition>,
     /// The limit on the number of records to acquire.
     pub limits: AcquireLimits,
-    /// The number of bytes that must be available for the fetch to reply before its deadline.
+    /// The number of bytes that must be available for the fetch to acquire records before its deadline. A
+    /// request that contains acknowledgements does not wait for this minimum.
     pub bytes_min: usize,
     /// The maximum size of the records in the reply, in bytes.
     pub bytes_max: usize,
@@ -357,8 +358,8 @@ mod tests {
             broker
         }
 
-        /// Advances a fetch for three to five records. Returns each partition's number of acquired records and
-        /// acknowledgement error, or `None` if there is no reply.
+        /// Advances a fetch that waits for at least three records and acquires at most five. Returns each
+        /// partition's number of acquired records and acknowledgement error, or `None` if there is no reply.
         fn advance(&mut self) -> Option<Vec<(usize, ErrorCode)>> {
             let params = ShareFetchParams {
                 holder: HolderId(1),

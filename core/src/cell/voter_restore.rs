@@ -30,7 +30,8 @@ const CAUGHT_UP_AGE_MAX: Duration = Duration::from_secs(1);
 /// The active controller's next action to make a node with a replaced disk a voter again.
 #[derive(Debug, PartialEq)]
 pub(super) enum VoterRestoreStep {
-    /// Append this metadata record, which marks the node's voter restore as pending or as complete.
+    /// Append this metadata record, which notes the start or the end of making the node a voter again. A new
+    /// quorum leader completes a change whose start is noted.
     AppendRecord(Record),
     /// Remove the replica on the lost disk from the voter set.
     RemoveVoter(ReplicaKey),
@@ -38,8 +39,9 @@ pub(super) enum VoterRestoreStep {
     AddVoter(Voter),
 }
 
-/// Returns the next step to restore the vote of the node whose replica `from` has fetched, or `None` if there
-/// is nothing to do yet. `image` must include all records that the leader has appended.
+/// Returns the active controller's next step to make a node whose disk was replaced a quorum voter again.
+/// `from` is the node's replica, which has just fetched. Returns `None` if no step is needed or possible now.
+/// `image` must include all records that the leader has appended.
 pub(super) fn next_step(
     quorum: &Quorum,
     image: &MetadataImage,

@@ -26,17 +26,19 @@ pub struct Settings {
     pub batch_bytes_max: usize,
     /// How long a batch that is not full waits for more records (`linger.ms`).
     pub linger: Duration,
-    /// The maximum number of in-flight batches per partition (`max.in.flight.requests.per.connection`).
+    /// The maximum number of in-flight batches per partition (`max.in.flight.requests.per.connection`). An
+    /// idempotent producer sends one batch at a time until the broker has appended its first.
     pub in_flight_max: usize,
-    /// The time limit for delivering a record, including all retries (`delivery.timeout.ms`).
+    /// The time limit for delivering a record, including all retries (`delivery.timeout.ms`). It counts from
+    /// the creation of the record's batch. A batch does not time out while it is in flight.
     pub delivery_max: Duration,
     /// The delay before a failed batch is retried (`retry.backoff.ms`).
     pub retry_backoff: Duration,
     /// How batches are compressed (`compression.type`).
     pub compression: Compression,
-    /// Whether the producer stops sending after the first record that fails permanently, so that no later
-    /// record is stored without it. If set, a full disk on the broker fails the record at once instead of being
-    /// retried.
+    /// Whether the producer stops sending after the first record that fails permanently. Batches that are
+    /// already in flight can still be appended. If set, a full disk on the broker fails the record at once,
+    /// without a retry.
     pub stops_at_failure: bool,
 }
 
@@ -156,7 +158,7 @@ pub enum SendResult {
     },
     /// The batch was not sent, because there was no leader or no connection.
     NotSent,
-    /// The batch was sent but no response arrived, so it may have been appended.
+    /// The batch was sent but no result for it arrived, so it may have been appended.
     Unknown,
     /// The broker rejected the batch.
     Rejected(ProduceRejection),
@@ -173,8 +175,8 @@ pub struct DeliveryError {
     /// The broker's error message for the record. After a timeout, this is the broker's last error for the
     /// partition.
     pub message: Option<Arc<str>>,
-    /// Whether this record may have caused the failure. `false` if the broker blames only other records of the
-    /// same batch.
+    /// Whether this record may have caused the failure. `false` only if the broker blames other records of the
+    /// same batch and not this one. A record that timed out or was abandoned has `true`.
     pub is_at_fault: bool,
 }
 

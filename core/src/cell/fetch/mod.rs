@@ -45,7 +45,8 @@ pub trait FetchHost {
     /// Returns a replica that contains `offset` and is closer to the client, if there is one (KIP-392).
     fn preferred_replica(&self, partition: &Self::Partition, offset: Offset) -> Option<BrokerId>;
 
-    /// Plans a read of `partition` at `from`, within `limit`.
+    /// Locates the batches of `partition` to send to the client, within the size `limit`. `from` holds the
+    /// fetch offset, the isolation level and the leader epochs to validate.
     fn read(
         &mut self,
         partition: &Self::Partition,
@@ -92,10 +93,11 @@ pub enum RecordSource {
 /// The event that fires a fetch's watch, its one-time wake-up on a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WatchCondition {
-    /// The partition has readable records beyond this offset.
+    /// Wake the fetch when the partition's readable end passes the given offset. The readable end is the high
+    /// watermark, or the last stable offset for `read_committed`.
     Records(Offset),
-    /// The object store has completed the read at this offset. It may already have completed, so the caller
-    /// must check that the read is still pending after it registers the wake-up.
+    /// Wake the fetch when the read from the object store at the given offset completes. The read can complete
+    /// before the wake-up is registered, so the caller must check afterwards that it is still pending.
     Store(Offset),
 }
 
@@ -157,8 +159,8 @@ pub struct WatchRequest<P> {
     pub partition: P,
     /// The event on the partition that wakes the fetch.
     pub condition: WatchCondition,
-    /// Identifies the watch: the partition's slot among the fetch's partitions, and the number that
-    /// distinguishes this watch from earlier watches of that slot.
+    /// Identifies this watch (a one-time wake-up on a partition). The pair holds the partition's slot among the
+    /// fetch's partitions, and a number that distinguishes this watch from earlier watches of that slot.
     pub watch_key: (FetchSlot, WatchNumber),
 }
 
@@ -307,8 +309,9 @@ impl<S: SessionLock, R: Default> FetchCell<S, R> {
         self.scope.finish()
     }
 
-    /// Stores the handle of a watch that the caller has registered on a partition. Returns the handle for
-    /// removal if the watch has already fired or is no longer needed; see [`FetchSessionCell::register_watch`].
+    /// Stores the handle of a watch (a one-time wake-up) that the caller has registered on a partition.
+    /// `watch_key` comes from the `WatchRequest`. Returns the handle for removal if the watch has already fired
+    /// or is no longer needed; see [`FetchSessionCell::register_watch`].
     #[must_use]
     pub fn register_watch(
         &mut self,
@@ -318,8 +321,9 @@ impl<S: SessionLock, R: Default> FetchCell<S, R> {
         self.scope.with_cell(|cell| cell.register_watch(watch_key, watch))
     }
 
-    /// Marks the partition of a fired watch as changed. Returns the waiting fetch, if any, which the caller
-    /// must advance; see [`FetchSessionCell::handle_watch_fired`].
+    /// Marks a partition as changed after its watch (a one-time wake-up) has fired. `watch_key` comes from the
+    /// `WatchRequest`. Returns the waiting fetch, if any, which the caller must advance; see
+    /// [`FetchSessionCell::handle_watch_fired`].
     pub fn handle_watch_fired(&mut self, watch_key: (FetchSlot, WatchNumber)) -> Option<S::Fetch> {
         self.scope.with_cell(|cell| cell.handle_watch_fired(watch_key))
     }
@@ -430,9 +434,13 @@ impl<R: Default> FetchProgress<R> {
         Ok(read)
     }
 
-    /// Whether the fetch must reply now: it has enough bytes or an urgent result, or its deadline has passed.
-    /// While a read from the object store is pending or has failed, a fetch without bytes or an urgent result
-    /// waits until `store_deadline` instead, and no fetch waits longer than that.
+    /// Whether the fetch must reply now: it has enough bytes, its deadline has passed, or a result is urgent.
+    /// Urgent results include partition errors, diverging epochs, preferred replicas and records from the
+    /// object store.
+    ///
+    /// While a read from the object store is pending or has failed, the fetch replies by `store_deadline` at
+    /// the latest. If it has neither bytes nor an urgent result, it waits until then even if its regular
+    /// deadline has passed.
     fn is_due(&self, now: Instant) -> bool {
         if self.waiting_for_store.is_empty() {
             return self.wait.is_due(now);

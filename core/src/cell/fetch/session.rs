@@ -43,8 +43,8 @@ pub struct FetchSessionCell<S: SessionLock> {
     /// The handle of each watched partition's watch (a one-time wake-up), by the partition's slot. The handle
     /// is `None` while the caller is still registering the watch.
     watches: SlotWatches<FetchSlot, Option<S::Watch>>,
-    /// The slots of the partitions whose latest watch waits for a read from the object store, not for new
-    /// records.
+    /// The slots of the partitions whose latest watch (a one-time wake-up) waits for a read from the object
+    /// store, not for new records.
     watching_store: SortedSet<FetchSlot>,
     /// The fetch that has read all changed partitions, and waits until one of its partitions has an update.
     pub(super) waiting_fetch: Option<S::Fetch>,
@@ -88,8 +88,9 @@ impl<S: SessionLock> FetchSessionCell<S> {
         Some(number)
     }
 
-    /// Stores the handle of a watch that the caller has registered on a partition. Returns the handle for
-    /// removal if the watch has already fired or is no longer needed.
+    /// Stores the handle of a watch (a one-time wake-up) that the caller has registered on the partition in
+    /// `slot`. `number` distinguishes it from earlier watches of that slot. Returns the handle for removal if
+    /// the watch has already fired or is no longer needed.
     #[must_use]
     pub fn register_watch(
         &mut self,
@@ -102,9 +103,11 @@ impl<S: SessionLock> FetchSessionCell<S> {
         }
     }
 
-    /// Marks the partition in `slot` as changed, because its watch has fired. Returns the waiting fetch, if
-    /// any, which the caller must advance. A fetch that is currently reading detects the change itself. Ignores
-    /// a stale watch.
+    /// Marks the partition in `slot` as changed, because its watch (a one-time wake-up) has fired. Does nothing
+    /// if `number` is not the slot's current watch.
+    ///
+    /// Returns the waiting fetch, if any, which the caller must advance. A fetch that is currently reading
+    /// detects the change itself.
     pub fn handle_watch_fired(&mut self, (slot, number): (FetchSlot, WatchNumber)) -> Option<S::Fetch> {
         if !self.watches.handle_fired(slot, number) {
             return None; // stale watch: the slot was reused, and has its own watch if it needs one
@@ -149,10 +152,11 @@ impl<S: SessionLock> SessionSet for S {
 #[derive(Debug)]
 #[allow(clippy::large_enum_variant, reason = "a box would cost each fetch without a session an allocation")]
 pub enum FetchScope<S: SessionLock> {
-    /// The fetch has no session and owns its partitions. Their watches end with the fetch.
+    /// The fetch has no session and owns its list of partitions. The wake-ups that it registers on them end
+    /// with the fetch.
     Sessionless(FetchSessionCell<S>),
     Session {
-        /// The shared handle to the fetch session's partitions and watches.
+        /// The shared handle to the fetch session's state: its partitions, and the wake-ups registered on them.
         session: S,
         id: SessionId,
         /// The session epoch of this fetch. The fetch fails if the session has moved to another epoch.
@@ -166,8 +170,10 @@ pub enum FetchScope<S: SessionLock> {
 impl<S: SessionLock> FetchScope<S> {
     /// Starts a fetch: opens, resumes or closes its session as `request` specifies; see
     /// [`FetchSessionCache::start_fetch`]. `sessions` locks the session table, and is called only if the
-    /// request needs it. The caller must remove the watches in `released` from their partitions, even after an
-    /// error.
+    /// request needs it.
+    ///
+    /// `released` receives the watches (one-time wake-ups on partitions) that are no longer needed. The caller
+    /// must remove them from their partitions, even after an error.
     pub fn start<L: DerefMut<Target = FetchSessionCache<S>>>(
         sessions: impl FnOnce() -> L,
         now: Instant,
@@ -196,8 +202,8 @@ impl<S: SessionLock> FetchScope<S> {
         }
     }
 
-    /// Runs `step` on the state that holds the fetch's partitions and watches, even if the session has moved on
-    /// to a later fetch.
+    /// Runs `step` on the fetch's partitions and the wake-ups registered on them, even if the session has moved
+    /// on to a later fetch.
     pub(super) fn with_cell<T>(&mut self, step: impl FnOnce(&mut FetchSessionCell<S>) -> T) -> T {
         match self {
             Self::Sessionless(cell) => step(cell),
@@ -205,8 +211,8 @@ impl<S: SessionLock> FetchScope<S> {
         }
     }
 
-    /// Runs `step` on the state that holds the fetch's partitions and watches. Fails if the session was closed
-    /// or has started a later fetch.
+    /// Runs `step` on the fetch's partitions and the wake-ups registered on them. Fails if the session was
+    /// closed or has started a later fetch.
     pub(super) fn with_current_cell<T>(
         &mut self,
         step: impl FnOnce(&mut FetchSessionCell<S>) -> T,
@@ -223,8 +229,9 @@ impl<S: SessionLock> FetchScope<S> {
         }
     }
 
-    /// Ends the fetch. Returns the watches to remove from their partitions: all watches of a sessionless fetch,
-    /// and none for a fetch in a session, which retains them for its next fetch.
+    /// Ends the fetch, and returns the watches (one-time wake-ups) that the caller must remove from their
+    /// partitions. A sessionless fetch returns all its watches. A fetch in a session returns none, because the
+    /// session retains them for its next fetch.
     pub(super) fn finish(&mut self) -> Vec<S::Watch> {
         let mut released = Vec::new();
         if let Self::Sessionless(cell) = self {

@@ -132,7 +132,9 @@ impl MockBroker {
         broker
     }
 
-    /// Starts a fetch from offset 0 whose reply is limited to ten bytes.
+    /// Starts a fetch with session epoch `epoch` that reads from offset 0, and whose reply is limited to ten
+    /// bytes. `requested` holds the indexes of the partitions to read, and `forgotten` those to remove from the
+    /// session.
     fn start_fetch(&mut self, epoch: i32, requested: &[i32], forgotten: &[i32], bytes_min: i32) -> TestFetch {
         let topic = TopicKey::Name("t".into());
         let requested = requested.iter().map(|index| FetchPartition {

@@ -12,8 +12,11 @@ use crate::ids::BrokerId;
 use crate::sorted::SortedMap;
 use crate::time::Instant;
 
-/// The interval at which a broker without records is polled while other brokers have records. Also limits how
-/// long a fetch waits when the records that it requests could come from other brokers instead.
+/// The interval at which a share group member polls a broker without records while other brokers have records.
+///
+/// It also caps the wait of a ShareFetch that could delay records from other brokers. That applies to a broker
+/// with records if the member fetches from several brokers, and to all brokers if the application requests
+/// fewer records than there are brokers.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A planned ShareFetch: the broker, the number of records to request, and the maximum wait.

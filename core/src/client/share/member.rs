@@ -26,7 +26,8 @@ use crate::time::{Instant, Now};
 const JOIN_EPOCH: i32 = 0;
 /// The member epoch in a heartbeat that leaves the group.
 const LEAVE_EPOCH: i32 = -1;
-/// The delay before the next heartbeat if the last one failed, or the member has no assigned partitions yet.
+/// The delay before the next heartbeat if the last one failed, or the member has no assigned partitions yet. It
+/// does not apply to a member that is leaving the group, or that must rejoin it.
 const HEARTBEAT_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// How long a member retries the heartbeat that leaves the group. The member's partitions stay assigned to it
 /// until the coordinator learns that it has left.
@@ -526,7 +527,8 @@ fn top_level_error(response: Option<(ErrorCode, &Option<String>)>) -> Option<Api
     }
 }
 
-/// Whether `code` is an error that retries cannot fix, such as a missing permission.
+/// Whether `code` in a ShareFetch or ShareAcknowledge response fails the member: an authorization failure, an
+/// unsupported version or an invalid request.
 const fn is_fatal(code: ErrorCode) -> bool {
     matches!(
         code,

@@ -50,7 +50,8 @@ pub struct ShareMemberSettings {
     pub fetch_bytes_max: i32,
     /// Whether the member automatically renews a record's acquisition lock until the record is acknowledged.
     pub renew_locks: bool,
-    /// The delay before a failed request is retried (`retry.backoff.ms`).
+    /// The delay before the member retries a failed fetch, a leader lookup, or the heartbeat that leaves the
+    /// group (`retry.backoff.ms`). Other heartbeats are retried after a fixed delay.
     pub retry_backoff: Duration,
 }
 
@@ -141,18 +142,20 @@ pub enum ShareMemberInput {
     Fail(Delivery, AcknowledgeType, FailureReason),
     /// The application releases a record that it never tried to process, so the delivery does not count.
     Return(Delivery),
-    /// The application requests [`ShareMemberEffect::Committed`] with this token once all its earlier
-    /// acknowledgements are persisted or lost.
+    /// The application waits for the outcome of its earlier acknowledgements. The member emits
+    /// [`ShareMemberEffect::Committed`] with this token once each has succeeded, failed or can no longer
+    /// receive a response.
     Commit(Token),
     /// The application closes the member, which ends its sessions and leaves the group.
     Close,
-    /// The response to [`ShareMemberEffect::Heartbeat`].
+    /// The response to [`ShareMemberEffect::Heartbeat`], or `None` if the request failed without a response.
     Heartbeat(Option<ShareGroupHeartbeatResponse>),
     /// The result of [`ShareMemberEffect::FindLeaders`].
     LeadersFound(Vec<TopicLeaders>),
-    /// A broker's response to [`ShareMemberEffect::Fetch`].
+    /// A broker's response to [`ShareMemberEffect::Fetch`], or `None` if the request failed without a response.
     Fetched(BrokerId, Option<ShareFetchResponse>),
-    /// A broker's response to [`ShareMemberEffect::Acknowledge`].
+    /// A broker's response to [`ShareMemberEffect::Acknowledge`], or `None` if the request failed without a
+    /// response.
     Acknowledged(BrokerId, Option<ShareAcknowledgeResponse>),
 }
 
@@ -174,7 +177,9 @@ pub enum ShareMemberEffect {
     Records(Vec<SharedRecord>),
     /// Report to the application that these acknowledgements failed or have an unknown outcome.
     AcknowledgementsLost(Vec<LostAcknowledgement>),
-    /// All acknowledgements made before the [`ShareMemberInput::Commit`] with this token are persisted or lost.
+    /// Report to the application that the [`ShareMemberInput::Commit`] with this token is complete. Each
+    /// earlier acknowledgement has succeeded, failed or can no longer receive a response, for example because
+    /// the member has closed.
     Committed(Token),
     /// The member has failed with a non-retriable error, such as an authorization failure, and closes.
     Failed(ErrorCode, Option<String>),
