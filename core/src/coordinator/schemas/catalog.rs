@@ -39,8 +39,8 @@ pub struct Catalog {
     guids: CowMap<([u8; 16], SchemaId), ()>,
     /// An index from each referenced subject and version to the ids of the stored schemas that reference it.
     referrers: CowMap<(Subject, i32, SchemaId), ()>,
-    /// An index from each schema id to the subject versions that use it. The value indicates whether the
-    /// version is soft-deleted.
+    /// An index of the subject versions that use each schema id. The key is the schema id, the subject's name
+    /// and the version number. The value is `true` if the version is soft-deleted.
     uses: CowMap<(SchemaId, Arc<str>, i32), bool>,
     /// An index of each subject's version numbers by [`similarity`] hash, newest first. Equivalent schemas have
     /// equal hashes, so a lookup needs to parse only the versions that match.
@@ -173,7 +173,8 @@ impl Catalog {
         in_context.filter(|id| self.schema(id).is_some_and(|stored| **stored == *schema)).cloned().collect()
     }
 
-    /// Returns the id for the next new schema in a context.
+    /// Returns the schema id counter of a context: one more than its highest id so far, or 1 for a new context.
+    /// A new schema may receive a higher id, for example after a data loss.
     pub fn next_id(&self, context: &str) -> i64 {
         self.next_ids.get(context).copied().unwrap_or(1)
     }

@@ -22,10 +22,11 @@ use crate::time::Timestamp;
 /// A change to the schema registry that a client requests.
 #[derive(Clone, Debug, PartialEq)]
 pub enum SchemaChange {
-    /// Registers a schema as a new version of a subject, unless a live version of the subject already has that
-    /// schema.
+    /// Registers a schema as a new version of a subject. Writes nothing if a live version already has that
+    /// schema, and also the id and version number that the client requests, if any.
     Register(Box<SchemaRegistration>),
-    /// Soft-deletes a version, or permanently deletes a version that is already soft-deleted.
+    /// Deletes one version of a subject. A permanent deletion is rejected unless the version is already
+    /// soft-deleted.
     DeleteVersion {
         subject: Subject,
         /// The number of the version to delete; `None` for the latest.
@@ -33,7 +34,8 @@ pub enum SchemaChange {
         /// Whether to delete the version permanently instead of soft-deleting it.
         is_permanent: bool,
     },
-    /// Soft-deletes all versions of a subject, or permanently deletes them if all are already soft-deleted.
+    /// Deletes all versions of a subject. A permanent deletion is rejected unless all of them are already
+    /// soft-deleted.
     DeleteSubject {
         subject: Subject,
         /// Whether to delete the subject's versions permanently instead of soft-deleting them.
@@ -101,7 +103,8 @@ pub enum SchemaChangeOutcome {
 /// The reason why a change to the schema registry was rejected or could not be confirmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SchemaRejection {
-    /// No coordinator was available to process the change. Nothing was written.
+    /// No coordinator was available, or the coordinator failed before it could confirm its rejection of the
+    /// change. Nothing was written.
     Unavailable(ErrorCode),
     /// The coordinator accepted the change but did not see it commit. The change may or may not take effect.
     Unconfirmed(ErrorCode),

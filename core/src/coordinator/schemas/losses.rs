@@ -16,8 +16,9 @@ const EPOCHS_PER_LOSS: i32 = 1 << 24;
 /// that the lost ids are not assigned to other schemas.
 pub const IDS_PER_LOSS: i64 = 100_000_000;
 
-/// Returns the leader epoch with which `__schemas` continues after a data loss: the first epoch after `before`
-/// whose leader assigns schema ids from a new range. Returns `None` if no range is left.
+/// Returns the leader epoch with which `__schemas` continues after a data loss. It is the first epoch after
+/// `before`, the epoch before the loss, whose leader assigns schema ids from a new range. Returns `None` if no
+/// range is left.
 pub fn epoch_after_loss(before: LeaderEpoch) -> Option<LeaderEpoch> {
     let epoch = LeaderEpoch((before.0 / EPOCHS_PER_LOSS + 1).checked_mul(EPOCHS_PER_LOSS)?);
     (first_id(epoch) <= i64::from(i32::MAX)).then_some(epoch)

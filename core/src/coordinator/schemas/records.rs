@@ -33,7 +33,8 @@ const MODE: i16 = 6;
 /// The range of record types that the schema coordinator owns.
 pub(super) const TYPES: RangeInclusive<i16> = NEXT_ID..=MODE;
 
-/// The format byte that precedes an ordinary postcard-encoded value.
+/// The first byte of a record value in `__schemas` whose remaining bytes are postcard-encoded. Only the record
+/// of a permanently deleted schema starts with another byte, `RETIRED`.
 const PLAIN: u8 = 0;
 /// The format byte that precedes the fingerprint of a permanently deleted schema.
 const RETIRED: u8 = 1;
@@ -77,10 +78,11 @@ pub(super) fn mode(scope: &Subject, mode: Option<RegistryMode>) -> CoordinatorRe
     CoordinatorRecord { key: key(MODE, &names(scope)), value: mode.map(encode) }
 }
 
-/// Returns the first half of the SHA-256 digest of a schema's content. The GUID is unsuitable, because it is an
-/// MD5 digest and omits the schema type.
+/// Returns the fingerprint that identifies a schema after its permanent deletion, so that an import cannot bind
+/// its id to another schema. It is the first half of a SHA-256 digest of the content. `StoredSchema::guid`
+/// cannot serve this purpose, because it is an MD5 digest and omits the schema type.
 ///
-/// `referenced` contains the ids to which the schema's references resolve. They are included because a
+/// `referenced` contains the ids to which the schema's references resolve. The digest includes them because a
 /// permanently deleted subject can be recreated with different schemas.
 pub(super) fn fingerprint(schema: &StoredSchema, referenced: &[i32]) -> SchemaFingerprint {
     let mut bytes = value(schema).to_vec();

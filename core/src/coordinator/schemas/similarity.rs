@@ -35,8 +35,8 @@ pub(super) fn inlined_hash(schema: &StoredSchema) -> u64 {
     !sum(tokens(text).map(hash).chain([contract_hash(schema)]))
 }
 
-/// Hashes a schema's rule set and metadata. Ignores the `confluent:version` property and the `properties` key,
-/// whose object may contain only that property.
+/// Hashes a schema's rule set and metadata, without the version number in the metadata property
+/// `confluent:version`. Also ignores the JSON key `properties`, which may be present only to hold that number.
 fn contract_hash(schema: &StoredSchema) -> u64 {
     let metadata = schema.metadata.as_deref().unwrap_or_default();
     let key = format!("\"{}\":\"", StoredSchema::VERSION_PROPERTY);
@@ -46,8 +46,9 @@ fn contract_hash(schema: &StoredSchema) -> u64 {
     sum(parts.into_iter().flat_map(tokens).filter(|token| *token != "properties").map(hash))
 }
 
-/// Strips from a JSON object the values of `type`, `items` and `values`, in which an Avro type may be either
-/// named or defined. Returns an empty string for a top-level union or type name.
+/// Returns the JSON text of an Avro schema without the values of its `type`, `items` and `values` attributes.
+/// The result is therefore the same whether the schema references a type by name or defines it inline. Returns
+/// an empty string for a top-level union or type name.
 fn without_types(json: &str) -> String {
     let mut stripped = String::new();
     if !json.trim_start().starts_with('{') {
@@ -87,7 +88,8 @@ fn sum(hashes: impl Iterator<Item = u64>) -> u64 {
     hashes.fold(0, u64::wrapping_add)
 }
 
-/// Hashes a token with FNV-1a, then mixes the result so that the sums of similar tokens differ.
+/// Hashes one token of a schema with FNV-1a, then mixes the bits. A schema's hash is the sum of its tokens'
+/// hashes, and the mixing makes it unlikely that similar tokens give the same sum.
 fn hash(token: &str) -> u64 {
     let step = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
     SplitMix64::new(token.bytes().fold(0xcbf2_9ce4_8422_2325, step)).next_u64()

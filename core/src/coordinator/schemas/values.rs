@@ -7,7 +7,7 @@ use crate::sorted::SortedMap;
 use crate::time::Timestamp;
 
 /// The complete content of a schema. Two registrations in one context receive the same id if their content is
-/// equal.
+/// equal, unless an import specifies another id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredSchema {
     /// The schema type, such as `AVRO`.

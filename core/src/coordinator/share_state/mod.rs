@@ -43,20 +43,23 @@ pub struct OwnerEpoch(pub u64);
 /// The state that the share coordinator persists for one share partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PersistedShareState {
-    /// The fencing token that the share coordinator issued to the partition leader that last claimed this share
-    /// partition. A write with any other value is rejected.
+    /// The current fencing token for writes to this share partition. The share coordinator rejects a write with
+    /// any other value. It increments the token when a partition leader claims the state, and when an operator
+    /// resets or deletes it.
     pub owner_epoch: OwnerEpoch,
     /// The leader epoch of the partition leader that last claimed the share partition.
     pub leader_epoch: LeaderEpoch,
-    /// The revision of the share partition's state, which each write increments, and its start offset. `None`
-    /// before the first write and after a deletion.
+    /// The revision (version number) of the share partition's state, and its start offset. `None` after a
+    /// deletion, and until the start offset is first set: by a write, by an operator's reset, or when a leader
+    /// claims a partition that was added to a consumed topic.
     pub revision_and_start: Option<(StateRevision, Offset)>,
     /// The delivery states of the share partition's records, split into windows (fixed ranges of offsets) and
     /// sorted by window index.
     pub windows: Vec<StateWindow>,
-    /// Whether the partition already existed when the share group started to consume its topic. If so, the
-    /// group's settings determine the start offset until state is written; a partition added later is read from
-    /// offset zero. The flag is not sent to leaders on other brokers.
+    /// Whether the partition already existed when the share group started to consume its topic, and has no
+    /// start offset yet. If so, the group's settings determine the start offset, whereas a partition added
+    /// later is read from offset zero. A write, reset or deletion clears the flag. It is not sent to leaders on
+    /// other brokers.
     #[serde(skip)]
     pub is_initial_partition: bool,
 }
@@ -69,8 +72,8 @@ impl PersistedShareState {
         Some(StoredSharePartition { revision, start, windows: self.windows.clone() })
     }
 
-    /// Whether this entry shows that the group has started to consume the topic, and that its state has not
-    /// been deleted since.
+    /// Whether this share partition's state shows that its group has started to consume the topic: it has a
+    /// start offset, or `is_initial_partition` is set. A deletion of the state clears both.
     const fn is_started(&self) -> bool {
         self.revision_and_start.is_some() || self.is_initial_partition
     }
@@ -91,9 +94,11 @@ fn has_started_topic(durable: &SortedMap<ShareKey, PersistedShareState>, key: &S
     topic_states.any(|(_, state)| state.is_started())
 }
 
-/// Returns the state of each share partition in `durable` that has a start offset. Adds a state with start
-/// offset zero for each partition in `image` that was created after a group started to consume the topic and
-/// has no entry yet, because the group will read it from the beginning.
+/// Returns the progress of share groups: the state of each share partition that has a start offset.
+///
+/// `durable` contains the persisted states, of one or more groups. `image` supplies each topic's current
+/// partition count. If a group has started to consume a topic, each partition without an entry in `durable` was
+/// added later. The result lists it with start offset zero, because the group will read it from the beginning.
 pub fn collect_progress<'a>(
     durable: impl Iterator<Item = (&'a ShareKey, &'a PersistedShareState)>,
     image: &MetadataImage,
@@ -245,7 +250,8 @@ pub enum ShareStateReply {
     /// The reply to a write of share partition state: the revision (the state's version number) that is now
     /// persisted.
     Written(Result<StateRevision, ErrorCode>),
-    /// The reply to a read: the state of each share partition. Share partitions without state are omitted.
+    /// The reply to a read: the state of each share partition that has a start offset. `ReadGroup` also reports
+    /// start offset zero for partitions that were added to a consumed topic and have no state yet.
     Read(Result<Vec<(ShareKey, PersistedShareState)>, ErrorCode>),
     /// The reply to a reset or deletion, which returns no data.
     Done(Result<(), ErrorCode>),
@@ -285,8 +291,9 @@ impl ShareStateCoordinator {
         plan.reply_after_commit(token, ShareStateReply::Claimed(Ok(state)));
     }
 
-    /// Records which other partitions exist when a group starts to consume a topic, so that partitions added
-    /// later can be recognised.
+    /// Sets `is_initial_partition` for all of a topic's partitions other than `claimed`, when a group first
+    /// claims one of them. `partitions` is the topic's partition count. A partition without this flag or a
+    /// start offset was added later, and the group reads it from offset zero.
     fn mark_initial_partitions(
         durable: &SortedMap<ShareKey, PersistedShareState>,
         claimed: &ShareKey,
@@ -356,8 +363,9 @@ impl ShareStateCoordinator {
         plan.append(records::head(&key, &state));
     }
 
-    /// Deletes the start offsets and record states of share partitions. Retains and increments each
-    /// `OwnerEpoch`, the fencing token for writes, so that a leader's late writes are rejected.
+    /// Deletes the start offsets and record states of share partitions, and skips those that have nothing to
+    /// delete. Retains and increments the `OwnerEpoch` of the others, the fencing token for writes, so that a
+    /// leader's late writes are rejected.
     fn clear_states<'a>(
         states: impl Iterator<Item = (&'a ShareKey, &'a PersistedShareState)>,
         plan: &mut CoordinatorPlan<Self>,

@@ -38,9 +38,11 @@ pub enum SharePeerRequest {
         /// the group gave up on.
         batch: Vec<u8>,
     },
-    /// Queries the backlog of share groups in partitions that the receiving broker leads. It is encoded as
-    /// [`SharePeerRequest::HighWatermarks`] followed by extra bytes, which the first release with share groups
-    /// ignores.
+    /// Queries the number and age of a group's unfinished records in partitions that the receiving broker
+    /// leads. Each entry names a partition and the offsets that the group has not finished in it.
+    ///
+    /// It is encoded as [`SharePeerRequest::HighWatermarks`] followed by extra bytes, which the first release
+    /// with share groups ignores.
     #[serde(skip)]
     Backlog(Vec<(TopicPartition, BacklogOffsets)>),
 }
@@ -53,8 +55,8 @@ pub enum SharePeerReply {
     /// The high watermark of each requested partition that the broker leads. The first release with share
     /// groups also sends this reply to a [backlog query](SharePeerRequest::Backlog).
     HighWatermarks(Vec<(TopicPartition, Offset)>),
-    /// The backlog of each requested partition, in request order; `None` if the broker does not lead the
-    /// partition.
+    /// The number and age of a group's unfinished records in each requested partition, in request order. An
+    /// entry is `None` if the broker does not lead the partition or cannot read it.
     Backlog(Vec<Option<PartitionBacklog>>),
     /// Acknowledges that the leader will reload the state of the reset share partitions.
     OffsetsReset,
@@ -94,8 +96,8 @@ impl ShareRequestEnvelope {
         ))
     }
 
-    /// Decodes a request, or returns `None` if the bytes are malformed. Ignores trailing bytes that a later
-    /// release may add.
+    /// Decodes a request, or returns `None` if the bytes are malformed. Trailing bytes after a `HighWatermarks`
+    /// query make it a `Backlog` query. Other trailing bytes, which a later release may add, are ignored.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (request, trailing): (Self, _) = postcard::take_from_bytes(bytes).ok()?;
         match request.body {

@@ -35,7 +35,8 @@ const VERSION: u8 = 0;
 struct HeadValue {
     owner: OwnerEpoch,
     leader_epoch: LeaderEpoch,
-    /// The revision of the state and the share partition's start offset; `None` before the first write.
+    /// The revision (version number) of the state, and the share partition's start offset. `None` until a start
+    /// offset is first set, and after the state was deleted.
     revision_and_start: Option<(u64, Offset)>,
 }
 

@@ -44,8 +44,8 @@ pub struct MirroredGroupStatus {
     /// Whether the group is a share group. The share coordinator stores a share group's start offsets, so the
     /// group coordinator leaves `topics` empty.
     pub is_share: bool,
-    /// Whether the consumer group has any members in the mirror's target cluster. Always `false` for a share
-    /// group.
+    /// Whether the consumer group has members in the mirror's target cluster. A client that was issued a member
+    /// id and is about to rejoin also counts. Always `false` for a share group.
     pub has_members: bool,
     /// The mirrored topics in which the group has offsets or which it is consuming.
     pub topics: SortedMap<TopicId, MirroredGroupTopic>,
@@ -155,12 +155,13 @@ impl GroupPlanner<'_> {
         status
     }
 
-    /// Returns records that rewrite the offsets copied by a mirror, so that they do not expire. The records
-    /// fill at most one batch; the rest are renewed when the mirror next queries the offsets.
+    /// Returns records that rewrite the offsets that a mirror copied in `topics`, so that they do not expire.
+    /// The records fill at most one batch. The remaining offsets are renewed when the mirror next queries the
+    /// offsets.
     ///
-    /// If a local member subscribes to the topic, the offset is rewritten as the group's own instead of as a
-    /// copy. The member may never commit in an idle topic, and the offset must outlive the offset at the
-    /// source.
+    /// If a member in this cluster subscribes to the topic, the record turns the copy into the group's own
+    /// offset. In an idle topic the member may never commit, and it still needs the offset after the source
+    /// cluster has dropped it.
     fn renewal_records(
         &self,
         groups: &GroupTable,

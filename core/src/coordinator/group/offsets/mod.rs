@@ -28,8 +28,8 @@ use crate::time::Timestamp;
 /// The first OffsetCommit version that reports a missing group as `GroupIdNotFound`. Older versions get
 /// `IllegalGeneration`.
 const GROUP_ID_NOT_FOUND_VERSION: i16 = 9;
-/// The first TxnOffsetCommit version that reports a missing group as `GroupIdNotFound`. Older versions get
-/// `IllegalGeneration`.
+/// The first TxnOffsetCommit version that can report `GroupIdNotFound` and `StaleMemberEpoch`. Older versions
+/// get `IllegalGeneration` in both cases.
 const TXN_GROUP_ID_NOT_FOUND_VERSION: i16 = 6;
 /// The offset in an OffsetFetch response for a partition without a committed offset.
 const NO_OFFSET: i64 = -1;
@@ -282,8 +282,9 @@ impl GroupPlanner<'_> {
     }
 }
 
-/// Validates the group membership in a TxnOffsetCommit. A producer that names a member must name a member of
-/// the current generation (KIP-447). Older producers name no member.
+/// Validates the group id and the group membership in a TxnOffsetCommit. A producer that sends a generation
+/// must name a member of the current generation (KIP-447). Older producers send neither a generation nor a
+/// member, and are accepted.
 fn check_transactional_commit(
     groups: &GroupTable,
     api_version: i16,

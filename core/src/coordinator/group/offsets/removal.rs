@@ -21,8 +21,9 @@ use crate::{guard, planted};
 #[derive(Clone, Copy)]
 enum RetentionStart {
     Commit,
-    /// Offset retention starts at the given time, when the group became empty, or at the commit time if the
-    /// given time is `Timestamp::NONE`. For an offset that a mirror copied, the later of the two applies.
+    /// Retention starts when the group became empty. Contains that time, or `Timestamp::NONE` if it is unknown,
+    /// in which case the offset's commit time applies. For an offset that a mirror copied, the later of the two
+    /// times applies.
     Emptied(Timestamp),
     /// Retention starts at the commit time or at the given time, whichever is later.
     AtLeast(Timestamp),
@@ -202,9 +203,10 @@ fn check_offsets_deletable<'a>(groups: &'a GroupTable, group_id: &str) -> Result
     Ok(group)
 }
 
-/// Returns when the retention period of a classic group's offsets starts (KIP-211), or `None` if the offsets
-/// must not expire because the coordinator cannot tell which are in use. A rebalancing group temporarily has no
-/// subscription, and must not lose its offsets because of that (OF-05).
+/// Returns when the retention period of a classic group's offsets starts (KIP-211).
+///
+/// Returns `None` if no offset may expire, because the group has members and the coordinator cannot determine
+/// which topics they consume. This includes a rebalancing group, which temporarily has no subscription (OF-05).
 fn retention_start(group: &ClassicGroup) -> Option<RetentionStart> {
     if group.protocol_type.is_none() {
         return Some(RetentionStart::Commit);

@@ -76,7 +76,8 @@ struct ShareMember {
     /// The member's metadata as persisted in the log.
     persisted: ShareGroupMemberMetadataValue,
     /// The last member epoch sent to the share group member, and the epoch sent before it, which the member
-    /// repeats if the last response was lost. `None` until the member's first heartbeat to this coordinator.
+    /// repeats if the last response was lost. Both are equal while this coordinator has sent only one epoch.
+    /// `None` until the member's first heartbeat to this coordinator.
     sent_epochs: Option<(i32, i32)>,
     /// The partitions assigned to the member, by topic.
     assigned: SortedMap<TopicId, Vec<i32>>,
