@@ -160,7 +160,8 @@ pub enum GroupEvent {
     },
     /// A share group was created without members, because a request set its start offsets.
     ShareCreated { group_id: String },
-    /// A consumer or streams group started a new epoch, because its members or topics changed.
+    /// A consumer or streams group started a rebalance in a new epoch, because its members, their subscriptions
+    /// or its topics changed, or because it was upgraded from a classic group with members.
     EpochStarted {
         group_id: String,
         /// The new group epoch.
@@ -178,7 +179,7 @@ pub enum GroupEvent {
         /// The number of members in the group.
         members: usize,
     },
-    /// An empty group was removed because its last committed offset expired.
+    /// The periodic check for expired offsets removed an empty group that had no committed offsets left.
     Expired { group_id: String },
 }
 
@@ -477,8 +478,8 @@ impl Coordinator for GroupCoordinator {
     }
 }
 
-/// For a request that share groups do not support, returns its group id and the error to reply with if that id
-/// names a share group. Returns `None` for all other requests.
+/// Returns the group id and an error code if `request` is one that share groups do not support, and `None`
+/// otherwise. The caller rejects the request with that code if the id names a share group.
 const fn share_group_rejection(request: &GroupRequest) -> Option<(&String, ErrorCode)> {
     match request {
         GroupRequest::JoinGroup(_, request) => {

@@ -35,8 +35,9 @@ coordinator_requests! {
     /// Requests a classic member's assignment; the group leader also supplies all assignments. `version` is the
     /// API version.
     SyncGroup(version: i16, request: SyncGroupRequest) -> SyncGroupResponse;
-    /// Renews the session of a classic member. In a consumer group no leader watches the subscribed topics, so
-    /// the coordinator needs the metadata `image` to detect changes.
+    /// Renews the session of a member that uses the classic protocol. Such a member can also belong to a
+    /// consumer group (KIP-848). In that case the coordinator uses the metadata `image` to detect changes to
+    /// the subscribed topics.
     Heartbeat(image: Arc<MetadataImage>, request: HeartbeatRequest) -> HeartbeatResponse;
     /// Removes members from a group. `version` is the API version.
     LeaveGroup(version: i16, request: LeaveGroupRequest) -> LeaveGroupResponse;
@@ -92,8 +93,8 @@ coordinator_requests! {
     /// Stores committed offsets from a mirror's source cluster on an operator's command. Unlike with
     /// [`CopyOffsets`], they also replace the offsets that the group committed in this cluster.
     AttachOffsets(request: OffsetCommitRequest) -> Result<CopyOffsetsOutcome, ErrorCode>;
-    /// Returns the committed offsets that groups have in `topics`, the names and ids of the topics that a
-    /// mirror copies from another cluster. The request also prevents the offsets copied from that cluster from
-    /// expiring.
+    /// Returns the status of each group that has committed offsets in `topics` or consumes them, and the id of
+    /// each share group. `topics` holds the names and ids of the topics that a mirror copies from another
+    /// cluster. The request also prevents the offsets copied from that cluster from expiring.
     MirroredOffsets(topics: Arc<SortedMap<String, TopicId>>) -> Result<Vec<MirroredGroupStatus>, ErrorCode>;
 }

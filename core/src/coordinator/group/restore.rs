@@ -70,8 +70,8 @@ impl GroupDurable {
         lowered
     }
 
-    /// Returns the records that remove all members from all groups. The groups count as empty since `now`, so
-    /// the retention period of their offsets starts again.
+    /// Returns the records that remove all members from all groups. A classic, consumer or streams group that
+    /// had members then counts as empty since `now`, so the retention period of its offsets starts again.
     pub fn remove_members(&self, now: Timestamp) -> Vec<CoordinatorRecord> {
         let mut removals = Vec::new();
         for (group_id, group) in self.groups.iter().filter(|(_, group)| !group.members.is_empty()) {

@@ -11,7 +11,7 @@ const FORCED_EXPIRY_CAUSE: &str = "was taken for dead, as after a long pause";
 
 impl GroupPlanner<'_> {
     /// Postpones all timers by `time` before a test advances the clock, and schedules a check for expired
-    /// offsets for the end of the skipped period.
+    /// offsets for the end of the skipped period. Replies at once to the request that `token` identifies.
     pub(super) fn skip_time(&mut self, token: Token, time: Duration) {
         self.plan.postpone(time);
         self.plan.arm(GroupTimer::OffsetExpiry, self.now.mono + time);

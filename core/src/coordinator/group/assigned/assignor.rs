@@ -20,7 +20,9 @@ const ROUNDS_MAX: usize = 32;
 pub(super) struct MemberPlacement<'a, 'p> {
     /// The rack (consumer groups) or process id (streams groups) of each member, by member index.
     pub(super) locations: Vec<Option<&'p str>>,
-    /// The index of the member that currently owns each partition or task.
+    /// The index of the member that should keep each partition or task if the balance allows it. For a
+    /// partition, this is its current owner. For a task, it is the member that warms it up, runs it or has a
+    /// standby copy, in that order.
     pub(super) holders: SortedMap<PartitionOrTask, usize>,
     /// Returns the racks or processes that store the data of a partition or task.
     pub(super) data_locations: &'a dyn Fn(PartitionOrTask) -> Vec<&'p str>,
@@ -208,8 +210,9 @@ pub(super) fn extend_uniform(
 }
 
 /// Computes the `range` assignment, which balances each topic separately, and returns the target assignment of
-/// each member, by index. Topics with the same subscribers and partition count are assigned identically, so
-/// that consumers can join them by key.
+/// each member, by index. Each tuple in `topics` holds a topic id, its partition count and the indexes of its
+/// subscribers. Topics with the same subscribers and partition count are assigned identically, so that
+/// consumers can join them by key.
 pub(super) fn assign_range(
     placement: &MemberPlacement<'_, '_>,
     topics: Vec<(SourceId, i32, Vec<usize>)>,

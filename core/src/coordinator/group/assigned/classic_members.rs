@@ -105,8 +105,11 @@ impl AssignedGroup {
 impl GroupPlanner<'_> {
     /// Adds or updates the sender of a classic JoinGroup request in a consumer group, moves it one step towards
     /// its target assignment, and returns the response without waiting for other members. The response's
-    /// generation is the member's epoch. Fails with `INCONSISTENT_GROUP_PROTOCOL` if the group cannot accept
-    /// this classic member.
+    /// generation is the member's epoch.
+    ///
+    /// From version 4, a dynamic member without an id first receives `MEMBER_ID_REQUIRED` and is not added. An
+    /// incompatible classic member fails with `INCONSISTENT_GROUP_PROTOCOL`. The join also fails if the member
+    /// was removed or fenced, or if the group is full.
     pub(in super::super) fn join_assigned(
         &mut self,
         group: &mut AssignedGroup,

@@ -43,8 +43,8 @@ impl AssignedGroup {
         self.header.epoch - i32::from(!self.target.is_current && !self.is_empty())
     }
 
-    /// Returns the newest metadata image that a member's request supplied. After a failover, the image is empty
-    /// until the first such request.
+    /// Returns the newest metadata image that a member's request supplied. Returns an empty image after a
+    /// failover until the first such request, and after the last member has left.
     pub(super) fn last_image(&self) -> Arc<MetadataImage> {
         self.environment.as_ref().map(|environment| environment.image.clone()).unwrap_or_default()
     }

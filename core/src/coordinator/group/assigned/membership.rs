@@ -18,8 +18,8 @@ pub(super) const JOIN_EPOCH: i32 = 0;
 /// The member epoch that a static member sends to leave the group temporarily. With epoch -1, any member leaves
 /// permanently.
 pub(super) const STATIC_LEAVE_EPOCH: i32 = -2;
-/// The maximum heartbeat interval for a member that is waiting for its target assignment, or for the creation
-/// of a streams application's internal topics.
+/// The maximum heartbeat interval for a member that has not reached its target assignment yet, or that waits
+/// for the creation of a streams application's internal topics.
 const RECONCILING_HEARTBEAT_INTERVAL_MS: i32 = 500;
 
 /// The fields that ConsumerGroupHeartbeat and StreamsGroupHeartbeat requests have in common.
@@ -101,10 +101,13 @@ impl AssignedGroup {
         self.members.get(member_id).ok_or_else(|| unknown_member(&self.id, member_id))
     }
 
-    /// Checks that a heartbeat comes from a member and carries its current epoch. After lost responses a member
-    /// sends an older epoch, which is accepted if it is not below the member's previous epoch and `owned` lists
-    /// no active partition or task that the member has lost. Any other epoch fails with `FENCED_MEMBER_EPOCH`,
-    /// as does every heartbeat of a static member that has left temporarily.
+    /// Checks that a heartbeat comes from a member and carries its current epoch. `owned` holds the partitions
+    /// or tasks that the heartbeat lists as the member's own, if it has such a list.
+    ///
+    /// After lost responses a member sends an older epoch. That epoch is accepted if it is not below the
+    /// member's previous epoch, and `owned` is present and lists no active partition or task that the member
+    /// has lost. Any other epoch fails with `FENCED_MEMBER_EPOCH`, as does every heartbeat of a static member
+    /// that has left temporarily.
     fn check_epoch(&self, heartbeat: &MemberHeartbeat<'_>, owned: Option<&UnitSet>) -> Result<(), ApiError> {
         let current = &self.validate_member(heartbeat.member_id, heartbeat.instance_id)?.current;
         let owns_only_assigned = |owned: &UnitSet| {
@@ -125,8 +128,9 @@ impl AssignedGroup {
         Err((ErrorCode::FencedMemberEpoch, message))
     }
 
-    /// Returns the interval until the member's next heartbeat. It is shortened while the member waits for its
-    /// target assignment, or for the creation of a streams application's internal topics.
+    /// Returns the interval until the member's next heartbeat. The interval is shorter while the member has not
+    /// reached its target assignment, waits for the group to compute one, or waits for the creation of a
+    /// streams application's internal topics.
     pub(super) fn heartbeat_interval_ms(&self, heartbeat: &MemberHeartbeat<'_>) -> i32 {
         let member = &self.members[heartbeat.member_id];
         let is_waiting =
@@ -141,8 +145,10 @@ impl AssignedGroup {
 }
 
 impl GroupPlanner<'_> {
-    /// Validates the heartbeat's member epoch, unless the member is joining. Then stores the cluster metadata
-    /// and settings that accompany the heartbeat, adds or updates the member, and renews its session.
+    /// Validates a heartbeat, adds or updates its member with the identity and subscription in `profile`, and
+    /// renews the member's session. Also stores the cluster metadata and settings that accompany the heartbeat.
+    /// Unless the member is joining, `check_epoch` validates its epoch together with `owned`, the partitions or
+    /// tasks that it reports as its own.
     pub(super) fn accept_heartbeat(
         &mut self,
         group: &mut AssignedGroup,

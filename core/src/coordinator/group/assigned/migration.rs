@@ -22,8 +22,8 @@ const UPGRADABLE_ASSIGNORS: [&str; 4] = ["range", "roundrobin", "sticky", "coope
 
 impl GroupPlanner<'_> {
     /// Returns the consumer or streams group that a heartbeat addresses. For a joining member, creates the
-    /// group or converts an existing group of another type if necessary. Fails if that conversion is not
-    /// possible, or if the group does not exist and the member is not joining.
+    /// group or converts an existing group to the type `kind` if necessary, and fails if that conversion is not
+    /// possible. For any other member, fails with `UNKNOWN_MEMBER_ID` unless a group of that type exists.
     pub(super) fn group_for_heartbeat<'g>(
         &mut self,
         groups: &'g mut GroupTable,

@@ -107,7 +107,8 @@ pub(super) struct AssignedGroup {
     /// The newest metadata and settings that a member's request supplied. `None` after a failover until the
     /// first such request, and in an empty group.
     environment: Option<Arc<GroupEnvironment>>,
-    /// The topics that match each regular expression to which a member subscribes, keyed by the expression.
+    /// The topics that match the members' subscription patterns, keyed by the regular expression. A pattern has
+    /// no entry until a heartbeat has supplied its matches.
     pattern_matches: SortedMap<String, PatternMatches>,
     target: target::TargetStatus,
     application: streams::StreamsApplication,

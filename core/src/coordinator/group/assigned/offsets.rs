@@ -10,7 +10,8 @@ use crate::guard;
 use crate::time::Timestamp;
 
 impl AssignedGroup {
-    /// Checks that the sender of an OffsetCommit may commit for this group.
+    /// Checks that the sender of an OffsetCommit may commit for this group. An empty group accepts any commit
+    /// with a negative epoch. Otherwise the sender must be a member that has not left temporarily.
     ///
     /// A member may send a commit just before a heartbeat gives it a new epoch. A commit with an older epoch is
     /// therefore accepted if the member has owned each of its partitions since that epoch (KIP-1251).

@@ -105,8 +105,8 @@ pub(super) type AssignedUnits = SortedMap<PartitionOrTask, i32>;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct CurrentAssignment {
     pub(super) epoch: i32,
-    /// The epoch that the member reported before it advanced to its current epoch. The member sends this epoch
-    /// again if responses were lost.
+    /// The epoch that the member reported before it advanced to its current epoch, or its stored epoch at that
+    /// time if it was joining. A member whose responses were lost may still send this epoch.
     pub(super) previous_epoch: i32,
     /// Whether the member is a static member that has left temporarily (epoch -2) and is expected to return.
     pub(super) is_offline: bool,

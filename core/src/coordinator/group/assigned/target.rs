@@ -16,7 +16,9 @@ use crate::{guard, planted};
 /// The inputs from which a group's target assignment was computed, and whether and when it must be recomputed.
 #[derive(Debug, Default)]
 pub(super) struct TargetStatus {
-    /// Whether the target assignment reflects the current members, topics and settings.
+    /// Whether the target assignment is up to date. It is `false` until the first computation after loading,
+    /// and after a change of the members, topics or settings. In a streams group it also becomes `false` when a
+    /// task may be able to move to a member that has a copy of its state.
     pub(super) is_current: bool,
     /// The number of partitions of each subscribed topic, or of tasks of each subtopology.
     pub(super) sources: SortedMap<SourceId, i32>,

@@ -305,6 +305,9 @@ impl GroupPlanner<'_> {
     /// Lets a static member return to a stable group without a rebalance: logs the new member id, and responds
     /// with the current generation. Returns `false` and does nothing if the group's protocol would change, or
     /// if the group's metadata record would exceed the batch size limit.
+    ///
+    /// `previous_leader` is the leader's member id before the return. Responses before version 9 name it as the
+    /// leader, so that a returning leader does not compute an assignment.
     fn try_keep_generation(
         &mut self,
         group: &ClassicGroup,

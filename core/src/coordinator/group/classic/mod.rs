@@ -150,8 +150,8 @@ pub struct ClassicGroup {
     /// The member ids that the coordinator has issued to clients that have not rejoined with them yet
     /// (KIP-394).
     pending_join: SortedSet<String>,
-    /// The ids of the members that received the JoinGroup response for this generation and have not sent
-    /// SyncGroup yet.
+    /// The ids of the members of this generation that have not sent SyncGroup yet, including static members
+    /// that did not rejoin.
     pending_sync: SortedSet<String>,
     subscribed_topics: Option<SortedSet<String>>,
     /// The number of members that support each protocol, by protocol name.
@@ -283,8 +283,9 @@ impl ClassicGroup {
         self.protocol_type.as_deref() == Some(CONSUMER_PROTOCOL_TYPE)
     }
 
-    /// Returns whether a member may be reading `topic`. If the subscriptions of a group of consumers cannot be
-    /// decoded, every topic counts as subscribed.
+    /// Returns whether a member of a group of consumers may be reading `topic`. If the subscriptions are not
+    /// known yet or cannot be decoded, every topic counts as subscribed. Returns `false` for groups of other
+    /// protocol types.
     pub(super) fn is_subscribed_to(&self, topic: &str) -> bool {
         match &self.subscribed_topics {
             Some(topics) => topics.contains(topic),

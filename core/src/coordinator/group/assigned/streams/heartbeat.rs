@@ -194,9 +194,10 @@ impl StreamsApplication {
 }
 
 impl AssignedGroup {
-    /// Stores the changelog offsets from a heartbeat. Marks the target assignment as out of date if a task can
-    /// now move to the member: one of its standby or warm-up copies has caught up, or it has such a copy and
-    /// just missed the deadline for its first report of offsets.
+    /// Stores the changelog offsets from a heartbeat, and marks the target assignment as out of date if a task
+    /// may now move to the member. That is the case when one of the member's standby or warm-up copies has
+    /// caught up. It is also the case when a member with such a copy misses the deadline for its first report
+    /// of offsets, because the group then stops waiting for it.
     fn update_progress(
         &mut self,
         now: Instant,

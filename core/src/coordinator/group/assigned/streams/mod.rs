@@ -41,11 +41,12 @@ pub(super) struct StreamsApplication {
 /// state have caught up.
 #[derive(Debug, Default)]
 pub(super) struct ChangelogProgress {
-    /// The member's position in the changelogs of each task. `None` if the member has not reported any offsets;
-    /// some clients never do.
+    /// The member's position in the changelogs of each task. `None` if the member has reported no offsets to
+    /// this coordinator since it joined; some clients never report any.
     offsets: Option<SortedMap<PartitionOrTask, i64>>,
     end_offsets: SortedMap<PartitionOrTask, i64>,
-    /// The time at which this coordinator received the member's first heartbeat.
+    /// The time at which this coordinator received the member's first heartbeat, or the heartbeat with which it
+    /// last rejoined. The deadline for the first report of changelog offsets counts from this time.
     first_heartbeat_at: Option<Instant>,
     /// Whether the member missed the deadline for its first report of changelog offsets. Tasks move to such a
     /// member without waiting for it to restore their state, until it does report.
@@ -73,8 +74,8 @@ impl StreamsApplication {
             .collect()
     }
 
-    /// Returns the status that explains why no task can run, such as missing topics, or `None` if the group is
-    /// ready.
+    /// Returns the status that explains why no task can run, such as missing topics. Returns `None` if the
+    /// group is ready, or if its topology has not been resolved against the cluster's topics yet.
     pub(super) const fn not_ready_status(&self) -> Option<&StreamsStatus> {
         self.layout.not_ready_status.as_ref()
     }

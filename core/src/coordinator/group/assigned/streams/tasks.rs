@@ -17,8 +17,10 @@ impl ChangelogProgress {
         self.offsets.is_none() && !self.is_overdue
     }
 
-    /// Called for each heartbeat. Marks the member as overdue if it has not reported changelog offsets within
-    /// two `task_offset_interval_ms` of its first heartbeat. Returns `true` only for the call that marks it.
+    /// Checks whether the member has missed the deadline for its first report of changelog offsets, so that the
+    /// group stops waiting for that report. The deadline is two `task_offset_interval_ms` after the member's
+    /// first heartbeat. Called for each heartbeat. Sets `is_overdue`, and returns `true` only for the call that
+    /// sets it.
     pub(super) fn check_overdue(&mut self, now: Instant, config: &AssignedGroupConfig) -> bool {
         let since = *self.first_heartbeat_at.get_or_insert(now);
         let is_late =
@@ -114,8 +116,8 @@ impl<'a> TaskAssignmentBuilder<'a> {
     }
 
     /// Adds the tasks in `units` evenly to the members' target assignments, and moves as few tasks as possible.
-    /// The member that warms a task up counts as its owner; failing that, the member that runs it, and then a
-    /// member that has a standby copy.
+    /// If the balance allows it, a task goes to the member that is warming it up. Without such a member, it
+    /// goes to the member that runs it, or else to one that has a standby copy.
     fn balance(&mut self, units: Vec<PartitionOrTask>) {
         let holder = |task: &PartitionOrTask| {
             Some((*task, self.copies_of(*task).min_by_key(|(role, _)| *role != TaskRole::Warmup)?.1))

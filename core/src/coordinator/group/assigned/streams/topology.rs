@@ -85,7 +85,8 @@ pub(super) fn normalize(mut topology: StreamsTopology) -> Result<StreamsTopology
 /// The result of resolving a streams topology against the cluster's topics.
 #[derive(Debug, Default)]
 pub(super) struct TopologyLayout {
-    /// The number of tasks of each subtopology, by index.
+    /// The number of tasks of each subtopology, by index. Empty if the counts could not be computed, for
+    /// example because a source topic is missing.
     pub(super) task_counts: Vec<i32>,
     /// The number of partitions that each topic has, or that an internal topic needs, by topic name.
     pub(super) partition_counts: SortedMap<String, i32>,
