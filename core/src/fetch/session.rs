@@ -172,7 +172,7 @@ impl Default for FetchSessionLimits {
     }
 }
 
-/// The fetch sessions of a broker, or of one shard of its connections.
+/// A broker's cache of incremental fetch sessions (KIP-227). `S` stores the partitions of one session.
 #[derive(Debug)]
 pub struct FetchSessionCache<S = FetchSet> {
     limits: FetchSessionLimits,
@@ -211,7 +211,8 @@ impl<S: SessionSet> FetchSessionCache<S> {
     }
 
     /// Starts a fetch, and creates, updates or closes its session as `request` specifies. The fetch runs
-    /// without a session if it has no partitions or the cache cannot admit it.
+    /// without a session if the session would be left with no partitions, or if the cache has no slot for a new
+    /// session.
     ///
     /// Pushes the watches (notifications of new data) of closed sessions and forgotten partitions onto
     /// `released`, for the caller to unregister.

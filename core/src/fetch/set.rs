@@ -48,10 +48,12 @@ pub struct FetchPartition {
 pub struct PartitionFetchResult {
     /// The number of record bytes that the response contains for the partition.
     pub bytes: usize,
-    /// Whether the partition has records that were left out of the response, for example because the response
-    /// is full.
+    /// Whether the response contains no records for the partition although it may have some to return, for
+    /// example because the response is full or a read from the object store is pending. The next fetch then
+    /// reads the partition again.
     pub has_omitted_records: bool,
-    /// Whether the partition has an error or a log divergence, which must be reported immediately.
+    /// Whether the client must receive this result immediately, because it contains an error, a log divergence
+    /// or a preferred read replica.
     pub is_urgent: bool,
     /// The partition's high watermark, as sent in the response.
     pub high_watermark: Offset,
@@ -59,7 +61,7 @@ pub struct PartitionFetchResult {
     pub log_start: Offset,
 }
 
-/// Whether a partition in a [`FetchSet`] needs to be read.
+/// The read status of a partition in a [`FetchSet`]: up to date, in need of a read, or being read.
 ///
 /// A partition starts `Dirty`. `take_dirty` makes it `Taken`, and `record_result` makes it `Clean` or `Dirty`.
 /// A notification of new data or an update from the client makes it `Dirty` from any state, and a new fetch
@@ -80,7 +82,9 @@ struct FetchSetEntry {
     read_state: ReadState,
     /// Whether a watch, a one-shot notification of new data, is registered at the partition.
     is_armed: bool,
-    /// The high watermark last sent to the client; -1 if none was sent or the last result was an error.
+    /// The high watermark last sent to the client. It is -1 if none was sent, or if the last result was an
+    /// error, a log divergence or a preferred read replica, so that the next response reports the offsets
+    /// again.
     sent_high_watermark: Offset,
     sent_log_start: Offset,
     /// The logical time at which this partition last returned records, taken from `FetchSet::served_count`; 0
@@ -99,7 +103,7 @@ pub struct FetchSet {
     free: Vec<FetchSlot>,
     index: SortedMap<(TopicKey, PartitionIndex), FetchSlot>,
     /// The partitions that need to be read, in read order: first those that never returned records, then the
-    /// least recently served.
+    /// least recently served. The number is the logical time at which the partition last returned records, or 0.
     dirty: SortedSet<(u64, FetchSlot)>,
     taken: SortedSet<FetchSlot>,
     /// The number of partition results that contained records. Serves as the logical clock for the read order.
@@ -192,8 +196,8 @@ impl FetchSet {
     }
 
     /// Returns the high watermark and log start offset last sent to the client for the partition in `slot`,
-    /// each -1 if none was sent. The high watermark is also -1 after an error or a log divergence. Returns
-    /// `None` for an unused slot.
+    /// each -1 if none was sent. The high watermark is also -1 after an error, a log divergence or a preferred
+    /// read replica. Returns `None` for an unused slot.
     pub fn last_sent_offsets(&self, slot: FetchSlot) -> Option<(Offset, Offset)> {
         let entry = self.entries.get(slot.0 as usize)?.as_ref()?;
         Some((entry.sent_high_watermark, entry.sent_log_start))
@@ -241,12 +245,12 @@ impl FetchSet {
         })
     }
 
-    /// Records the result of reading a partition. Returns `true` if the partition belongs in the response,
-    /// because it has records, an error, a log divergence, or offsets that the client has not received. Returns
-    /// `false` for an unused slot.
+    /// Records the result of reading a partition, and returns whether the partition belongs in the response. It
+    /// does if it has records, offsets that the client has not received, or an urgent result: an error, a log
+    /// divergence or a preferred read replica. Returns `false` for an unused slot.
     ///
-    /// A partition with records (sent or omitted), an error or a divergence is read again by the next fetch, so
-    /// the result repeats until the client advances its position. So is a partition without a watch (a
+    /// The next fetch reads the partition again if it had records (sent or omitted) or an urgent result, so the
+    /// result repeats until the client advances its position. It also rereads a partition without a watch (a
     /// notification of new data), because nothing would report its changes.
     pub fn record_result(&mut self, slot: FetchSlot, result: PartitionFetchResult) -> bool {
         let Some(entry) = self.entries.get_mut(slot.0 as usize).and_then(Option::as_mut) else {

@@ -5,7 +5,8 @@ use crate::sorted::SortedMap;
 use crate::time::Instant;
 
 /// The completion condition of a waiting fetch. The fetch is due once its partitions have `min_bytes` in total,
-/// any partition has an error or a divergence, or `max_wait_ms` has elapsed.
+/// `max_wait_ms` has elapsed, or a partition has a result that must not wait, such as an error or a log
+/// divergence.
 #[derive(Clone, Debug)]
 pub struct FetchWait {
     deadline: Instant,
@@ -28,12 +29,14 @@ impl FetchWait {
         self.total = self.total + bytes - previous.unwrap_or(0);
     }
 
-    /// Records that a partition has an error or a divergence, which makes the fetch due immediately.
+    /// Makes the fetch due immediately, because a partition has a result that must not wait: an error, a log
+    /// divergence, a preferred read replica, or records read from the object store.
     pub const fn mark_urgent(&mut self) {
         self.has_urgent = true;
     }
 
-    /// Whether any partition has an error or a divergence that must be reported immediately.
+    /// Whether the fetch must respond immediately, because a partition has an error, a log divergence, a
+    /// preferred read replica, or records read from the object store.
     pub const fn has_urgent(&self) -> bool {
         self.has_urgent
     }
@@ -48,8 +51,8 @@ impl FetchWait {
         self.deadline
     }
 
-    /// Whether the fetch must respond now: its partitions have at least `min_bytes` in total, a partition has
-    /// an error or a log divergence, or the deadline has been reached.
+    /// Whether the fetch must respond now: its partitions have at least `min_bytes` in total, the deadline has
+    /// been reached, or a partition has a result that must not wait, such as an error or a log divergence.
     pub fn is_due(&self, now: Instant) -> bool {
         self.has_urgent || self.total >= self.bytes_min || now >= self.deadline
     }

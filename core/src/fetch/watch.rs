@@ -96,8 +96,9 @@ impl PartitionWatches {
         });
     }
 
-    /// Calls `wake` for every fetch that waits on the partition and removes all registrations, so that the
-    /// fetches read the partition again and discover an error.
+    /// Calls `wake` for every fetch that waits on the partition, and removes all registrations. The replica
+    /// uses this to make the fetches read again, for example after a role change, a log reset or a change of
+    /// the log start offset.
     pub(crate) fn wake_all(&mut self, mut wake: impl FnMut(Token)) {
         self.consumers.drain(..).for_each(|watch| wake(watch.token));
         self.replicas.drain(..).for_each(|watch| wake(watch.token));

@@ -109,9 +109,12 @@ impl MetadataImage {
         self.agreed != before.agreed
     }
 
-    /// Returns the safest value of `setting` that the brokers have announced, if it overrides the node's static
-    /// `local_value`. Returns `None` if no broker has announced a value, if the values are equal, or if the
-    /// controller uses the setting and `local_value` is safer.
+    /// Returns the cluster-wide value of `setting` that replaces `local_value`, the value with which this node
+    /// was started. Returns `None` if the two are equal, or if no broker has announced a value.
+    ///
+    /// The cluster-wide value is the one with the lowest risk of data loss among those that the brokers have
+    /// announced. If the controller uses the setting, `local_value` is a candidate too, because a node that is
+    /// only a controller announces nothing.
     fn override_for(&self, setting: &AgreedSetting, local_value: &str) -> Option<String> {
         let announced = self.agreed.get(setting.name)?;
         let agreed = if setting.is_used_by_controller {
@@ -122,8 +125,9 @@ impl MetadataImage {
         (agreed != local_value).then_some(agreed)
     }
 
-    /// Returns a node's static settings, in which each setting that must have one value across the cluster is
-    /// replaced by the safest value that the brokers have announced, where that overrides the node's own.
+    /// Returns a node's `static_config` with the cluster-wide values applied. Some settings, such as
+    /// `min.insync.replicas`, must have one value across the cluster. For those, the safest value that the
+    /// brokers have announced can override the node's own.
     pub(super) fn with_agreed_values<'a>(&self, static_config: &'a ConfigMap) -> Cow<'a, ConfigMap> {
         let mut settings = Cow::Borrowed(static_config);
         for setting in AGREED_SETTINGS.iter().filter(|setting| self.can_apply(setting, static_config)) {

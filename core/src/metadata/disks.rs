@@ -99,9 +99,12 @@ impl MetadataImage {
         self.disks.0.iter().map(|(broker, _)| *broker)
     }
 
-    /// Whether `broker` is outside the partition's ISR and must not join it, because it has a disk fault and
-    /// would block a leader with a healthy disk. The replica may join if the leader also has a disk fault: only
-    /// committed offsets and transaction markers are written then, and they need `min.insync.replicas`.
+    /// Whether a disk fault on `broker` prevents its replica from joining the partition's ISR. This is the case
+    /// if the leader's disk is healthy, because the replica would block the leader's writes. `false` if the
+    /// replica is already in the ISR, or if the partition has no leader.
+    ///
+    /// The replica may join if the leader also has a disk fault. Such a leader writes only consumer offset
+    /// commits and transaction markers, and these need `min.insync.replicas`.
     pub(super) fn is_barred_by_disk_fault(&self, state: &PartitionState, broker: BrokerId) -> bool {
         let is_leader_healthy = state.leader.is_some_and(|leader| self.disk_fault(leader).is_none());
         self.disk_fault(broker).is_some() && is_leader_healthy && !state.isr.contains(&broker)

@@ -41,8 +41,9 @@ pub(crate) const FORMAT_DISK_HEALTH: i16 = 7;
 /// The first metadata format level in which the schema registry never reuses an id after an unclean election.
 pub(crate) const FORMAT_SCHEMA_LOSSES: i16 = 7;
 
-/// The first metadata format level in which a cluster holds a [lease](super::StoreLease) on the object store
-/// that it uses for tiered storage, and brokers upload to that store on request.
+/// The first metadata format level in which a cluster needs a [lease](super::StoreLease) to write to the object
+/// store that it uses for tiered storage. From this level, brokers also accept requests to upload their logs,
+/// to bring a backup up to date.
 pub(crate) const FORMAT_STORE_LEASE: i16 = 7;
 
 /// The first metadata format level in which mirrors have [options](super::MirrorOptions), and brokers report

@@ -29,7 +29,8 @@ pub struct MetadataChanges {
     pub has_settings_change: bool,
     /// Whether any client quota changed.
     pub has_quota_change: bool,
-    /// Whether this broker registered or changed its state, for example by being fenced or unfenced.
+    /// Whether the metadata records register the local broker or change its state, for example by fencing or
+    /// unfencing it.
     pub has_registration_change: bool,
     /// Whether any broker registered, unregistered or changed its state, or the health of any replica or disk
     /// changed.
@@ -169,7 +170,8 @@ impl MetadataImage {
     }
 
     /// Returns the replicas that are ineligible for the ISR, because their broker is not active (KIP-841) or
-    /// their log or disk has failed.
+    /// their log has failed. A replica on a full or stalled disk is also ineligible, if it is outside the ISR
+    /// and the leader's disk is healthy.
     pub fn inactive_replicas(&self, partition: TopicPartition, state: &PartitionState) -> Vec<BrokerId> {
         let is_active = |id: &BrokerId| {
             self.broker(*id).is_some_and(|broker| broker.state == BrokerState::Active)

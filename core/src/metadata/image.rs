@@ -55,8 +55,8 @@ pub struct MetadataImage {
     configs: CowMap<ConfigResource, Arc<ConfigMap>>,
     quotas: CowMap<QuotaEntity, Arc<SortedMap<String, f64>>>,
     brokers: CowMap<BrokerId, Arc<BrokerRegistration>>,
-    /// For each broker whose current registration has never been unfenced, the last earlier epoch in which it
-    /// may have been active.
+    /// For each broker that has registered again and has not been unfenced since, the last earlier epoch in
+    /// which it may have been active. A broker in its first registration has no entry.
     never_unfenced: CowMap<BrokerId, BrokerEpoch>,
     /// The safest value that the registered brokers have announced for each static setting that must have one
     /// value across the cluster, such as `min.insync.replicas`. Derived from the broker registrations.
@@ -149,9 +149,9 @@ impl MetadataImage {
         &self.store_lease
     }
 
-    /// Returns the records that bring the metadata about ownership of the object store from its state in
-    /// `before` to that in this image: the cluster's random identifier, the generation of its last restore, and
-    /// its lease.
+    /// Returns the metadata records that update `before` to this image in the fields that determine which
+    /// cluster may write to the object store. These fields are the cluster's random identifier, the generation
+    /// of its last restore from a backup, and its lease on the store.
     pub(super) fn store_ownership_changes_since(&self, before: &Self) -> Vec<Record> {
         let mut records = Vec::new();
         if let (None, Some(mark)) = (before.store_mark, self.store_mark) {
@@ -176,9 +176,11 @@ impl MetadataImage {
         self.brokers.get(&id)
     }
 
-    /// Returns the last broker epoch in which a broker may have been a leader or ISR member. This is the
-    /// current epoch, unless the current registration has never been unfenced: nothing then depends on that
-    /// registration, and the broker may never have learned its epoch.
+    /// Returns the last broker epoch in which a broker may have been a leader or ISR member, or `None` if the
+    /// broker is not registered.
+    ///
+    /// This is the current epoch, unless the broker has registered again and has not been unfenced since.
+    /// Nothing then depends on the new registration, and the broker may never have learned its epoch.
     pub(crate) fn last_active_epoch(&self, id: BrokerId) -> Option<BrokerEpoch> {
         let before = self.never_unfenced.get(&id).copied();
         before.or_else(|| self.broker(id).map(|registration| registration.epoch))
@@ -189,13 +191,14 @@ impl MetadataImage {
         self.brokers.iter().map(|(id, registration)| (*id, registration))
     }
 
-    /// Whether a broker's replica can neither lead nor be in the ISR, because its log failed during the
-    /// broker's current registration.
+    /// Whether a broker's replica can neither lead nor be in the ISR, because its log has failed. The failure
+    /// ends when the broker reports the replica as healthy or registers with a new epoch.
     pub fn is_replica_failed(&self, partition: TopicPartition, broker: BrokerId) -> bool {
         self.failures.contains(partition, broker)
     }
 
-    /// Returns all replicas whose logs have failed during their broker's current registration.
+    /// Returns the replicas whose logs are currently marked as failed. Replicas that have recovered are
+    /// omitted.
     #[cfg(test)]
     pub(crate) fn failed_replicas(&self) -> impl Iterator<Item = (TopicPartition, BrokerId)> {
         let failed = self.failures.iter().filter(|(_, _, health)| health.is_failed);

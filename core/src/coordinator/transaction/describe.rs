@@ -104,8 +104,12 @@ impl TransactionListFilter {
     }
 }
 
-/// Compiles the pattern that a transactional id must match in full (KIP-1152), for ids of up to
-/// `longest_id_bytes` bytes. Both compiling and matching may be slow.
+/// Compiles the regular expression by which ListTransactions filters transactional ids (KIP-1152). An id must
+/// match in full. Both compiling and matching may be slow.
+///
+/// `longest_id_bytes` is the length of the longest id to be matched. Longer ids lower the size limit of the
+/// compiled pattern, which bounds the cost of a match. Fails with `InvalidRegularExpression` if the pattern is
+/// invalid or too large.
 pub fn id_pattern(text: &str, longest_id_bytes: usize) -> Result<Pattern, ErrorCode> {
     Pattern::compile(text, PatternLimits::for_transactional_ids(longest_id_bytes))
         .map_err(|_| ErrorCode::InvalidRegularExpression)

@@ -32,7 +32,9 @@ pub(super) struct PendingAdditions {
 }
 
 impl PendingAdditions {
-    /// Creates an empty batch for the producer of `first`. The caller must still `push` that request.
+    /// Creates an empty batch of partition additions for the producer of the request `first`. The caller must
+    /// still `push` that request. `partitions_before` is the number of partitions that the transaction already
+    /// has.
     pub(super) const fn new(now: Instant, first: &PartitionAddition, partitions_before: usize) -> Self {
         let addition = PartitionAddition { partitions: Vec::new(), ..*first };
         Self { addition, tokens: Vec::new(), partitions_before, started_at: now }

@@ -51,8 +51,9 @@ pub(super) struct TransactionPlanner<'a> {
     /// The transactional id's state as replayed from the log, before the current request or timer was handled;
     /// `None` for an unknown transactional id.
     logged: Option<&'a Transaction>,
-    /// The transactional id's latest state that was appended while handling the current request or timer. It
-    /// supersedes `logged`; `None` if the state has not changed yet.
+    /// The transactional id's new state, if the planner has changed it while handling the current request or
+    /// timer. It takes precedence over the state replayed from the log, which does not contain the planned
+    /// records yet.
     stored: Option<Transaction>,
     volatile: &'a mut TransactionVolatile,
     plan: &'a mut CoordinatorPlan<TransactionCoordinator>,
@@ -218,9 +219,12 @@ impl<'a> TransactionPlanner<'a> {
         self.plan.reply_after_commit(token, reply);
     }
 
-    /// Returns the transactional id's state if `producer` has its current producer id and epoch, and that epoch
-    /// does not exceed `producer_epoch_max`. Otherwise fails with `ProducerFenced`, or with
-    /// `InvalidProducerIdMapping` if the producer id is neither the current nor the previous one.
+    /// Checks that `producer` is the id and epoch that currently own the transactional id, and returns the
+    /// transactional id's state.
+    ///
+    /// Fails with `InvalidProducerIdMapping` if the transactional id is unknown, or if the producer id is
+    /// neither its current nor its previous one. Fails with `ProducerFenced` for any other mismatch, and for an
+    /// epoch above `TransactionConfig::producer_epoch_max`, which is reserved for markers.
     fn check_owner(&self, producer: ProducerIdAndEpoch) -> Result<&Transaction, ErrorCode> {
         let transaction = self.current().ok_or(ErrorCode::InvalidProducerIdMapping)?;
         let owner = transaction.owner();

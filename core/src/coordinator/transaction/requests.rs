@@ -39,7 +39,7 @@ pub struct PartitionAddition {
     /// A metadata log offset at which all the partitions to add existed. If one is missing from the metadata at
     /// this or a later offset, it was deleted and needs no transaction marker.
     pub metadata_offset: Offset,
-    /// Whether the producer or a partition leader sent the request, and whether it adds or only verifies.
+    /// The request's sender (the producer or a partition leader) and its purpose (to add or only to verify).
     pub kind: AdditionKind,
 }
 
@@ -70,13 +70,18 @@ pub struct EndTxnParams {
 
 coordinator_requests! {
     TransactionCoordinator: TransactionRequest -> TransactionReply;
-    /// Assigns the transactional id to a producer (InitProducerId). An open transaction is aborted first.
+    /// Assigns the transactional id to a producer (InitProducerId). An ongoing transaction is aborted first.
+    /// `unused` is a newly allocated producer id. Without it, the request fails with `NEEDS_PRODUCER_ID` if the
+    /// transactional id is new or its epochs are exhausted.
     Init(id: String, applicant: InitProducerParams, unused: Option<ProducerId>) -> Result<ProducerIdAndEpoch, ErrorCode>;
     /// Adds partitions to the transaction, and begins a transaction if none is open.
     Add(id: String, addition: PartitionAddition) -> Result<TransactionNumber, ErrorCode>;
-    /// Commits or aborts the transaction. The reply contains the producer id and epoch to use from now on.
+    /// Commits or aborts the transaction (EndTxn). The reply contains the producer id and epoch to use from now
+    /// on. `unused` is a newly allocated producer id. Without it, the request fails with `NEEDS_PRODUCER_ID` if
+    /// the current producer id's epochs are exhausted.
     End(id: String, outcome: EndTxnParams, unused: Option<ProducerId>) -> Result<ProducerIdAndEpoch, ErrorCode>;
-    /// Reports that a partition has committed its transaction marker.
+    /// Reports that `partition` no longer needs the commit or abort marker for `decision`, for example because
+    /// the marker is committed or the partition was deleted.
     Marked(decision: TransactionDecision, partition: TopicPartition) -> ();
     /// Describes the transaction of one transactional id.
     Describe(id: String) -> Result<DescribeTransactionsResponseTransactionState, ErrorCode>;

@@ -93,7 +93,8 @@ pub struct Transaction {
     pub(super) next_producer_id: Option<ProducerId>,
     pub(super) previous_producer_id: Option<ProducerId>,
     /// The producer's id and epoch before the last epoch bump, and the cause of the bump. The producer may not
-    /// have learned its new epoch yet, and may retry with these values.
+    /// have learned its new epoch yet, and may retry with these values. `None` once the next transaction has
+    /// begun, or if a new producer took over the transactional id.
     pub(super) before_epoch_bump: Option<(ProducerIdAndEpoch, EpochBumpCause)>,
     pub(super) client: String,
 }
@@ -121,8 +122,9 @@ impl Transaction {
         self.next_producer_id.map_or(self.producer, |id| ProducerIdAndEpoch { id, epoch: ProducerEpoch(0) })
     }
 
-    /// Returns the cause of the last epoch bump if `producer` is the id and epoch from before that bump, and
-    /// the bump left the same producer in charge of the transactional id. Returns `None` otherwise.
+    /// Returns the cause of the last epoch bump if `producer` is the id and epoch from before that bump, so
+    /// that the coordinator can recognise a retry. Returns `None` for any other id or epoch, after a new
+    /// producer took over the transactional id, and once the next transaction has begun.
     pub(super) fn bump_cause_for(&self, producer: ProducerIdAndEpoch) -> Option<EpochBumpCause> {
         self.before_epoch_bump.filter(|(former, _)| *former == producer).map(|(_, cause)| cause)
     }

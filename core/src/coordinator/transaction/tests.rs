@@ -152,7 +152,8 @@ fn the_markers_of_an_inherited_decision_wait_for_a_record_of_the_new_coordinator
     });
 }
 
-/// Regression test for kafka#18758.
+/// Checks that a new producer gets a new producer id if it takes over a transactional id whose epochs are
+/// exhausted, and that the old producer is fenced. Regression test for kafka#18758.
 #[test]
 fn a_successor_in_the_last_epoch_gets_the_next_id() {
     let mut fixture = CoordinatorFixture::new();
@@ -164,7 +165,8 @@ fn a_successor_in_the_last_epoch_gets_the_next_id() {
     assert_eq!(fixture.send(init(Some(LAST_EPOCH_PRODUCER), None)), Some(Err(ErrorCode::ProducerFenced)));
 }
 
-/// Regression test for kafka#21506.
+/// Checks that a producer whose transaction times out in the last epoch of its producer id continues with a new
+/// producer id, after either an abort or an InitProducerId. Regression test for kafka#21506.
 #[test]
 fn a_timeout_in_the_last_epoch_switches_to_the_next_producer_id() {
     for should_abort in [true, false] {
