@@ -9,7 +9,8 @@ use std::{fmt, io};
 pub enum ClientError {
     /// The broker is unreachable, or the connection failed.
     Io(io::ErrorKind),
-    /// No response arrived within the request timeout. The request may or may not have taken effect.
+    /// The call timed out while it was connecting, waiting to send, or waiting for a response. The request may
+    /// or may not have taken effect.
     TimedOut,
     /// The connection is closed.
     Closed,
@@ -23,9 +24,9 @@ pub enum ClientError {
     Correlation,
     /// A response frame announced this length, which is outside the allowed range.
     FrameLength(i32),
-    /// The broker returned this error code and message. Records that are damaged on the broker's disk are
-    /// reported as `CORRUPT_MESSAGE`, and a failed authentication or TLS handshake as
-    /// `SASL_AUTHENTICATION_FAILED`.
+    /// A Kafka error code and message, which the broker returned or the client derived itself, for example for
+    /// a partition without a leader. Records that are damaged on the broker's disk are reported as
+    /// `CORRUPT_MESSAGE`, and a failed authentication or TLS handshake as `SASL_AUTHENTICATION_FAILED`.
     Kafka(ErrorCode, Option<String>),
     /// The given address is not of the form `host:port`.
     Address(String),
@@ -136,16 +137,16 @@ impl From<EncodeError> for ClientError {
 pub struct DeliveryError {
     /// The cause of the delivery failure.
     pub cause: FailureCause,
-    /// True if a produce attempt received no response, so the record may have been appended. If false, the
-    /// record was not appended.
+    /// Whether the record may be in the log: a produce attempt received no response, or an error that can
+    /// follow the append, such as `REQUEST_TIMED_OUT`. If false, the record was not appended.
     pub may_be_appended: bool,
 }
 
 /// The reason why a record could not be sent or delivered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SendError {
-    /// The producer did not accept the record: the topic or partition does not exist, or the cluster is
-    /// unreachable.
+    /// The producer did not accept the record, for example because the topic or partition does not exist, or
+    /// the cluster is unreachable. Also returned if the producer's task stops before it reports a result.
     Client(ClientError),
     /// The producer accepted the record, but failed to deliver it.
     Delivery(DeliveryError),

@@ -16,7 +16,8 @@ pub struct FoundOffsets {
     pub failed: Option<ClientError>,
 }
 
-/// See [`highwater_client::offsets::list`].
+/// Looks up the offset of the first record of `partition` at or after `timestamp`, which may also be `EARLIEST`
+/// or `LATEST`. See [`highwater_client::offsets::list`].
 pub async fn list<D: Dial>(
     cluster: &Cluster<D>,
     partition: &Lane,
@@ -25,7 +26,8 @@ pub async fn list<D: Dial>(
     Ok(current::list(&cluster.0, partition, timestamp).await?)
 }
 
-/// See [`highwater_client::offsets::list_all`].
+/// Looks up the offset for `timestamp` in each of `partitions`, with one ListOffsets request to each leader.
+/// The result omits the partitions whose lookup failed. See [`highwater_client::offsets::list_all`].
 pub async fn list_all<'a, D: Dial>(
     cluster: &Cluster<D>,
     partitions: impl IntoIterator<Item = &'a Lane>,

@@ -14,12 +14,13 @@ impl<D> Clone for Producer<D> {
 }
 
 impl<D: Dial> Producer<D> {
-    /// See [`highwater_client::Producer::new`].
+    /// Creates a producer that sends records to `cluster`. See [`highwater_client::Producer::new`].
     pub async fn new(cluster: Cluster<D>, options: ProducerOptions) -> Result<Self, ClientError> {
         Ok(Self(current::Producer::new(cluster.0, options).await?))
     }
 
-    /// See [`highwater_client::Producer::send`].
+    /// Queues a record for sending to `topic`, and returns a handle for awaiting its delivery. If `partition`
+    /// is `None`, the producer chooses one. See [`highwater_client::Producer::send`].
     pub async fn send(
         &self,
         topic: &str,
@@ -29,7 +30,8 @@ impl<D: Dial> Producer<D> {
         Ok(InFlight(self.0.send(topic, partition, record).await?))
     }
 
-    /// See [`highwater_client::Producer::flush`].
+    /// Sends lingering batches immediately, and waits until every queued record is delivered or has failed. See
+    /// [`highwater_client::Producer::flush`].
     pub async fn flush(&self) {
         self.0.flush().await;
     }
@@ -40,7 +42,8 @@ impl<D: Dial> Producer<D> {
 pub struct InFlight(current::InFlight);
 
 impl InFlight {
-    /// See [`highwater_client::InFlight::delivered`].
+    /// Waits until the record is delivered or its delivery has failed. See
+    /// [`highwater_client::InFlight::delivered`].
     pub async fn delivered(self) -> Result<RecordMetadata, SendError> {
         Ok(self.0.delivered().await?)
     }

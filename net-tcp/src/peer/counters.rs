@@ -30,7 +30,8 @@ counters! {
     links_accepted,
     /// The number of established connections, outgoing or accepted, that have ended.
     links_ended,
-    /// The number of failed attempts to connect to a peer.
+    /// The number of failed attempts to connect to a peer. Excludes cancelled attempts, and attempts to
+    /// identify the node at a bootstrap address.
     dials_failed,
     /// The number of handshakes that this node or the peer rejected, including accepted connections that sent
     /// no valid hello in time.
@@ -39,7 +40,8 @@ counters! {
     frames_corrupt,
     /// The number of frames for which a send call returned an error.
     frames_not_sent,
-    /// The number of frames that were queued but then dropped, typically because their connection ended.
+    /// The number of queued frames that were dropped, typically because their connection ended. Excludes frames
+    /// that had already moved to a connection's write buffer.
     frames_lost,
     /// The number of frames moved from a send queue to a connection's write buffer.
     frames_out,
@@ -49,7 +51,8 @@ counters! {
     bytes_out,
     /// The number of bytes read from established peer connections.
     bytes_in,
-    /// The number of completed flushes. The ratio of frames to flushes shows how well batching works.
+    /// The number of times that a connection wrote its entire write buffer to the socket. The ratio of frames
+    /// to flushes shows how well batching works.
     flushes,
 }
 

@@ -19,8 +19,8 @@ use std::time::Duration;
 enum DiscoveryError {
     Connect(ConnectError),
     Rejected(HandshakeRejection),
-    /// The remote node accepted the discovery handshake. It should have rejected it, because only the rejection
-    /// carries the node's id.
+    /// The node at the bootstrap address accepted the handshake instead of reporting its id. Discovery
+    /// addresses its handshake to a wildcard id, and expects a rejection that contains the node's real id.
     Unidentified,
 }
 

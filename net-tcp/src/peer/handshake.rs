@@ -13,7 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 pub(super) enum HandshakeError {
     /// The stream failed or ended during the handshake.
     Io(io::Error),
-    /// The remote end sent bytes that are not a valid hello or hello reply.
+    /// The remote end sent bytes that are not a valid handshake message (a hello or its reply).
     Hello(HelloError),
 }
 

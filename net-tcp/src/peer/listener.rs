@@ -103,9 +103,9 @@ impl<D: Dial> TransportContext<D> {
         }
     }
 
-    /// Applies the listener address that a peer advertised in its handshake, if any, and reports it to the
-    /// frame handler on a control connection. If the peer has moved to an address at which this node was not
-    /// dialing it, restarts the dialer tasks.
+    /// Records the listener address that a peer advertised in its handshake, if any. Restarts the dialer tasks
+    /// if the peer has moved to an address at which this node was not dialing it. If the handshake opens a
+    /// connection of class `TrafficClass::Control`, also reports the address to the node's `PeerHandler`.
     fn update_peer_address(self: &Arc<Self>, hello: &Hello) {
         let Some(address) = &hello.address else { return };
         if let Some(handler) = self.handler.upgrade()
@@ -144,8 +144,9 @@ impl<D: Dial> TransportContext<D> {
         let _ = timeout(self.options.linger_timeout, stream.shutdown()).await;
     }
 
-    /// Serves an accepted peer connection until it ends: a control connection on the current task, and a bulk
-    /// connection on a new task on the bulk runtime.
+    /// Serves an accepted peer connection until it ends. A control connection (quorum messages and heartbeats)
+    /// runs on the current task. A bulk connection (replication and forwarded requests) moves to a new task on
+    /// a separate runtime, and this call then returns at once.
     async fn start_accepted_link<T: Stream>(
         self: Arc<Self>,
         stream: T,

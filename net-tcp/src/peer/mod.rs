@@ -237,7 +237,9 @@ impl<D: Dial> TransportContext<D> {
         }
     }
 
-    /// Spawns the tasks that maintain the control connection and the bulk connection to a peer.
+    /// Spawns one task for each of the two outgoing connections to a peer: control (quorum messages and
+    /// heartbeats) and bulk (replication and forwarded requests). Each task reconnects until `target` is
+    /// cancelled.
     fn spawn_dialers(self: &Arc<Self>, target: &DialTarget) {
         for class in TrafficClass::ALL {
             let (shared, target) = (self.clone(), target.clone());
@@ -347,8 +349,8 @@ struct DialTarget {
     /// A channel that closes to cancel the task that dials a peer. It closes when the peer gets a new address
     /// or is removed, or when the transport stops.
     cancelled: watch::Receiver<()>,
-    /// Ends the backoff between dial attempts early, when the peer connects to this node or when this node
-    /// learns an address for it.
+    /// Ends the backoff after a failed dial attempt early, when the peer connects to this node or when this
+    /// node learns an address for it.
     retry_now: Arc<Notify>,
 }
 

@@ -29,21 +29,23 @@ pub struct PeerOptions {
     /// The initial backoff between dial attempts. The backoff doubles up to `backoff_max`, and jitter is
     /// applied to each delay.
     pub backoff_min: Duration,
-    /// The maximum backoff between dial attempts.
+    /// The limit up to which the backoff between dial attempts doubles. It does not apply to
+    /// `rejection_backoff`.
     pub backoff_max: Duration,
     /// The backoff after either node rejected the handshake for a reason that an operator has to fix.
     pub rejection_backoff: Duration,
     /// The age at which a connection counts as stable. When a stable connection ends, the dialer reconnects
-    /// without backoff.
+    /// without backoff, unless `rejection_backoff` applies.
     pub stable_after: Duration,
     /// The maximum number of accepted connections that have not sent their handshake message yet. At the limit,
     /// a new connection evicts one of them.
     pub pending_connections_max: usize,
     /// The maximum number of accepted connections, summed over all peers.
     pub accepted_max: usize,
-    /// The send queue limits of each control connection.
+    /// The send queue limits of each control connection, which carries quorum messages, heartbeats and
+    /// registration.
     pub control_queue: QueueLimits,
-    /// The send queue limits of each bulk connection.
+    /// The send queue limits of each bulk connection, which carries replication and forwarded requests.
     pub bulk_queue: QueueLimits,
     /// The size of a connection's write buffer, in bytes, at which the connection stops dequeuing frames from
     /// its send queue.

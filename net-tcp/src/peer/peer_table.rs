@@ -27,8 +27,8 @@ struct PeerEntry {
     dial_state: Option<DialState>,
     /// The peer's incarnation id at the time of this node's last successful dial.
     dialed_incarnation: Option<[u8; 16]>,
-    /// The address that the peer advertised in its handshake, if this node did not know that address. This node
-    /// forwards it to its other peers.
+    /// The peer's new address, which this node forwards to its other peers. Set when the peer advertises an
+    /// unknown address in its handshake, unless this node already has an outgoing connection to that process.
     moved_to: Option<PeerAddress>,
     /// The peer's established connections, oldest first.
     links: Vec<LinkEntry>,
@@ -46,11 +46,12 @@ struct DialState {
     /// is removed.
     _cancel_on_drop: watch::Sender<()>,
     retry_now: Arc<Notify>,
-    /// For each traffic class, the send queue of the current dial attempt or outgoing connection. `None` during
-    /// the backoff between attempts.
+    /// The send queue of the current dial attempt or outgoing connection, for each of the two connections to
+    /// the peer, indexed by `TrafficClass`. `None` before the first attempt and between attempts.
     queues: [Option<Arc<SendQueue>>; 2],
-    /// For each traffic class, whether the last dial attempt ended with an I/O error during the handshake,
-    /// typically because the peer closed the connection.
+    /// Whether the last dial attempt ended with an I/O error during the handshake, typically because the peer
+    /// closed the connection. Has one entry for each of the two connections to the peer, indexed by
+    /// `TrafficClass`.
     is_handshake_aborted: [bool; 2],
 }
 

@@ -9,7 +9,8 @@ use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::task::{Poll, Waker};
 
-/// A frame queued for sending, with the additional parts that follow its payload on the wire.
+/// A frame that is queued for sending to a peer. `parts` contains further payload, as buffers or file ranges,
+/// which is sent after the frame's own payload.
 #[derive(Debug)]
 pub(super) struct OutgoingFrame {
     pub(super) frame: Frame,

@@ -14,9 +14,11 @@ use std::sync::Arc;
 /// The state of one partition replica in the [`PartitionTable`].
 #[derive(Clone, Debug)]
 pub enum PartitionEntry {
-    /// The replica's log is open and the partition serves requests.
+    /// The replica's log was opened, and requests reach the partition. The entry remains `Online` if an I/O
+    /// error later makes the log fail.
     Online(Arc<Partition>),
-    /// The replica's log failed to open. Holds the error message.
+    /// The replica's log failed to open, or is corrupt and could not be moved aside for replacement. Holds the
+    /// error message.
     Offline(Arc<str>),
     /// The log is corrupt and may be replaced with another replica's copy. Holds a description of the damage,
     /// and the partition if it was online when the damage was detected.

@@ -42,10 +42,11 @@ pub const RELEASE: u8 = b'r';
 pub const SILENT: u8 = b's';
 /// Scripted service command: close the connection.
 pub const CLOSE: u8 = b'c';
-/// Scripted service command: respond with an in-memory part whose length is the u32 after the command byte.
+/// Scripted service command: respond with a body from a buffer in memory. The u32 after the command byte is the
+/// body's length.
 pub const BYTES: u8 = b'b';
-/// Scripted service command: respond with a file part whose length is the u32 after the command byte. Any
-/// further byte in the request makes the file one byte too short.
+/// Scripted service command: respond with a body that the server reads from a fake file. The u32 after the
+/// command byte is the body's length. Any further byte in the request makes the file one byte too short.
 pub const FILE: u8 = b'f';
 /// Scripted service command: respond, and mute the connection for the milliseconds in the u32 after the command
 /// byte.
