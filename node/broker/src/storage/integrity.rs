@@ -10,7 +10,8 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
 /// A node's counters of log damage and scrubbing, and the offset ranges that are lost in each partition.
 #[derive(Debug, Default)]
 pub struct IntegrityStats {
-    /// The number of damaged ranges that readers of any kind have found in logs.
+    /// The number of times that this node has found damage in a log. It counts each damaged range, each missing
+    /// tail, each log that is too corrupt to open, and each repair of the metadata log.
     pub damaged_ranges: AtomicU64,
     /// The number of bytes of sealed segments that the background scrubber has verified.
     pub scrubbed_bytes: AtomicU64,

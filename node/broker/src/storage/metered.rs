@@ -99,8 +99,8 @@ struct OperationMeter {
 #[derive(Debug)]
 struct SlowOperationWindow {
     opened_at: Instant,
-    /// The number of disk operations, slow or not, that had completed before the first slow one that these
-    /// totals cover.
+    /// The number of disk operations, slow or not, that had completed before this time window opened. The meter
+    /// subtracts it from the current count to compute the percentage of slow operations in the window.
     count_before: u64,
     slow_count: u64,
     total: Duration,

@@ -23,8 +23,8 @@ pub(super) struct HostMemory {
     pub(super) dirty_max: u64,
 }
 
-/// Returns the dirty memory and the writeback threshold of this process's cgroup, or `None` if no memory limit
-/// applies to it.
+/// Returns the dirty memory and the writeback threshold of this process's cgroup. Returns `None` if no cgroup
+/// v2 memory limit applies to the process, or if the cgroup's files cannot be read.
 pub(super) fn dirty_memory(host: &HostMemory) -> Option<DirtyMemory> {
     let cgroup_root = Path::new(CGROUP_ROOT);
     let own_cgroup = fs::read_to_string("/proc/self/cgroup").ok()?;
@@ -54,7 +54,8 @@ fn cgroup_dirty_memory(cgroup_root: &Path, own_cgroup: &Path, host: &HostMemory)
     Some(DirtyMemory { bytes: dirty + queued, bytes_max, bytes_queued: queued })
 }
 
-/// Returns how many more bytes of memory the cgroup may use, or `None` if it has no limit.
+/// Returns how many more bytes of memory the cgroup may use. Returns `None` if it has no limit or its files
+/// cannot be read.
 fn headroom(cgroup: &Path) -> Option<u64> {
     let bytes = |name: &str| -> Option<u64> { read(cgroup.join(name))?.trim().parse().ok() };
     // Either file may contain "max" instead of a number.

@@ -15,8 +15,8 @@ pub(crate) struct InFlightDiskOps {
     /// older operations, so it reaches zero unless one of them is stalled.
     current_generation: AtomicUsize,
     counts: [AtomicU32; 2],
-    /// The number of consecutive polls that found a disk operation from before the last switch of counters
-    /// still in flight.
+    /// The number of consecutive polls that found the same group of older writes or syncs still in flight. It
+    /// measures for how long the disk has been stalled.
     stalled_polls: AtomicU32,
     is_stalling_node: AtomicBool,
 }
@@ -51,9 +51,9 @@ impl InFlightDiskOps {
         0
     }
 
-    /// Returns whether the disk is currently stalled in a cluster that moves leadership away from nodes with
-    /// stalled disks. The node may not learn of such a move, because it must write metadata records to that
-    /// disk before it applies them.
+    /// Returns whether the disk is stalled and the controller may therefore have moved this node's leaderships
+    /// to other brokers. The node must not rely on its metadata to detect such a move, because it writes
+    /// metadata records to the stalled disk before it applies them.
     pub(crate) fn is_stalling_node(&self) -> bool {
         self.is_stalling_node.load(Relaxed)
     }

@@ -178,8 +178,8 @@ pub trait Disk: Debug + Send + Sync {
     /// Removes an empty directory.
     fn remove_dir(&self, path: &Path) -> io::Result<()>;
 
-    /// Returns the directory's entries, sorted by name. Names that are not UTF-8 are omitted, because Highwater
-    /// never creates them.
+    /// Returns the directory's regular files and subdirectories, sorted by name. Omits other entries, such as
+    /// symbolic links. Also omits names that are not UTF-8, because Highwater never creates them.
     fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>>;
 
     /// Makes the names in a directory durable, if the file system supports that ([`Disk::syncs_dirs`]).
@@ -210,7 +210,8 @@ pub trait Disk: Debug + Send + Sync {
     fn page_cache_id(&self) -> io::Result<String>;
 
     /// Like [`Disk::page_cache_id`], but the id also changes if only the files next to `marker_file` may have
-    /// lost unsynced bytes, because they were remounted or copied. `marker_file` must never be modified.
+    /// lost unsynced bytes, because they were remounted or copied. `marker_file` must never be modified. The id
+    /// is empty if the system cannot provide one.
     ///
     /// If only the process crashed, the page cache is intact and the id is unchanged, so recovery can be
     /// stricter.
@@ -262,13 +263,15 @@ pub trait DiskFile: Debug + Send + Sync {
         self.read_at(buf, position)
     }
 
-    /// Like [`DiskFile::append`], but blocks until the result is known. Used for small files and background
-    /// work.
+    /// Like [`DiskFile::append`], but returns the final result instead of leaving the write pending. Used for
+    /// small files and background work. The default implementation fails with `WouldBlock` if the append is
+    /// pending.
     fn write_now(&self, position: u64, bytes: &[u8]) -> io::Result<()> {
         self.append(position, &[IoSlice::new(bytes)]).now()
     }
 
-    /// Like [`DiskFile::sync`], but blocks until the result is known.
+    /// Like [`DiskFile::sync`], but returns the final result instead of leaving the sync pending. The default
+    /// implementation fails with `WouldBlock` if the sync is pending.
     fn sync_now(&self) -> io::Result<()> {
         self.sync().now()
     }
@@ -289,8 +292,9 @@ pub trait DiskFile: Debug + Send + Sync {
         Err(io::ErrorKind::Unsupported.into())
     }
 
-    /// Returns whether at least `bytes` bytes of the disk are really allocated to this file. A copy-on-write
-    /// file system such as ZFS may accept a preallocation without reserving anything.
+    /// Returns whether this file occupies at least `bytes` bytes of the disk, judged by its allocated blocks or
+    /// its length. Callers use it to verify a preallocation, which a copy-on-write file system such as ZFS may
+    /// accept without reserving anything.
     fn owns(&self, bytes: u64) -> io::Result<bool> {
         let _ = bytes;
         Ok(true)
@@ -363,8 +367,8 @@ const SMALL_FILE_BYTES: u64 = 4096;
 /// intact. Writes a temporary file, syncs it, swaps the names and syncs the directory.
 ///
 /// The two files alternate if the file system can swap names: the previous content stays under the extension
-/// `.new`, and the next call overwrites it. Both files have preallocated space to grow, so this works even on a
-/// full disk.
+/// `.new`, and the next call overwrites it. The function also tries to preallocate space for each file to grow,
+/// so that later calls can succeed on a full disk.
 pub fn replace_file(disk: &dyn Disk, path: &Path, content: &[u8]) -> io::Result<()> {
     let temp_path = path.with_extension("new");
     let dir = path.parent().ok_or(io::ErrorKind::InvalidInput)?;

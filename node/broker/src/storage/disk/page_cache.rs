@@ -11,12 +11,13 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// The file systems that have a sysfs directory, named after their device, from their first mount to their last
-/// unmount.
+/// The file system types for which this module can detect a remount through sysfs. Each has a sysfs directory
+/// that is named after its device and exists from the first mount to the last unmount.
 const SYSFS_FILE_SYSTEMS: [&str; 2] = ["ext4", "xfs"];
 
-/// Returns an id of the boot, the mount and `marker_file`, or `None` if one of them cannot be identified. See
-/// [`Disk::page_cache_id_beside`](super::Disk::page_cache_id_beside).
+/// Returns an id that changes if the directory of `marker_file` may have lost unsynced writes: after a reboot,
+/// a remount or a copy. `marker_file` is a file that is never modified. Returns `None` if the boot, the mount
+/// or the file cannot be identified. See [`Disk::page_cache_id_beside`](super::Disk::page_cache_id_beside).
 pub(super) fn id(marker_file: &Path) -> Option<String> {
     id_with_root(Path::new("/"), marker_file)
 }

@@ -31,7 +31,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use tokio::sync::Notify;
 
-/// The name of the file in the data directory that reserves the spare space.
+/// The name of the placeholder file that reserves disk space in the data directory. The broker removes the file
+/// when the disk fills up, so that in-flight writes can complete.
 pub const SPARE_SPACE_FILE: &str = "spare-room";
 
 /// The amounts of disk space that are reserved for use when the disk is full.
@@ -40,8 +41,8 @@ pub struct SpareBytes {
     /// The maximum bytes reserved for the record batches that threads are writing at the moment when the disk
     /// fills up.
     pub records: u64,
-    /// The bytes by which the metadata log can always grow. The default is enough to delete thousands of
-    /// topics.
+    /// The bytes to preallocate after the end of the metadata log, so that it can grow on a full disk. The
+    /// default is enough to delete thousands of topics.
     pub metadata: u32,
 }
 
@@ -195,8 +196,9 @@ impl SpareSpace {
         }
     }
 
-    /// Fills `file` up to `bytes` with random data that always occupies space: the file system can neither
-    /// compress it nor deduplicate it against another node's spare file.
+    /// Extends `file` to `bytes` bytes with random data, so that the file system can neither compress it nor
+    /// deduplicate it against another node's spare file. The random generator is seeded with `seed` and the
+    /// data directory's path.
     fn write_random_bytes(&self, file: &dyn DiskFile, bytes: u64, seed: u64) -> io::Result<()> {
         let path = self.dir.as_os_str().as_encoded_bytes().iter();
         let mut random =
@@ -208,8 +210,9 @@ impl SpareSpace {
         Ok(())
     }
 
-    /// Removes the spare file after a write found the disk full. Returns whether the file was removed, in which
-    /// case `pending_releases` was incremented and the caller must decrement it.
+    /// Removes the spare file and marks the disk as full, after a write failed for lack of space. Returns
+    /// whether this call removed the file. If so, it has incremented `pending_releases`, and the caller must
+    /// decrement it.
     fn release(&self) -> bool {
         let notifier = self.lock_notifier();
         // The file may already be removed. Then the retried write fails again, and the writer reports the

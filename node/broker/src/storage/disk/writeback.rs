@@ -20,8 +20,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// The maximum number of dirty ranges in the queue. The oldest are dropped, because the kernel has written them
-/// back or will soon.
+/// The maximum number of appended file ranges that wait for the worker to start their writeback. The worker
+/// forgets the oldest beyond that, because the kernel has written them back or will soon.
 const RANGES_MAX: usize = 1024;
 
 /// The number of bytes that all logs together append between two polls of the dirty memory.
@@ -45,10 +45,11 @@ const WRITEBACK_START_PERCENT: u64 = 70;
 const THROTTLE_START_PERCENT: u64 = 80;
 const THROTTLE_MAX_PERCENT: u64 = 98;
 
-/// The lowest throttle time, in nanoseconds per KiB, which corresponds to 4 GB/s. It doubles
-/// `THROTTLE_DOUBLINGS` times as dirty memory grows from `THROTTLE_START_PERCENT` to `THROTTLE_MAX_PERCENT`,
-/// down to a rate of 4 MB/s. Each producer may always write at that last rate, even while the device is
-/// stalled.
+/// The lowest nonzero throttle time for producers, in nanoseconds per KiB. It limits a producer to 4 GB/s.
+///
+/// The throttle time doubles `THROTTLE_DOUBLINGS` times as dirty memory grows from `THROTTLE_START_PERCENT` to
+/// `THROTTLE_MAX_PERCENT`. The highest throttle time still allows each producer 4 MB/s, even while the device
+/// is stalled.
 const NANOS_PER_KIB_MIN: u64 = 250;
 const THROTTLE_DOUBLINGS: u64 = 10;
 
@@ -69,7 +70,8 @@ type DirtyMemoryGauge = dyn Fn() -> Option<DirtyMemory> + Send + Sync;
 
 /// A range of a file that was appended and has not been submitted for writeback.
 struct DirtyRange {
-    /// The file that contains the range. If it has been closed, its writeback is left to the kernel.
+    /// The file whose appended bytes await writeback. If the file has been closed, the worker leaves its
+    /// writeback to the kernel.
     file: Weak<dyn DiskFile>,
     from: u64,
     len: u64,

@@ -68,8 +68,9 @@ impl Log {
         written.map(|()| crc32c(&bytes)).map_err(LogError::io("write", &path))
     }
 
-    /// Loads the `.txnindex` files that [`Log::save_aborted`] wrote. Returns `None` if any file is missing or
-    /// does not match its checksum.
+    /// Loads the `.txnindex` files that [`Log::save_aborted`] wrote, except those whose abort markers are all
+    /// below the log start offset. Returns `None` if a needed file or its segment is missing, or if the file is
+    /// unreadable or does not match its checksum.
     pub(crate) fn load_aborted(&mut self, files: &[TxnIndexChecksum]) -> Option<AbortedIndex> {
         let mut entries = Vec::new();
         for expected in files.iter().filter(|file| file.marker_last >= self.log_start) {

@@ -14,7 +14,8 @@ use crate::storage::disk::{DirEntry, Disk, DiskFile, OpenMode, is_full};
 use std::io;
 use std::path::Path;
 
-/// The segment size below which no space is preallocated, because most partitions stay small.
+/// The segment size below which a log preallocates no space, because most partitions stay small. A log with
+/// `LogConfig::spare_bytes` preallocates at any size.
 const PREALLOCATION_THRESHOLD_BYTES: u64 = 64 << 10;
 
 /// The number of bytes that a segment must grow without an idle period to count as busy. A busy log
@@ -46,7 +47,7 @@ pub(super) struct SegmentAllocation {
 }
 
 impl SegmentAllocation {
-    /// Creates the state for a segment file that already contains `size` bytes.
+    /// Creates the preallocation and writeback state for a segment file that already contains `size` bytes.
     pub(super) const fn new(size: u64) -> Self {
         Self { reserved_end: 0, has_preallocation_failed: false, written_back: size, idle_size: size }
     }

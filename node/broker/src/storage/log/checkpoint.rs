@@ -37,7 +37,7 @@ const REBUILT_PAGE_CACHE_ID: &str = "rebuilt";
 /// A byte position in a log: a segment, and a position in that segment's file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RecoveryPosition {
-    /// The base offset of the segment.
+    /// The base offset of the segment in which this log position lies.
     pub segment: Offset,
     /// The byte position in the segment's file.
     pub position: u64,
@@ -63,8 +63,10 @@ pub struct RecoveryPoint {
 pub struct LastRun {
     /// Whether the previous process shut down cleanly, after flushing everything.
     pub was_clean: bool,
-    /// Whether the page cache that the previous process wrote to still exists: the machine did not reboot, the
-    /// volume stayed mounted, and this directory is not a copy. Also set if the recovery points were rebuilt.
+    /// Whether the page cache that the previous process wrote to is known to still exist: the machine did not
+    /// reboot, the volume stayed mounted, and this directory is not a copy. `false` if the system cannot
+    /// identify its page cache, or if recovery from an earlier power loss did not finish. Always `true` if the
+    /// recovery points were rebuilt.
     pub is_page_cache_intact: bool,
     /// The broker epoch under which the directory's data was written, or `None` if some of that data may have
     /// been lost (KIP-966).

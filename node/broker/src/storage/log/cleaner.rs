@@ -229,8 +229,9 @@ impl Log {
         self.poison_on_error(swapped).map(|()| true)
     }
 
-    /// Returns the index of the first source in `segments`, or `None` unless all sources are still sealed
-    /// segments of the log and are flushed.
+    /// Returns the index in the log's segment list of the first of `sources`, the segments that a cleaned
+    /// segment is to replace. Returns `None` unless all of them are still sealed segments of the log and are
+    /// flushed.
     fn index_of_sources(&self, sources: &[SourceSegment]) -> Option<usize> {
         let base = sources.first()?.base;
         let first = self.segments.iter().position(|s| s.base == base)?;

@@ -32,11 +32,12 @@ pub struct LogConfig {
     pub compaction_lag_ms_max: i64,
     /// `delete.retention.ms`: how long a tombstone is retained after compaction first processes it.
     pub delete_retention_ms: i64,
-    /// `preallocate`: the maximum bytes preallocated after a segment's end. The amount never exceeds the
-    /// segment's current size. With 0, only a log under heavy writing or with `spare_bytes` preallocates.
+    /// `preallocate`: the maximum bytes to preallocate after a segment's end. The amount never exceeds the
+    /// segment's current size. A log under heavy writing may preallocate a few MiB even if this is lower or 0.
+    /// A log with `spare_bytes` ignores this setting.
     pub preallocate_bytes: u32,
-    /// The bytes that are always preallocated after the log's end, even across a shutdown, so that the log can
-    /// grow on a full disk.
+    /// The bytes to preallocate after the log's end, so that the log can grow on a full disk. An append renews
+    /// the reservation once less than half of it remains. The reservation persists across a shutdown.
     pub spare_bytes: u32,
     /// `highwater.log.step.bytes`: the number of bytes that the broker's internal work on the log reads or
     /// writes at a time.
@@ -80,8 +81,8 @@ impl LogConfig {
         self.step_bytes / 4
     }
 
-    /// Returns the maximum number of offsets over which records are counted at a time. This limits the number
-    /// of aborted transactions that must be copied under the partition's lock.
+    /// Returns the maximum number of offsets that the broker scans in one step when it counts the records in an
+    /// offset range. This limits the number of aborted transactions that it copies under the partition's lock.
     pub(crate) const fn step_offsets(&self) -> i64 {
         (self.step_bytes / 32) as i64
     }

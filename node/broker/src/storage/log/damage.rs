@@ -15,7 +15,8 @@ use std::fmt;
 pub struct LogDamage {
     /// The location and cause of the damage. Its `offset` is the first lost offset.
     pub corruption: Corruption,
-    /// The offset of the first readable record after the damage.
+    /// The offset at which readers resume after the damage. This is the segment's end offset if the damage
+    /// extends to the end of the segment.
     pub next_offset: Offset,
 }
 
@@ -34,7 +35,7 @@ impl fmt::Display for LogDamage {
 impl Log {
     /// Rechecks suspected corruption while no write can be in progress. If the damage is confirmed, returns the
     /// lost range, which readers skip from now on. Returns `None` if the data is valid or no longer part of the
-    /// log.
+    /// log, or if the check fails with an error other than corruption.
     pub fn confirm_damage(&mut self, suspect: &Corruption) -> Option<LogDamage> {
         let segment = self.segments.iter().find(|segment| segment.file.path() == suspect.path)?;
         let corruption = segment.recheck(suspect.position)?;
@@ -67,7 +68,8 @@ impl Segment {
         }
     }
 
-    /// Returns the byte range that the damage covers, and the offset of the next valid batch.
+    /// Returns the byte range that readers must skip because of `corruption`, and the offset at which they
+    /// resume. That offset is the segment's end offset if the range extends to the end of the segment.
     fn damaged_range_at(&self, corruption: &Corruption) -> (DamagedRange, Offset) {
         let from = corruption.position;
         let is_in_file = |len: u64| len > from;

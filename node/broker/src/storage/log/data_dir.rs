@@ -90,9 +90,9 @@ pub enum DataDirError {
         path: PathBuf,
         /// The kind of id that differs: "node" or "cluster".
         what: &'static str,
-        /// The id stored in the directory.
+        /// The node id or cluster id that is stored in the data directory.
         found: String,
-        /// The id that the node expected.
+        /// The node id or cluster id that this node expected the data directory to have.
         wanted: String,
     },
     /// The directory's recovery points cannot be read, rebuilt or written, or its deleted logs cannot be
@@ -440,9 +440,9 @@ impl DataDir {
             .open()
     }
 
-    /// Removes the recovery point of a log that the previous process deleted but crashed before it wrote the
-    /// recovery points. Otherwise, if the replica is assigned here again, the stale point would make its new,
-    /// empty log look corrupt.
+    /// Removes the recovery point of `tp` if the previous process deleted that log. Such a point remains if the
+    /// process crashed before it wrote the recovery points file. If the replica is assigned to this node again,
+    /// the stale point would make its new, empty log look corrupt.
     fn remove_stale_recovery_point(&self, tp: TopicPartition) -> Result<(), LogError> {
         if self.recovery_points.point(tp).is_some()
             && self.previously_deleted.contains(&self.path.join(identity::deleted_dir_name(tp)))
