@@ -48,7 +48,8 @@ impl PlannedFetch {
 /// The result of ListOffsets for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ListOffsetResult {
-    /// The record's timestamp, or −1 if the request used a special timestamp or no record matched.
+    /// The timestamp of the record that a search by time or for the largest timestamp found. It is −1 if no
+    /// record matched, and for the other special timestamps, such as earliest and latest.
     pub timestamp: Timestamp,
     /// The offset, or −1 if no record matched.
     pub offset: Offset,
@@ -98,7 +99,8 @@ impl Partition {
         })
     }
 
-    /// Like [`Partition::fetch`], but the caller must verify the plan's batches before it sends them.
+    /// Like [`Partition::fetch`], but does not check the batches on disk for corruption. The caller must do so
+    /// with `ReadPlan::check` before it sends them.
     pub(crate) fn fetch_unchecked(
         &self,
         params: ConsumerFetchParams,

@@ -11,8 +11,9 @@ use highwater_core::ids::{BrokerId, Offset};
 use highwater_core::replica::{CopyRequest, FollowerFetch, LeaderFetchResult, ReplicaInput, ReplicaRole};
 
 impl Partition {
-    /// Serves a follower's fetch: records the follower's progress if the fetch is new, then plans the read. If
-    /// there is nothing to read, registers `watch`, which fires when records arrive.
+    /// Serves a follower's fetch: records the follower's progress if `is_new` is set, then plans the read. If
+    /// there is nothing to read, registers `watch`, which is woken when the log end offset or the high
+    /// watermark advances.
     pub fn serve_follower(
         &self,
         fetch: &FollowerFetch,
@@ -51,7 +52,8 @@ impl Partition {
         let _ = self.step(|state, now| state.cell.handle_input(now, ReplicaInput::Copy(request)));
     }
 
-    /// Notifies the replica which brokers of the replica set are fenced or shutting down.
+    /// Gives the replica the list of brokers in its replica set that are fenced or shutting down. A leader does
+    /// not propose these brokers for the ISR.
     pub(crate) fn set_inactive_brokers(&self, brokers: Vec<BrokerId>) -> Result<(), CellPoisoned> {
         self.step(|state, now| state.cell.handle_input(now, ReplicaInput::Inactive(brokers)))
     }

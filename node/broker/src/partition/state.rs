@@ -59,8 +59,8 @@ impl LockedPartitionState {
         outcome
     }
 
-    /// Notifies the replica that the log start offset in `ticket` has been persisted. Does nothing if the log
-    /// was truncated or deleted after the ticket was issued.
+    /// Notifies the replica that a log start offset has been persisted. `ticket` holds that offset, as taken
+    /// before the write began. Does nothing if the log was truncated or deleted since then.
     pub(super) fn handle_log_start_persisted(&mut self, now: Now, ticket: &LogStartTicket) {
         if self.storage.log.is_log_start_ticket_valid(ticket) {
             self.cell.handle_input(now, ReplicaInput::LogStartPersisted { through: ticket.start });
@@ -99,10 +99,12 @@ impl LockedPartitionState {
         Some(&self.lost)
     }
 
-    /// Builds a checkpoint of the producer state and leader epochs at the log end offset. If a copy is due,
-    /// also saves one from which the producer state can be rebuilt after a truncation. Returns `None` while an
-    /// append is in flight, if the replica is permanently offline, if no batch ends at the log end offset, or
-    /// if disk I/O fails.
+    /// Builds a checkpoint of the producer state and leader epochs at the log end offset. Returns `None` while
+    /// an append is in flight, if the replica is permanently offline, if no batch ends at the log end offset,
+    /// or if disk I/O for the checkpoint fails.
+    ///
+    /// If the log has grown enough, also saves the checkpoint to a snapshot file, from which the producer state
+    /// can be rebuilt after a truncation.
     pub(super) fn checkpoint(&mut self) -> Option<open::ReplicaCheckpoint> {
         let replica = self.cell.replica();
         let producers = replica.producers_snapshot()?;

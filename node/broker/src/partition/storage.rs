@@ -45,7 +45,8 @@ pub(super) struct PartitionStorage {
     /// Whether a truncation found damaged records, and the node has yet to be notified so that it fetches the
     /// log again.
     has_unreported_damage: bool,
-    /// The bytes appended since the maintenance worker last started to advance the recovery point.
+    /// The bytes appended since the maintenance worker last started to advance the recovery point. When the log
+    /// is opened, the count starts at the size of its unflushed data.
     pub(super) grown_bytes: u64,
     /// Whether the maintenance worker tracks this log in order to advance its recovery point. It does so until
     /// the log is idle and flushed.

@@ -157,10 +157,12 @@ impl Partition {
         let _ = self.step(|state, _| state.storage.tier.request_run());
     }
 
-    /// Requests that the leader upload all records below its last stable offset. `manifest_to_replace`
-    /// optionally holds the id of a manifest (the list of uploaded records) that an upload of the entire log
-    /// must replace, and whether that may discard records that the disk lacks. Returns the request for
-    /// [`Partition::poll_upload`], or `None` unless this replica is the leader.
+    /// Requests that the leader upload all records below its last stable offset to the object store. Returns
+    /// the request for [`Partition::poll_upload`], or `None` unless this replica is the leader.
+    ///
+    /// If `manifest_to_replace` is set, the leader uploads the entire log again. The id names the manifest (the
+    /// list of uploaded records) that this upload replaces. The flag permits it to discard records that the
+    /// local disk lacks.
     pub(crate) fn request_upload(
         &self,
         manifest_to_replace: Option<(ObjectId, bool)>,
@@ -184,8 +186,8 @@ impl Partition {
     }
 
     /// Polls an upload that [`Partition::request_upload`] requested. The result is ready once the uploader has
-    /// done all it can, and then holds the reason if the request was only partly fulfilled. Returns
-    /// `Ready(None)` if the partition has panicked.
+    /// done all it can. It is `Ready(Some(reason))` if the request was only partly fulfilled, and `Ready(None)`
+    /// if it was fulfilled or the partition has panicked.
     pub(crate) fn poll_upload(&self, request: &UploadRequest) -> Poll<Option<UploadShortfall>> {
         let outcome = self.inspect(|replica, log| {
             if request.is_satisfied(replica, log) {
@@ -198,8 +200,8 @@ impl Partition {
     }
 
     /// Starts the uploader run for which the partition was queued, and returns the uploader, the state machine
-    /// that copies records to the object store. The first run creates the uploader from `seed`. Panics unless
-    /// the partition is queued.
+    /// that copies records to the object store. The first run creates the uploader, and initializes its random
+    /// number generator with `seed`. Panics unless the partition is queued.
     pub(crate) fn start_uploader_run(&self, seed: u64) -> Result<Box<Uploader>, CellPoisoned> {
         let tier = &mut self.cell.lock()?.storage.tier;
         assert_eq!(tier.run_state, UploaderRunState::Queued, "an uploader has one run at a time");
@@ -207,7 +209,10 @@ impl Partition {
         Ok(tier.uploader.take().unwrap_or_else(|| Box::new(Uploader::new(self.id, seed))))
     }
 
-    /// Returns the uploader's next task, based on the current state of the replica and the log.
+    /// Returns the next action that the caller must perform for `uploader`, such as a read from the object
+    /// store or a wait. The uploader is the state machine that copies this partition's records to the store,
+    /// and performs no I/O itself. It decides from the current state of the replica and the log, and from any
+    /// requested upload.
     pub(crate) fn next_task(
         &self,
         uploader: &mut Uploader,
@@ -257,8 +262,9 @@ impl Partition {
         });
     }
 
-    /// Whether the log cleaner must skip this log, because part of the log is in the object store or the log is
-    /// being uploaded again.
+    /// Whether the log cleaner must skip this log, because the log is tiered or the entire log is being
+    /// uploaded again. A log counts as tiered if its objects in the store are part of the log rather than a
+    /// backup.
     pub(crate) fn is_compaction_blocked(&self) -> bool {
         self.cell
             .lock()

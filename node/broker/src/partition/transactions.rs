@@ -89,8 +89,10 @@ impl Partition {
 pub struct TransactionRouter {
     view: Weak<NodeView>,
     peers: Arc<Peers>,
-    /// The transactional ids whose TxnOffsetCommit a connection awaits. The router marks an id when a message
-    /// shows that a group coordinator has received the producer's offsets.
+    /// The transactional ids of the producers from which a connection expects a TxnOffsetCommit. The broker
+    /// disconnects a producer that appears stuck before that request (librdkafka#5511). The router marks an id
+    /// when a message shows that a group coordinator has received the offsets, so that a producer that is
+    /// merely slow stays connected.
     pub(crate) awaited_offsets: Arc<AwaitedOffsets>,
 }
 

@@ -11,17 +11,20 @@ use crate::storage::log::Log;
 use highwater_core::ids::Offset;
 use highwater_core::replica::{LeaderEpochIndex, Producers};
 
-/// A checkpoint is copied to a snapshot file once the log has grown by this many bytes, or by the segment size
-/// if that is smaller. Smaller logs have no snapshot files.
+/// The log growth, in bytes, after which a partition saves another snapshot of its producer state for use after
+/// a truncation. The segment size applies instead if it is smaller. Smaller logs have no snapshot files.
 const GROWTH_BYTES_MAX: u64 = 8 << 20;
 
-/// Tracks the two snapshot files from which a partition rebuilds its producer state after a truncation.
+/// Decides when a partition saves a snapshot of its producer state, and into which file. A log has up to two
+/// such files, from which the partition rebuilds that state after a truncation without reading the entire log.
 #[derive(Debug)]
 pub(super) struct TruncationSnapshots {
-    /// The end offset of the snapshot in each of the two files, or an inner `None` if the file does not match
-    /// the log. The outer `None` means that the files have not been read yet.
+    /// The end offsets of the producer snapshots in the log's two snapshot files. An entry is `None` if its
+    /// file is missing, damaged or does not match the log, or if the last write to it failed. The outer `None`
+    /// means that the files have not been read since the log was opened, truncated or reset.
     ends: Option<[Option<Offset>; 2]>,
-    /// The bytes appended to the log since the last snapshot was saved. Starts at the size of the entire log.
+    /// The bytes appended to the log since the last producer snapshot was saved. Starts at the size of the
+    /// entire log when the log is opened, truncated or reset.
     pub(super) uncovered_bytes: u64,
 }
 
@@ -30,9 +33,12 @@ impl TruncationSnapshots {
         Self { ends: None, uncovered_bytes: log.size_bytes() }
     }
 
-    /// Saves a copy of `checkpoint`, which ends at the log end offset, if the log has grown enough since the
-    /// last copy. Overwrites the older of the two snapshot files, unless a truncation may still need it because
-    /// the newer one ends beyond `high_watermark`.
+    /// Saves `checkpoint`, which ends at the log end offset, as a producer snapshot for use after a truncation.
+    /// Does nothing unless the log has grown enough since the last snapshot.
+    ///
+    /// A log has two snapshot files, and this method normally overwrites the older one. If the newer one ends
+    /// beyond `high_watermark`, a truncation may still need a valid older one, so the method overwrites the
+    /// newer one instead.
     pub(super) fn save_if_due(&mut self, log: &Log, checkpoint: &ReplicaCheckpoint, high_watermark: Offset) {
         if self.uncovered_bytes < GROWTH_BYTES_MAX.min(log.config().segment_bytes.into()) {
             return;
@@ -57,8 +63,8 @@ impl TruncationSnapshots {
         }
     }
 
-    /// Forgets the cached end offsets after a truncation or reset of the log, because the snapshot files may no
-    /// longer match it.
+    /// Resets this state after a truncation or reset of the log, because the saved producer snapshots may no
+    /// longer match the log. The next save reads the snapshot files again to find their end offsets.
     pub(super) fn invalidate(&mut self, log: &Log) {
         *self = Self::new(log);
     }
@@ -72,8 +78,9 @@ fn read_valid_snapshot(log: &Log, slot: usize) -> Option<ReplicaCheckpoint> {
     (is_within && BatchFingerprint::ending_at(log, snapshot.end) == Some(snapshot.tail)).then_some(snapshot)
 }
 
-/// Rebuilds the producer state at the log end offset, from the newest snapshot that matches the log, or else
-/// from the entire log. Either way, the result must match a replay of the entire log (O15).
+/// Rebuilds the producer state at the log end offset, from the newest snapshot that matches the log. Scans the
+/// entire log if no snapshot matches, or if the replay after the snapshot fails. Either way, the result must
+/// match a replay of the entire log (O15).
 pub(super) fn rebuild_producers(log: &mut Log) -> Result<Producers, PartitionOpenError> {
     let newest = [0, 1]
         .into_iter()

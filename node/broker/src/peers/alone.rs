@@ -5,7 +5,7 @@ use highwater_core::ids::BrokerId;
 use highwater_core::transport::{Frame, PeerAddress, PeerTransport, SendError, TrafficClass};
 use std::sync::Arc;
 
-/// Returns a transport that opens no listener and reaches no peer.
+/// Returns a function that creates a peer transport that opens no listener and reaches no peer.
 pub fn alone() -> OpenPeers {
     Box::new(|_| Arc::new(NullTransport))
 }

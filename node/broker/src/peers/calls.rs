@@ -94,8 +94,8 @@ pub struct CallResponder {
 }
 
 impl PeerCalls {
-    /// Creates this node's endpoint for calls between HTTP servers, and registers it with `peers`. Spawns no
-    /// task.
+    /// Creates this node's endpoint for calls between the HTTP servers of nodes, and registers it with `peers`.
+    /// The first call id derives from the process's `seed`. Spawns no task.
     pub(crate) fn new(id: BrokerId, peers: &Arc<Peers>, clock: &Clock, seed: u64) -> Arc<Self> {
         let calls = Arc::new_cyclic(|me: &Weak<Self>| Self {
             me: me.clone(),
@@ -120,8 +120,8 @@ impl PeerCalls {
     }
 
     /// Sends a request to the HTTP server of `node`, which may be this node, and awaits the reply without a
-    /// timeout. Returns the reply's parts, and the handle with which the caller confirms that it used them. The
-    /// node must support [`FrameKind::Call`].
+    /// timeout. Returns the reply's payload as a list of buffers, and the handle with which the caller confirms
+    /// that it used the reply. The node must support [`FrameKind::Call`].
     pub async fn call(
         self: Arc<Self>,
         node: BrokerId,

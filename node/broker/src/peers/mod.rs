@@ -92,7 +92,8 @@ struct PeerDispatcher {
     unhandled: AtomicU64,
     /// The listening address that each peer announced when it connected.
     announced_addresses: Mutex<SortedMap<BrokerId, PeerAddress>>,
-    /// For each peer at whose address a node of another cluster responded, the id of that cluster.
+    /// For each peer at whose address a node of another cluster responded, the id of that cluster. The map is
+    /// cleared whenever a link to any peer comes up.
     foreign_clusters: Mutex<SortedMap<BrokerId, String>>,
 }
 
@@ -120,7 +121,9 @@ impl fmt::Debug for Peers {
 }
 
 impl Peers {
-    /// Creates the transport with `open` and starts listening. No frame handlers are registered yet.
+    /// Creates the transport with `open` and starts listening. No frame handlers are registered yet. The
+    /// runtimes `control` and `bulk` drive the connections for control traffic and bulk traffic, and `seed`
+    /// seeds the jitter of backoff delays.
     pub fn open(open: OpenPeers, local: LocalPeer, control: Handle, bulk: Handle, seed: u64) -> Arc<Self> {
         let dispatcher = Arc::new(PeerDispatcher::default());
         let handler: Weak<dyn PeerHandler> = Arc::downgrade(&dispatcher) as Weak<dyn PeerHandler>;

@@ -5,7 +5,8 @@ use highwater_client::Dial;
 use highwater_net_tcp::Listen;
 use highwater_net_tcp::peer::{PeerOptions, TcpPeers, TcpPeersConfig};
 
-/// Returns a peer transport that accepts connections on `listener` and opens connections with `dial`.
+/// Returns a function that starts a peer transport. The transport accepts connections on `listener`, and opens
+/// connections with `dial`.
 pub fn over<D: Dial, L: Listen>(dial: D, listener: L) -> OpenPeers {
     over_with(dial, listener, PeerOptions::default())
 }

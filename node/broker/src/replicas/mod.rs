@@ -39,7 +39,8 @@ pub(crate) struct LocalReplicas {
     checkpoints: Checkpoints,
     membership: Arc<BrokerMembership>,
     replication: Arc<Replication>,
-    /// Whether the logs that the metadata assigns to this broker have been opened and recovered.
+    /// Whether the logs that the metadata assigns to this broker have been opened and recovered. On a node
+    /// without the broker role, it is `true` if no log needs recovery.
     is_open: AtomicBool,
     reopened: Mutex<ReopenedLogs>,
 }
@@ -90,7 +91,8 @@ impl LocalReplicas {
     }
 
     /// Whether the local partition logs have been opened and recovered. A broker opens them only after the
-    /// metadata contains this process's registration.
+    /// metadata contains this process's registration. A node without the broker role opens no logs, and returns
+    /// `true` if none needs recovery.
     pub(crate) fn is_open(&self) -> bool {
         self.is_open.load(Ordering::Acquire)
     }

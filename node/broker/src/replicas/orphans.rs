@@ -31,8 +31,10 @@ impl LocalReplicas {
         self.retain_orphan_logs(image)
     }
 
-    /// Marks each local replica that is in the ELR but has no log directory as damaged. It creates an empty
-    /// directory with a recovery point at offset 1, so that recovery finds a flushed record missing.
+    /// Marks a replica as damaged if `image` lists this broker in the partition's ELR but the log directory is
+    /// missing. `image` is the metadata after the recovery of a lost controller quorum, and may be out of date.
+    /// The mark is an empty directory with a recovery point at offset 1, so that log recovery finds a flushed
+    /// record missing.
     ///
     /// The broker may have deleted the log after a reassignment that the recovered metadata lacks. Without the
     /// mark, the empty replacement could become leader and make the complete replicas follow it. A damaged
@@ -57,7 +59,8 @@ impl LocalReplicas {
         self.data_dir.recovery_points().write()
     }
 
-    /// Sets aside, without deleting it, each log that `image` does not assign to this broker.
+    /// Stops each replica that `image` does not assign to this broker, and renames its log directory instead of
+    /// deleting it, so that the operator can still read the records.
     fn retain_orphan_logs(&self, image: &MetadataImage) -> Result<(), LogError> {
         for log_dir in self.data_dir.logs()?.into_iter().filter(|log_dir| log_dir.topic != METADATA_TOPIC) {
             let Some(topic_id) = log_dir.topic_id else { continue };
@@ -76,8 +79,9 @@ impl LocalReplicas {
         Ok(())
     }
 
-    /// Stops a replica that the recovered metadata does not assign to this broker, and renames its directory so
-    /// that the operator can still read the records. Returns the new path.
+    /// Stops a replica, and renames its directory so that the operator can still read the records. Returns the
+    /// new path. Used after the recovery of a lost controller quorum, for a replica that the possibly outdated
+    /// metadata does not assign to this broker.
     fn set_orphan_aside(&self, topic: &str, id: TopicPartition) -> Result<PathBuf, LogError> {
         let entry = self.view.partition_table().remove(id);
         self.checkpoints.remove(id);
