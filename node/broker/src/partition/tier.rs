@@ -305,7 +305,8 @@ impl Partition {
         file.write(snapshot).map_err(|error| UploaderError::Disk(error.to_string()))
     }
 
-    /// Deletes the files of uploaded segments that are no longer part of the local log. Blocks on the disk.
+    /// Deletes the files of uploaded segments that are no longer part of the local log. First writes `points`,
+    /// the recovery points of the data directory, to persist the log's new start offset. Blocks on the disk.
     pub(crate) fn remove_uploaded(&self, points: &RecoveryPoints) -> Result<(), LogError> {
         let Ok(start) = self.with_log(|log| log.log_start()) else { return Ok(()) };
         // Persist the new start offset first. Otherwise a crash could restore some of the segments but not
