@@ -168,8 +168,9 @@ struct ReplayBase {
     bootstrap: VoterSet,
 }
 
-/// Loads the newest intact snapshot. Falls back from a damaged snapshot to an older one if that still reaches
-/// `log_start`.
+/// Loads the newest intact metadata snapshot whose end offset is at least `log_start`, the start of the
+/// metadata log. An older snapshot would leave a gap before the log. Logs and skips snapshots that cannot be
+/// read, and returns `None` if none remains.
 fn newest_snapshot(
     paths: &QuorumPaths,
     log_start: Offset,

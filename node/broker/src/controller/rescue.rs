@@ -28,7 +28,8 @@ pub enum RescueError {
     /// The directory's metadata files cannot be read or written.
     #[error("{0}")]
     Metadata(MetadataError),
-    /// The directory contains neither metadata nor partitions.
+    /// The directory contains no cluster metadata, and lacks either a cluster id or partitions from which to
+    /// rebuild them.
     #[error("it has no metadata and no partitions: use the directory of a node that has survived")]
     Empty,
     /// The quorum has been recovered so often that no epoch is left.
@@ -61,7 +62,8 @@ pub struct RescuePlan {
     /// The time of the last metadata change in this directory. `None` if the log has no batch after the
     /// snapshot.
     pub changed_at: Option<Timestamp>,
-    /// The path at which the metadata are damaged, if any.
+    /// The file or log directory in which the metadata are damaged or missing. `None` if the current metadata
+    /// log is intact and is the copy that the recovery uses.
     pub damaged: Option<PathBuf>,
     /// The metadata for the new quorum.
     pub rescued: RescuedMetadata,
@@ -146,9 +148,9 @@ impl RescuePlan {
     }
 }
 
-/// Reads the intact metadata from the current metadata log and from each damaged log that an earlier repair set
-/// aside, and returns the copy that reaches the highest offset. A set-aside log wins if the node never caught
-/// up after the repair.
+/// Returns the copy of the metadata in `data_dir` whose intact part reaches the highest offset. The candidates
+/// are the current metadata log and the damaged logs that earlier startups renamed to `metadata.N-damaged`. A
+/// renamed log can be the longest if the node never finished fetching its replacement.
 fn longest_copy(data_dir: &DataDir, now: Timestamp) -> Result<SalvagedMetadata, MetadataError> {
     let (disk, path) = (&*data_dir.context().disk, data_dir.path());
     let mut longest = salvage::read_metadata(disk, &repair::log_dir(path))?;

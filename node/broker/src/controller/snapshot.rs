@@ -148,7 +148,8 @@ fn decode(bytes: Bytes, id: SnapshotId) -> Result<LoadedSnapshot, String> {
 }
 
 /// Reads up to `bytes_max` bytes of a snapshot at `position`, for a follower. Returns the file's total size and
-/// the chunk, or `None` if the file no longer exists or cannot be read.
+/// the chunk. Returns `None` if the file no longer exists or cannot be read, or if `position` is beyond its
+/// end.
 pub(super) fn read_chunk(
     disk: &dyn Disk,
     dir: &Path,

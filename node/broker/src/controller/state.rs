@@ -32,8 +32,9 @@ pub(super) struct ControllerState {
     pub(super) needs_flush: bool,
     /// The vote that the quorum needs persisted, until the disk worker takes it.
     pub(super) pending_vote: Option<VoteRecord>,
-    /// The node's directory id in the quorum, if a repair has made it differ from the data directory's id.
-    /// Every write of the vote file must preserve it; see [`VoteState::replica`].
+    /// The directory id that the node uses in the quorum since it lost its vote or metadata to damage. `None`
+    /// if it uses the data directory's id. Every write of the vote file must preserve it; see
+    /// [`VoteState::replica`].
     replica: Option<DirectoryId>,
     event_logger: QuorumEventLogger,
     /// The earliest timer that is armed for the quorum's timeouts and the next snapshot, so that no redundant

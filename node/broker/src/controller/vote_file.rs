@@ -30,8 +30,9 @@ pub(super) struct VoteState {
     /// An offset below which all metadata records are known to be committed, so that the next startup need not
     /// wait to learn that from the leader.
     pub(super) committed: Offset,
-    /// The directory id that identifies this node in the metadata quorum, if a repair has made it differ from
-    /// the data directory's id; otherwise `None`. Earlier releases neither write nor read this field.
+    /// The directory id that identifies this node in the metadata quorum, or `None` if that is the data
+    /// directory's id. A node takes a new id when it finds its vote file or metadata log damaged, because it
+    /// must not vote under its old identity. Earlier releases neither write nor read this field.
     pub(super) replica: Option<DirectoryId>,
 }
 

@@ -163,8 +163,9 @@ struct PendingForward {
     sent_to: Option<BrokerId>,
     next_send_at: Instant,
     expires_at: Instant,
-    /// When the request's own timeout expires. `expires_at` is extended up to this instant while the controller
-    /// that received the request stays active.
+    /// The instant at which the request's own timeout expires. The forwarder fails the request at `expires_at`,
+    /// which may be earlier. It extends `expires_at` up to this instant while the controller that received the
+    /// request stays active.
     request_deadline: Instant,
 }
 
@@ -278,8 +279,9 @@ impl Forwarder {
         self.process_pending();
     }
 
-    /// Returns the timeout of an administrative request: the timeout in the request if it is positive, a short
-    /// fixed one for DescribeQuorum, and otherwise the broker's `request.timeout.ms`.
+    /// Returns the timeout of an administrative request: the timeout in the request if it is positive, or a
+    /// short fixed one for DescribeQuorum. In all other cases, and if `request` is `None`, returns the broker's
+    /// `request.timeout.ms`.
     pub(crate) fn request_timeout(&self, request: Option<&RequestBody>) -> Duration {
         let default_ms = || u64::try_from(self.view.broker_config().request_timeout_ms).unwrap_or(0);
         request.and_then(deadline::requested_timeout).unwrap_or_else(|| Duration::from_millis(default_ms()))
@@ -302,7 +304,8 @@ impl Forwarder {
         self.process_pending();
     }
 
-    /// Sends the deferred responses whose metadata this node has applied by now, or whose wait has timed out.
+    /// Sends clients the controller's responses that no longer need to wait. A response waits until this node
+    /// has applied the metadata changes that it reflects, or until `APPLY_TIMEOUT` has passed.
     pub(crate) fn send_ready_responses(&self) {
         // The image's offset would be too early: the image is published before replicas are opened and assume
         // their roles.
@@ -453,7 +456,8 @@ impl PendingForward {
         Frame::with_payload(FrameKind::Forward, VERSION, header, vec![self.body.clone()])
     }
 
-    /// Fails the request because no controller replied in time.
+    /// Fails the request with a timeout error. The forwarder calls this if no controller replied in time, if
+    /// too many requests are pending, or if the client has disconnected.
     fn time_out(self) {
         let reason = match self.sent_to {
             Some(controller) => format!(

@@ -30,7 +30,8 @@ pub struct Responder {
     header: ResponseHeader,
     /// Measures the handler's time for request quotas. `None` unless such a quota is configured.
     handler_time: Option<Arc<HandlerTimer>>,
-    /// Measures the request's latency. `None` for requests without a latency metric.
+    /// Measures the request's latency. `None` for requests without a latency metric, and in the wrapper that
+    /// `with_deadline` returns, because the wrapped responder retains the stopwatch.
     stopwatch: Option<Stopwatch>,
     /// The pending audit log entry. Set only for a request that changes something, and only on the node to
     /// which the client is connected.
@@ -126,7 +127,7 @@ impl Responder {
     }
 
     /// Wraps this responder so that it responds with REQUEST_TIMED_OUT unless another response is sent before
-    /// `deadline`.
+    /// `deadline`. `body` is the encoded request, whose topics or other resources the timeout response lists.
     pub(crate) fn with_deadline(mut self, deadline: Instant, body: Bytes, timers: &Timers) -> Self {
         let (header, handler_time) = (self.header, self.handler_time.take());
         let deadline_responder = Arc::new(DeadlineResponder::new(self, body, deadline));
@@ -157,8 +158,8 @@ impl Responder {
         }
     }
 
-    /// Responds to the request in `body` with the same error for each of its resources. Closes the connection
-    /// if the API has no such error response.
+    /// Responds to the encoded request in `body` with the same error for each of its resources. Closes the
+    /// connection if the API has no such error response, or if `body` cannot be decoded.
     pub(crate) fn reject_all(self, body: &Bytes, rejection: &RequestRejection) {
         let header = self.header;
         match deadline::decode_request(body, header).and_then(|request| rejection.response_for(request)) {
@@ -167,7 +168,8 @@ impl Responder {
         }
     }
 
-    /// Attaches the measurement of handler time, by which request quotas throttle the response.
+    /// Attaches the timer that measures how long the broker spends handling this request. That time counts
+    /// against the client's request quota (KIP-124), which may throttle the response.
     pub(crate) fn with_handler_time(self, handler_time: Option<Arc<HandlerTimer>>) -> Self {
         Self { handler_time, ..self }
     }
@@ -202,7 +204,7 @@ impl Responder {
         self.handler_time.as_ref().map_or(Duration::ZERO, |time| time.charge())
     }
 
-    /// Whether the handler's time counts against a quota.
+    /// Whether the time that the broker spends handling this request counts against a request quota (KIP-124).
     pub(crate) const fn has_handler_time(&self) -> bool {
         self.handler_time.is_some()
     }
@@ -255,8 +257,8 @@ impl Responder {
         }
     }
 
-    /// Sends an already encoded response, such as one from another node. `response` starts with the response
-    /// header.
+    /// Sends an already encoded response, such as one from another node, and mutes the client's connection for
+    /// `throttle` (KIP-219). `response` starts with the response header.
     pub(super) fn send_encoded(self, response: Bytes, throttle: Duration) {
         self.send_parts(response, Vec::new(), throttle);
     }
@@ -276,8 +278,8 @@ impl Responder {
         self.send_frame(frame, handler_throttle);
     }
 
-    /// Sends an encoded frame that starts with its length prefix. If encoding failed, rejects the request
-    /// instead.
+    /// Sends an encoded frame that starts with its length prefix, and mutes the client's connection for
+    /// `throttle` (KIP-219). If encoding failed, rejects the request instead.
     pub(crate) fn send_frame(self, frame: Result<Bytes, EncodeError>, throttle: Duration) {
         match frame {
             Ok(frame) => {
@@ -288,8 +290,9 @@ impl Responder {
         }
     }
 
-    /// Sends a response that consists of `head` (the response header and the start of the body, without the
-    /// length prefix) followed by `parts`.
+    /// Sends a response that consists of `head` followed by `parts`, and mutes the client's connection for
+    /// `throttle` (KIP-219). `head` holds the response header and the start of the body, without the length
+    /// prefix. A forwarded request is rejected if its response has `parts`.
     pub(crate) fn send_parts(mut self, head: Bytes, parts: Vec<ReplyPart>, throttle: Duration) {
         self.stop_measuring();
         if let Some(audit) = self.audit.take() {
@@ -310,7 +313,8 @@ impl Responder {
         }
     }
 
-    /// Completes the request without sending a response, as for a produce request with `acks=0`.
+    /// Completes the request without sending a response, as for a produce request with `acks=0`. Mutes the
+    /// client's connection for `throttle` (KIP-219).
     pub fn finish_without_response(mut self, throttle: Duration) {
         self.stop_measuring();
         match self.target {

@@ -7,8 +7,8 @@ use highwater_core::ids::TopicPartition;
 use highwater_core::time::Timestamp;
 use std::sync::Arc;
 
-/// The maximum number of partition checkpoints in one write to the `MetaStore`, the node's key-value store of
-/// rebuildable state.
+/// The maximum number of checkpoints in one write to the `MetaStore`, the node's key-value store of rebuildable
+/// state. A checkpoint holds one partition's producer state and leader epochs.
 const CHECKPOINTS_PER_BATCH: usize = 1000;
 
 /// The key under which the node's key-value store (`MetaStore`) holds the wall-clock time at which the node was
@@ -23,12 +23,14 @@ pub struct Checkpoints {
 }
 
 impl Checkpoints {
-    /// Creates a handle to the checkpoints in `store`.
+    /// Creates a handle that reads and writes the partitions' checkpoints of producer state and leader epochs
+    /// in `store`, the node's key-value store.
     pub const fn new(store: Arc<dyn MetaStore>) -> Self {
         Self { store }
     }
 
-    /// Returns the partition's last checkpoint, or `None` if it is missing or unreadable.
+    /// Returns the partition's last checkpoint of its producer state and leader epochs, or `None` if it is
+    /// missing or unreadable.
     pub(crate) fn get(&self, id: TopicPartition) -> Option<ReplicaCheckpoint> {
         match self.store.get(&checkpoint_key(id)) {
             Ok(bytes) => ReplicaCheckpoint::decode(&bytes?),
@@ -39,7 +41,8 @@ impl Checkpoints {
         }
     }
 
-    /// Removes a partition's checkpoint, because its log was recreated or deleted.
+    /// Removes the stored checkpoint of a partition's producer state and leader epochs, because its log was
+    /// recreated or deleted.
     pub(crate) fn remove(&self, id: TopicPartition) {
         let put: Put = (checkpoint_key(id), None);
         if let Err(error) = self.store.put_batch(&[put]) {
@@ -47,8 +50,9 @@ impl Checkpoints {
         }
     }
 
-    /// Builds and stores the checkpoints of `partitions`, and skips partitions that cannot build one now.
-    /// Writes them in batches, because each write may wait for the disk. A failed write is only logged.
+    /// Builds and stores a checkpoint of the producer state and leader epochs for each of `partitions`. Skips
+    /// partitions that cannot build one now. Writes the checkpoints in batches, because each write may wait for
+    /// the disk. A failed write is only logged.
     pub(crate) fn put<'a>(&self, partitions: impl Iterator<Item = &'a Arc<Partition>>) {
         let mut puts = partitions.filter_map(|partition| {
             let checkpoint = partition.checkpoint().ok()??;
@@ -83,7 +87,8 @@ impl Checkpoints {
         }
     }
 
-    /// Writes the stored checkpoints to the device, and logs a failure.
+    /// Syncs the node's key-value store to disk, so that the stored checkpoints of producer state and leader
+    /// epochs survive a crash. A failure is only logged.
     pub(crate) fn flush(&self) {
         if let Err(error) = self.store.flush() {
             tracing::warn!(%error, "checkpoints were not stored; the next start reads the logs instead");
@@ -91,7 +96,8 @@ impl Checkpoints {
     }
 }
 
-/// Returns the `MetaStore` key of a partition's checkpoint.
+/// Returns the key under which the node's key-value store (`MetaStore`) holds the checkpoint of a partition's
+/// producer state and leader epochs.
 fn checkpoint_key(id: TopicPartition) -> Vec<u8> {
     let mut key = b"replica/".to_vec();
     key.extend_from_slice(&id.topic_id.0);

@@ -8,8 +8,9 @@ use highwater_core::time::Timestamp;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The longest downtime after which a restarted node trusts its wall clock. The interval at which the node
-/// stores the time is added to it. A longer gap counts as a clock jump.
+/// The longest downtime after which a restarted node still trusts its wall clock; a longer one counts as a
+/// clock jump. The node measures its downtime from a timestamp that it stores periodically while running, so
+/// the check allows that period in addition.
 const TRUSTED_DOWNTIME_MAX: Duration = Duration::from_secs(600);
 
 /// The maintenance worker's state for detecting and logging jumps of the wall clock.
@@ -22,8 +23,8 @@ pub(super) struct ClockJumpMonitor {
 
 impl ClockJumpMonitor {
     /// Checks the wall clock for a jump, and logs when a jump is detected, reverted or accepted. The first call
-    /// also compares the clock with the time that the node's previous process stored, which it did once per
-    /// `store_interval`.
+    /// also checks for a jump across the restart, using the timestamp that the previous process stored last.
+    /// `store_interval` is the period at which a running node stores that timestamp.
     pub(super) fn poll(&mut self, context: &MaintenanceContext, store_interval: Duration) {
         let clock = &context.shell.clock;
         let wait = context.view.broker_config().maintenance.clock_jump_wait;
@@ -62,8 +63,9 @@ impl ClockJumpMonitor {
         }
     }
 
-    /// Warns, once per clock jump, if retention keeps records only because the node does not trust its wall
-    /// clock, by which they have expired.
+    /// Logs a warning, once per clock jump, if the jump delays retention. That is the case if a leader among
+    /// `partitions` has records that have expired by the wall clock, while the node does not trust that clock
+    /// yet.
     pub(super) fn warn_if_retention_delayed(
         &mut self,
         context: &MaintenanceContext,
@@ -87,8 +89,8 @@ impl ClockJumpMonitor {
     }
 }
 
-/// Stores the current time, so that the node's next start can detect a clock jump. The time reaches the disk
-/// with the next flush of the checkpoints.
+/// Stores the current time in the node's key-value store, so that the node's next start can detect a clock
+/// jump. The time reaches the disk with the store's next flush.
 pub(super) fn store_time(context: &MaintenanceContext) {
     context.checkpoints.put_last_run_time(context.shell.clock.time_to_persist());
 }

@@ -18,10 +18,12 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// The longest sleep of an idle scrubber, so that it notices a change of the scrub rate.
+/// The longest idle sleep of the scrubber, the worker that rereads segments to detect damage. The limit lets it
+/// notice a change of `highwater.scrub.bytes.per.second`.
 const IDLE_SLEEP_MAX: Duration = Duration::from_secs(30);
 
-/// The minimum size of one scrub read, regardless of the scrub rate and of `highwater.scrub.read.bytes.max`.
+/// The minimum number of bytes that the scrubber reads at once when it checks a segment for damage. It applies
+/// regardless of the configured rate and of `highwater.scrub.read.bytes.max`.
 const READ_BYTES_MIN: u64 = 1024;
 
 /// The background worker that rereads the sealed segments of all partitions to detect damage.
@@ -35,15 +37,17 @@ pub(crate) struct Scrubber {
 
 #[derive(Debug, Default)]
 struct ScrubberState {
-    /// The time at which the next scrub pass starts.
+    /// The earliest start of the next pass that rereads all sealed segments to detect damage. `None` until the
+    /// worker first runs with scrubbing enabled.
     next_pass: Option<Instant>,
-    /// The partitions that the current scrub pass over all logs has yet to read.
+    /// The partitions whose sealed segments the current pass has not started to check for damage yet.
     pending: VecDeque<Weak<Partition>>,
     current: Option<(Weak<Partition>, SegmentScrub)>,
 }
 
 impl Scrubber {
-    /// Creates a scrubber for this node's partitions, which it looks up in `view`.
+    /// Creates the background worker that rereads this node's sealed segments to detect damage. It looks up the
+    /// partitions in `view`; `shell` provides the clock and the damage statistics.
     pub(crate) fn new(shell: Arc<PartitionShell>, view: Arc<NodeView>) -> Self {
         Self { shell, view, state: Mutex::default(), notifier: WorkerNotifier::new() }
     }
@@ -92,8 +96,8 @@ impl ScrubberState {
         self.current.is_some() || !self.pending.is_empty()
     }
 
-    /// Starts a scrub pass. The first log varies with the time, so that a node that restarts often eventually
-    /// scrubs all logs.
+    /// Starts a pass that rereads the sealed segments of all logs to detect damage, and schedules the next
+    /// pass. The first log varies with the time, so that a node that restarts often eventually checks all logs.
     fn start_pass(&mut self, view: &NodeView, now: Instant) {
         self.next_pass = Some(now + view.broker_config().maintenance.scrub_interval);
         self.pending = view.partition_table().all().iter().map(Arc::downgrade).collect();
@@ -103,8 +107,9 @@ impl ScrubberState {
         }
     }
 
-    /// Scrubs about `read_bytes` of the current segment, and moves to the next segment at its end. Returns the
-    /// number of bytes verified.
+    /// Rereads about `read_bytes` of the current segment to detect damage, and moves to the next segment at its
+    /// end. Reports suspected damage to the partition. Returns the number of bytes verified, and adds it to the
+    /// statistics in `integrity`.
     fn step(&mut self, read_bytes: u64, integrity: &IntegrityStats) -> u64 {
         let Some((partition, mut scrub)) = self.current.take().or_else(|| self.next_log()) else { return 0 };
         let Some(live_partition) = partition.upgrade() else { return 0 };
@@ -139,8 +144,8 @@ impl ScrubberState {
     }
 }
 
-/// Starts a scrub of the partition's first sealed segment at or after `from`. Returns `None` if there is none,
-/// the partition has panicked, or the log is deleted.
+/// Prepares to check the partition's first sealed segment at or after `from` for damage. Returns `None` if
+/// there is no such segment, the partition has panicked, or the log is deleted.
 fn next_segment(partition: &Partition, from: Offset) -> Option<SegmentScrub> {
     partition.with_log(|log| if log.is_deleted() { None } else { log.scrub(from) }).ok().flatten()
 }

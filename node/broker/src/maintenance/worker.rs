@@ -21,8 +21,8 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-/// The longest time between two writes of recovery points and checkpoints, regardless of
-/// `log.flush.offset.checkpoint.interval.ms`.
+/// The upper limit for `log.flush.offset.checkpoint.interval.ms`, the interval at which the worker stores the
+/// logs' recovery points and the checkpoints of their producer state and leader epochs.
 const CHECKPOINT_INTERVAL_MAX: Duration = Duration::from_secs(3600);
 
 /// The maximum number of deleted log directories that one run of the worker removes, because a stopping node
@@ -40,7 +40,8 @@ pub struct MaintenanceContext {
     pub membership: Arc<BrokerMembership>,
     /// The node's data directory.
     pub data_dir: Arc<DataDir>,
-    /// The checkpoints of the node's partitions.
+    /// The stored checkpoints of each partition's producer state and leader epochs, which shorten the next
+    /// start.
     pub checkpoints: Checkpoints,
 }
 
@@ -57,7 +58,8 @@ struct MaintenanceState {
     retention_at: Option<Instant>,
     cleaning_at: Option<Instant>,
     checkpoint_at: Option<Instant>,
-    /// The earliest time for the next checkpoint of partitions that have rolled a segment.
+    /// The earliest time at which the worker next stores the producer state and leader epochs of partitions
+    /// that have rolled a segment. It limits how often those checkpoints are written.
     rolled_checkpoint_at: Instant,
     recovery_points: RecoveryPointAdvancer,
     deleted_logs: DeletedLogQueue,
@@ -289,8 +291,8 @@ fn write_recovery_points(context: &MaintenanceContext) -> bool {
     }
 }
 
-/// Stores and flushes the checkpoints that are due, which bounds how much the next start must read after a
-/// crash.
+/// Stores and flushes a checkpoint of the producer state and leader epochs for those `partitions` that have
+/// changed since their last one. This bounds how much the next start must read after a crash.
 fn write_due_checkpoints(context: &MaintenanceContext, partitions: &[Arc<Partition>]) {
     context.checkpoints.put(partitions.iter().filter(|partition| partition.take_checkpoint_due()));
     context.checkpoints.flush();

@@ -88,7 +88,8 @@ impl NodeMirrors {
     }
 
     /// Refreshes the mirror tasks after `committed` was applied to the metadata image `before`. Does nothing in
-    /// a cluster without mirrors, or if the records only update the manifest pointers of tiered storage.
+    /// a cluster without mirrors. Also does nothing if all records are `Record::Pointer`, which only locate a
+    /// partition's data in the object store.
     pub(crate) fn metadata_applied(&self, before: &MetadataImage, committed: &CommittedMetadata) {
         let has_mirrors = !before.mirrors().is_empty() || !committed.image.mirrors().is_empty();
         if has_mirrors && committed.records.iter().any(|record| !matches!(record, Record::Pointer { .. })) {

@@ -85,8 +85,9 @@ impl ShareOffsetCopier {
         outcome
     }
 
-    /// Adds to each share group in `groups` its start offsets in the mirror's `topics`, and whether it has or
-    /// has had members. Then removes the groups of any type that have no entry for those topics.
+    /// Completes the status of each share group in `groups`: adds its start offsets in the mirror's `topics`,
+    /// and whether it has or has had members. Returns `groups` without the groups, of any type, whose status
+    /// then lists none of those topics.
     pub(super) async fn fill_start_offsets(
         &self,
         mut groups: Vec<MirroredGroupStatus>,

@@ -60,7 +60,8 @@ impl Node {
         Self::start_on(Runtime::real(), config, platform)
     }
 
-    /// Like [`Node::start`], but uses the clock and workers of `runtime`.
+    /// Starts a node like [`Node::start`]: opens its data directory and starts its workers. Uses the clock and
+    /// workers of `runtime` instead of the real ones.
     pub fn start_on(
         runtime: Runtime,
         config: NodeSetup,
@@ -69,7 +70,8 @@ impl Node {
         Self::start_with(runtime, config, platform, ExternalConnectors::default())
     }
 
-    /// Like [`Node::start_on`], but also takes the connectors for an object store and for other clusters.
+    /// Starts a node on `runtime`, like [`Node::start_on`]. The node uses `connectors` to connect to an object
+    /// store, and to the clusters and schema registries that it mirrors.
     pub(crate) fn start_with(
         runtime: Runtime,
         config: NodeSetup,

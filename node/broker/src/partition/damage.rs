@@ -19,9 +19,12 @@ use std::sync::atomic::Ordering::Relaxed;
 const READ_ATTEMPTS_MAX: usize = 4;
 
 impl Partition {
-    /// Calls `read`, and retries after reporting any damage that it finds. If the replica stays in service, the
-    /// retry skips the damaged range. Returns KAFKA_STORAGE_ERROR after `READ_ATTEMPTS_MAX` attempts. An outer
-    /// error of `read` is returned unchanged.
+    /// Calls `read`, which reads the log, and calls it again if it finds corrupt data. Before each retry, the
+    /// partition verifies and reports the damage. The retry skips the damaged range, unless the log was taken
+    /// out of service so that another replica takes over.
+    ///
+    /// Returns KAFKA_STORAGE_ERROR after `READ_ATTEMPTS_MAX` attempts. Converts any other `LogError` into an
+    /// error code, and returns an `ErrorCode` from `read` unchanged.
     pub(super) fn read_with_retry<T>(
         &self,
         read: impl Fn() -> Result<Result<T, LogError>, ErrorCode>,
@@ -56,8 +59,9 @@ impl Partition {
         OFFLINE
     }
 
-    /// Makes the log re-read a suspected corruption. If the damage is confirmed, the replica decides whether
-    /// another replica takes over.
+    /// Rereads the part of the log that a reader found corrupt, and reports the damage if it is confirmed. If
+    /// another replica can supply the records, this log is taken out of service and fetched again. Otherwise
+    /// the damaged offsets count as lost.
     pub(crate) fn verify_corruption(&self, suspect: &Corruption) {
         // A partition that has panicked serves nothing, so the error can be ignored.
         let _ = self.step(|state, now| {
@@ -120,8 +124,9 @@ impl Partition {
         self.with_log(|log| log.is_poisoned_by_full_disk()).unwrap_or(false)
     }
 
-    /// Whether the controller may have elected another leader without this node knowing yet: this replica is
-    /// the leader, the node's disk is stalled, and the ISR has another member.
+    /// Whether the controller may have elected another leader without this node knowing yet. That requires that
+    /// this replica is the leader, that the ISR has another member, and that the node's disk is stalled in a
+    /// cluster that supports reports of such stalls.
     pub(crate) fn may_have_lost_leadership(&self) -> bool {
         self.spare_space.in_flight_ops().is_stalling_node()
             && self.replication_stats().is_some_and(|stats| stats.isr > 1)
@@ -133,8 +138,9 @@ impl Partition {
         reason.unwrap_or_else(|| "records are damaged".to_owned())
     }
 
-    /// Plans the next read of the log for loading the partition's coordinators. If lost records come next,
-    /// advances `offset` past them and returns `None`. Returns an empty plan if nothing can be read for another
+    /// Determines which bytes of the log to read next, from `offset` up to at most `end`, while the partition's
+    /// coordinators load their state. If the next records were lost to disk damage, logs an error, advances
+    /// `offset` past them and returns `None`. Returns a plan of zero bytes if nothing can be read for another
     /// reason.
     pub(super) fn plan_load(
         &self,

@@ -19,7 +19,8 @@ pub struct GrownPartitions {
 }
 
 impl GrownPartitions {
-    /// Creates an empty queue. `notifier` wakes the maintenance worker.
+    /// Creates an empty queue for the partitions whose logs have grown by at least `bytes_min` bytes and need a
+    /// new recovery point. `notifier` wakes the maintenance worker, which empties the queue.
     pub fn new(bytes_min: u64, notifier: WorkerNotifier) -> Self {
         Self { partitions: Mutex::default(), bytes_min, notifier }
     }
@@ -54,8 +55,8 @@ pub(crate) struct LogGrowth {
 }
 
 impl Partition {
-    /// Returns how far the log has grown beyond its recovery point, or `None` if the log has failed or was
-    /// deleted, so that the point no longer advances.
+    /// Returns how far the log has grown beyond its recovery point. Returns `None` if the point no longer
+    /// advances, because the log has failed or was deleted, or the partition has panicked.
     pub(crate) fn growth(&self) -> Option<LogGrowth> {
         let state = self.cell.lock().ok()?;
         let log = &state.storage.log;
@@ -64,15 +65,17 @@ impl Partition {
         is_healthy.then(|| LogGrowth { end: log.confirmed_end(), flushed: log.flushed_through(), bytes })
     }
 
-    /// Resets the count of appended bytes, and returns the regions of the log's files that are not flushed yet.
+    /// Starts to advance the log's recovery point: returns the unflushed regions of the log's files, which the
+    /// caller writes back before it requests a sync. Also resets the count of appended bytes, so that it
+    /// measures further growth.
     pub(crate) fn start_advancing_recovery_point(&self) -> Vec<FileRegion> {
         let Ok(mut state) = self.cell.lock() else { return Vec::new() };
         state.storage.grown_bytes = 0;
         state.storage.log.unflushed_regions()
     }
 
-    /// Requests a sync of the entire log, and saves the index with which the next start finds the new recovery
-    /// point.
+    /// Requests a sync of the entire log, so that its recovery point can advance. First saves the active
+    /// segment's index, because recovery scans the segment from the last saved index entry.
     pub(crate) fn flush_for_recovery_point(&self) {
         // A partition that has panicked has nothing to flush.
         let _ = self.step(|state, _| {
@@ -83,8 +86,9 @@ impl Partition {
         });
     }
 
-    /// Stops tracking this log for a new recovery point and releases the disk space reserved for it, unless the
-    /// log has grown since [`Partition::start_advancing_recovery_point`]. Returns whether the tracking ended.
+    /// Ends the maintenance worker's periodic checks of this log's growth, and releases the disk space that the
+    /// log preallocated for heavy writing. Returns `false` and does neither if the log has grown since
+    /// [`Partition::start_advancing_recovery_point`].
     pub(crate) fn unwatch_if_idle(&self) -> bool {
         let Ok(mut state) = self.cell.lock() else { return true };
         let is_idle = state.storage.grown_bytes == 0;

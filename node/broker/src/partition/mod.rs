@@ -99,7 +99,8 @@ pub struct PartitionShell {
     pub workers: Workers,
     /// The timers on the main runtime.
     pub timers: Arc<Timers>,
-    /// The timers of the metadata quorum, heartbeats and registration, which run on the control runtime.
+    /// The timers of the metadata quorum, heartbeats and registration. They run on a separate Tokio runtime, so
+    /// that an append that blocks on the disk cannot delay them.
     pub control_timers: Arc<Timers>,
     /// The transport to other nodes.
     pub peers: Arc<Peers>,
@@ -115,7 +116,8 @@ pub struct PartitionShell {
     pub pattern_pool: TimeSlicedPool,
     /// The worker pool for client reads that must wait for the disk.
     pub read_pool: TimeSlicedPool,
-    /// The partitions that rolled a segment and need a checkpoint from the maintenance worker.
+    /// The partitions that have rolled a segment, so that the maintenance worker should store a checkpoint of
+    /// their producer state and leader epochs.
     pub rolled: RolledPartitions,
     /// The partitions whose recovery point the maintenance worker should advance.
     pub grown: GrownPartitions,
@@ -214,8 +216,9 @@ impl Partition {
         self.spare_space.has_free_space()
     }
 
-    /// Calls `step` under the partition's lock, and carries out the effects of the inputs that it passed to the
-    /// replica and the coordinators. Then releases the lock and delivers the resulting replies and wake-ups.
+    /// Runs one operation on the partition. Under the partition's lock, the closure `step` passes inputs to the
+    /// replica and the coordinators; this method then executes the actions that they request, such as log
+    /// appends. After it has released the lock, it delivers the resulting replies and wakes waiting fetches.
     /// Fails if an earlier panic has poisoned the lock.
     fn step<R>(&self, step: impl FnOnce(&mut LockedPartitionState, Now) -> R) -> Result<R, CellPoisoned> {
         self.under_lock(|state, now, deliveries| {
@@ -225,9 +228,10 @@ impl Partition {
         })
     }
 
-    /// Acquires the partition's lock, calls `work`, schedules timers and background work, releases the lock,
-    /// and delivers the replies and wake-ups that `work` collected. Unlike with `step`, `work` itself must
-    /// carry out the effects of its inputs, for example with `LockedPartitionState::run`.
+    /// Calls `work` under the partition's lock, and schedules the timers and background work that it made
+    /// necessary. After releasing the lock, delivers the replies and wake-ups that `work` collected. `work`
+    /// itself must execute the actions that the replica and the coordinators request, for example with
+    /// `LockedPartitionState::run`; `Partition::step` does that for its caller.
     fn under_lock<R>(
         &self,
         work: impl FnOnce(&mut LockedPartitionState, Now, &mut PartitionDeliveries) -> R,
@@ -243,7 +247,7 @@ impl Partition {
     }
 
     /// Submits a request to the replica with `submit`, and returns the reply if it is available immediately.
-    /// Otherwise registers the result of `waiter` to receive the reply later, and returns `None`.
+    /// Otherwise returns `None`, and calls `waiter` to create the callback that receives the reply later.
     fn request_replica(
         &self,
         submit: impl FnOnce(&mut PartitionCell<PartitionWaiter, ()>, Now, Token),
@@ -367,8 +371,9 @@ impl Partition {
         })
     }
 
-    /// Appends a batch. Returns the result if it is available immediately. Otherwise returns `None`, and the
-    /// waiter that `waiter` creates receives the result later, exactly once.
+    /// Appends a produced batch to the log, and returns the result if it is available immediately. Otherwise
+    /// returns `None`, and calls `waiter` to create a callback. That callback receives the result later,
+    /// exactly once.
     pub fn produce(
         &self,
         batch: ValidBatch,
@@ -379,8 +384,9 @@ impl Partition {
         self.append(|cell, now, token| cell.handle_input(now, input(token)), waiter)
     }
 
-    /// Like [`Partition::produce`], but appends several batches to the log in one write. `waiter` is called
-    /// with the index in `batches` of each batch whose result is not available yet.
+    /// Appends several produced batches to the log in one write, and returns one entry per batch. As in
+    /// [`Partition::produce`], an entry is `None` if the result is not available yet. For each such batch,
+    /// `waiter` is called with its index in `batches`, and creates the callback that receives the result later.
     pub(crate) fn produce_batches(
         &self,
         batches: Vec<(ValidBatch, Acks)>,
@@ -419,8 +425,9 @@ impl Partition {
         self.request_replica(submit, waiter).map(into_produce_result)
     }
 
-    /// Deletes the records before the offset `before`, or all records for −1 (KIP-107). The result is returned
-    /// or passed to the waiter as in [`Partition::produce`].
+    /// Deletes the records before the offset `before`, or all records for −1 (KIP-107). As in
+    /// [`Partition::produce`], returns `None` if the result is not available yet; the callback that `waiter`
+    /// creates then receives it later.
     pub fn delete_records(
         &self,
         before: Offset,
@@ -436,7 +443,9 @@ impl Partition {
         })
     }
 
-    /// Returns the end offset of the `requested` leader epoch, for OffsetForLeaderEpoch (KIP-320).
+    /// Returns the end offset of the `requested` leader epoch, for OffsetForLeaderEpoch (KIP-320). `current` is
+    /// the requester's current leader epoch, if it sent one. Fails if this replica is not the leader, or leads
+    /// in a different epoch.
     pub(crate) fn epoch_end(
         &self,
         requested: LeaderEpoch,
@@ -502,9 +511,9 @@ impl Partition {
         Ok(self.cell.lock()?.checkpoint())
     }
 
-    /// Returns whether a new checkpoint is worth writing: on the first call, and if the log end offset has
-    /// changed or the checkpoint was invalidated since the last call. Returns `false` if the partition has
-    /// panicked.
+    /// Returns whether the stored checkpoint of the producer state and leader epochs should be rewritten, and
+    /// resets that condition. It holds on the first call, and if the log end offset has changed or the
+    /// checkpoint was invalidated since the last call. Returns `false` if the partition has panicked.
     pub(crate) fn take_checkpoint_due(&self) -> bool {
         let Ok(mut state) = self.cell.lock() else { return false };
         state.take_checkpoint_due()
@@ -558,7 +567,9 @@ impl Partition {
         }
     }
 
-    /// Replays the log into the coordinators that this partition hosts. Blocks on disk reads.
+    /// Replays the log into the coordinators that wait for the load `load_id`, which `Coordinators::start_load`
+    /// has issued. Blocks on disk reads. If the log cannot be read, logs the error and reports it to those
+    /// coordinators.
     pub fn load(&self, load_id: LogLoadId) {
         if let Err(error) = self.read_for_load(load_id) {
             tracing::error!(topic = %self.topic, partition = self.id.partition.0, %error, "loading the coordinators from the log failed");
@@ -611,9 +622,9 @@ impl Partition {
         Ok(read(state.cell.coordinators(), &state.storage.log))
     }
 
-    /// Returns the number of requests that wait for a reply, and the number of registrations for a wake-up on
-    /// new records (watches). Watches belong to fetches and to follower sessions; a follower's session always
-    /// has one. The simulator checks that no other work is pending in an idle cluster (O43).
+    /// Returns two counts: the requests that wait for a reply, and the registrations for a wake-up on new
+    /// records. Fetches and follower sessions hold such registrations; a follower's session always has one. The
+    /// simulator uses the counts to detect leaked requests in an idle cluster (O43).
     pub fn waiter_counts(&self) -> (usize, usize) {
         self.cell.lock().map_or((0, 0), |state| state.waiter_counts())
     }
