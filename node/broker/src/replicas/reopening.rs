@@ -14,11 +14,12 @@ use highwater_core::sorted::{SortedMap, SortedSet};
 /// The maximum number of reopened logs in one report to the controller. The rest follow in later reports.
 const REPORTED_LOGS_MAX: usize = 1000;
 
-/// Tracks the logs that were reopened after the disk was full.
+/// The broker's state for reopening logs that failed on a full disk: which reopened logs it must still report
+/// to the controller, and which logs it has already tried to reopen without free space.
 #[derive(Debug, Default)]
 pub(super) struct ReopenedLogs {
-    /// Pending health reports for reopened logs that are their partition's last complete replica. The
-    /// controller elects such a replica only after it learns that the replica still has its records.
+    /// The health reports to send to the controller for reopened logs whose replica was still in the ISR or
+    /// ELR. The controller elects such a replica only after it learns that the replica still has its records.
     unreported: SortedMap<TopicPartition, ReplicaHealth>,
     /// The logs that the broker has tried to reopen while the disk is still full. Each gets one attempt, so
     /// that it does not fail repeatedly.
@@ -69,8 +70,9 @@ impl LocalReplicas {
         }
     }
 
-    /// Returns the health reports to send to the controller for logs that were reopened after a full disk and
-    /// that the metadata still lists as failed. Returns at most `REPORTED_LOGS_MAX` reports.
+    /// Returns the health reports to send to the controller for logs that were reopened after a full disk, at
+    /// most `REPORTED_LOGS_MAX`. A log has a report if its replica was in the ISR or ELR when it was reopened,
+    /// and `image` still lists it as failed.
     pub(crate) fn pending_health_reports(&self, image: &MetadataImage) -> Vec<ReplicaHealth> {
         let mut reopened = self.reopened.lock();
         reopened.unreported.retain(|id, report| image.reopened_report(*id, self.view.id()) == Some(*report));

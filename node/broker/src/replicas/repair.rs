@@ -35,7 +35,8 @@ impl LocalReplicas {
     }
 
     /// Renames the directory of a corrupt log and opens an empty replica in its place. If the rename fails, the
-    /// replica stays offline.
+    /// replica stays offline. `leader` is the broker from which the new replica will fetch, and is used only in
+    /// the log message.
     fn recreate_replica(&self, image: &MetadataImage, id: TopicPartition, leader: BrokerId) {
         let Some(topic) = image.topic_by_id(id.topic_id) else { return };
         let partition = id.partition.0;

@@ -38,9 +38,12 @@ pub(super) struct ColdReads {
 }
 
 impl ColdReads {
-    /// Registers a disk read of `bytes` bytes for the partition of `reply`, and returns `true`. Returns `false`
-    /// if that partition already has a read in flight, or if another read is in flight and the total would
-    /// exceed `bytes_max`. [`Self::complete`] then returns `slot` for a retry.
+    /// Registers a background disk read of `bytes` bytes for a follower, if the read may start now. `reply` is
+    /// the partition's entry in the fetch reply, and `slot` is the partition's position in the fetch session.
+    ///
+    /// Returns `false` and queues `slot` if the partition already has a read in flight, or if another read is
+    /// in flight and the session's reads would exceed `bytes_max` in total. [`Self::complete`] later returns
+    /// the queued slots for a retry.
     pub(super) fn try_start(
         &mut self,
         slot: FetchSlot,

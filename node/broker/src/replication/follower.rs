@@ -89,8 +89,9 @@ impl FetcherCell {
         self.notifier.notify_one();
     }
 
-    /// Passes the current broker epoch to the [`ReplicaFetcher`] state machine after this broker has registered
-    /// again or was unfenced, so that it announces every replica to the leader again.
+    /// Makes the [`ReplicaFetcher`] state machine open a new fetch session with the current broker epoch, which
+    /// sends all fetched partitions to the leader again. Called after this broker has registered again or was
+    /// unfenced.
     pub(super) fn handle_registration(&self) {
         let Some(replication) = self.replication.upgrade() else { return };
         let Some(view) = replication.view() else { return };
@@ -334,8 +335,9 @@ struct TaskPermit<'a> {
 }
 
 impl TaskPermit<'_> {
-    /// Acquires the permit if needed and returns the next tasks. Returns `None` if there are none, or if
-    /// another thread holds the permit.
+    /// Returns the fetcher's next queued tasks, after acquiring the exclusive right to run them if this thread
+    /// does not hold it yet. Returns `None` if no task is queued, if another thread holds that right, or if the
+    /// fetcher has panicked.
     fn next(&mut self) -> Option<VecDeque<FetcherTask<Bytes>>> {
         self.cell.lock().ok()?.cell.take_tasks(&mut self.is_acquired)
     }

@@ -47,11 +47,12 @@ const STREAMING_BYTES_MIN: u64 = 32 << 10;
 /// partition within the session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SessionWakeup {
-    /// The partition in this slot has more to read: the watch with this number, a one-shot registration for
-    /// that event, has fired.
+    /// A partition has more for the follower to read. Contains the partition's position in the fetch session,
+    /// and the number of the watch (a one-shot registration for updates) that fired.
     WatchFired(FetchSlot, WatchNumber),
-    /// A background disk read has completed, either for the partition in this slot or for one behind which it
-    /// was queued. The session's registration for new records in the partition is unaffected.
+    /// A background disk read has completed, so the partition at this position in the fetch session can be read
+    /// again. The read was the partition's own, or one that had to complete before its own could start. The
+    /// session's registration for new records in the partition is unaffected.
     ColdReadCompleted(FetchSlot),
 }
 
@@ -86,7 +87,8 @@ pub(super) struct FollowerSession {
 #[derive(Default)]
 struct PlannedBatches {
     plan: ReadPlan,
-    /// Whether the batches count against the leader throttle.
+    /// Whether the record batches that `plan` reads for a follower count against the leader's replication
+    /// throttle.
     is_throttled: bool,
 }
 
@@ -416,8 +418,9 @@ impl LocalSessionHost<'_> {
     }
 }
 
-/// Wakes a follower's fetch session when a partition that it watches has more to read. The partition calls it,
-/// possibly while the session's state is locked.
+/// Wakes a follower's fetch session when a partition that it watches has more to read. The `WatchNumber`
+/// distinguishes this registration from the session's earlier ones for the partition. The partition may call
+/// the waker while the session's state is locked.
 struct SessionWaker(Weak<FollowerSession>, WatchNumber);
 
 impl WakeTarget for SessionWaker {

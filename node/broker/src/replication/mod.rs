@@ -74,7 +74,8 @@ pub struct Replication {
     tasks: Mutex<Vec<tokio::task::JoinHandle<()>>>,
     isr: isr::IsrProposalSender,
     throttles: ReplicationThrottles,
-    /// The queue of blocking disk reads for batches that followers need and that are not in the page cache.
+    /// The queue of blocking disk reads for batches that followers need, and that are not in the page cache or
+    /// not verified yet.
     cold_reads: Arc<JobQueue>,
     buffers: buffers::ReplyBufferPool,
     counters: ReplicationCounters,
@@ -128,8 +129,8 @@ impl Replication {
         }
     }
 
-    /// Returns the queue of blocking disk reads for batches that followers need and that are not in the page
-    /// cache. The node must start the worker that runs it.
+    /// Returns the queue of blocking disk reads for batches that followers need, and that are not in the page
+    /// cache or not verified yet. The node must start the worker that runs it.
     pub(crate) const fn cold_reads(&self) -> &Arc<JobQueue> {
         &self.cold_reads
     }
@@ -210,8 +211,8 @@ impl Replication {
         }
     }
 
-    /// Notifies all fetchers that this broker has registered again or was unfenced, so that they announce every
-    /// replica to their leaders again.
+    /// Makes every fetcher open a new fetch session, which sends all its partitions to the leader again. Called
+    /// after this broker has registered again or was unfenced.
     pub fn handle_registration(&self) {
         let fetchers: Vec<_> = self.fetchers.lock().values().cloned().collect();
         fetchers.iter().for_each(|fetcher| fetcher.handle_registration());

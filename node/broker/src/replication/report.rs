@@ -41,7 +41,8 @@ impl IsrEventLogger {
         self.notifier.notify_one();
     }
 
-    /// Logs the recorded events in batches until the node stops.
+    /// Runs the task that logs ISR events for the operator until the node stops. It collects events for
+    /// `BATCH_INTERVAL`, then logs one line for all partitions with the same event.
     pub(super) async fn run(&self, clock: &Clock) {
         loop {
             self.notifier.notified().await;

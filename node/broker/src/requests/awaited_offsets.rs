@@ -10,8 +10,9 @@ use highwater_core::sync::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-/// The transactional ids for which a TxnOffsetCommit is awaited, each with a flag that is set on arrival. A
-/// connection awaits at most one.
+/// The transactional ids of the producers from which the broker expects a TxnOffsetCommit, each with a flag
+/// that is set on arrival. The broker uses the flag to distinguish a slow producer from a stuck one, which it
+/// disconnects. A connection awaits at most one such request.
 #[derive(Debug, Default)]
 pub(crate) struct AwaitedOffsets(Mutex<SortedMap<String, Arc<AtomicBool>>>);
 

@@ -69,9 +69,11 @@ impl Caller {
         self.throttles.refund(kind, self.quota_client(), bytes);
     }
 
-    /// Charges the record bytes of a fetch response and returns the throttle time, which is at least
-    /// `handler_throttle`. A throttled client receives no records: `remove_records` removes them from the
-    /// response, and their bytes are refunded.
+    /// Charges the record bytes of a fetch response to the client's fetch quota, and returns the throttle time.
+    /// The result is at least `handler_throttle`, the throttle time that the request quota has already imposed.
+    ///
+    /// A throttled client receives no records: `remove_records` removes them from the response, and their bytes
+    /// are refunded. Otherwise the bytes are added to `counters`.
     pub(crate) fn charge_fetch(
         &self,
         bytes: usize,
@@ -89,8 +91,8 @@ impl Caller {
         throttle
     }
 
-    /// Checks whether the client may create or delete this number of partitions now (KIP-599). The error holds
-    /// the time to wait.
+    /// Admits the creation or deletion of this number of partitions, and charges them to the client's mutation
+    /// quota (KIP-599). Fails if earlier requests have overdrawn the quota. The error holds the time to wait.
     pub(crate) fn admit_mutations(&self, partitions: i32) -> Result<(), Duration> {
         self.throttles.admit_mutations(self.quota_client(), f64::from(partitions))
     }

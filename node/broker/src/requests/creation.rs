@@ -81,9 +81,12 @@ impl AutoTopicCreator {
         Arc::new(Self { shell, controller, forwarder, state: Mutex::default() })
     }
 
-    /// Marks the creation of the topics `names` as in flight, skipping new ones beyond `IN_FLIGHT_TOPICS_MAX`.
-    /// Makes `waiter` wait for them unless the deadline, `timeout` after the last progress of any creation, has
-    /// passed. Returns the newly marked topics, which the caller must request, and that deadline.
+    /// Marks the creation of the topics `names` as in flight, and registers `waiter` to wait for them. Skips
+    /// new topics beyond `IN_FLIGHT_TOPICS_MAX`. Returns the newly marked topics, which the caller must
+    /// request, and the deadline for the wait.
+    ///
+    /// The deadline is `timeout` after a creation last finished, or after the first of the current creations
+    /// began if that is later. If the deadline has already passed, `waiter` is not registered.
     fn register(
         &self,
         now: Instant,

@@ -44,19 +44,22 @@ impl QuotaPayer {
     }
 }
 
-/// The quota debts of HTTP users and of the record keys to which their tokens are bound. A debt is usage that
-/// the quota's rate has not covered yet, and determines how long the user or key must pause.
+/// Determines how long callers of the HTTP port must pause because of their quotas. It stores a debt, the usage
+/// that the quota's rate has not covered yet, for each user. A user's bearer token may be restricted to one
+/// record key, and each such key has its own debt.
 #[derive(Debug)]
 pub(super) struct HttpQuotaPauses {
     table: Arc<QuotaTable>,
-    /// How much quota debt, measured as the time needed to pay it off, the clients of one token key may have
-    /// before they must pause. Matches the initial burst allowed to a Kafka client.
+    /// How much quota debt the HTTP clients whose bearer tokens are restricted to one record key may have
+    /// before they must pause. The debt is measured as the time needed to pay it off. Matches the initial burst
+    /// allowed to a Kafka client.
     burst: Duration,
-    /// For each quota kind and each user or token key, the instant at which the quota's rate will have covered
-    /// its past usage.
+    /// The instant at which each HTTP caller's past usage will be paid off at the quota's rate, by quota kind.
+    /// A caller is a user, or a record key to which some of the user's bearer tokens are restricted.
     debt_ends: SortedMap<(QuotaKind, QuotaPayer), Instant>,
-    /// For each quota kind and user, one time span for each request of a key-bound token that exceeded the
-    /// burst allowance. The excess is charged to the user's rate gradually during that span.
+    /// The periods during which oversized HTTP requests are gradually charged to their user's rate, by quota
+    /// kind and user. A request gets a period if its bearer token is restricted to one record key and its cost
+    /// exceeds `burst`. The period lasts as long as the key needs to pay off the excess.
     overdrafts: SortedMap<(QuotaKind, QuotaPayer), Vec<Range<Instant>>>,
     last_cleanup: Instant,
 }
@@ -80,9 +83,9 @@ impl HttpQuotaPauses {
         self.overdrafts.clear();
     }
 
-    /// Pauses all HTTP requests of the user of `payer`, with any token key, for `wait`, or for at most one
-    /// second if `kind` is the request quota. The wait results from the rate that the user shares with its
-    /// Kafka clients.
+    /// Pauses all HTTP requests of a user for `wait`, unless they are already paused for longer. `payer`
+    /// identifies the user. The pause applies to all of the user's bearer tokens, whichever record key they are
+    /// restricted to. If `kind` is the request quota, it lasts at most one second.
     pub(super) fn pause_user(&mut self, now: Instant, kind: QuotaKind, payer: &QuotaPayer, wait: Duration) {
         // As in Kafka, the pause for handler time is capped, so it leaves no lasting debt.
         let wait = if kind == QuotaKind::Request { wait.min(Duration::from_secs(1)) } else { wait };
@@ -92,9 +95,12 @@ impl HttpQuotaPauses {
         }
     }
 
-    /// Charges `amount` of quota usage to the token key of `payer`, if it has one. Returns the amount to record
-    /// against the user's rate now: `amount` (for a key, at most its burst allowance), plus the earlier excess
-    /// of the user's keys that has become due.
+    /// Charges `amount` of quota usage to the record key to which the bearer token of `payer` is restricted, if
+    /// any. Returns the usage that the caller must record against the user's rate now.
+    ///
+    /// For a restricted token, the result includes `amount` only up to the key's burst allowance, and the
+    /// excess is deferred. For any token, the result also includes the user's earlier deferred usage that has
+    /// been paid off since the last call.
     pub(super) fn charge(&mut self, now: Instant, kind: QuotaKind, payer: &QuotaPayer, amount: f64) -> f64 {
         let QuotaClient { user, id } = payer.quota_client();
         let Some(limit) = self.table.limit(kind, user, id) else { return amount };
@@ -122,9 +128,12 @@ impl HttpQuotaPauses {
         }
     }
 
-    /// Advances to `now` the time spans over which the excess usage of the user's token keys is charged to the
-    /// user. Returns the sum of the time that has elapsed in these spans since the last call, counting only
-    /// time within the quota's measurement window.
+    /// Returns how much of a user's deferred quota usage has been paid off since the last call, as a time at
+    /// the rate of one record key. Usage is deferred when a request exceeds the burst allowance of the record
+    /// key to which its bearer token is restricted.
+    ///
+    /// Advances the user's periods in `overdrafts` to `now`, and removes those that have ended. Only time
+    /// within the last `burst` counts.
     fn settle(&mut self, now: Instant, kind: QuotaKind, payer: &QuotaPayer) -> Duration {
         let Some(spans) = self.overdrafts.get_mut(&(kind, payer.without_key())) else {
             return Duration::ZERO;

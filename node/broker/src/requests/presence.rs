@@ -54,9 +54,9 @@ impl BrokerPresence {
         self.departures.lock().inactive_for_less_than(time, now)
     }
 
-    /// Returns when any broker last became inactive, even if it has since returned, or `None` if none has. The
-    /// first unfencing of this process counts too if other brokers exist, because they had reported it as
-    /// offline.
+    /// Returns when any broker last became inactive, even if it has since returned, or `None` if none has. In a
+    /// cluster of several brokers, the moment at which this process first becomes active also counts, because
+    /// the other brokers have reported this broker as offline until then.
     pub(crate) fn latest_departure(&self) -> Option<Instant> {
         self.departures.lock().latest_departure
     }

@@ -31,7 +31,9 @@ pub(crate) struct ResponseCollector<A: PartialResponse> {
 struct CollectorState<A: PartialResponse> {
     /// The number of expected parts that have not arrived yet.
     outstanding: usize,
-    /// The parts that arrived while `response` was `None`. Starting the collector adds them to the response.
+    /// The parts of the response that arrived before the handler supplied the response with `start` or
+    /// `start_until`. Those methods add them to it. Parts that arrive after a timeout also end up here, and are
+    /// never used.
     early_parts: Vec<A::Contribution>,
     /// The response under construction. It is `Some` from the start of the collector until the response is
     /// finished.
@@ -45,7 +47,8 @@ impl<A: PartialResponse> fmt::Debug for ResponseCollector<A> {
 }
 
 impl<A: PartialResponse> ResponseCollector<A> {
-    /// Creates a collector that expects no parts yet.
+    /// Creates a collector that assembles one response from parts that arrive separately. It expects no parts
+    /// until `expect_one` is called.
     pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self {
             inner: Mutex::new(CollectorState { outstanding: 0, early_parts: Vec::new(), response: None }),
@@ -64,8 +67,10 @@ impl<A: PartialResponse> ResponseCollector<A> {
         self.install_response(response);
     }
 
-    /// Like [`ResponseCollector::start`], but finishes the response at `deadline` without the missing parts.
-    /// The owners of the outstanding parts keep the collector alive; the timer holds only a weak reference.
+    /// Supplies the response after all its parts were requested, like [`ResponseCollector::start`], and sets a
+    /// deadline. The response is finished when the last part arrives, or at `deadline` without the missing
+    /// parts. The owners of the outstanding parts keep the collector alive; the timer holds only a weak
+    /// reference.
     pub(crate) fn start_until(self: Arc<Self>, response: A, deadline: Instant, timers: &Timers) {
         if self.install_response(response) {
             let handler: Weak<dyn DeadlineHandler> = Arc::downgrade(&(self as Arc<dyn DeadlineHandler>));
@@ -73,8 +78,8 @@ impl<A: PartialResponse> ResponseCollector<A> {
         }
     }
 
-    /// Adds the early parts to `response`, and finishes it if no part is outstanding. Returns whether it still
-    /// waits for parts.
+    /// Hands `response` to the collector, and adds the parts that have already arrived. Finishes the response
+    /// at once if no part is outstanding. Returns `true` if the response still waits for parts.
     fn install_response(&self, mut response: A) -> bool {
         let mut inner = self.inner.lock();
         for part in std::mem::take(&mut inner.early_parts) {

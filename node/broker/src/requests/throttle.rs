@@ -98,8 +98,9 @@ impl ClientThrottles {
         }
     }
 
-    /// Counts a new connection from `address`. If the address exceeds its connection rate, the error holds the
-    /// delay after which the connection must be closed.
+    /// Admits a new connection from `address`, and counts it against that address's connection rate. A
+    /// connection beyond the rate is rejected and not counted. The error holds the delay after which the
+    /// connection must be closed.
     pub fn admit_connection(&self, address: IpAddr) -> Result<(), Duration> {
         if !self.has_quotas() {
             return Ok(());
@@ -118,8 +119,8 @@ impl ClientThrottles {
         self.quotas.lock().record_request(self.now(), client, elapsed)
     }
 
-    /// Checks whether a client may create or delete this number of partitions now (KIP-599). The error holds
-    /// the time to wait.
+    /// Admits the creation or deletion of this number of partitions, and charges them to the client's mutation
+    /// quota (KIP-599). Fails if earlier requests have overdrawn the quota. The error holds the time to wait.
     pub(crate) fn admit_mutations(&self, client: QuotaClient<'_>, partitions: f64) -> Result<(), Duration> {
         if !self.has_quotas() {
             return Ok(());

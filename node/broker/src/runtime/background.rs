@@ -121,8 +121,9 @@ impl Workers {
         }
     }
 
-    /// Returns the number of CPU cores that may busy-poll client connections: half of those available with
-    /// [`Workers::Threads`]. It is 0 with [`Workers::Tasks`], where busy-polling would never end.
+    /// Returns the number of CPU cores that may busy-poll client connections. With [`Workers::Threads`], this
+    /// is half of the available cores. With [`Workers::Tasks`] it is 0, because a busy-polling loop would never
+    /// end in the simulator.
     pub(crate) fn spare_cores(self) -> usize {
         match self {
             Self::Threads => thread::available_parallelism().map_or(0, |cores| cores.get() / 2),

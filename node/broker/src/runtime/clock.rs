@@ -167,21 +167,23 @@ impl Clock {
         self.jump_detector.lock().ageing_time(self.now())
     }
 
-    /// Whether the wall clock agrees with the wall time expected from the progress of the monotonic clock, so
-    /// that it has no unaccepted jump.
+    /// Whether the wall clock is within one minute of the time that the monotonic clock predicts for it. After
+    /// a jump, the result is `false` until the wall clock jumps back or `check_for_jump` accepts the new time
+    /// as correct.
     pub(crate) fn is_wall_clock_trusted(&self) -> bool {
         self.jump_detector.lock().is_trusted(self.now())
     }
 
-    /// Compares the wall clock with the monotonic clock, and returns an event if a jump has begun or ended. A
-    /// jump is accepted once it has lasted for `wait`. See [`ClockJumpDetector::check`].
+    /// Compares the wall clock with the monotonic clock, to detect jumps of the wall clock. If the wall clock
+    /// has stayed at its new time for `wait`, the node accepts that time as correct. Returns an event if a jump
+    /// has occurred, was reverted or was accepted. See [`ClockJumpDetector::check`].
     pub(crate) fn check_for_jump(&self, wait: Duration) -> Option<ClockEvent> {
         self.jump_detector.lock().check(self.now(), wait)
     }
 
-    /// Returns the wall time expected from the monotonic clock, which the node persists so that its next
-    /// process can detect a clock jump. It excludes the time that tests skip with a [`FastForward`], so that
-    /// skipping time while the node is down does not count as a jump either.
+    /// Returns the timestamp that the node persists so that its next process can detect a clock jump. It is the
+    /// time that the wall clock would show now if it had not jumped. It excludes the time that tests skip with
+    /// a [`FastForward`], so that a skip while the node is down does not count as a jump.
     pub(crate) fn time_to_persist(&self) -> Timestamp {
         let jump_detector = self.jump_detector.lock();
         let total_skipped = self.total_skipped();
@@ -191,8 +193,8 @@ impl Clock {
     }
 
     /// Compares the wall clock at startup with `last`, the [`Clock::time_to_persist`] of the node's previous
-    /// process. Returns a jump if the clock went backwards, or forward by more than `gap_max`. See
-    /// [`ClockJumpDetector::restore`].
+    /// process. Returns a jump if the clock went backwards, or forward by more than `gap_max`. A difference of
+    /// up to one minute never counts. See [`ClockJumpDetector::restore`].
     pub(crate) fn restore(&self, last: Timestamp, gap_max: Duration) -> Option<ClockJump> {
         let total_skipped = self.total_skipped();
         let last = Timestamp(last.0.saturating_add(millis(total_skipped)));

@@ -29,7 +29,8 @@ pub struct NodeCounters {
     pub dead_letters: AtomicU64,
     /// The number of failed authentication attempts.
     pub failed_authentications: AtomicU64,
-    /// The number of operations that ACLs denied.
+    /// The number of operations that were denied by ACLs, or because the bearer token of an HTTP request is
+    /// restricted to one record key.
     pub access_denials: AtomicU64,
     /// The number of unclean elections that this node decided as the active controller. The elected leaders may
     /// have lacked acknowledged records.
@@ -97,17 +98,19 @@ pub struct HttpCounters {
     responses: Mutex<SortedMap<(&'static str, u16), u64>>,
     /// The number of open HTTP connections.
     pub connections: AtomicU64,
-    /// The number of open event streams.
+    /// The number of open HTTP streams that send a topic's records as server-sent events.
     pub streams: AtomicU64,
-    /// The number of open event streams that lag and fetch older records separately.
+    /// The number of open HTTP streams of server-sent events that lag, and therefore fetch older records
+    /// separately.
     pub lagging_streams: AtomicU64,
     /// The number of HTTP consumer instances on this node.
     pub instances: AtomicU64,
     /// The number of records written through the HTTP port.
     pub records_written: AtomicU64,
-    /// The number of records sent as events on streams.
+    /// The number of records sent to HTTP clients as server-sent events.
     pub events_sent: AtomicU64,
-    /// The number of fetch requests issued for event streams.
+    /// The number of Fetch requests that the HTTP port has issued to read records for its streams of
+    /// server-sent events.
     pub stream_fetches: AtomicU64,
 }
 
