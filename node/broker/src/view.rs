@@ -30,8 +30,9 @@ pub struct NodeView {
 }
 
 impl NodeView {
-    /// Creates a view with the initial metadata `image`. `static_config` holds the settings from the
-    /// configuration file, the environment and the command line.
+    /// Creates the shared state of node `id` with the initial metadata `image`, no partitions and no broker
+    /// epoch. `static_config` holds the settings from the configuration file, the environment and the command
+    /// line.
     pub fn new(id: BrokerId, static_config: ConfigMap, clock: Clock, image: Arc<MetadataImage>) -> Self {
         let broker_config = Arc::new(image.broker_config(id, &static_config));
         Self {

@@ -63,7 +63,8 @@ impl BrokerAccess {
         Self { node, api_name, permissions }
     }
 
-    /// Whether ACLs restrict the client. If not, every check succeeds.
+    /// Whether the client is subject to ACLs. `false` for a super user, or if the node has no authorizer; every
+    /// check then succeeds.
     pub(super) const fn is_restricted(&self) -> bool {
         self.permissions.is_some()
     }
@@ -414,8 +415,11 @@ impl<'a> RequestCall<'a> {
         None
     }
 
-    /// Auto-creates the missing topics `names`, and calls `respond` once they exist or the wait times out. The
-    /// controller authorizes the creation with the client's principal.
+    /// Auto-creates the missing topics `names`, and calls `respond` once the creation has succeeded, failed or
+    /// timed out. Does not wait if no active controller is known.
+    ///
+    /// The controller authorizes the creation with the client's principal. A coordinator's internal topic is
+    /// created with the node's principal instead.
     pub(super) fn create_topics_then(
         self,
         names: Vec<String>,

@@ -102,7 +102,8 @@ fn dynamic_broker_settings<'a>(image: &'a MetadataImage, resource_type: i8, name
     image.config(&resource).keys().map(String::as_str).collect()
 }
 
-/// Handles DescribeConfigs: returns every setting with its source, synonyms and documentation.
+/// Handles DescribeConfigs: responds with the requested settings of each resource, or with all its settings if
+/// the request names none. Each setting has its source and, on request, its synonyms and documentation.
 pub(super) fn describe(call: RequestCall<'_>, request: DescribeConfigsRequest) {
     let metadata = call.metadata();
     let image = metadata.image();

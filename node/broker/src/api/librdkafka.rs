@@ -41,8 +41,8 @@ pub(super) const FENCED_BROKER_LISTING_TIME: Duration = Duration::from_secs(9);
 /// whether it is stuck on a departed group coordinator. Also the interval between these checks.
 const STUCK_AFTER: Duration = Duration::from_secs(3);
 
-/// How long librdkafka caches an unused coordinator (`metadata.max.age.ms`). After this time, no producer can
-/// be stuck on that coordinator.
+/// How long librdkafka caches an unused coordinator (`metadata.max.age.ms`). A producer cannot be waiting for a
+/// coordinator that left the cluster longer ago than this.
 const COORDINATOR_CACHE_TIME: Duration = Duration::from_secs(15 * 60);
 
 const CLOSE_REASON: &str = "a producer of librdkafka has not ended its transaction after AddOffsetsToTxn, and a broker was away lately; \
@@ -69,20 +69,24 @@ fn is_affected_version(name: &str, version: &str) -> bool {
         && library_version(version).is_none_or(|number| number >= FIRST_AFFECTED_VERSION)
 }
 
-/// The per-connection state of the librdkafka workarounds.
+/// One connection's state for working around two bugs of librdkafka 2.10 and later. A transactional producer
+/// can hang when its group coordinator leaves the cluster, and a consumer can deadlock when it loses its last
+/// connection.
 #[derive(Debug, Default)]
 pub(super) struct LibrdkafkaWorkarounds {
     /// The connection's reply queue, used to close the connection. `None` for a forwarded request.
     replies: Option<ReplyQueue>,
     is_affected: bool,
-    /// Whether the client is an affected version of librdkafka, and has sent a request on this connection that
-    /// only a transactional producer sends.
+    /// Whether the client is librdkafka 2.10 or later, and has sent a request on this connection that only a
+    /// transactional producer sends.
     is_transactional: bool,
-    /// The timer that detects a stuck producer. The timer queue holds only a weak reference, so clearing this
-    /// field cancels the timer.
+    /// The timer that closes the connection if a transactional producer appears to wait for a group coordinator
+    /// that has left the cluster. The timer queue holds only a weak reference, so clearing this field cancels
+    /// the timer.
     watchdog: Option<Arc<StuckProducerWatchdog>>,
-    /// A token that counts this connection as a librdkafka consumer, set by its first fetch. A stopping broker
-    /// waits for such connections.
+    /// A handle that counts this connection as a consumer of librdkafka 2.10 or later, from its first fetch
+    /// until it closes. Such a consumer can deadlock when it loses its last connection, so a stopping broker
+    /// gives it time to connect to another broker.
     consumer_token: Option<Arc<()>>,
 }
 
@@ -99,9 +103,12 @@ impl LibrdkafkaWorkarounds {
         self.is_transactional
     }
 
-    /// Inspects a request that arrived on the connection. Detects affected librdkafka versions from
-    /// ApiVersions. For those, records whether the client is a consumer or a transactional producer, and starts
-    /// or cancels the timer that detects a stuck producer.
+    /// Updates the connection's librdkafka workarounds for a request that has arrived. ApiVersions shows
+    /// whether the client is librdkafka 2.10 or later, and other clients are ignored.
+    ///
+    /// Later requests show whether the client is a consumer or a transactional producer. AddOffsetsToTxn starts
+    /// a timer that detects a producer waiting for a group coordinator that has left the cluster. EndTxn and
+    /// InitProducerId cancel that timer.
     pub(super) fn observe_request(
         &mut self,
         presence: &Arc<BrokerPresence>,
@@ -178,10 +185,12 @@ impl StuckProducerWatchdog {
         watchdog
     }
 
-    /// Whether a broker that became inactive at `departure` could be the group coordinator for which the
-    /// monitored producer is still waiting. If the producer's TxnOffsetCommit has reached a coordinator, only a
-    /// departure since AddOffsetsToTxn counts. Otherwise an earlier departure counts too, within
-    /// [`COORDINATOR_CACHE_TIME`].
+    /// Whether a transactional producer could still be waiting for its group coordinator, if that was the
+    /// broker that became inactive at `departure`.
+    ///
+    /// Once the producer's TxnOffsetCommit has reached a coordinator, only a departure since its
+    /// AddOffsetsToTxn counts. Before that, a departure up to [`COORDINATOR_CACHE_TIME`] earlier counts too,
+    /// because the producer may have cached that broker.
     fn can_be_stuck_on(&self, departure: Instant) -> bool {
         if self.commit.has_arrived() {
             // The producer has reached a live coordinator, which may have left before it responded.

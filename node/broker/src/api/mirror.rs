@@ -17,7 +17,8 @@ use std::time::Duration;
 const KEY: i16 = MirrorRequest::KEY;
 const VERSION: i16 = MirrorRequest::VERSION;
 
-/// The versions of the Mirror request that connections accept.
+/// The versions that the broker accepts of Mirror, Highwater's own request that carries a `highwater mirror`
+/// command.
 pub(super) const RANGE: ApiRange = ApiRange {
     api_key: KEY,
     version_min: VERSION,
@@ -26,7 +27,8 @@ pub(super) const RANGE: ApiRange = ApiRange {
     flexible_min: i16::MAX,
 };
 
-/// The entry for the Mirror request in ApiVersions responses to Highwater's own clients.
+/// The ApiVersions entry for Mirror, the request that carries a `highwater mirror` command. Only Highwater's
+/// own clients receive it.
 pub(super) const ADVERTISED: ApiVersion =
     ApiVersion { api_key: KEY, min_version: VERSION, max_version: VERSION };
 

@@ -72,7 +72,8 @@ pub struct ConnState {
     /// The client's principal. For a forwarded request, this is the principal that the forwarding node
     /// authenticated.
     pub principal: Arc<str>,
-    /// The principal's permissions, or `None` if no ACL restricts the principal.
+    /// The principal's permissions under the ACLs. `None` if the principal may do everything, because it is a
+    /// super user or the node has no authorizer.
     permissions: Option<Arc<ConnectionPermissions>>,
     /// The SASL authentication state. Present only on a listener that uses SASL.
     session: Option<Box<SaslSession>>,
@@ -86,8 +87,9 @@ pub struct ConnState {
     workarounds: librdkafka::LibrdkafkaWorkarounds,
     /// Slows this connection's produce requests down while the disk cannot keep up.
     pacer: ProducerPacer,
-    /// The produce requests that the connection read in one batch. They stay queued until the last one has been
-    /// validated, and are then appended together.
+    /// The Produce requests that the connection has read together, queued so that their batches are appended
+    /// together after the last request is validated. A full queue, a transactional request or a quota causes an
+    /// earlier append.
     produces: produce::ProduceQueue,
     /// The connection's waiting fetch requests, which are cancelled when the connection closes.
     fetches: Vec<Arc<fetch::PendingFetch>>,

@@ -39,9 +39,11 @@ const MAX_TIMESTAMP: i64 = -3;
 /// the caller is interactive.
 const AGE_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Handles ListOffsets: responds with the offset for each requested timestamp. A request that searches by
-/// timestamp or needs a record's age runs on a read worker, which may block on the disk. Other requests
-/// complete immediately.
+/// Handles ListOffsets: responds with the offset for each requested timestamp. As Highwater's own extension, a
+/// request can also query the age of the record at a given offset.
+///
+/// A request that searches by timestamp or queries an age runs on a read worker, which may block on the disk.
+/// Other requests complete immediately.
 pub(super) fn list(call: RequestCall<'_>, request: ListOffsetsRequest) {
     let requested = || request.topics.iter().flat_map(|topic| &topic.partitions);
     let has_search =
@@ -157,9 +159,12 @@ impl ListOffsetsJob {
         }
     }
 
-    /// Returns the ListOffsets response entry for one partition. If the lookup needs the object store, arranges
-    /// a retry for when the read ends, and returns a placeholder: a timeout error, or the offset without the
-    /// record's age if only the age is missing.
+    /// Returns the ListOffsets response entry for one partition. `search` holds the progress of its search by
+    /// timestamp.
+    ///
+    /// If the lookup needs the object store, schedules a retry for when the read ends, and returns a timeout
+    /// error as a placeholder. If the store is needed only to report a record's age, which is Highwater's own
+    /// extension, the placeholder has the offset without the age.
     fn resolve_partition(
         &mut self,
         position: PartitionPosition,

@@ -11,7 +11,9 @@ use highwater_protocol::topics::TopicRef;
 use std::cell::OnceCell;
 use std::sync::Arc;
 
-/// A filter that strips the oversized batches of one incoming produce request down to their headers.
+/// A filter that discards the contents of batches above `max.message.bytes` while one produce request is still
+/// arriving, so that the broker need not buffer them. It keeps each batch's header, which is enough to reject
+/// the batch.
 pub(super) struct OversizedBatches {
     node: Arc<Node>,
     request: IncomingProduce,
@@ -21,7 +23,8 @@ pub(super) struct OversizedBatches {
 }
 
 impl OversizedBatches {
-    /// Creates the filter for a produce request of API version `version` that has started to arrive.
+    /// Creates a filter that discards the contents of batches above `max.message.bytes` from one arriving
+    /// produce request. `version` is the request's API version.
     pub(super) fn new(node: Arc<Node>, version: i16) -> Self {
         Self { node, request: IncomingProduce::new(version), default_max: OnceCell::new() }
     }

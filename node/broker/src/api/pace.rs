@@ -17,9 +17,11 @@ pub(super) struct ProducerPacer {
 }
 
 impl ProducerPacer {
-    /// Adds `cost`, the time charged for the bytes just produced, to the producer's debt, which is capped at
-    /// [`PAUSE_MAX`]. Returns the debt as the time for which the producer must pause, or `None` if it is below
-    /// [`PAUSE_MIN`].
+    /// Returns how long the producer must pause after a write, so that the disk can keep up. `cost` is the
+    /// minimum time that the write must take.
+    ///
+    /// Costs accumulate up to [`PAUSE_MAX`], and elapsed time reduces the total. The pause is that total, or
+    /// `None` if it is below [`PAUSE_MIN`].
     pub(super) fn charge(&mut self, now: Instant, cost: Duration) -> Option<Duration> {
         self.repaid_at = (self.repaid_at.max(now) + cost).min(now + PAUSE_MAX);
         let debt = Duration::from_nanos(self.repaid_at.as_nanos() - now.as_nanos());

@@ -10,7 +10,8 @@ use crate::node::Node;
 use highwater_protocol::messages::{CreatePartitionsRequest, CreateTopicsRequest};
 use highwater_protocol::{ErrorCode, RequestBody};
 
-/// The maximum number of partitions that one request may create, and of resources that it may change.
+/// The maximum number of partitions that one request may create, and of resources that it may change. Leader
+/// elections and reassignments have no limit.
 const CHANGES_MAX: usize = 10_000;
 
 /// The maximum number of resources in one DescribeConfigs request. The response lists all settings of each

@@ -20,7 +20,8 @@ use std::time::Duration;
 const KEY: i16 = RestoreRequest::KEY;
 const VERSION: i16 = RestoreRequest::VERSION;
 
-/// The versions of the Restore request that connections accept.
+/// The versions that the broker accepts of Restore, Highwater's own request that `highwater restore` and
+/// `highwater backup` send.
 pub(super) const RANGE: ApiRange = ApiRange {
     api_key: KEY,
     version_min: VERSION,
@@ -29,7 +30,8 @@ pub(super) const RANGE: ApiRange = ApiRange {
     flexible_min: i16::MAX,
 };
 
-/// The entry for the Restore request in ApiVersions responses to Highwater's own clients.
+/// The ApiVersions entry for Restore, the request that `highwater restore` and `highwater backup` send. Only
+/// Highwater's own clients receive it.
 pub(super) const ADVERTISED: ApiVersion =
     ApiVersion { api_key: KEY, min_version: VERSION, max_version: VERSION };
 

@@ -11,7 +11,8 @@ use std::sync::Arc;
 const KEY: i16 = SchemaRegistryRequest::KEY;
 const VERSION: i16 = SchemaRegistryRequest::VERSION;
 
-/// The versions of the SchemaRegistry request that connections accept.
+/// The versions that the broker accepts of SchemaRegistry, Highwater's own request that carries a schema
+/// registry REST call over a Kafka connection.
 pub(super) const RANGE: ApiRange = ApiRange {
     api_key: KEY,
     version_min: VERSION,
@@ -20,7 +21,8 @@ pub(super) const RANGE: ApiRange = ApiRange {
     flexible_min: i16::MAX,
 };
 
-/// The entry for the SchemaRegistry request in ApiVersions responses to Highwater's own clients.
+/// The ApiVersions entry for SchemaRegistry, the request that carries a schema registry REST call over a Kafka
+/// connection. Only Highwater's own clients receive it.
 pub(super) const ADVERTISED: ApiVersion =
     ApiVersion { api_key: KEY, min_version: VERSION, max_version: VERSION };
 

@@ -34,7 +34,8 @@ pub(super) fn is_allowed_during_startup(key: ApiKey, request: &RequestBody) -> b
     }
 }
 
-/// Returns the reason to log when a starting broker closes a client's connection.
+/// Returns the reason to log when a broker closes a client's connection because the controller has not unfenced
+/// the broker yet. The text names `active_controller`, or states that none is known.
 pub(super) fn close_reason(active_controller: Option<BrokerId>) -> String {
     let cause = match active_controller {
         Some(controller) => format!("controller {controller} has not let it in yet"),

@@ -89,8 +89,9 @@ pub(super) fn probe_stores_then_plan<R>(
     });
 }
 
-/// Returns the distinct object store settings that brokers would have after `records`, where they differ from
-/// the current ones. The static settings of the other brokers are unknown, so this node's are used instead.
+/// Returns the distinct new object store settings that brokers would have after `records`. A change of the
+/// cluster-wide broker defaults is evaluated for this node only. The static settings of the other brokers are
+/// unknown, so this node's are used instead.
 fn changed_store_settings(
     image: &MetadataImage,
     records: &[Record],

@@ -206,8 +206,9 @@ pub(super) fn create_partitions(call: RequestCall<'_>, mut request: CreatePartit
     });
 }
 
-/// Checks the creation or deletion of `partitions` partitions against the client's controller mutation quota
-/// (KIP-599). The error is the time for which the client must wait.
+/// Charges the creation or deletion of `partitions` partitions to the client's controller mutation quota
+/// (KIP-599). Fails only if earlier requests have already exceeded the quota. The error is the time for which
+/// the client must wait.
 fn check_mutation_quota(call: &RequestCall<'_>, partitions: i32) -> Result<(), Duration> {
     let admitted = call.caller.admit_mutations(partitions);
     if let Err(throttle) = admitted {

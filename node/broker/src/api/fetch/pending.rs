@@ -42,7 +42,8 @@ pub(crate) struct PendingFetch {
     reader: ReaderId,
     session: Option<SharedFetchSession>,
     weak_self: Weak<PendingFetch>,
-    /// The total size in bytes of the object store blocks that the response references.
+    /// The total size in bytes of the object store blocks that this fetch has read for its response. A
+    /// partition that is read again counts again.
     cold_bytes: AtomicUsize,
     state: Mutex<PendingFetchState>,
 }
@@ -55,8 +56,8 @@ struct PendingFetchState {
     has_waited_for_store: bool,
 }
 
-/// Whether a fetch is still waiting. A fetch starts as `Waiting`, and becomes `Finished` when its response is
-/// ready or it is cancelled.
+/// The state of a fetch request. It starts as `Waiting`, and becomes `Finished` when its response is ready or
+/// it is cancelled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum PendingFetchStatus {
     Waiting,
@@ -219,8 +220,8 @@ impl PendingFetch {
         self.state.lock().responder.is_none()
     }
 
-    /// Cancels the fetch without a response, and removes its registrations for partition notifications. Called
-    /// when the connection closes.
+    /// Cancels the fetch without a response. Called when the connection closes. A fetch without a session also
+    /// removes its registrations for partition notifications; a session retains them.
     pub(crate) fn cancel(&self) {
         let mut state = self.state.lock();
         state.responder = None;

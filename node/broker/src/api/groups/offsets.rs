@@ -92,7 +92,8 @@ pub(super) fn resolve_commit_topics(
     rejected
 }
 
-/// Merges the error entries from [`resolve_commit_topics`] into the coordinator's response.
+/// Adds the error entries of unauthorized or unknown partitions to the coordinator's response to an offset
+/// commit. `rejected` comes from [`resolve_commit_topics`].
 pub(super) fn with_rejected(
     mut response: OffsetCommitResponse,
     rejected: Vec<OffsetCommitResponseTopic>,

@@ -19,8 +19,9 @@ pub(super) struct PatternMatchJob {
     pub(super) state: PatternMatchState,
 }
 
-/// The progress of a [`PatternMatchJob`]. The first step compiles the pattern, and moves from `Uncompiled` to
-/// `Matching` or `Invalid`. Later steps advance the matcher.
+/// The progress of a [`PatternMatchJob`], which finds the topics that match a consumer's subscription pattern.
+/// The first step compiles the regular expression, and moves from `Uncompiled` to `Matching` or `Invalid`.
+/// Later steps match topic names.
 pub(super) enum PatternMatchState {
     Uncompiled(String),
     Matching(PatternMatcher),

@@ -35,7 +35,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-/// The only client id that may write to internal topics, as in Kafka.
+/// The only client id that may write to read-only internal topics, as in Kafka. Even this client may not write
+/// to the schema registry's topic.
 const ADMIN_CLIENT_ID: &str = "__admin_client";
 
 /// The first Produce version whose clients understand TRANSACTION_ABORTABLE.
@@ -112,7 +113,8 @@ pub(super) fn handle(mut call: RequestCall<'_>, request: &ProduceView) {
     }
 }
 
-/// Pauses the producer's connection while the storage device cannot keep up with the writes.
+/// Pauses the producer's connection if the storage device cannot keep up with the writes. `bytes` is the size
+/// of the batches in the current request, and determines how much the request adds to the pause.
 fn pause_for_device(call: &mut RequestCall<'_>, bytes: u64) {
     let write_time = call.broker.data_dir().context().writeback.throttle_time(bytes);
     if !write_time.is_zero()
@@ -172,7 +174,8 @@ enum BatchRejection {
     DiskFull,
     /// Transactions are not enabled in the cluster.
     TransactionsDisabled,
-    /// The topic is being copied from another cluster by this mirror, so clients may not write to it.
+    /// Clients may not write to the topic, because a mirror copies it from another cluster. The value holds the
+    /// mirror's name, and whether the topic is about to become writable.
     Mirror(MirrorRole),
     Batch(BatchError),
 }
