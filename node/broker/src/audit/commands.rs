@@ -11,12 +11,16 @@ use highwater_protocol::{ErrorCode, Message};
 use highwater_tier::control as backup;
 use serde_json::{Value, json};
 
-/// The largest command, in bytes, that is decoded for the audit log. The limit exists because the sender has
+/// The largest Mirror or Restore request, in bytes, whose command is decoded for the audit log. These are
+/// Highwater's own admin requests for cluster mirroring and backups. The limit exists because the sender has
 /// not been authorized yet.
 const COMMAND_BYTES_MAX: usize = 1 << 20;
 
-/// Returns the change that a Mirror request attempts as JSON, or `None` if the request is read-only or
-/// malformed. Omits the mirror's client settings, which contain its password.
+/// Returns the audit log's JSON for a Mirror request, Highwater's admin request that controls the copying of
+/// another cluster. Omits the mirror's client settings, which contain its password.
+///
+/// Returns `None` if the request is read-only or cannot be parsed. If only the command inside it is unknown or
+/// too large, the JSON gives just the request's size.
 pub(super) fn describe_mirror_request(body: &Bytes) -> Option<Value> {
     use mirror::MirrorControlRequest::*;
     let request = MirrorRequest::from_bytes(body, MirrorRequest::VERSION).ok()?;
@@ -56,8 +60,11 @@ fn definition(name: &str, mirror: &Mirror) -> Value {
     })
 }
 
-/// Returns the change that a Restore request attempts as JSON, or `None` if the request is read-only or
-/// malformed. Gives only the number of metadata records, because they contain credentials.
+/// Returns the audit log's JSON for a Restore request, Highwater's admin request for backups and restores.
+/// Gives only the number of restored metadata records, because they contain credentials.
+///
+/// Returns `None` if the request is read-only or cannot be parsed. If the request is too large or the command
+/// inside it is unknown, the JSON gives just the request's size.
 pub(super) fn describe_restore_request(body: &Bytes) -> Option<Value> {
     use backup::BackupControlRequest::*;
     if body.len() > COMMAND_BYTES_MAX {
@@ -81,9 +88,9 @@ pub(super) fn describe_restore_request(body: &Bytes) -> Option<Value> {
     }
 }
 
-/// Returns JSON with only the size of a Mirror or Restore request whose command is too large or unknown to this
-/// node. The request still needs an audit line, because the controller may execute it, for example if it comes
-/// from a later release.
+/// Returns the audit log's JSON for an admin request for mirroring or backups whose command is too large or
+/// unknown to this node. The JSON gives only the size of `body`. The request still needs an audit line, because
+/// the controller may execute it, for example if it comes from a later release.
 fn describe_undecoded(body: &Bytes) -> Value {
     json!({ "unread_bytes": body.len() })
 }

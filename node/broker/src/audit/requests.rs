@@ -47,8 +47,9 @@ pub(crate) struct ConnectionAuditState {
     /// The hash of the group id in the connection's latest OffsetCommit from a non-member. Used to detect a
     /// series of commits to one group, which indicates a consumer and not an offset reset.
     commit_group_hash: u64,
-    /// The number of consecutive non-member commits to one group, each at most [`COMMIT_PAUSE_MAX`] after the
-    /// previous one.
+    /// The length of the connection's current series of OffsetCommit requests that have no generation, and so
+    /// come from no group member. In a series, all commits are for one group, and each follows the previous one
+    /// within [`COMMIT_PAUSE_MAX`].
     commit_count: u32,
     /// The time of the connection's latest OffsetCommit from a non-member.
     last_commit_at: Instant,
@@ -62,7 +63,9 @@ impl ConnectionAuditState {
         Self { is_web_ui: true, ..Self::default() }
     }
 
-    /// Whether a request may need an audit line. This check is the only cost of auditing for Produce and Fetch.
+    /// Whether a request may need an audit line. Also counts an OffsetCommit, to distinguish consumers from
+    /// tools that reset offsets. This check is the only cost of auditing for Fetch, and for Produce unless it
+    /// comes from the web UI.
     #[inline]
     pub(crate) fn should_audit(&mut self, key: ApiKey, raw: &RawRequest, now: Instant) -> bool {
         match key {
@@ -159,8 +162,8 @@ fn digest(bytes: &[u8]) -> u64 {
     hasher.finish()
 }
 
-/// Returns the group id of an OffsetCommit without a generation, or `None` for a member's commit. Decodes only
-/// the first two fields, because members commit very often.
+/// Returns the group id of an OffsetCommit without a generation, or `None` for a group member's commit or a
+/// malformed request. Decodes only the first two fields, because members commit very often.
 fn non_member_commit_group(raw: &RawRequest) -> Option<&[u8]> {
     let is_flexible = OffsetCommitRequest::FLEXIBLE.contains(raw.header.api_version);
     let mut reader = Reader::new(&raw.body);
@@ -169,8 +172,9 @@ fn non_member_commit_group(raw: &RawRequest) -> Option<&[u8]> {
     (reader.i32().ok()? < 0).then_some(group)
 }
 
-/// Whether a LeaveGroup request removes other members, as an admin client's does. A member that leaves names
-/// only itself, by member id. Java's admin client is also recognizable by its default reason.
+/// Whether a LeaveGroup request appears to remove other members, as an admin client's does. That is the case if
+/// it names several members, omits the member id, or gives a reason that contains `admin`, like the default
+/// reason of Java's admin client. A member that leaves names only itself, by member id.
 fn is_member_removal(raw: &RawRequest) -> bool {
     let request = LeaveGroupRequest::from_bytes(&raw.body, raw.header.api_version).unwrap_or_default();
     match &request.members[..] {

@@ -33,8 +33,8 @@ const HIDDEN: &str = "[hidden]";
 /// A request or response rendered as JSON, with the facts that determine its audit outcome.
 #[derive(Debug, Default)]
 pub(super) struct MessageTranscript {
-    /// The message as JSON, truncated shortly after [`TEXT_BYTES_MAX`] bytes. The rest of a longer message is
-    /// still decoded for its error codes.
+    /// The audited request or response as JSON, truncated shortly after [`TEXT_BYTES_MAX`] bytes. The rest of a
+    /// longer message is still decoded for its error codes.
     pub(super) json: String,
     /// The distinct error codes in the message.
     pub(super) errors: Vec<ErrorCode>,
@@ -44,7 +44,8 @@ pub(super) struct MessageTranscript {
 }
 
 impl MessageTranscript {
-    /// Transcribes a request body. `image`, if given, resolves topic ids to names.
+    /// Decodes the body of a Kafka request and renders it as JSON for the audit log, without secrets. `image`,
+    /// if given, resolves topic ids to names.
     pub(super) fn from_request(
         api: &Api,
         version: i16,
@@ -56,7 +57,8 @@ impl MessageTranscript {
         Ok(transcriber.transcript)
     }
 
-    /// Transcribes a response. `frame` starts with the response header.
+    /// Decodes a Kafka response, renders it as JSON for the audit log without secrets, and collects its error
+    /// codes. `frame` starts with the response header.
     pub(super) fn from_response(api: &Api, version: i16, frame: &Bytes) -> Result<Self, DecodeError> {
         let mut transcriber = MessageTranscriber::new(api, version, frame);
         let _correlation_id = transcriber.reader.i32()?;

@@ -64,8 +64,8 @@ pub(super) enum VariableSource {
 }
 
 /// Returns the naming convention that an environment variable follows. Returns `None` if it has neither the
-/// `HIGHWATER_` nor the `KAFKA_` prefix, or is known not to be a setting. Does not check that the setting
-/// exists.
+/// `HIGHWATER_` nor the `KAFKA_` prefix, or is known not to be a setting. `value` only helps to recognize the
+/// variables that Kubernetes injects for a service. Does not check that the setting exists.
 pub(super) fn variable_source(variable: &str, value: &str) -> Option<VariableSource> {
     let source = match (variable.strip_prefix(HIGHWATER_PREFIX), variable.strip_prefix(KAFKA_PREFIX)) {
         (Some(_), _) => VariableSource::Highwater,

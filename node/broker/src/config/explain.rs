@@ -10,7 +10,8 @@ pub struct SettingExplanation {
     pub name: &'static str,
     /// The effective value; `None` if the setting has no value or is sensitive.
     pub value: Option<String>,
-    /// The origin of the value: a file and line, a variable, a flag, or `default`.
+    /// The source that sets this setting by its own name: a file and line, a variable or a flag. Otherwise
+    /// `default`, even if the value comes from a synonym such as `log.retention.hours`.
     pub source: String,
     /// The setting's support level: `implemented`, `accepted` or `refused`.
     pub class: &'static str,

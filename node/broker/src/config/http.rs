@@ -66,7 +66,8 @@ fn origins(fixed: &ConfigMap) -> impl Iterator<Item = &str> {
     split_list(effective(fixed, ORIGINS).unwrap_or_default()).filter(|entry| !entry.is_empty())
 }
 
-/// Returns an error for each entry of `highwater.http.origins` that no browser would send as an origin.
+/// Returns an error for each entry of `highwater.http.origins`, in the node's static settings `fixed`, that no
+/// browser would send as an origin. `*` is allowed.
 pub(super) fn origin_errors(fixed: &ConfigMap) -> impl Iterator<Item = String> {
     origins(fixed).filter(|entry| canonical_origin(entry).is_none()).map(|entry| {
         format!(
@@ -76,8 +77,9 @@ pub(super) fn origin_errors(fixed: &ConfigMap) -> impl Iterator<Item = String> {
     })
 }
 
-/// Normalizes an entry to the form of the `Origin` header (RFC 6454): lower case, without a trailing slash or a
-/// default port. Returns `None` if the entry is not a valid origin.
+/// Normalizes an entry of `highwater.http.origins` to the form of the `Origin` header (RFC 6454): lower case,
+/// without a trailing slash or a default port. Keeps `*` and `null`. Returns `None` if the entry is not a valid
+/// origin.
 fn canonical_origin(entry: &str) -> Option<String> {
     let entry = entry.to_ascii_lowercase();
     if entry == "*" || entry == "null" {

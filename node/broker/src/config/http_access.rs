@@ -18,11 +18,15 @@ pub struct HttpAccess {
     /// Whether a client without a password, token or certificate is rejected. If not, the client acts as
     /// `User:ANONYMOUS`.
     pub needs_login: bool,
-    /// The client listeners whose users may authenticate at this port.
+    /// The names of all client listeners. A client can authenticate at this HTTP port with the credentials that
+    /// one of them requires, if the port can verify those credentials.
     pub listeners: Vec<String>,
-    /// The listener whose trust store the HTTP port uses to request client certificates; this is the port's own
-    /// listener name if it overrides the trust store. `None` if the port has its own `ssl.client.auth` or no
-    /// client listener requests certificates, and always for the web UI.
+    /// The name of the listener whose trust store this HTTP port uses to verify client certificates. It is a
+    /// client listener that requests certificates, or the value of `port` if the HTTP port has its own trust
+    /// store.
+    ///
+    /// `None` if the HTTP port has its own `ssl.client.auth`, or if no client listener requests certificates.
+    /// Always `None` for the web UI.
     pub trust_store_listener: Option<String>,
 }
 

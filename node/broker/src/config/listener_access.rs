@@ -57,9 +57,11 @@ impl Serialize for PortKind {
 pub struct PortAccess {
     /// The service that the port provides.
     pub port: PortKind,
-    /// The address that the port is bound to.
+    /// The port's address, for display: the configured address, until `set_bound_address` replaces it with the
+    /// address that was actually bound.
     pub address: String,
-    /// Whether connections to the port are encrypted.
+    /// Whether all connections to the port use TLS. `false` for a peer listener that accepts TLS but does not
+    /// require it.
     pub has_tls: bool,
     /// A human-readable description of who may connect.
     #[serde(rename = "who")]
@@ -67,8 +69,8 @@ pub struct PortAccess {
     /// A human-readable description of what connected callers may do.
     #[serde(rename = "rights")]
     pub permissions: &'static str,
-    /// Whether a caller without a password or certificate can read records through this port, although no ACL
-    /// allows it.
+    /// Whether the settings let a caller without a password or certificate read records through this port.
+    /// Access that only an explicit ACL grants does not count.
     pub is_open: bool,
 }
 

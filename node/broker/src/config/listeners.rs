@@ -67,9 +67,9 @@ pub(super) fn parse(settings: RawListenerSettings<'_>) -> Result<Vec<Listener>, 
     Ok(clients)
 }
 
-/// Parses a list of `NAME://HOST:PORT` entries into upper-case listener names and addresses. `port` returns the
-/// default port for a listener's entry, or `None` if the entry must have a port. Rejects duplicate names and,
-/// in `listeners`, duplicate addresses.
+/// Parses `text`, the `NAME://HOST:PORT` entries of the setting named `setting`, into upper-case listener names
+/// and addresses. `port` returns the default port for a listener name, or `None` if its entry must have a port.
+/// Rejects duplicate names and, in `listeners`, duplicate addresses with a port other than 0.
 pub(super) fn endpoints(
     setting: &'static str,
     text: &str,

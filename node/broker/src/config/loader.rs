@@ -107,8 +107,10 @@ impl ConfigLoader {
     }
 
     /// Adds the environment variables that name a setting, such as `HIGHWATER_LOG_RETENTION_MS` and, with lower
-    /// precedence, the `KAFKA_LOG_RETENTION_MS` of Kafka's images. Other variables with these prefixes cause a
-    /// warning, except those in `ignored`, which other code reads.
+    /// precedence, the `KAFKA_LOG_RETENTION_MS` of Kafka's images.
+    ///
+    /// Unknown variables with these prefixes cause a warning. Exempt are those in `ignored`, which other code
+    /// reads, and the known variables of Java, Kubernetes and the images, such as `KAFKA_HEAP_OPTS`.
     #[must_use]
     pub fn environment(
         mut self,

@@ -105,7 +105,8 @@ enum SettingError {
 /// Selects where the admin port listens, if at all. The port serves metrics, health checks and the web UI.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AdminListener {
-    /// Bind the admin port on loopback, at the default port number or, if that is in use, at a free one.
+    /// Bind the admin port on loopback, at a port number derived from the client listener's port. If there is
+    /// no such number or it is in use, bind any free port.
     Default,
     /// Bind the admin port at exactly this address, with no fallback.
     At(HostPort),
@@ -131,16 +132,18 @@ pub struct NodeConfig {
     pub admin_password: Option<String>,
     /// Whether the web UI may make changes, from `highwater.admin.write`.
     pub admin_may_write: bool,
-    /// The schema registry's address, from `highwater.schemas.listener`. `None` if disabled.
+    /// The schema registry's address, from `highwater.schemas.listener`. `None` if the registry is disabled or
+    /// the node is not a broker.
     pub schemas: Option<HostPort>,
     /// The address of the HTTP API for producing and consuming records, from `highwater.http.listener`. `None`
-    /// if disabled.
+    /// if the API is disabled or the node is not a broker.
     pub http: Option<HostPort>,
-    /// The bind address for connections from other nodes, from `highwater.peer.listener`.
+    /// The bind address for connections from other nodes, from `highwater.peer.listener` or Kafka's controller
+    /// listener.
     pub peer: HostPort,
     /// The address that other nodes use to reach this node, from `highwater.peer.advertised.listener`, Kafka's
-    /// advertised controller listener, or this node's entry in the voter list. `None` if none of them gives
-    /// one.
+    /// advertised controller listener, or this node's entry in the voter list. That entry counts only if it has
+    /// the port of `peer`. `None` if none of them gives an address.
     pub peer_advertised: Option<HostPort>,
     /// The statically configured controllers, from `controller.quorum.voters`.
     pub voters: Vec<InitialController>,
@@ -148,7 +151,9 @@ pub struct NodeConfig {
     pub bootstrap_servers: Vec<HostPort>,
     /// The effective broker settings before dynamic settings are applied.
     pub broker: BrokerConfig,
-    /// All explicitly configured settings, which form the static layer of [`highwater_core::config::ConfigLayers`].
+    /// The node's static settings, which form the static layer of [`highwater_core::config::ConfigLayers`].
+    /// They include the configured settings and derived ones, such as `node.id` and the entries from the JAAS
+    /// file.
     pub fixed: ConfigMap,
     /// The origin of each explicitly configured setting, by name.
     pub origins: SortedMap<String, SettingOrigin>,
@@ -350,8 +355,8 @@ fn effective_text<'a>(settings: &'a SortedMap<String, (String, SettingOrigin)>, 
     settings.get(name).map_or_else(default, |(text, _)| text)
 }
 
-/// Returns a broker setting's configured value, else its default, else `None`. Panics if a default is needed
-/// and `name` is not a defined setting.
+/// Returns a broker setting's value from the node's static settings `fixed`, else its default, else `None`.
+/// Panics if a default is needed and `name` is not a defined setting.
 fn effective<'a>(fixed: &'a ConfigMap, name: &str) -> Option<&'a str> {
     let default = || BROKER.definition(name).expect("the setting is defined").default;
     fixed.get(name).map(String::as_str).or_else(default)
@@ -411,7 +416,8 @@ pub(crate) fn has_schemas_listener(fixed: &ConfigMap) -> bool {
     matches!(optional_listener(fixed, SCHEMAS_LISTENER_SETTING), Ok(Some(_)))
 }
 
-/// Parses the address of an optional port. Returns `None` if the setting is unset, empty or `none`.
+/// Parses the address that `setting` gives for an optional port in the node's static settings `fixed`. Returns
+/// `None` if the setting is unset, empty or `none`.
 fn optional_listener(fixed: &ConfigMap, setting: &str) -> Result<Option<HostPort>, SettingError> {
     if fixed.get(setting).is_some_and(|text| text.trim().eq_ignore_ascii_case("none")) {
         return Ok(None);

@@ -61,20 +61,22 @@ pub struct NodeAccount {
 /// The TLS and authentication requirements for connections between nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerAccess {
-    /// The enforcement level of TLS between nodes, from `highwater.peer.tls` or Kafka's listener settings.
+    /// How strictly this node enforces TLS on connections between nodes, from `highwater.peer.tls` or Kafka's
+    /// listener settings.
     pub tls: EnforcementLevel,
     /// The listener whose `ssl` settings apply to peer connections.
     pub tls_listener: String,
-    /// The enforcement level of SASL authentication between nodes, from `highwater.peer.login` or Kafka's
-    /// listener settings.
+    /// How strictly this node enforces SASL authentication on connections between nodes, from
+    /// `highwater.peer.login` or Kafka's listener settings.
     pub login: EnforcementLevel,
     /// The listener whose `sasl` settings apply to peer connections.
     pub login_listener: String,
     /// This node's SASL account. `None` if the settings have none, in which case no other node can
     /// authenticate.
     pub account: Option<NodeAccount>,
-    /// On a broker-only node, the controller listener's protocol if it is weaker than this node's own
-    /// requirements. The node uses it to connect to controllers that have no keys or passwords.
+    /// The protocol with which a broker-only node connects to controllers that have no keys or passwords. It is
+    /// the protocol of Kafka's controller listener, if that is weaker than this node's own requirements. Always
+    /// `None` on a controller, and if `highwater.peer.tls` or `highwater.peer.login` is set.
     pub controller_protocol: Option<SecurityProtocol>,
 }
 
@@ -87,8 +89,8 @@ pub(super) struct KafkaListener<'a> {
 }
 
 impl KafkaListener<'_> {
-    /// Highwater's listener for connections between nodes, whose settings apply if neither Kafka's controller
-    /// listener nor its inter-broker listener requires security.
+    /// Highwater's own listener for connections between nodes. Its TLS or SASL settings apply if the node takes
+    /// them from neither Kafka's controller listener nor Kafka's inter-broker listener.
     const PEER: Self = Self {
         name: PEER_LISTENER,
         protocol: SecurityProtocol { has_tls: false, has_sasl: false },
@@ -128,8 +130,8 @@ pub(super) fn controller_listener(fixed: &ConfigMap) -> Option<KafkaListener<'_>
     Some(KafkaListener { name, protocol, mechanism_setting: "sasl.mechanism.controller.protocol" })
 }
 
-/// Returns the inter-broker listeners. Kafka allows only one of `inter.broker.listener.name` and
-/// `security.inter.broker.protocol`; if both are set here, both apply.
+/// Returns the inter-broker listeners that the node's static settings `fixed` select. Kafka allows only one of
+/// `inter.broker.listener.name` and `security.inter.broker.protocol`; if both are set here, both apply.
 pub(super) fn broker_listeners(fixed: &ConfigMap) -> Vec<KafkaListener<'_>> {
     let by_name = effective(fixed, "inter.broker.listener.name")
         .map(|name| (name, ListenerSettings::from_static_config(fixed, name).protocol()));
@@ -193,7 +195,8 @@ impl PeerAccess {
         self.tls == EnforcementLevel::Required || self.login == EnforcementLevel::Required
     }
 
-    /// Whether TLS or SASL is enabled for peer connections at any level, even if it is not yet required.
+    /// Whether this node accepts TLS or SASL on connections from other nodes, even if it does not require
+    /// either yet.
     pub(super) fn has_any_security(&self) -> bool {
         self.tls != EnforcementLevel::None || self.login != EnforcementLevel::None
     }

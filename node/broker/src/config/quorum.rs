@@ -13,7 +13,8 @@ use highwater_host::HostPort;
 const VOTERS: &str = "controller.quorum.voters";
 const BOOTSTRAP: &str = "controller.quorum.bootstrap.servers";
 
-/// Parses `controller.quorum.voters`. The result is empty if the setting is unset.
+/// Parses `controller.quorum.voters` from the node's static settings `fixed`. The result is empty if the
+/// setting is unset.
 pub(super) fn voters(fixed: &ConfigMap) -> Result<Vec<InitialController>, String> {
     let mut voters: Vec<InitialController> = Vec::new();
     for entry in split_list(effective(fixed, VOTERS).unwrap_or_default()) {
@@ -45,8 +46,9 @@ pub(super) fn check_roles(id: BrokerId, roles: Roles, voters: &[InitialControlle
     }
 }
 
-/// Returns the bind address and advertised address of the first listener in `controller.listener.names`, which
-/// is the default for connections between nodes. `None` if there is no such name, or `listeners` lacks it.
+/// Returns the bind address of the first listener in `controller.listener.names`, and its advertised address if
+/// it has one. That listener is the default for connections between nodes. Returns `None` if the node's static
+/// settings `fixed` name no controller listener, or `listeners` lacks it.
 pub(super) fn controller_listener(fixed: &ConfigMap) -> Result<Option<(HostPort, Option<HostPort>)>, String> {
     let text = |name| effective(fixed, name).unwrap_or_default();
     let names: Vec<String> =
@@ -63,7 +65,8 @@ pub(super) fn controller_listener(fixed: &ConfigMap) -> Result<Option<(HostPort,
     Ok(address_in("listeners")?.map(|bind| (bind, advertised)))
 }
 
-/// Parses `controller.quorum.bootstrap.servers`, omitting duplicates and this node's `own` addresses.
+/// Parses `controller.quorum.bootstrap.servers` from the node's static settings `fixed`, omitting duplicates
+/// and this node's `own` addresses.
 pub(super) fn bootstrap_servers(fixed: &ConfigMap, own: &[&HostPort]) -> Result<Vec<HostPort>, String> {
     let mut servers: Vec<HostPort> = Vec::new();
     for entry in split_list(effective(fixed, BOOTSTRAP).unwrap_or_default()) {
@@ -78,7 +81,9 @@ pub(super) fn bootstrap_servers(fixed: &ConfigMap, own: &[&HostPort]) -> Result<
     Ok(servers)
 }
 
-/// Whether a connection to `server` would reach this node's listener `own`.
+/// Whether `server` names this node's listener `own`. The ports must be equal. The hosts must be equal too,
+/// unless `server` is a loopback address and `own` is a loopback or wildcard address. Does not resolve host
+/// names.
 fn is_own_address(own: &HostPort, server: &HostPort) -> bool {
     let is_loopback = |host: &str| matches!(host, "localhost" | "127.0.0.1" | "::1");
     let (own_host, server_host) = (own.host.to_ascii_lowercase(), server.host.to_ascii_lowercase());

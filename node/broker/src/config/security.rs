@@ -57,8 +57,9 @@ fn jaas_section(path: &str, listener: &str, java_properties: &ConfigMap) -> Resu
     jaas::expand(entries, java_properties).map(Some)
 }
 
-/// Rejects initial users that cannot be parsed, and an admin password or token secret that is an unfilled
-/// placeholder, since anyone could guess it.
+/// Validates the secrets in the node's static settings `fixed`. Rejects a `highwater.sasl.first.users` that
+/// cannot be parsed. Also rejects an admin password or delegation token secret that is an unfilled placeholder,
+/// since anyone could guess it.
 pub(super) fn check_secrets(fixed: &ConfigMap) -> Result<(), String> {
     for name in ["highwater.admin.password", "delegation.token.secret.key"] {
         debug_assert!(BROKER.definition(name).is_some_and(|definition| definition.is_sensitive()));

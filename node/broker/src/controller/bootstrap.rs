@@ -103,9 +103,10 @@ pub(super) fn has_other_controllers(setup: &ControllerSetup<'_>) -> bool {
     setup.has_bootstrap_servers || setup.initial_controllers.iter().any(|other| other.id != setup.node_id)
 }
 
-/// Returns the voters to assume until the metadata log records a voter set: the configured controllers, or this
-/// node alone if it bootstraps its own cluster. Excludes this node if `is_replacement`, that is, if it took a
-/// new identity after its metadata were damaged.
+/// Returns the voters to assume until the metadata log records a voter set. They are the configured
+/// controllers. Without any, the set holds only this node, `me`, if it bootstraps its own cluster, and is
+/// otherwise empty. Excludes this node if `is_replacement`, that is, if it took a new identity after its
+/// metadata were damaged.
 pub(super) fn voters(setup: &ControllerSetup<'_>, me: ReplicaKey, is_replacement: bool) -> VoterSet {
     let configured = configured_voters(setup, me);
     let others = configured.iter().filter(|(id, _)| *id != me.id || !is_replacement);

@@ -10,13 +10,14 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 pub(super) struct QuorumEventLogger {
     /// The leader and epoch that this node was last logged as following. Cleared when the leader is lost.
     followed: Option<(BrokerId, LeaderEpoch)>,
-    /// Whether a rejected vote has been logged in this election. Candidates repeat their requests.
+    /// Whether this node has logged that it rejected a vote request addressed to a disk that it has lost.
+    /// Candidates repeat their requests, so only the first is logged until the node follows or loses a leader.
     has_logged_vote_rejection: bool,
     /// Whether the warning has been logged that a peer addresses this node by the directory id of a disk that
-    /// it has lost. The controller repeats such messages, so only the first is logged.
+    /// it has lost. The controller repeats such messages, so only the first is logged until the leader is lost.
     has_logged_foreign_directory: bool,
-    /// The node most recently reported for belonging to a different recovery of the lost quorum. Suppresses
-    /// repeated errors about that node.
+    /// The last node that was logged as a member of a rival quorum, so that the error is not repeated. Rival
+    /// quorums arise if an operator recovers a lost quorum twice, from different surviving nodes.
     rival: Option<BrokerId>,
 }
 

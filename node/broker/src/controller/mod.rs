@@ -297,8 +297,9 @@ fn leader_of(state: &ControllerState) -> i32 {
 }
 
 impl ControllerCell {
-    /// Connects this metadata quorum member to peer messages and timers, and gives the transport the voters'
-    /// addresses. Returns the worker that persists votes and flushes the log, which the caller must start.
+    /// Connects this metadata quorum member to peer messages and timers. Gives the transport the addresses of
+    /// the voters and of `initial`, the configured controllers. Returns the worker that persists votes and
+    /// flushes the log, which the caller must start.
     pub(crate) fn start(&self, initial: &[InitialController]) -> Arc<QuorumDiskWorker> {
         for controller in initial {
             self.shell.peers.set_configured_address(controller.id, controller.address());

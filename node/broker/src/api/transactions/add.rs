@@ -66,8 +66,10 @@ fn find_partition(image: &MetadataImage, topic: &str, index: i32) -> Option<Topi
     image.partition(topic_partition).map(|_| topic_partition)
 }
 
-/// Adds all requested partitions to one transaction, or none: if a partition is unknown or unauthorized, the
-/// others fail with OPERATION_NOT_ATTEMPTED.
+/// Has the coordinator add the requested partitions to one transaction, or with `verify_only` check that they
+/// are in it, and calls `on_result` with each partition's error code. If a partition is unknown or
+/// unauthorized, nothing is added, and the others fail with OPERATION_NOT_ATTEMPTED. `version` is the version
+/// of the AddPartitionsToTxn request.
 fn add(
     broker: &BrokerAccess,
     image: Arc<MetadataImage>,

@@ -75,9 +75,9 @@ impl AccessScenario {
 proptest! {
     #![proptest_config(Config { cases: 400, rng_seed: RngSeed::Fixed(42), failure_persistence: None, ..Config::default() })]
 
-    /// Checks that, if clients are restricted, one warning names every port that allows anonymous access. The
-    /// expected ports are derived from the requirements that the ports enforce, not from their rows in the
-    /// `ListenerAccessTable`.
+    /// Checks that, if clients need authentication or ACLs are enabled, one warning names every port at which
+    /// an anonymous caller can read records. The expected ports are derived from the requirements that the
+    /// ports enforce, not from their rows in the `ListenerAccessTable`.
     #[test]
     fn open_ports_cause_a_warning_if_clients_are_restricted(drawn in drawn()) {
         let config = load(&drawn.settings());
