@@ -38,8 +38,8 @@ pub struct ElectionState {
 }
 
 impl Quorum {
-    /// Returns the role for this replica while it has no leader: `Unattached` if it can campaign, and otherwise
-    /// `Observer`.
+    /// Returns the role for this replica while it has no leader. A replica that may campaign is `Unattached`,
+    /// and starts its campaign `election_delay` after `now`. Any other replica is an `Observer`.
     pub(super) fn leaderless_role(&self, now: Instant, election_delay: Duration) -> QuorumRole {
         if self.can_campaign() {
             QuorumRole::Unattached(UnattachedState { election_at: now + election_delay, probe_at: now })

@@ -50,7 +50,8 @@ impl Default for QuorumConfig {
 pub struct VoteRecord {
     /// The highest leader epoch that the replica has seen.
     pub epoch: LeaderEpoch,
-    /// The candidate that the replica voted for in `epoch`, if any.
+    /// The candidate that the replica voted for in `epoch`, if any. A placeholder with node id -1 means that
+    /// the replica must not vote in `epoch`, because its log shows that the epoch already had a leader.
     pub voted_for: Option<ReplicaKey>,
 }
 
@@ -248,8 +249,8 @@ pub enum VoterChangeError {
 /// An event of the controller quorum that the node logs for operators.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QuorumEvent {
-    /// This replica abandoned its leader, because the fetch timeout expired or the leader's process appears
-    /// dead.
+    /// This replica abandoned its leader, because the fetch timeout expired, the leader resigned, or the
+    /// leader's process appears dead.
     LeaderLost {
         /// The leader that this replica abandoned.
         leader: ReplicaKey,
@@ -296,8 +297,9 @@ pub enum QuorumEvent {
     /// A leader's `BeginEpoch` named a directory id other than this replica's: the voter set lists a different
     /// disk for this node id. Holds the local replica's key.
     ForeignDirectory(ReplicaKey),
-    /// The given candidate requested a vote that was meant for a disk that this node no longer has, so this
-    /// replica did not grant it.
+    /// This replica rejected the given candidate's vote request, because the request was meant for a disk that
+    /// this node no longer has. Either the request names another directory id, or it names none and this
+    /// replica replaces a damaged one.
     VoteForReplacedDisk(ReplicaKey),
     /// A message from the given peer was dropped, because an operator recovered a lost quorum twice, from
     /// different survivors, and the peer belongs to the other recovered quorum.

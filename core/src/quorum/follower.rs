@@ -24,20 +24,22 @@ pub struct QuorumFollowerState {
     pub leader: ReplicaKey,
     /// The time at which the follower abandons the leader and campaigns, unless a fetch reply arrives first.
     pub leader_expires_at: Instant,
-    /// Whether the current leader has replied to a fetch of this follower. If so, the follower rejects
-    /// pre-votes (KIP-996), unless the leader has resigned or its link went down.
+    /// Whether the current leader has replied to a fetch of this follower. An observer that becomes a follower
+    /// starts with `true`. While this is `true`, the follower rejects pre-votes (KIP-996), unless the leader
+    /// has resigned or its link went down.
     pub has_fetched: bool,
     /// The state of the follower's fetch requests to the leader.
     pub fetcher: QuorumFetcher,
 }
 
-/// The state of a replica that replicates the leader's log but does not vote.
+/// The state of an observer: a replica that replicates the leader's log, but is not a voter and never
+/// campaigns.
 #[derive(Clone, Debug)]
 pub struct QuorumObserverState {
     /// The leader that this observer fetches from, or `None` while it is searching for one.
     pub leader: Option<ReplicaKey>,
-    /// The time at which the observer abandons the leader and searches for another, unless a fetch reply
-    /// arrives first.
+    /// The time at which the observer's leader times out, unless a fetch reply arrives first. When the next
+    /// fetch is due after this time, the observer searches for another leader instead.
     pub leader_expires_at: Instant,
     /// The state of the observer's fetch requests.
     pub fetcher: QuorumFetcher,
@@ -50,16 +52,19 @@ impl QuorumObserverState {
     }
 }
 
-/// Tracks a follower's or observer's fetches of records and snapshot chunks. At most one request is in flight.
+/// The state of a follower's or observer's requests for records and snapshot chunks. At most one request is in
+/// flight.
 #[derive(Clone, Debug)]
 pub struct QuorumFetcher {
-    /// The time at which the next fetch is sent to the quorum's leader, or an unanswered fetch is retried.
+    /// The time at which the next fetch is sent to the quorum's leader, or a fetch without a reply is retried.
+    /// An observer that knows no leader probes a peer at this time.
     pub due_at: Instant,
     /// The correlation id of the fetch request in flight, if any.
     in_flight: Option<u64>,
     /// The time at which the most recent fetch request was sent.
     sent_at: Instant,
-    /// Whether the last fetch reply was unusable, so that the next fetch must wait until `due_at`.
+    /// Whether the next fetch must wait until `due_at`, because the last reply was unusable or the downloaded
+    /// snapshot was corrupt.
     is_backing_off: bool,
     /// The highest high watermark that the leader has reported.
     high_watermark: Offset,
@@ -99,8 +104,8 @@ impl Quorum {
         now.mono + self.config.fetch_timeout + self.random.duration_below(self.config.fetch_timeout / 4)
     }
 
-    /// Starts to replicate from `leader` in `epoch`, as a follower or observer. Does nothing if the epoch is
-    /// stale or its leader is already known.
+    /// Starts to replicate from `leader` in `epoch`, as a follower or observer. Changes nothing if the epoch is
+    /// stale or its leader is already known. Logs `SecondLeader` if that known leader is another node.
     pub(super) fn follow(
         &mut self,
         now: Now,
@@ -469,16 +474,17 @@ impl Quorum {
         }
     }
 
-    /// Logs a change of the latest voter set, and switches between voter and observer if the change added or
-    /// removed this replica. Also requests that an unpersisted vote be stored, because only a sole voter may
-    /// skip that.
+    /// Logs a change of the latest voter set, and updates this replica's role to match. An added observer
+    /// becomes a voter at once; a removed voter becomes an observer only when the removal is committed. Also
+    /// requests that an unpersisted vote be stored, because only a sole voter may skip that.
     pub(super) fn handle_voters_changed(&mut self, now: Now, out: &mut Outbox<QuorumEffect>) {
         out.push(QuorumEffect::Log(QuorumEvent::Voters(self.voters().clone())));
         self.store_vote(out);
         self.update_role_for_voters(now);
     }
 
-    /// Switches between the observer role and the voter roles to match the latest voter set.
+    /// Makes an observer a voter if it may now campaign, and makes a voter an observer if it no longer may. A
+    /// leader or resigned leader keeps its role.
     fn update_role_for_voters(&mut self, now: Now) {
         let can_campaign = self.can_campaign();
         let leader_expires_at = self.next_leader_expiry(now);

@@ -44,9 +44,10 @@ pub struct QuorumLeaderState {
 /// The leader's record of one replica's progress, derived from that replica's fetches in the current epoch.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct QuorumReplicaProgress {
-    /// The replica's latest fetch offset. The replica has flushed all records below it.
+    /// The offset of the replica's latest fetch that matched the leader's epoch and log. The replica has
+    /// flushed all records below it.
     pub(super) end: Offset,
-    /// The time at which the replica's latest fetch arrived.
+    /// The arrival time of the replica's latest fetch that matched the leader's epoch and log.
     pub(super) fetched_at: Instant,
     /// The arrival time of the replica's latest fetch that proves that it still follows this leader, or the
     /// election time if there is none. The leader lease is computed from it. Fetches that arrive just after a
@@ -147,15 +148,18 @@ impl Quorum {
         self.config.fetch_timeout + self.config.fetch_timeout / 2
     }
 
-    /// Returns the latest time since which a majority of the voters has fetched. Returns `None` if this replica
-    /// is not the leader or is a majority on its own.
+    /// Returns when this leader last had contact with a majority: each voter of some majority has fetched at or
+    /// after the returned time. A voter that has not fetched yet counts as having fetched at the election.
+    /// Returns `None` if this replica is not the leader or is a majority on its own.
     pub(super) fn majority_fetched_at(&self) -> Option<Instant> {
         self.majority_time(|progress| progress.fetched_at)
     }
 
-    /// Applies `time` to the progress of each other voter, and returns the latest instant that a majority of
-    /// the voters has reached. The leader counts towards the majority if it is a voter, and no voter's value is
-    /// earlier than the election. Returns `None` if this replica is not the leader or is a majority on its own.
+    /// Returns the latest instant at or after which each voter of some majority has fetched. `time` selects
+    /// which of a voter's fetch times to use.
+    ///
+    /// The leader counts towards the majority if it is a voter. The election time replaces a missing or earlier
+    /// fetch time. Returns `None` if this replica is not the leader or is a majority on its own.
     fn majority_time(&self, time: fn(&QuorumReplicaProgress) -> Instant) -> Option<Instant> {
         let QuorumRole::Leader(state) = &self.role else { return None };
         let others = self.voters().keys().filter(|key| key.id != self.local_key.id);

@@ -24,7 +24,8 @@ pub(super) struct QuorumLogState {
     pub(super) flushed: Offset,
     epochs: LeaderEpochIndex,
     pub(super) voters: VoterHistory,
-    /// Whether the log or its snapshot contains a voters record.
+    /// Whether this replica has seen a record of the voter set in its log or in a snapshot. Truncating that
+    /// record does not reset the flag.
     pub(super) has_voters_record: bool,
 }
 

@@ -30,15 +30,17 @@ pub enum QuorumMessage {
     Vote(VoteRequest),
     /// The reply to a vote or pre-vote request.
     VoteReply(VoteReply),
-    /// A new leader announces itself to a voter.
+    /// A leader announces its epoch to a voter. It sends this after its election, and again while the voter
+    /// does not fetch.
     BeginEpoch(BeginEpoch),
     /// A resigning leader notifies a voter, so that a successor is elected without waiting for a timeout.
     EndEpoch(EndEpoch),
-    /// A follower or observer requests the next records. The fetch offset acknowledges all earlier records.
+    /// A follower or observer requests the next records, or a replica without a leader probes a peer to find
+    /// the leader. The fetch offset acknowledges all earlier records.
     Fetch(FetchRequest),
     /// The reply to a fetch. Its record batches travel separately, as the payload of the network frame.
     FetchReply(FetchReply),
-    /// A replica whose log ends before the leader's log start requests a chunk of a snapshot (KIP-630).
+    /// A replica that cannot catch up from the leader's log requests a chunk of a snapshot (KIP-630).
     SnapshotFetch(SnapshotFetch),
     /// The reply to a snapshot fetch. The snapshot bytes travel separately, as the payload of the network
     /// frame.
@@ -138,13 +140,16 @@ pub enum FetchOutcome {
         /// The end offset of `epoch` in the leader's log.
         end: Offset,
     },
-    /// The requested offset precedes the leader's log start, so the replica must download a snapshot first.
+    /// The replica must download a snapshot first, because the leader's log starts too late. Either the
+    /// requested offset precedes the log start, or the request's `last_epoch` shows that the logs diverge
+    /// before it.
     Snapshot {
         /// The id of the leader's newest snapshot.
         id: SnapshotId,
     },
     /// The replying replica is not the leader, or its epoch differs from the request's. A leader also uses this
-    /// reply if the requester needs a snapshot and there is none.
+    /// reply if the requester needs a snapshot and there is none. After an operator has recovered a lost
+    /// quorum, replicas also send it without a request, to announce the new epoch.
     NotLeader,
 }
 

@@ -113,9 +113,10 @@ pub enum QuorumRole {
     Leader(Box<QuorumLeaderState>),
     /// A voter that replicates the leader's log.
     Follower(QuorumFollowerState),
-    /// A replica that replicates the leader's log but does not vote.
+    /// A replica that replicates the leader's log, but is not a voter and never campaigns.
     Observer(QuorumObserverState),
-    /// A former leader of the current epoch, which waits so that other voters can campaign first.
+    /// A former leader of the current epoch, which waits so that other voters can campaign first. A restarted
+    /// replica also starts in this role if it voted for itself and so may have been the leader.
     Resigned {
         /// The time at which the resigned leader stops waiting and may campaign again.
         until: Instant,
@@ -153,8 +154,9 @@ pub struct Quorum {
     /// The last time at which this replica was known to have all committed records. Initially the time at which
     /// the process started.
     up_to_date_at: Instant,
-    /// Whether this replica was the sole voter at startup, according to a voter set that is already on disk.
-    /// Its log then proves its leadership, so it need not write the vote file.
+    /// Whether this replica may skip writing its epoch and vote to the vote file while it remains the sole
+    /// voter. Set at startup if a voter set that is already on disk makes it the sole voter. No other replica
+    /// can then be elected, and the records in the log persist the epoch.
     can_skip_vote_file: bool,
     /// The uncommitted voter change that operators are waiting for, if any: the ids (tokens) of the `AddVoter`
     /// or `RemoveVoter` requests to answer, and the offset of the record that holds the new voter set.
@@ -167,7 +169,8 @@ pub struct Quorum {
     /// The peers that connected while this replica knew no voters. The replica probes these peers to find the
     /// leader.
     discovered_peers: SortedSet<BrokerId>,
-    /// Whether this replica replaces a damaged copy of the metadata log on the same node.
+    /// Whether this replica replaces a damaged copy of the metadata log on the same node. Its cluster then
+    /// already exists, so the replica rejects vote requests that would bootstrap a new one.
     is_replacement: bool,
 }
 

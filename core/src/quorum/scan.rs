@@ -44,7 +44,8 @@ impl QuorumLogScan {
         }
     }
 
-    /// Processes a control batch and records the voter sets that it contains.
+    /// Adds the voter sets in a control batch to the scan's voter history. Fails if the batch cannot be
+    /// decoded.
     pub fn observe_control_batch(
         &mut self,
         header: &BatchHeader,

@@ -29,9 +29,9 @@ const RECOVERY_EPOCH_LEAP: i32 = 1 << 22;
 /// differ by a multiple of this number share a slot, and their recoveries are not detected.
 const RECOVERY_SLOTS: i32 = 7;
 
-/// The number of epochs reserved for all possible recoveries of one lost quorum (a generation):
-/// `RECOVERY_EPOCH_LEAP` epochs for each of the `RECOVERY_SLOTS` starting points, plus as many again for one
-/// gap before the next generation.
+/// The number of epochs reserved for all possible recoveries of one lost quorum, which together form a
+/// generation. It covers `RECOVERY_SLOTS` ranges of `RECOVERY_EPOCH_LEAP` epochs, one for each possible start
+/// of a recovered quorum. One more range of that size separates them from the next generation.
 const GENERATION_EPOCHS: i32 = (RECOVERY_SLOTS + 1) * RECOVERY_EPOCH_LEAP;
 
 /// The time after its election during which a recovered sole voter halts if it detects another recovery of the
@@ -43,7 +43,8 @@ const RIVAL_RUNNING_MESSAGE: &str = "another node of this cluster was recovered,
                           To go on with this node instead, do the same on all other nodes";
 
 /// Returns the index, from 0 to 6, of the epoch range in which a quorum recovered from node `survivor` starts.
-/// The range distinguishes this recovery from recoveries of the same lost quorum on other nodes.
+/// The range distinguishes this recovery from recoveries of the same lost quorum on other nodes, unless the
+/// node ids differ by a multiple of 7.
 pub const fn recovery_slot(survivor: BrokerId) -> i32 {
     survivor.0.rem_euclid(RECOVERY_SLOTS)
 }
@@ -57,7 +58,8 @@ pub fn recovery_epoch(known_epoch: LeaderEpoch, survivor: BrokerId) -> Option<Le
     Some(LeaderEpoch(first + recovery_slot(survivor) * RECOVERY_EPOCH_LEAP))
 }
 
-/// Returns whether two epochs belong to separate recoveries of the same lost quorum.
+/// Returns whether two epochs belong to separate recoveries of the same lost quorum. Does not detect two
+/// recoveries for which `recovery_slot` selected the same epoch range.
 fn are_rivals(epoch: LeaderEpoch, other: LeaderEpoch) -> bool {
     let generation = epoch.0 / GENERATION_EPOCHS;
     let is_same_generation = generation > 0 && generation == other.0 / GENERATION_EPOCHS;
@@ -103,7 +105,8 @@ impl Quorum {
     }
 
     /// Sends the current epoch and leader to `peer` if an operator has recovered a lost quorum since
-    /// `known_epoch`. The recovered quorum's leader announces itself only to its own voters, so without this
+    /// `known_epoch`. That is the epoch that the peer reported, or `LeaderEpoch::NONE` if the peer has only
+    /// just connected. The recovered quorum's leader announces itself only to its own voters, so without this
     /// message a majority of the old voters could elect a second leader.
     pub(super) fn announce_recovery(
         &mut self,

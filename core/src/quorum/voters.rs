@@ -29,7 +29,8 @@ impl fmt::Display for ReplicaKey {
 /// The directory id and endpoints of one member of a [`VoterSet`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Voter {
-    /// The id of the data directory that holds the voter's metadata log.
+    /// The id of the data directory that holds the voter's metadata log, or `DirectoryId::UNKNOWN` in a voter
+    /// set that was configured with node ids only.
     pub directory_id: DirectoryId,
     /// The endpoints at which other nodes reach the voter.
     pub endpoints: Vec<Endpoint>,
