@@ -49,8 +49,9 @@ impl TimeSliceLimits {
     /// The limits for CPU-bound work such as matching clients' topic patterns. Each suspended task holds
     /// megabytes, and a typical pattern takes one second for a million topics.
     pub(crate) const PATTERNS: Self = Self { time_max: Duration::from_secs(10), long_tasks_max: 32 };
-    /// The limits for disk reads, which are unlimited: the request's own limits bound them, and a slow disk is
-    /// not the client's fault.
+    /// The limits for a pool that reads from disk for clients. They restrict neither a task's run time nor the
+    /// number of long tasks: the request's own limits bound the reads, and a slow disk is not the client's
+    /// fault.
     pub(crate) const READS: Self = Self { time_max: Duration::MAX, long_tasks_max: usize::MAX };
 }
 

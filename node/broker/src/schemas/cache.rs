@@ -23,8 +23,8 @@ impl SchemaResponseCache {
         self.newer.get(target).or_else(|| self.older.get(target)).cloned()
     }
 
-    /// Updates the cache with the leader's response to a lookup by id: stores a cacheable response, and evicts
-    /// the entry after a 404.
+    /// Updates the cache with the registry leader's response to a schema lookup by id. `target` is the request
+    /// path, which is the cache key. Stores the response if it is cacheable, and evicts the entry after a 404.
     pub(super) fn record(&mut self, target: &str, response: &RegistryResponse) {
         const NOT_FOUND: u16 = 404;
         if response.status == NOT_FOUND {

@@ -182,7 +182,8 @@ impl SchemaRegistryService {
         self.call_via("schema registry", call).await
     }
 
-    /// Like [`Self::call`], for a call that arrived on another port. `via` names that port in the audit log.
+    /// Serves a schema registry request with the caller's permissions. `via` names, for the audit log, the port
+    /// on which the request arrived. [`Self::call`] is the shorthand for the registry's own HTTP port.
     pub async fn call_via(&self, via: &'static str, call: SchemaCall) -> RegistryResponse {
         let actor =
             AuditActor { user: call.principal.clone(), address: call.host, via: via.into(), client_id: None };

@@ -39,7 +39,9 @@ struct ForwardedCallHeader {
 #[derive(Debug, Serialize, Deserialize)]
 struct ForwardedReplyHeader {
     correlation: u64,
-    /// The response's HTTP status and [`RegistryResponse::cacheable_for_topic`], or the reason why there is no response.
+    /// The result of the forwarded schema registry request, or the reason why there is no response. `Ok` holds
+    /// the HTTP status and, if the response may be cached, the topic whose ACLs protect it
+    /// ([`RegistryResponse::cacheable_for_topic`]).
     outcome: Result<(u16, Option<String>), AttemptFailure>,
 }
 
@@ -50,7 +52,8 @@ pub(super) struct PendingForwardedCall {
     sender: oneshot::Sender<Result<RegistryResponse, AttemptFailure>>,
 }
 
-/// Removes a forwarded call from the pending calls when its caller stops waiting, for any reason.
+/// Removes a forwarded schema registry request from the service's pending requests when its caller stops
+/// waiting, for any reason. The number is the request's correlation id.
 struct PendingCallGuard<'a>(&'a SchemaRegistryService, u64);
 
 impl Drop for PendingCallGuard<'_> {

@@ -5,8 +5,9 @@ use highwater_core::time::Instant;
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// The minimum time after which the map `newer` of authentication failure counts replaces the map `older`,
-/// unless it fills up sooner. A client's count is forgotten after two replacements without an attempt.
+/// The interval at which the node ages its counts of authentication failures. It ages them sooner if it has
+/// counted `CLIENTS_MAX` clients in one interval. A client's count is forgotten once it has aged twice without
+/// a new attempt by that client.
 const GENERATION_DURATION: Duration = Duration::from_secs(60);
 const CLIENTS_MAX: usize = 10_000;
 const NAME_BYTES_MAX: usize = 64;

@@ -53,7 +53,8 @@ pub struct HttpClient {
 pub struct HttpLogin {
     /// The authenticated principal, such as `User:ada`.
     pub principal: Arc<str>,
-    /// The record key to which the client's token is bound. Only the HTTP records port accepts such a token.
+    /// The only Kafka record key that the client may write and subscribe to, if its OAuth token has this
+    /// restriction. Only the HTTP port for records accepts such a token.
     pub key: Option<String>,
     /// After password authentication, the shared status that shows whether the account has been removed.
     account_status: Option<Arc<AccountStatus>>,
@@ -132,9 +133,11 @@ impl NodeSecurity {
         listeners.flat_map(|listener| self.settings(&image, listener).mechanisms()).collect()
     }
 
-    /// Authenticates an HTTP client from its certificate and credentials. The client gets the principal that it
-    /// would have on a Kafka listener whose authentication the HTTP port accepts, or is anonymous if the port
-    /// needs no login. Wrong or missing credentials result in `Unauthenticated`.
+    /// Authenticates an HTTP client by its password, token or TLS certificate, and returns its login.
+    ///
+    /// An HTTP port accepts the authentication methods of certain Kafka listeners, and the client gets the same
+    /// principal as it would there. A client without a usable credential or certificate is anonymous if the
+    /// port needs no login. Otherwise, and for wrong credentials, this fails with `Unauthenticated`.
     pub(crate) async fn authenticate_http_client(
         &self,
         pool: &TimeSlicedPool,
@@ -181,8 +184,8 @@ impl NodeSecurity {
         }
     }
 
-    /// Verifies a password or token against the mechanisms of `listeners`. After a failure the result is
-    /// delayed, as with SASL.
+    /// Verifies an HTTP client's password or token against the SASL mechanisms of `listeners`. As with SASL,
+    /// the result is delayed if this attempt or a recent one failed. A valid token is never delayed.
     async fn verify_http_credentials(
         &self,
         pool: &TimeSlicedPool,

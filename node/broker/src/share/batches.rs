@@ -94,7 +94,8 @@ struct BatchClassifier {
     aborted: AbortedBatches,
     /// The offset after the last batch classified so far.
     next_offset: Offset,
-    /// The number of offsets, from `from` on, that the deliverable batches cover.
+    /// The number of offsets that the deliverable batches cover so far. Offsets before the start offset of the
+    /// scan do not count.
     offset_count: usize,
     scanned: ScannedBatches,
 }

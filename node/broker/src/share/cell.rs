@@ -55,19 +55,23 @@ pub(crate) struct ShareCell {
     state_client: Arc<ShareStateClient>,
     shell: Arc<PartitionShell>,
     cell: CellLock<ShareCellState>,
-    /// The reference time and progress of the by-timestamp search for the group's start offset. `Some` only
-    /// while that search waits for the object store, so that the retry continues the same search.
+    /// The unfinished search by timestamp for a new group's start offset: the time at which the search began,
+    /// and its progress. `Some` only while the search waits for the object store, so that the retry searches
+    /// for the same timestamp.
     start_offset_search: Mutex<Option<(Timestamp, TimeSearch)>>,
 }
 
 /// The batches that are available to a share fetch in one partition, before it acquires any records.
 pub(crate) struct AvailableBatches {
-    /// The offset from which the log was read, or `None` if no record can be acquired now.
+    /// The offset from which the log was read for this fetch. `None` if the log was not read, because the share
+    /// partition is still loading its state or cannot deliver any offset now.
     offset: Option<Offset>,
-    /// The offset up to which the partition is readable.
+    /// The offset up to which the partition is readable, or 0 if the log was not read.
     end: Offset,
     batches: Vec<LocatedBatch>,
-    /// The number of bytes available to the fetch, or 0 if there are no batches.
+    /// The number of bytes that the fetch counts as available in this partition, or 0 if there are no batches.
+    /// For batches from the object store it is at least the fetch's byte limit, because waiting would not add
+    /// data.
     pub(crate) bytes: usize,
     /// The object store read that the fetch must wait for, or `None` if no such read is pending.
     pending_cold_read: Option<ColdReadGoal>,
@@ -116,9 +120,12 @@ impl ShareCell {
         &self.key
     }
 
-    /// Whether this share partition was created in `leader_epoch` and need not be recreated. `false` if its
-    /// lock is poisoned or it was closed, except when the share coordinator fenced it: a new one in the same
-    /// epoch would be fenced too.
+    /// Whether the broker can keep using this share partition in the partition's current `leader_epoch`,
+    /// instead of creating a new one.
+    ///
+    /// `false` if it was created in another epoch, its lock is poisoned, or it was closed. However, one that
+    /// closed because the share coordinator fenced it remains valid for its epoch, because a replacement would
+    /// be fenced too.
     pub(super) fn is_valid_for(&self, leader_epoch: LeaderEpoch) -> bool {
         self.cell.lock().is_ok_and(|state| !state.should_replace(leader_epoch))
     }
@@ -289,8 +296,11 @@ impl ShareCell {
         base
     }
 
-    /// Logs that the group is blocked by a damaged or missing object. Only an operator may skip such records:
-    /// the object may be restored, and with a misconfigured bucket every object appears to be missing.
+    /// Logs that the share group cannot read past `offset`, because the data in the object store is damaged or
+    /// missing. `next` is the next readable offset, to which the message suggests resetting the group.
+    ///
+    /// Only an operator may skip such records: the object may be restored, and with a misconfigured bucket
+    /// every object appears to be missing.
     fn log_blocked_by_damaged_object(&self, offset: Offset, next: Offset) {
         let (group, topic, partition) =
             (&self.key.group_id, self.partition.topic(), self.key.partition.partition.0);
@@ -303,8 +313,9 @@ impl ShareCell {
         }
     }
 
-    /// Returns `base` with the scanned batches and their byte count. Also reports the offset ranges without
-    /// records to the share partition's state machine, so that it never delivers them.
+    /// Completes the result of a share fetch's read. Adds the scanned batches and `available_bytes` to `base`,
+    /// which holds only the read's start and end offsets so far. Also reports the offset ranges without records
+    /// to the share partition's state machine, so that it never delivers them.
     fn build_available_batches(
         &self,
         ScannedBatches { batches, missing }: ScannedBatches,
@@ -498,15 +509,15 @@ impl ShareCell {
         self.step(|state, now| state.release(now, holder, is_unused));
     }
 
-    /// Records that a member is reading this partition, possibly after a period without readers.
+    /// Records that a share session reads this partition, so that the share partition is not dropped as idle.
     pub(super) fn mark_in_use(&self) {
         if let Ok(mut state) = self.cell.lock() {
             state.mark_used();
         }
     }
 
-    /// Whether this share partition can be dropped: no session uses it and recreating it would lose no pending
-    /// work, or its lock is poisoned.
+    /// Whether this share partition can be dropped, because no session uses it and it has no pending work to
+    /// lose. `false` while it is loading its state. Always `true` if its lock is poisoned.
     pub(super) fn is_idle(&self) -> bool {
         self.cell.lock().map_or(true, |state| state.is_idle())
     }
@@ -650,8 +661,8 @@ impl ShareCell {
         }
     }
 
-    /// Logs the records that got no dead letter because they are dead letters that have failed again. Writing
-    /// further dead letters for them would loop forever.
+    /// Logs how many `records` the share group gave up without writing dead letters for them. These records
+    /// have already been through the group's dead-letter topic, so writing them there again would loop forever.
     fn log_skipped_dead_letters(&self, records: u64) {
         let group = &self.key.group_id;
         if records > 0
@@ -681,15 +692,16 @@ impl ShareCell {
     }
 }
 
-/// Wakes a share partition's waiting fetches when the partition has new records or changes its role. Does not
-/// keep the [`ShareCell`] alive.
+/// Wakes a share partition's waiting fetches when the partition changes, for example when it has new records or
+/// a new role. Does not keep the [`ShareCell`] alive.
 struct PartitionWatcher {
     cell: Weak<ShareCell>,
     number: u64,
 }
 
 impl WakeTarget for PartitionWatcher {
-    /// Wakes the waiting share fetches, because the partition has new records or its role has changed.
+    /// Wakes the waiting share fetches after the partition has changed, for example because it has new records
+    /// or a new role.
     fn wake(&self, _index: usize) {
         let Some(cell) = self.cell.upgrade() else { return };
         if let Ok(mut state) = cell.cell.lock() {

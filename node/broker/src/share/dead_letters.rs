@@ -46,18 +46,19 @@ pub(super) enum DeadLetterError {
     NoTopic(String),
     /// The named topic lacks `errors.deadletterqueue.group.enable=true`, so it cannot be a dead-letter topic.
     NotAllowed(String),
-    /// The source partition's new leader does not know yet that the records are committed.
+    /// The records to copy to the dead-letter topic cannot be read yet. This broker has just become the source
+    /// partition's leader, and does not know yet that they are committed.
     Uncommitted,
     /// The records are still being read from the object store.
     ColdReadPending(ColdReadGoal),
-    /// The target partition in the dead-letter topic has no leader.
+    /// The target partition in the named dead-letter topic has no leader.
     NoLeader(String),
     /// The dead-letter topic is compacted, but the dead letters have no keys, because their records have none
     /// or are not copied.
     NoKey { topic: String, should_copy_record: bool },
-    /// The leader of the dead-letter partition rejected the batch or did not reply.
+    /// The partition leader of the named dead-letter topic rejected the batch or did not reply.
     Rejected(String, ErrorCode),
-    /// A dead letter exceeds the size limit of the dead-letter topic.
+    /// A dead letter exceeds the size limit of the named dead-letter topic.
     TooLarge(String),
     /// This broker no longer leads the source partition. The new leader will write the outstanding dead
     /// letters.
@@ -181,7 +182,8 @@ pub(super) fn write(
 struct PreparedDeadLetters {
     target: TopicPartition,
     leader: BrokerId,
-    /// The encoded batch, or `None` if no record needs a dead letter or is still in the log.
+    /// The encoded batch of dead letters. `None` if there is nothing to write, for example because the
+    /// requested records were deleted from the log or need no dead letter.
     batch: Option<Vec<u8>>,
     /// Whether the dead-letter topic would reject the batch, because it is compacted and the dead letters have
     /// no keys.
@@ -289,9 +291,12 @@ struct DeadLetterBatchBuilder<'a> {
 }
 
 impl DeadLetterBatchBuilder<'_> {
-    /// Adds the dead letter for a record, or counts the record as skipped if it has already been through this
-    /// dead-letter topic. Returns `false` if the dead letter must go into a later batch, because this one is
-    /// full or the topic would accept only one of them.
+    /// Adds the dead letter for a record to the batch, or counts the record as skipped if it has already been
+    /// through this dead-letter topic.
+    ///
+    /// Returns `false` if the dead letter must go into a later batch. That is the case if this batch is full,
+    /// or if it would mix dead letters with and without keys for a compacted topic, which would reject the
+    /// whole batch.
     fn add(&mut self, request: &DeadLetterRequest, (record, codec): (&Record, Codec)) -> bool {
         let (topic, partition, group_id) = self.origin;
         let failed_record = FailedRecord { topic, partition, record, group_id };
@@ -333,7 +338,8 @@ impl DeadLetterBatchBuilder<'_> {
 }
 
 /// Returns the dead-letter partition for a source partition, with its leader, or `None` if it has no leader.
-/// The mapping is fixed, so that dead letters stay in order.
+/// The partition is the source index modulo the partition count of `topic`, so dead letters stay in order while
+/// that count is unchanged.
 fn target_partition(topic: &Topic, source_partition: PartitionIndex) -> Option<(TopicPartition, BrokerId)> {
     let partition = PartitionIndex(source_partition.0 % topic.partition_count().max(1));
     let leader = topic.partitions.get(&partition)?.leader?;
@@ -466,7 +472,9 @@ pub(super) fn store(
     }
 }
 
-/// Requests the creation of the dead-letter topic, without waiting. The caller retries its write later.
+/// Requests the creation of the dead-letter topic `name`, without waiting. The topic's replication factor and
+/// message size limit derive from `source`, the partition whose records the group gave up. The caller retries
+/// its write later.
 fn create_topic(shares: &ShareService, name: &str, source: &Partition) {
     let message_bytes_max = source.config().message_bytes_max.saturating_add(DEAD_LETTER_OVERHEAD_BYTES);
     // Match the source's replication factor, so that a dead letter survives the same failures as its record.

@@ -108,7 +108,8 @@ impl ShareService {
         stats
     }
 
-    /// Advances a share session with a ShareFetch request; see [`ShareSessions::fetch`].
+    /// Opens or updates a member's share session for a ShareFetch request: validates the session epoch, adds
+    /// the `named` partitions and removes the `forgotten` ones. See [`ShareSessions::fetch`].
     pub(crate) fn fetch(
         &self,
         (key, connection): (ShareSessionKey, u64),
@@ -120,7 +121,8 @@ impl ShareService {
         self.inner.lock().sessions.fetch((key, connection), epoch, named, forgotten, sessions_max)
     }
 
-    /// Advances a share session with a ShareAcknowledge request.
+    /// Validates and increments the epoch of a member's share session for a ShareAcknowledge request. Does not
+    /// apply the acknowledgements. Fails if the session is unknown or `epoch` is not the expected one.
     pub(crate) fn acknowledge(
         &self,
         key: &ShareSessionKey,
@@ -135,7 +137,8 @@ impl ShareService {
         self.release(ended);
     }
 
-    /// Ends the share session whose connection has closed, and releases its acquired records.
+    /// Ends the share session `key` after the connection with the id `connection` has closed, and releases the
+    /// session's acquired records. Does nothing if the member has since switched to another connection.
     pub(crate) fn handle_disconnect(&self, key: &ShareSessionKey, connection: u64) {
         let ended = self.inner.lock().sessions.handle_disconnect(key, connection);
         self.release(ended);

@@ -164,7 +164,10 @@ fn stored_initial_controllers(data_dir: &DataDir) -> Result<Vec<InitialControlle
 
 /// Fails if this node is configured as one of several initial controllers, but bootstrapped its own
 /// single-broker cluster in an earlier start without that setting. The node would look healthy, and accept
-/// records that were meant for the other cluster. The survivor of a lost quorum is exempt.
+/// records that were meant for the other cluster.
+///
+/// The check passes if the metadata lists former voters that wait to rejoin the quorum. This node is then the
+/// only voter because the others were lost.
 fn check_named_controllers(
     config: &NodeSetup,
     data_dir: &DataDir,
@@ -189,8 +192,10 @@ fn check_named_controllers(
 }
 
 /// Logs a warning if `--initial-controllers` names only other nodes, but the data directory already belongs to
-/// a cluster whose only controller is this node. The option then has no effect. The survivor of a lost quorum
-/// gets no warning.
+/// a cluster whose only controller is this node. The option then has no effect.
+///
+/// Logs nothing if the metadata lists former voters that wait to rejoin the quorum. This node is then the only
+/// voter because the others were lost.
 fn warn_if_controllers_ignored(config: &NodeSetup, starting_controller: &StartingController) {
     let is_self_named = config.initial_controllers.iter().any(|controller| controller.id == config.node_id);
     // The survivor of a lost quorum is still configured with the lost voters, and its directory is the only
@@ -351,8 +356,9 @@ fn incarnation(config: &NodeSetup, data_dir: &DataDir) -> [u8; 16] {
     registration::incarnation(data_dir.last_run().known_epoch, [a, b, c, d, e, f, g, h])
 }
 
-/// Builds the initial registration state of this process. If this node is the only voter, it also bootstraps
-/// the cluster if needed, and if it is the only node, it registers immediately.
+/// Builds the initial state with which this process registers as a broker. If this node is the quorum's only
+/// voter, this function also bootstraps the cluster unless it exists already. If the node is also the only
+/// broker, the function registers it immediately, without a request to the controller.
 fn prepare_registration(
     config: &NodeSetup,
     data_dir: &DataDir,

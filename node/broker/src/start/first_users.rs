@@ -7,7 +7,8 @@ use highwater_core::metadata::{Controller, Plan};
 use highwater_core::security::first_users::{SETTING, parse};
 
 /// Plans the metadata records that add the initial SCRAM users from the static settings. The plan is empty if
-/// the cluster has ever had a SCRAM user.
+/// the setting is absent or invalid, if the cluster has ever had a SCRAM user, or if its metadata format does
+/// not support users yet.
 pub(crate) fn plan(controller: &Controller, static_config: &ConfigMap) -> Plan<()> {
     let Some(text) = static_config.get(SETTING) else { return Plan { records: Vec::new(), response: () } };
     let users = || match parse(text, &random_text()) {

@@ -58,7 +58,8 @@ pub struct Platform {
     /// Opens the transport to the other nodes of the cluster.
     pub open_peers: OpenPeers,
     /// Rebinds the peer listener, before the transport opens, to the address that the cluster lists for this
-    /// node. `None` if the listen address was configured explicitly.
+    /// node. `None` if the listener must keep its address, for example because the configuration fixes its
+    /// port.
     pub move_door: Option<MoveDoor>,
     /// The runtime for the quorum, heartbeats and registration. It is separate so that an append that blocks on
     /// the disk cannot get the node fenced. The simulator uses one runtime for everything.
@@ -69,11 +70,13 @@ pub struct Platform {
 /// the feature that needs it.
 #[derive(Clone, Default)]
 pub struct ExternalConnectors {
-    /// Opens the object store that the settings name.
+    /// Opens the object store that the settings name. If `None`, the node cannot use tiered storage.
     pub open_store: Option<crate::tiering::OpenStore>,
-    /// Opens a connection to a mirror's source cluster.
+    /// Opens a connection to the source cluster of a mirror, which copies that cluster's topics. If `None`, the
+    /// node cannot copy from other clusters.
     pub open_source: Option<crate::mirrors::OpenSource>,
-    /// Opens a connection to the schema registry of a mirror's source cluster.
+    /// Opens a connection to the schema registry of a mirror's source cluster. If `None`, the node cannot copy
+    /// schemas from other registries.
     pub open_registry: Option<crate::mirrors::OpenRegistry>,
 }
 

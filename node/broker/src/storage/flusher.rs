@@ -76,7 +76,8 @@ struct PendingDiskOps {
     syncs: SortedMap<OpId, InFlightFlush>,
 }
 
-/// A flush job that waits for one pending sync. It resumes at `next_target` when that sync completes.
+/// A job that syncs a log's files and directories one by one, suspended until the disk completes the current
+/// sync. `next_target` is the index of the file or directory with which the job then continues.
 struct InFlightFlush {
     log: Arc<dyn FlushableLog>,
     job: FlushJob,
@@ -125,14 +126,16 @@ impl Flusher {
     }
 
     /// Enqueues a log whose start offset must be persisted. The flusher calls
-    /// [`FlushableLog::on_log_start_persisted`] afterwards.
+    /// [`FlushableLog::on_log_start_persisted`] afterwards, unless the log reports in the meantime that it no
+    /// longer needs the write.
     pub(crate) fn request_log_start_persist(&self, log: Arc<dyn FlushableLog>) {
         self.log_start_queue.lock().0.push(log);
         self.notifier.notify();
     }
 
-    /// Writes the recovery points file if any queued log has a start offset to persist. Returns `true` if the
-    /// write failed and must be retried.
+    /// Persists the log start offsets that logs have requested, by writing the data directory's recovery points
+    /// file, which stores them. Does nothing if no log needs it. Returns `true` if the write failed and must be
+    /// retried.
     fn persist_log_starts(&self) -> bool {
         let logs = std::mem::take(&mut self.log_start_queue.lock().0);
         let tickets: Vec<_> =
