@@ -12,9 +12,9 @@ use super::records::Record;
 use crate::ids::{BrokerId, LeaderEpoch};
 use serde::{Deserialize, Serialize};
 
-/// The number of recent lease tokens, the random numbers that identify this cluster's lease on its object
-/// store, that the metadata retains. If a write to the store is delayed by this many controller elections, the
-/// cluster no longer recognizes the lease as its own.
+/// The maximum number of lease tokens that the metadata retains. A token is a random number that a controller
+/// writes to the object store to identify the lease as this cluster's. If such a write arrives only after this
+/// many newer tokens were generated, the cluster no longer recognizes the lease as its own.
 const TOKENS_MAX: usize = 16;
 
 /// The feature name that a broker announces if its own settings name an object store. It is only a flag, and
@@ -25,7 +25,8 @@ pub const HAS_STORE: &str = "highwater.has.store";
 /// finalized.
 pub const CHECKS_ACLS: &str = "highwater.checks.acls";
 
-/// The state of the cluster's lease on its object store, as recorded in the metadata. See the [module](self).
+/// The metadata's record of the lease that permits this cluster to write to its object store. The lease keeps a
+/// cluster that runs on a copy of the disks from writing there too. See the [module](self).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreLease {
     /// The random numbers that this cluster's controllers most recently generated to identify their lease on
@@ -61,7 +62,9 @@ impl MetadataImage {
 
 impl Controller {
     /// Plans to record `token`, a new random number with which the controller then acquires the lease on the
-    /// object store, and marks the lease as not held. Evicts the oldest token if the list is full, but never
+    /// object store. Also marks the lease as not held.
+    ///
+    /// The metadata retains `TOKENS_MAX` tokens, and evicts the oldest beyond that. It never evicts
     /// `stored_token`, the token currently in the store.
     pub fn plan_lease_token(&self, token: u64, stored_token: Option<u64>) -> Plan<()> {
         let mut lease = StoreLease { holder_epoch: None, ..self.latest().store_lease().clone() };
@@ -91,9 +94,10 @@ impl Controller {
         Plan { response: lease.tokens.clone(), records: vec![Record::StoreLease(lease)] }
     }
 
-    /// Plans to discard the tokens that identify this cluster's leases, so that it no longer recognizes or
-    /// acquires the lease on its object store. Used when the metadata is older than the backup in the store:
-    /// such rolled-back metadata knows the lease, but not everything that was written under it.
+    /// Plans to give up the lease on the object store, by discarding the random tokens by which the cluster
+    /// recognizes that lease as its own. It then no longer acquires the lease. Used when the metadata is older
+    /// than the backup in the store. Such rolled-back metadata still has a valid token, but lacks some of the
+    /// later writes to the store.
     pub fn plan_lease_disowned(&self) -> Plan<()> {
         let lease =
             StoreLease { url_checksum: self.latest().store_lease().url_checksum, ..StoreLease::default() };

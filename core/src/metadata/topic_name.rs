@@ -14,7 +14,7 @@ pub const METADATA_TOPIC: &str = "__cluster_metadata";
 pub const REDRIVES_TOPIC: &str = "__dlq_redrives";
 
 /// Whether `name` is the name of an internal topic. For an existing topic, use [`super::Topic::is_internal`]
-/// instead.
+/// instead, because a user's topic may have a name that a later release made internal.
 pub fn is_internal(name: &str) -> bool {
     InternalTopic::from_name(name).is_some()
 }

@@ -49,7 +49,7 @@ pub struct LeaderChange {
 /// The payload of a [`ControlRecord::SnapshotHeader`], the first record of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotHeader {
-    /// The append time of the last log record that the snapshot covers.
+    /// The wall-clock time at which the snapshot was encoded.
     pub last_timestamp: Timestamp,
 }
 

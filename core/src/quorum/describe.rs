@@ -23,8 +23,8 @@ pub struct QuorumStatus {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicaStatus {
     pub replica: ReplicaKey,
-    /// The replica's log end offset, or `None` if it is unknown: the replica has not fetched in this epoch, or
-    /// the reporting node is not the leader.
+    /// The replica's log end offset, or `None` if the reporting node is not the leader or has no record of a
+    /// fetch by the replica in this epoch.
     pub log_end: Option<Offset>,
     /// The time at which the leader received the replica's latest fetch in this epoch, or `None` if unknown.
     /// The leader reports the current time for itself.
@@ -36,7 +36,7 @@ pub struct ReplicaStatus {
 
 impl Quorum {
     /// Returns the replication progress of `replica`. The progress fields are `None` if the local replica is
-    /// not the leader, or if `replica` is a peer that has not fetched in this epoch.
+    /// not the leader, or if `replica` is a peer for which the leader has no record of a fetch in this epoch.
     pub fn replica_status(&self, replica: ReplicaKey, now: Instant) -> ReplicaStatus {
         let unknown = ReplicaStatus { replica, log_end: None, fetched_at: None, caught_up_at: None };
         match &self.role {

@@ -18,8 +18,9 @@ const DELETED_ACLS_MAX: usize = 10_000;
 const COMPARISONS_MAX: usize = 5_000_000;
 
 impl Controller {
-    /// Rejects changes to ACLs, credentials and delegation tokens while the metadata level is so low that some
-    /// node might be unable to read their records.
+    /// Rejects changes to ACLs, credentials and delegation tokens while the level of the
+    /// `highwater.metadata.version` feature is too low for them. A node of an older release could not read
+    /// their records.
     pub(super) fn check_security_supported(&self) -> Result<(), ApiError> {
         if self.latest.feature_level(FORMAT_FEATURE) >= FORMAT_SECURITY {
             return Ok(());

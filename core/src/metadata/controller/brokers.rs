@@ -166,10 +166,10 @@ impl Controller {
         Plan { records, response: Ok(epoch) }
     }
 
-    /// Whether `registration` may be a delayed request from a process that ended before the registered process
-    /// started: the registration `before` is active, and the sender's persisted broker epoch is older than the
-    /// broker's last active epoch. Accepting such a request would treat the registered process as dead and as
-    /// having lost data.
+    /// Whether `registration` may be a delayed request from an earlier process of the broker. Accepting such a
+    /// request would treat the running process as dead and as having lost data. Returns `true` if the current
+    /// registration `before` is active, and the sender started with an older broker epoch in its data
+    /// directory, or with none.
     ///
     /// A data directory that is out of date looks the same: the broker may have failed to persist its
     /// registration, its machine may have crashed twice, or an operator may have restored a copy. The caller

@@ -10,8 +10,8 @@ use crate::metadata::image::{MetadataImage, Topic};
 use crate::metadata::records::{ConfigResource, PartitionState, Record, topic_partition};
 use crate::sorted::SortedSet;
 
-/// The broker setting that marks a broker as drained. A drained broker receives no new replicas, and leads a
-/// partition only if no other replica can.
+/// The broker setting that marks a broker as drained. A drained broker receives no automatically placed
+/// replicas, and leads a partition only if no other in-sync replica can.
 pub(super) const DRAINED_SETTING: &str = "highwater.broker.drained";
 
 /// The brokers that may lead partitions and be in an ISR once the controller's current batch of metadata
@@ -30,7 +30,7 @@ pub(super) struct BrokerAvailability<'a> {
 }
 
 impl<'a> BrokerAvailability<'a> {
-    /// Returns the brokers' current availability according to `image`.
+    /// Creates the set of brokers that may lead and be in an ISR according to `image`, with no pending changes.
     pub(super) fn new(image: &'a MetadataImage) -> Self {
         Self {
             image,
@@ -41,12 +41,14 @@ impl<'a> BrokerAvailability<'a> {
         }
     }
 
-    /// Returns the availability in `image`, with the `deactivated` brokers treated as inactive.
+    /// Creates the set of brokers that may lead and be in an ISR according to `image`, but treats the
+    /// `deactivated` brokers as inactive.
     pub(super) fn without(image: &'a MetadataImage, deactivated: &[BrokerId]) -> Self {
         Self { deactivated: deactivated.to_vec(), ..Self::new(image) }
     }
 
-    /// Returns the availability in `image`, with the `activated` broker treated as active.
+    /// Creates the set of brokers that may lead and be in an ISR according to `image`, but treats the
+    /// `activated` broker as active.
     pub(super) fn with(image: &'a MetadataImage, activated: BrokerId) -> Self {
         Self { activated: Some(activated), ..Self::new(image) }
     }

@@ -6,8 +6,8 @@ use crate::metadata::features::{FORMAT_CLIENT_METRICS, FORMAT_FEATURE};
 use highwater_protocol::ErrorCode;
 
 impl Controller {
-    /// Rejects client metrics subscriptions while the metadata level is so low that some node might be unable
-    /// to read their records.
+    /// Rejects client metrics subscriptions while the level of the `highwater.metadata.version` feature is too
+    /// low for them. A node of an older release could not read their records.
     pub(super) fn check_client_metrics_supported(&self) -> Result<(), ApiError> {
         if self.latest.supports_client_metrics() {
             return Ok(());

@@ -83,9 +83,12 @@ impl Controller {
         Ok(records)
     }
 
-    /// Rejects a change to the settings of a topic that is mirrored from another cluster, if the mirror would
-    /// revert it within seconds: the setting follows the source, or may only increase and is being lowered.
-    /// Otherwise returns `after` unchanged.
+    /// Validates `after`, a resource's requested new settings, against cluster mirroring, and returns them
+    /// unchanged. Only a topic that is mirrored from another cluster can fail, because the mirror would revert
+    /// these changes within seconds:
+    ///
+    /// - any change to a setting that the mirror copies continuously from the source topic
+    /// - a decrease of a limit that the mirror only allows to increase
     fn check_mirrored_settings(
         &self,
         before: &ResourceSettings<'_>,
@@ -407,7 +410,8 @@ pub(super) fn check_sizes(configs: &ConfigMap) -> Result<(), ApiError> {
     Err(ApiError::new(ErrorCode::InvalidConfig, message))
 }
 
-/// Validates a change of dynamic broker settings from `before` to `after`.
+/// Validates a change of dynamic broker settings from `before` to `after`. `is_single_broker` is `true` for one
+/// broker's own settings, and `false` for the cluster-wide defaults, where per-broker settings are rejected.
 ///
 /// Like Kafka, it rejects an invalid setting with INVALID_REQUEST, although INVALID_CONFIG would be expected
 /// (KAFKA-13609). Only an unknown name, which Kafka accepts, yields INVALID_CONFIG.

@@ -13,10 +13,12 @@ use crate::metadata::records::Record;
 use crate::sorted::SortedSet;
 
 impl Controller {
-    /// Plans the changes that follow from a broker's report on its disk: records a changed disk fault and moves
-    /// leaders accordingly, or otherwise clears the failures of the reopened logs. A report that matches the
-    /// metadata produces no records. Rejects a stale broker epoch, and any report while the metadata level is
-    /// too low.
+    /// Plans the changes that follow from a broker's report on its disk. If the disk has become full, stalled
+    /// or healthy, the plan records that and moves leaders accordingly. Otherwise it marks as healthy the
+    /// replicas whose logs failed on a full disk and have since been reopened.
+    ///
+    /// A report that matches the metadata produces no records. Rejects a stale broker epoch, and any report
+    /// while the level of `highwater.metadata.version` is too low.
     pub fn plan_disk_health(
         &self,
         context: PlanContext<'_>,
@@ -62,8 +64,10 @@ impl Controller {
         records
     }
 
-    /// Returns the records that clear the failure of reopened logs. Unlike a recreated log, a reopened log
-    /// still has all its records, so its replica may lead if it was the last complete replica.
+    /// Returns the records that mark the replicas in `items` as healthy again. Their logs failed on a full
+    /// disk, and `broker` has reopened them with all their records. Such a replica may therefore be elected
+    /// leader if it is still in the ELR. Ignores an item whose sequence number does not directly follow the
+    /// recorded failure.
     fn plan_reopened_logs(
         &self,
         context: PlanContext<'_>,

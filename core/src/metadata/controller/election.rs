@@ -46,8 +46,9 @@ pub(super) struct BrokerDataLoss {
     pub(super) is_total: bool,
 }
 
-/// A builder for one partition's next state. `build` applies the rules for reassignment, eligible leaders,
-/// election and epochs.
+/// A builder for one partition's next state. The caller sets the desired changes. `build` then completes a
+/// reassignment if possible, updates the eligible leader replicas (ELR), elects a leader and increments the
+/// epochs.
 pub(super) struct PartitionChange<'a> {
     before: &'a PartitionState,
     replicas: Vec<BrokerId>,

@@ -20,10 +20,13 @@ use crate::metadata::records::Record;
 use crate::sorted::SortedMap;
 
 impl Controller {
-    /// Plans the changes that follow from a broker's report of failed logs and recreated replicas. A failed
-    /// replica leaves the ISR, and its partition gets a new leader epoch. The failure of a recreated replica is
-    /// cleared only if the replica is not the leader and is in neither the ISR nor the ELR. Ignores stale items
-    /// and items for partitions that the broker does not host.
+    /// Plans the changes that follow from a broker's report of replicas whose logs have failed, or have been
+    /// recreated empty after a failure.
+    ///
+    /// A failed replica leaves the ISR, and the partition's leader, if any, gets a new leader epoch. A
+    /// recreated replica is marked as healthy only if it is not the leader and is in neither the ISR nor the
+    /// ELR. Ignores an item if its sequence number is not above the last recorded one, or if the broker does
+    /// not host the partition.
     pub fn plan_replica_health(
         &self,
         context: PlanContext<'_>,

@@ -7,7 +7,8 @@ use crate::metadata::topic_name;
 /// type's settings.
 const GROUP_TYPES: [&str; 3] = ["consumer", "share", "streams"];
 
-/// Validates all settings of a group, as Kafka's `GroupConfig` does.
+/// Validates all `settings` of a group, as Kafka's `GroupConfig` does. `layers` is the broker configuration,
+/// which supplies the defaults and limits.
 pub(super) fn validate(layers: &ConfigLayers<'_>, settings: &ConfigMap) -> Result<(), String> {
     for (name, value) in settings {
         let definition = GROUP.lookup(name).map_err(|error| error.to_string())?;
@@ -20,8 +21,9 @@ pub(super) fn validate(layers: &ConfigLayers<'_>, settings: &ConfigMap) -> Resul
     GROUP_TYPES.into_iter().try_for_each(|group_type| check_session(layers, settings, group_type))
 }
 
-/// Checks that the group's dead-letter topic, if set, has a valid topic name that does not start with `__`, and
-/// that starts with the brokers' `errors.deadletterqueue.topic.name.prefix`.
+/// Checks the name of the dead-letter topic in a group's `settings`, if there is one. It must be a valid topic
+/// name and must not start with `__`. It must start with `errors.deadletterqueue.topic.name.prefix` from the
+/// broker configuration in `layers`.
 fn check_dead_letter_topic(layers: &ConfigLayers<'_>, settings: &ConfigMap) -> Result<(), String> {
     const NAME: &str = "errors.deadletterqueue.topic.name";
     const PREFIX: &str = "errors.deadletterqueue.topic.name.prefix";
@@ -41,7 +43,7 @@ fn check_dead_letter_topic(layers: &ConfigLayers<'_>, settings: &ConfigMap) -> R
     }
 }
 
-/// Checks a numeric group setting against the broker's bounds for it. For example,
+/// Checks a numeric group setting against its bounds in `layers`, the broker configuration. For example,
 /// `group.consumer.min.session.timeout.ms` and `group.consumer.max.session.timeout.ms` bound
 /// `consumer.session.timeout.ms`.
 fn check_bounds(layers: &ConfigLayers<'_>, name: &str, value: i64) -> Result<(), String> {
@@ -68,8 +70,9 @@ fn check_bounds(layers: &ConfigLayers<'_>, name: &str, value: i64) -> Result<(),
     }
 }
 
-/// Checks that the group's session timeout for `group_type` is longer than its heartbeat interval. Always
-/// succeeds if the group overrides neither value.
+/// Checks that the group's session timeout for `group_type` is longer than its heartbeat interval. A value that
+/// the group's `settings` omit comes from `layers`, the broker configuration. Always succeeds if the group
+/// overrides neither value.
 fn check_session(layers: &ConfigLayers<'_>, settings: &ConfigMap, group_type: &str) -> Result<(), String> {
     let [session, heartbeat] =
         ["session.timeout.ms", "heartbeat.interval.ms"].map(|name| format!("{group_type}.{name}"));

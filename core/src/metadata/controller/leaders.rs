@@ -169,7 +169,8 @@ impl Controller {
     }
 
     /// Returns the records that move leadership away from broker `id`, which an operator has just marked as
-    /// drained, for each partition that another replica can lead.
+    /// drained. The broker remains leader of a partition unless another in-sync replica that is not drained can
+    /// lead it.
     pub(super) fn drain(&self, context: PlanContext<'_>, id: BrokerId) -> Vec<Record> {
         let mut brokers = BrokerAvailability::new(&self.latest);
         brokers.drained.insert(id);
@@ -184,8 +185,9 @@ impl Controller {
         Plan { records: records.collect(), response: () }
     }
 
-    /// Returns the records that adapt a topic's partitions to its current settings. Only partitions without a
-    /// leader or with a non-empty ELR are considered.
+    /// Repeats the leader election for those partitions of `topic` that have no leader or a non-empty ELR, and
+    /// returns the records for any changes. A new `unclean.leader.election.enable` may let a replica lead, and
+    /// a lower `min.insync.replicas` may clear the ELR.
     pub(super) fn reconsider_topic(&self, context: PlanContext<'_>, topic: &Topic) -> Vec<Record> {
         let brokers = BrokerAvailability::new(&self.latest);
         let change = |(index, before): (&PartitionIndex, &PartitionState)| {

@@ -10,8 +10,10 @@ use crate::metadata::{MetadataImage, SettingRule};
 use crate::sorted::SortedSet;
 
 impl Controller {
-    /// Returns records that store the old broker defaults as topic-level settings of the topics mirrored from
-    /// another cluster, wherever the new defaults in `changes` could delete those topics' records.
+    /// Returns records that shield topics mirrored from another cluster against `changes` to the broker
+    /// defaults for retention and compaction. Each record stores an old default as the topic's own setting, so
+    /// that the new default cannot delete mirrored records. Skips settings that the mirror does not copy, and
+    /// increases of limits that it allows to increase.
     pub(super) fn pin_mirror_defaults(&self, context: PlanContext<'_>, changes: &[Record]) -> Vec<Record> {
         let brokers = SortedSet::from_iter(changes.iter().filter_map(|record| match record {
             Record::Config { resource: ConfigResource::Broker(id), .. } => Some(*id),

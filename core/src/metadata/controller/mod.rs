@@ -162,8 +162,9 @@ impl Controller {
         &self.committed
     }
 
-    /// Applies `records`, which were appended to the log as one batch, to the latest image. Returns the batch's
-    /// end offset, which must be committed before the plan's response is sent.
+    /// Registers `records` as one batch that was appended to the metadata log and is not committed yet. Later
+    /// `plan_...` calls see their effect. Returns the batch's end offset, which must be committed before the
+    /// caller responds to the request that produced the records.
     pub fn on_appended(&mut self, records: Vec<Record>) -> Offset {
         self.latest = self.latest.replayed(&records);
         for record in &records {
@@ -179,8 +180,8 @@ impl Controller {
         self.latest.offset()
     }
 
-    /// Advances the latest image's offset past an appended batch of quorum control records. `records` is their
-    /// count.
+    /// Registers a batch of quorum control records that was appended to the metadata log. `records` is their
+    /// count. They change no metadata, so this only advances the offset of the uncommitted metadata image.
     pub(crate) fn on_control_batch_appended(&mut self, records: i64) {
         self.latest.skip_records(records);
         self.pending.push_back(PendingMetadataBatch {

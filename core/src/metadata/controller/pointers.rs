@@ -11,9 +11,9 @@ use crate::tier::{ManifestPointer, PointerProposal};
 
 impl Controller {
     /// Plans the updates that a leader proposes to its partitions' manifest pointers, which locate their data
-    /// in the object store. Each proposal is accepted or ignored independently; it must come from the current
-    /// leader and increment the pointer's version by one. The reply does not list the accepted updates; the
-    /// leader sees them in the metadata.
+    /// in the object store. Each proposal is accepted or ignored independently. Among other checks, it must
+    /// come from the current leader in its current epoch, and increment the pointer's version by one. The reply
+    /// does not list the accepted updates; the leader sees them in the metadata.
     pub fn plan_pointers(
         &self,
         context: PlanContext<'_>,

@@ -34,8 +34,9 @@ struct WeakerSetting {
     new: String,
 }
 
-/// The result of comparing the backed-up cluster's broker defaults with the new cluster's: the weaker settings,
-/// and notes for the operator.
+/// The result of comparing the backed-up cluster's broker defaults with the new cluster's. It holds notes for
+/// the operator, and the defaults that are now less safe, such as a shorter retention, or that select another
+/// cleanup policy.
 #[derive(Default)]
 pub(super) struct SettingsComparison {
     weaker: Vec<WeakerSetting>,
@@ -46,8 +47,8 @@ impl Controller {
     /// Compares this cluster's broker defaults with those of the backed-up cluster. Call it after adding the
     /// backup's dynamic settings.
     ///
-    /// A full-cluster restore fails if ACLs would not be enforced or committed offsets would expire sooner,
-    /// unless the operator allows that.
+    /// Rejects a full-cluster restore if the backup's ACLs would not be enforced or committed offsets would
+    /// expire sooner. With `--allow-weaker-settings`, these only produce notes for the operator.
     pub(super) fn compare_with_backup(
         &self,
         context: PlanContext<'_>,
@@ -105,7 +106,8 @@ impl Controller {
 /// The effect of a restored topic's retention settings on its restored records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RetentionOutcome {
-    /// No restored record expires immediately.
+    /// No restored record expires immediately, or the restore request has no current time against which to
+    /// check.
     NothingExpires,
     /// Some restored records expire immediately, as they would have in the old cluster.
     ExpiresAsBefore,
@@ -115,9 +117,10 @@ pub(super) enum RetentionOutcome {
 }
 
 impl SettingsComparison {
-    /// Adds the old cluster's retention defaults to a topic's `settings`, where the new defaults are weaker and
-    /// the topic has no override. Returns the added settings as `name=value`. Internal topics are left
-    /// unchanged.
+    /// Adds the backed-up cluster's retention defaults to a restored topic's `settings`, so that this cluster's
+    /// defaults do not delete its records sooner. Adds a setting only if the topic does not override it, and
+    /// this cluster's default retains less or selects another cleanup policy. Returns the added settings as
+    /// `name=value`. Internal topics are left unchanged.
     pub(super) fn pin_old_defaults(&self, topic: &RestoredTopic, settings: &mut ConfigMap) -> Vec<String> {
         let mut added = Vec::new();
         for WeakerSetting { name, old, .. } in

@@ -40,10 +40,11 @@ impl Default for SessionLimits {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ExpiredSession {
     pub id: BrokerId,
-    /// The time since the broker's last heartbeat.
+    /// The time since the broker's last heartbeat. If the controller started or extended the session without a
+    /// heartbeat, this counts from the heartbeat time that it assumed.
     pub idle_time: Duration,
-    /// Whether the broker was refusing connections from the controller after a reset, so that the shorter
-    /// `refused_session_timeout` applied.
+    /// Whether the shorter `refused_session_timeout` applied, because the controller's connection to the broker
+    /// was reset and the broker then refused a new one.
     pub is_refused: bool,
 }
 
@@ -59,15 +60,16 @@ struct BrokerSession {
     shutdown_offset: Option<Offset>,
 }
 
-/// Tracks the sessions of all brokers on the active controller. On other nodes it has no sessions, and tracks
-/// only connection failures.
+/// The liveness state from which the active controller decides when to fence a broker: each broker's last
+/// heartbeat, and the failures of connections to it. Other nodes have no sessions, and record only the
+/// connection failures.
 #[derive(Debug, Default)]
 pub struct BrokerSessions {
     limits: SessionLimits,
     is_active: bool,
     brokers: SortedMap<BrokerId, BrokerSession>,
-    /// The brokers that refuse new connections after a reset, each with the time of the reset. Every node
-    /// tracks this, in case it becomes the active controller.
+    /// The brokers that reset this node's connection and then refused a new one, each with the time of the
+    /// reset. Every node records this, in case it becomes the active controller.
     refused_since: SortedMap<BrokerId, Instant>,
     /// For each broker, the time of the first reset of a connection to it since it was last reachable. A
     /// refused connection shortens the broker's session only after such a reset.
@@ -90,11 +92,13 @@ impl BrokerSessions {
 
     /// Starts a session for every broker that is not fenced, when this node becomes the active controller.
     ///
-    /// Each session gets the full timeout, with two exceptions:
+    /// Each session expires after `session_timeout`, except that these brokers get the shorter
+    /// `refused_session_timeout`:
     ///
-    /// - A broker that already refuses connections gets the short timeout, counted from the reset.
-    /// - `timed_out_controller`, the previous controller whose timeout caused this election, gets only the
-    ///   short timeout. If it is alive, it learns of its successor immediately.
+    /// - A broker that has reset this node's connection and refuses new ones. Its timeout counts from the
+    ///   reset.
+    /// - `timed_out_controller`, the previous controller whose timeout caused this election. If it is alive, it
+    ///   learns of its successor immediately.
     pub fn activate(&mut self, now: Instant, image: &MetadataImage, timed_out_controller: Option<BrokerId>) {
         self.sync_registrations(image);
         self.is_active = true;
@@ -181,9 +185,11 @@ impl BrokerSessions {
             )
     }
 
-    /// Clears the connection failures of each broker that has a newer registration in `image`. They must not
-    /// shorten the session of the new process, which another controller may have allowed to lead although this
-    /// node has never connected to it. Call this before the `on_link_...` methods.
+    /// Clears the recorded connection failures of each broker that has registered again according to `image`.
+    /// Call this before the `on_link_...` methods.
+    ///
+    /// Those failures belong to the broker's previous process, and must not shorten the session of the new one.
+    /// The new process may already lead partitions, even if this node has never connected to it.
     pub fn sync_registrations(&mut self, image: &MetadataImage) {
         for (id, registration) in image.brokers() {
             if self.epochs.get(&id) < Some(&registration.epoch) {
@@ -200,15 +206,16 @@ impl BrokerSessions {
         self.reset_at.remove(&id);
     }
 
-    /// Records that this node's connection to broker `id` was reset. If a later connection attempt is refused,
-    /// the broker's session gets the short timeout.
+    /// Records that this node's connection to broker `id` was reset. If the broker then refuses a connection
+    /// attempt, its session expires after the shorter `refused_session_timeout`.
     pub fn on_link_reset(&mut self, now: Instant, id: BrokerId) {
         self.reset_at.entry(id).or_insert(now);
     }
 
-    /// Records that broker `id` refused a connection attempt from this node. After a reset, this shows that the
-    /// process has exited, and its session gets the short timeout. Without a reset it is ignored, because the
-    /// process may not be listening yet.
+    /// Records that broker `id` refused a connection attempt from this node. If an earlier connection to the
+    /// broker was reset, its process has exited, and its session expires after the shorter
+    /// `refused_session_timeout`. Otherwise the refusal is ignored, because the process may not be listening
+    /// yet.
     pub fn on_link_refused(&mut self, id: BrokerId) {
         if let Some(since) = self.reset_at.get(&id) {
             self.refused_since.entry(id).or_insert(*since);

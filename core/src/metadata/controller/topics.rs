@@ -321,8 +321,9 @@ impl Controller {
         (0..count).map(|index| self.place_partition(&placer, index, factor)).collect()
     }
 
-    /// Returns the replication factor for a topic that is created without one: `default.replication.factor` if
-    /// it is set, and otherwise a value based on the number of brokers.
+    /// Returns the replication factor for a topic that is created without one. This is
+    /// `default.replication.factor` if it is set. Otherwise it is the number of registered brokers that are not
+    /// being drained, limited to between one and three.
     fn default_replication_factor(&self, context: PlanContext<'_>, config: &BrokerConfig) -> i16 {
         let definition =
             BROKER.definition(DEFAULT_REPLICATION_FACTOR_SETTING).expect("the name is a broker setting");
@@ -432,7 +433,8 @@ impl Controller {
     }
 }
 
-/// Returns all effective settings of a new topic, for the CreateTopics response.
+/// Returns all effective settings of a new topic, for the CreateTopics response. `configs` are the topic's own
+/// settings, and `layers` is the broker configuration that supplies the defaults.
 fn describe_settings(layers: &ConfigLayers<'_>, configs: &ConfigMap) -> Vec<CreatableTopicConfigs> {
     let config = |definition: &'static SettingDefinition| {
         let value = layers.topic(configs, definition);

@@ -25,8 +25,9 @@ pub struct DescribeContext<'a> {
     pub node: BrokerId,
     /// The serving broker's static settings, from its configuration file, environment and command line.
     pub static_config: &'a ConfigMap,
-    /// The id of the active controller, or `None` if the serving broker knows of none. Responses report this
-    /// id, so that clients know where to send requests that change metadata.
+    /// The broker id that responses report as the controller, so that clients know where to send requests that
+    /// change metadata. If the active controller is not a broker, this is the serving broker, which forwards
+    /// those requests. `None` if the serving broker knows of no active controller.
     pub controller: Option<BrokerId>,
 }
 
