@@ -36,7 +36,8 @@ pub struct ShareSettings {
     pub retry_backoff: RetryBackoff,
     /// Whether the group writes a dead letter for each record that it gives up.
     pub has_dead_letters: bool,
-    /// The number of dead letters per minute at which the circuit breaker pauses delivery; 0 for no limit.
+    /// The number of dead letters per minute in one partition at which the circuit breaker pauses that
+    /// partition's delivery; 0 for no limit.
     pub dead_letters_max: usize,
     /// How long an acknowledgement waits to be persisted before the member receives an error.
     pub store_timeout: Duration,
@@ -100,7 +101,8 @@ pub enum SharePartitionInput {
         token: Token,
         /// The member that acquires the records.
         holder: HolderId,
-        /// The first and last offset of each record batch, in offset order.
+        /// The record batches that the broker has read from the log for this fetch, in offset order. Each pair
+        /// is the first and the last offset of one batch.
         batches: Vec<(Offset, Offset)>,
         /// The limits on how many records the member acquires.
         limits: AcquireLimits,
@@ -152,7 +154,8 @@ pub enum SharePartitionEffect {
     Acquired {
         /// Identifies the request. It is copied from the `Acquire` input.
         token: Token,
-        /// The ranges that the member acquired; empty if no record was available.
+        /// The ranges that the member acquired. Empty if the batches had no acquirable record, or if the limits
+        /// allowed no more record locks.
         acquired: Vec<AcquiredRange>,
     },
     /// The reply to [`SharePartitionInput::Acknowledge`].
@@ -168,7 +171,8 @@ pub enum SharePartitionEffect {
     /// Write dead letters for these records, then report [`SharePartitionInput::DeadLettersWritten`] or
     /// [`SharePartitionInput::DeadLettersFailed`].
     WriteDeadLetters(Vec<DeadLetterRequest>),
-    /// Wake the waiting fetches, because records have become acquirable.
+    /// Wake the waiting fetches so that they try again. Either a record has become acquirable, or delivery is
+    /// no longer blocked by the lock limit, a pause or an unpersisted start offset.
     Wake,
     /// The circuit breaker has paused delivery until this instant, because the group gave up too many records.
     Paused(Instant),
@@ -202,10 +206,11 @@ pub struct SharePartition {
     /// The indexes of the state windows (ranges of `WINDOW_OFFSETS` offsets that are persisted as a unit) that
     /// have changed since the last state write started.
     pub(super) dirty_windows: SortedSet<i64>,
-    /// The indexes of the state windows (ranges of `WINDOW_OFFSETS` offsets that are persisted as a unit) that
-    /// the share coordinator has persisted, or that the write in flight contains.
+    /// The indexes of the state windows that the share coordinator has, assuming that the write in flight
+    /// succeeds. A state window is a range of `WINDOW_OFFSETS` offsets that is persisted as a unit.
     pub(super) stored_windows: SortedSet<i64>,
-    /// Whether the share partition's start offset has changed since the last state write started.
+    /// Whether the start offset needs a state write: the share partition is new, or the log start offset has
+    /// overtaken it since the last write started.
     pub(super) is_start_dirty: bool,
     /// Acknowledgements whose reply waits for a state write: the required revision, the deadline and the
     /// request's token.
@@ -255,7 +260,8 @@ impl SharePartition {
         Self { is_start_dirty: true, ..Self::new(settings, &state) }
     }
 
-    /// Returns the delivery states of the tracked records.
+    /// Returns the delivery states of the records from the share partition's start offset to the last offset
+    /// that it has seen.
     pub const fn runs(&self) -> &RecordRuns {
         &self.runs
     }
@@ -276,8 +282,8 @@ impl SharePartition {
         self.pending_acks.is_empty() && self.in_flight_write.is_none()
     }
 
-    /// Whether the last state change of `run` is persisted, so that its records may be delivered or
-    /// dead-lettered.
+    /// Whether the share coordinator has persisted the state of the records in `run`, so that they may be
+    /// delivered or dead-lettered. Record locks are never persisted and do not affect the result.
     pub(super) fn is_persisted(&self, run: &RecordRun) -> bool {
         run.revision <= self.stored_revision
     }
@@ -287,8 +293,9 @@ impl SharePartition {
         self.in_flight_write.as_ref().map_or(self.stored_revision, |store| store.revision).next()
     }
 
-    /// Sets the delivery state of the records from `first` to `last`, and marks them for the next write to the
-    /// share coordinator. Panics unless all these offsets are tracked.
+    /// Changes the delivery state of the records from `first` to `last`, and marks them for the next write to
+    /// the share coordinator. `state` computes the new state of each range of equal records. Panics unless all
+    /// these offsets are in `self.runs`.
     pub(super) fn transition(
         &mut self,
         first: Offset,
@@ -471,9 +478,11 @@ impl SharePartition {
         RecordAvailability { has_capacity, has_acquirable: self.has_acquirable(now) }
     }
 
-    /// Wakes waiting fetches if members may acquire records now, and either they could not at the time of
-    /// `before` (lock limit, pause or unpersisted start offset) or no tracked record was acquirable then and
-    /// one is now.
+    /// Wakes the waiting fetches if they may now acquire records that they could not acquire before. `before`
+    /// is the availability before the current input or timeout.
+    ///
+    /// The lock limit, a pause or an unpersisted start offset blocks delivery. Fetches wake when the last such
+    /// block ends. Without a block, they also wake when the number of acquirable records rises from zero.
     fn wake_waiters(&self, before: RecordAvailability, now: Now, out: &mut Outbox<SharePartitionEffect>) {
         let after = self.availability(now);
         if after.has_capacity && (!before.has_capacity || (after.has_acquirable && !before.has_acquirable)) {
@@ -502,7 +511,8 @@ struct RecordAvailability {
     /// Whether members may acquire more records: the group is below its lock limit, is not paused, and has a
     /// persisted start offset.
     has_capacity: bool,
-    /// Whether any tracked record is acquirable.
+    /// Whether a member could acquire any record whose state the share partition holds. Records that have not
+    /// been read from the log yet do not count.
     has_acquirable: bool,
 }
 

@@ -58,7 +58,8 @@ impl FailureReason {
 /// The failure reason of records that a share group gives up, or the cause of its absence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReasonStatus {
-    /// No member reported a failure reason.
+    /// The group gave the records up without a failure reason, for example because their lock expired. Reasons
+    /// from earlier delivery attempts are not retained.
     NotReported,
     /// The last member that acquired the records reported this failure reason.
     Reported(Arc<FailureReason>),

@@ -32,7 +32,8 @@ pub struct HolderId(pub u64);
 pub enum RecordState {
     /// A member can acquire the record once its backoff has ended.
     Available {
-        /// The end of the retry backoff that follows the record's last delivery.
+        /// The end of the retry backoff that follows the record's last delivery. It is not in the future if no
+        /// backoff applies, as for a record that was never delivered.
         from: Instant,
     },
     /// A member holds a lock on the record.
@@ -73,9 +74,11 @@ pub struct RecordRun {
     pub state: RecordState,
     /// The delivery count of each record in the run.
     pub deliveries: u16,
-    /// The revision of the share partition's persisted state that first includes the run's last state change.
-    /// The records are neither delivered nor dead-lettered until that revision is stored. It is then reset to
-    /// 0, so that neighbouring runs can merge.
+    /// The revision of the share partition's persisted state that these records wait for: the first that
+    /// includes their last state change. Acquiring a record needs no write and does not count as a change.
+    ///
+    /// The records are neither delivered nor dead-lettered until that revision is stored. The field is then
+    /// reset to 0, so that neighbouring runs can merge.
     pub revision: StateRevision,
 }
 
@@ -99,7 +102,8 @@ pub struct RecordRuns {
 }
 
 impl RecordRuns {
-    /// Creates an empty set of runs that starts at `start`.
+    /// Creates the record states of a share partition whose start offset is `start` and that has seen no
+    /// records yet.
     pub(crate) const fn from_start(start: Offset) -> Self {
         Self { start, runs: SortedMap::new() }
     }
@@ -110,13 +114,14 @@ impl RecordRuns {
         self.start
     }
 
-    /// Returns the first offset that is not tracked yet.
+    /// Returns the offset after the last record whose delivery state is held here, or the start offset if there
+    /// is no such record.
     pub fn end(&self) -> Offset {
         self.runs.last_key_value().map_or(self.start, |(_, run)| run.last.plus(1))
     }
 
-    /// Appends a run with the state of `run` that covers the offsets from the current end to `last`. Panics if
-    /// `last` is already tracked.
+    /// Appends the offsets from `self.end()` to `last` inclusive, with the delivery state, delivery count and
+    /// revision of `run`. Ignores `run.last`. Panics if `last` is below `self.end()`.
     pub fn push(&mut self, last: Offset, run: RecordRun) {
         let first = self.end();
         assert!(first <= last, "a run is not empty");
@@ -170,7 +175,8 @@ impl RecordRuns {
         self.start = new_start;
     }
 
-    /// Splits the run that contains `offset`, if any, so that a run starts at `offset`.
+    /// Makes `offset` the first offset of a run (a range of records with equal state), by splitting the run
+    /// that contains it. Does nothing if no run contains `offset`.
     fn split(&mut self, offset: Offset) {
         let Some((_, run)) = self.runs.range_mut(..offset).next_back() else { return };
         if run.last < offset {

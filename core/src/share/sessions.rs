@@ -78,9 +78,14 @@ impl ShareSessions {
         self.sessions.is_empty()
     }
 
-    /// Updates the share session for a ShareFetch request: opens the session if `epoch` is 0, advances its
-    /// epoch, and applies the `added` and `forgotten` partitions. Fails if the session is unknown, if `epoch`
-    /// is not the expected one, or if a new session would exceed `sessions_max`.
+    /// Updates the share session for a ShareFetch request, and returns the partitions to fetch. `key`
+    /// identifies the member, and `connection` is the id of the connection that carried the request.
+    ///
+    /// An `epoch` of 0 opens or reopens the session, and -1 marks its last request. The session gains the
+    /// `added` partitions and drops the `forgotten` ones.
+    ///
+    /// Fails if the session is unknown, if any other `epoch` is not the expected one, or if a new session would
+    /// exceed `sessions_max`.
     pub fn fetch(
         &mut self,
         (key, connection): (ShareSessionKey, u64),

@@ -42,10 +42,12 @@ pub struct StoredRun {
 /// The persisted record states for one aligned range of [`WINDOW_OFFSETS`] offsets of a share partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StateWindow {
-    /// The window's number. Its first offset is this number times [`WINDOW_OFFSETS`].
+    /// The position of this window among the fixed-size offset ranges in which a share partition's state is
+    /// persisted. The window's first offset is `index` times [`WINDOW_OFFSETS`].
     pub index: i64,
-    /// The number of offsets at the beginning of this fixed-size range of persisted state that `runs` omits,
-    /// because they are below the share partition's start offset.
+    /// The number of leading offsets in this window that have no entry in `runs`, because they were below the
+    /// share partition's start offset when the window was written. A window is a fixed-size range of offsets
+    /// that is persisted as a unit.
     pub skipped: u16,
     /// The record states of this window of offsets, as runs of equal state in offset order, up to the last
     /// tracked record.
@@ -75,10 +77,10 @@ impl StateWindow {
 pub struct ShareStateWrite {
     /// The revision of this write, one higher than that of the previous write.
     pub revision: StateRevision,
-    /// The share partition's start offset. All earlier records are done.
+    /// The share partition's start offset. The group receives no earlier record.
     pub start: Offset,
     /// The complete contents of each state window (a fixed-size range of offsets) that has changed since the
-    /// previous write.
+    /// previous write. Offsets below `start` are omitted. Acquiring a record does not count as a change.
     pub windows: Vec<StateWindow>,
     /// The indexes of the state windows (fixed-size ranges of offsets) to delete, because all their offsets are
     /// below the start offset.
@@ -90,7 +92,7 @@ pub struct ShareStateWrite {
 pub struct StoredSharePartition {
     /// The sequence number of the last write of the share partition's state.
     pub revision: StateRevision,
-    /// The share partition's start offset. All earlier records are done.
+    /// The share partition's start offset. The group receives no earlier record.
     pub start: Offset,
     /// The persisted record states, divided into fixed-size windows of offsets, in offset order.
     pub windows: Vec<StateWindow>,

@@ -6,11 +6,13 @@ use std::{slice, vec};
 /// times as much code.
 #[derive(Clone, Debug, Default)]
 pub(super) struct FlattenChunks<Chunks, Entries> {
-    /// The remaining entries of the first chunk.
+    /// The remaining entries of the chunk that `next` is reading. A chunk is one of the vectors in which a
+    /// `SortedMap` stores its entries.
     pub(super) front: Entries,
-    /// The chunks between the first and the last.
+    /// The chunks (vectors of map entries) that neither `next` nor `next_back` has started to read.
     pub(super) middle: Chunks,
-    /// The remaining entries of the last chunk.
+    /// The remaining entries of the chunk that `next_back` is reading. A chunk is one of the vectors in which a
+    /// `SortedMap` stores its entries.
     pub(super) back: Entries,
 }
 

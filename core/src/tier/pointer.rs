@@ -25,7 +25,8 @@ pub struct ObjectId {
     pub random: u64,
 }
 
-/// The role that a partition's uploaded objects have for its replicas.
+/// The purpose of a partition's records in the object store: a backup, a tiered part of the log, or a backup
+/// that is being restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PointerKind {
     /// The objects are a backup. Replicas retain the complete log on disk, and the leader uploads it again if
@@ -58,14 +59,16 @@ pub struct ManifestPointer {
     /// The version of this metadata entry for a partition's uploaded records. Every change increments it, and 0
     /// means that the partition has no such entry.
     pub version: u64,
-    /// Whether the objects are a backup, a tiered part of the log, or a backup that is being restored.
+    /// The purpose of the partition's records in the object store: a backup, a tiered part of the log, or a
+    /// backup that is being restored.
     pub kind: PointerKind,
     /// The partition's first valid offset in the object store. The manifest (the list of uploaded objects) may
     /// still include records before it.
     pub start: Offset,
     /// The offset after the last uploaded chunk, and therefore the next offset to upload.
     pub end: Offset,
-    /// The leader epoch of the last uploaded offset, `end - 1`.
+    /// The leader epoch of the last uploaded offset, `end - 1`, or `LeaderEpoch::NONE` if the pointer covers no
+    /// records.
     pub last_epoch: LeaderEpoch,
     /// The total size of the record batches in all uploaded chunks that the partition's manifest lists.
     pub bytes: u64,
@@ -76,7 +79,7 @@ pub struct ManifestPointer {
     /// A summary of the oldest uploaded chunk of records, from which retention decides whether anything is due
     /// for deletion.
     pub oldest: OldestChunk,
-    /// The time at which the last chunk was read from the log for upload, by the leader's clock.
+    /// The time at which the latest upload of the partition's records started, by the leader's clock.
     pub uploaded_at: Timestamp,
     /// The id of the manifest, the object that lists the partition's uploaded chunks. It is `Some` if and only
     /// if `start < end`.
@@ -105,7 +108,8 @@ impl ManifestPointer {
         }
     }
 
-    /// Whether the store contains any records of the partition.
+    /// Whether this pointer covers any records in the object store, and therefore names a manifest that lists
+    /// them.
     pub const fn has_records(&self) -> bool {
         self.manifest.is_some()
     }

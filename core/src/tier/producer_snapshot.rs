@@ -29,7 +29,8 @@ impl ProducerSnapshot {
         Self { end, ..Self::default() }
     }
 
-    /// Returns the leader epoch of the last offset that the snapshot covers.
+    /// Returns the leader epoch of the last offset that the snapshot covers, or `LeaderEpoch::NONE` if it
+    /// covers no batch.
     pub fn last_epoch(&self) -> LeaderEpoch {
         self.epochs.latest()
     }

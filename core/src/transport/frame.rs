@@ -150,7 +150,8 @@ pub struct Frame {
     pub kind: FrameKind,
     /// The encoding version of the header and payload, specific to the frame's kind.
     pub version: u8,
-    /// The message, encoded with postcard.
+    /// The message, encoded with postcard. It is empty for kinds that send their message in the payload
+    /// instead, such as `Mirror` and `Backup`.
     pub header: Bytes,
     /// Opaque data that the header refers to, such as record batches in their stored form. The receiver sees
     /// the same division into parts.
@@ -198,12 +199,14 @@ pub enum FrameError {
 }
 
 impl Frame {
-    /// Creates a frame without a payload.
+    /// Creates a frame without a payload. `header` is the encoded message, and `version` is the version of that
+    /// encoding for `kind`.
     pub fn new(kind: FrameKind, version: u8, header: impl Into<Bytes>) -> Self {
         Self::with_payload(kind, version, header, Vec::new())
     }
 
-    /// Creates a frame with a payload.
+    /// Creates a frame from `header`, the encoded message, and `payload`, opaque parts such as record batches.
+    /// `version` is the version of their encoding for `kind`.
     pub fn with_payload(kind: FrameKind, version: u8, header: impl Into<Bytes>, payload: Vec<Bytes>) -> Self {
         Self { kind, version, header: header.into(), payload }
     }
