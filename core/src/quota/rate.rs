@@ -121,18 +121,21 @@ pub(crate) struct TokenBucket {
 }
 
 impl TokenBucket {
-    /// Creates a full bucket that refills at `per_second` tokens per second.
+    /// Creates a full bucket that refills at `per_second` tokens per second. Its capacity is the amount that
+    /// this rate allows over all sampling windows of `window`.
     pub(crate) fn new(window: QuotaWindow, now: Instant, per_second: f64) -> Self {
         Self { window, tokens: Self::capacity(window, per_second), refilled_at: now }
     }
 
-    /// Returns the time until the bucket is no longer overdrawn, or zero if it is not overdrawn.
+    /// Returns the time until the bucket is no longer overdrawn at a refill rate of `per_second` tokens per
+    /// second, or zero if it is not overdrawn.
     pub(crate) fn throttle_time(&mut self, now: Instant, per_second: f64) -> Duration {
         self.refill(now, per_second);
         if self.tokens >= 0.0 { Duration::ZERO } else { capped_duration(-self.tokens / per_second) }
     }
 
-    /// Removes `amount` tokens from the bucket, which may overdraw it.
+    /// Removes `amount` tokens from the bucket, which may overdraw it. First refills the bucket up to `now`, at
+    /// `per_second` tokens per second.
     pub(crate) fn record(&mut self, now: Instant, per_second: f64, amount: f64) {
         self.refill(now, per_second);
         self.tokens = (self.tokens - amount).min(Self::capacity(self.window, per_second));

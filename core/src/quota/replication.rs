@@ -19,7 +19,8 @@ pub struct ReplicationQuota {
 }
 
 impl ReplicationQuota {
-    /// Creates a quota without a limit.
+    /// Creates a quota without a limit. Once a limit is set, the quota measures the byte rate over the sampling
+    /// windows of `window`.
     pub const fn new(window: QuotaWindow) -> Self {
         Self { window, limit: None, rate: WindowedRate::for_replication(window) }
     }

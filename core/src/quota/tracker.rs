@@ -19,8 +19,9 @@ use std::time::Duration;
 /// generation is dropped, much as Kafka expires idle quota sensors after an hour.
 const GENERATION_DURATION: Duration = Duration::from_secs(1800);
 
-/// The number of clients' usage meters at which the tracker drops its idle meters early: those not used since
-/// the previous such cleanup. Clients choose their own ids, so memory use must not grow with the number of ids.
+/// The maximum number of usage meters (measured rates of clients) in use between two cleanups. At this number,
+/// the tracker cleans up early and drops the meters that were unused since the previous cleanup. Clients choose
+/// their own ids, so memory use must not grow with the number of ids.
 const GENERATION_METERS_MAX: usize = 10_000;
 
 /// The user and client id of a request, which together select its quota.

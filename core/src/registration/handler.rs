@@ -39,8 +39,10 @@ impl BrokerSessionTracker {
         self.sessions.is_active()
     }
 
-    /// Starts fresh sessions for all brokers when this node becomes the active controller. `silent_predecessor`
-    /// is the previous controller, if its silence caused the election. Preferred leader elections run every
+    /// Starts fresh sessions for all unfenced brokers when this node becomes the active controller.
+    ///
+    /// `silent_predecessor` is the previous controller, if its timeout caused the election. Its broker session
+    /// gets a shorter timeout, so that it is fenced sooner. Preferred leader elections run every
     /// `rebalance_interval`, or never if it is `None`.
     pub fn activate(
         &mut self,
@@ -131,8 +133,8 @@ pub enum PlannedBrokerReply {
     Final(BrokerReplyBody),
 }
 
-/// The controller's decision on a broker's request: the provisional reply, or the reason for rejecting the
-/// request.
+/// The controller's decision on a broker's request before the resulting metadata records are committed: the
+/// reply that it plans to send, or the reason for rejecting the request.
 pub type PlannedBrokerResult = Result<PlannedBrokerReply, BrokerRejection>;
 
 impl ReceivedBrokerRequest {

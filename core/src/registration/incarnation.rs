@@ -14,8 +14,11 @@ use crate::ids::BrokerEpoch;
 /// The prefix of the incarnation ids that encode a broker epoch.
 const INCARNATION_PREFIX: [u8; 2] = *b"hw";
 
-/// Builds the incarnation id of a process that found `persisted_epoch` in its data directory. Every process
-/// must supply fresh `random` bytes (KIP-380).
+/// Builds the incarnation id, which identifies one run of a broker process to the controller (KIP-380). Every
+/// process must supply fresh `random` bytes.
+///
+/// The id encodes `persisted_epoch`, the broker epoch that the process found in its data directory. This lets
+/// the controller recognise a delayed registration request from an older process.
 pub fn incarnation(persisted_epoch: Option<BrokerEpoch>, random: [u8; 8]) -> [u8; 16] {
     // A broker epoch is a metadata log offset, which never needs more than 48 bits.
     let encoded_epoch = persisted_epoch.map_or(0, |epoch| epoch.0.saturating_add(1)).to_be_bytes();

@@ -25,7 +25,8 @@ pub(super) struct BrokerLease {
     expiry: LeaseExpiry,
 }
 
-/// When a broker's lease ends, which is the period in which the broker can be sure that it has not been fenced.
+/// The end of a broker's lease. The lease is the period in which the broker can be sure that it has not been
+/// fenced.
 ///
 /// `SoleBroker` becomes `At` when the first heartbeat is sent. A heartbeat reply of "not fenced" leads to `At`,
 /// and fencing or revocation to `Expired`.
@@ -38,13 +39,15 @@ enum LeaseExpiry {
 }
 
 impl BrokerLease {
-    /// Creates a lease that is not valid until a heartbeat is accepted.
+    /// Creates a lease that is not valid until a heartbeat reply reports the broker as unfenced. Each such
+    /// reply makes the lease valid for `duration` from the sending of its heartbeat.
     pub(super) const fn expired(duration: Duration) -> Self {
         Self { duration, sent_heartbeats: VecDeque::new(), expiry: LeaseExpiry::Expired }
     }
 
     /// Creates the lease of a cluster's only broker. It has no expiry until the broker sends its first
-    /// heartbeat, which happens once another node has joined.
+    /// heartbeat, which happens once another node has joined. From then on, the lease lasts `duration` unless
+    /// heartbeat replies renew it.
     pub(super) const fn for_sole_broker(duration: Duration) -> Self {
         Self { duration, sent_heartbeats: VecDeque::new(), expiry: LeaseExpiry::SoleBroker }
     }

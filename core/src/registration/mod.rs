@@ -50,9 +50,11 @@ use std::time::Duration;
 pub struct LifecycleConfig {
     /// `broker.heartbeat.interval.ms`: the time between two heartbeats to the controller.
     pub heartbeat_interval: Duration,
-    /// How long the broker waits for the controller's reply before it sends the request again.
+    /// How long the broker waits for the controller's reply before it sends the request again. Does not apply
+    /// to heartbeats, which follow `heartbeat_interval`.
     pub request_timeout: Duration,
-    /// The delay before a request is retried after the controller rejected it.
+    /// The delay before the broker retries a request that the controller rejected, or that reached a node that
+    /// is not the active controller. A rejected registration is retried after `heartbeat_interval` instead.
     pub retry_backoff: Duration,
     /// The duration of the broker's lease: how long, from the sending of a heartbeat that the controller
     /// accepts, the broker may assume that no other broker has taken over its partitions. Must not exceed the
@@ -78,7 +80,7 @@ pub enum LifecycleInput {
     ControllerChanged(Option<BrokerId>),
     /// A reply from the controller arrived.
     Reply(BrokerReply),
-    /// The broker has applied the metadata log up to this offset.
+    /// The broker has applied all records of the metadata log below this offset.
     MetadataApplied(Offset),
     /// The reply to [`LifecycleEffect::Registered`]: the broker epoch is on disk, where the broker will find it
     /// after a restart. The caller also sends this input if the write failed, and this process's shutdown then
@@ -153,8 +155,8 @@ pub enum RegistrationState {
     Starting,
     /// The controller rejected the registration for the given reason. The broker keeps retrying.
     Rejected(BrokerRejection),
-    /// The broker is registered but leads no partition, because it is catching up with the metadata or has
-    /// missed its heartbeats.
+    /// The broker is registered but leads no partition. It is catching up with the metadata, has not persisted
+    /// its broker epoch yet, or has missed its heartbeats.
     Fenced,
     /// The broker is unfenced: it may lead partitions and join ISRs.
     Active,
@@ -177,7 +179,9 @@ pub struct BrokerLifecycle {
     applied_offset: Offset,
     state: RegistrationState,
     epoch: Option<BrokerEpoch>,
-    /// The latest broker epoch that is persisted in the data directory, where the next process will find it.
+    /// The latest broker epoch that the caller has reported as written to the data directory, where the next
+    /// process will find it. The caller also reports an epoch whose write failed. `None` before the first
+    /// report.
     persisted_epoch: Option<BrokerEpoch>,
     is_shutdown_requested: bool,
     last_correlation: u64,
@@ -305,12 +309,12 @@ impl BrokerLifecycle {
         }
     }
 
-    /// Returns whether the broker epoch `epoch` is persisted, so that the broker will know this registration
-    /// after a restart.
+    /// Returns whether the caller has reported the broker epoch `epoch` as persisted, so that the broker will
+    /// know this registration after a restart. The broker must stay fenced until then.
     ///
-    /// The broker must stay fenced until then. If an unfenced process exited earlier, its shutdown would count
-    /// as unclean although it lost nothing. It would leave the ISR and ELR, and the last remaining replica
-    /// might become the leader although it did lose records (PR-06).
+    /// Without the epoch on disk, a shutdown counts as unclean even if the broker lost nothing. An unfenced
+    /// broker would then leave the ISR and ELR, and a replica that did lose records might become the leader
+    /// (PR-06).
     fn is_epoch_persisted(&self, epoch: BrokerEpoch) -> bool {
         guard!(LetInOnceRemembered, self.persisted_epoch == Some(epoch))
     }
@@ -478,9 +482,11 @@ impl BrokerLifecycle {
         }
     }
 
-    /// Reacts to the controller's rejection of a request that carried the broker epoch. A stopping broker
-    /// completes its shutdown. Otherwise a stale epoch restarts the registration, a removed registration is
-    /// final, and any other reason brings the next heartbeat forward.
+    /// Updates the registration state after the controller rejected a request that carried the broker epoch.
+    ///
+    /// A stopping broker completes its shutdown. Any other broker registers again after `StaleBrokerEpoch`, and
+    /// becomes permanently `Unregistered` after `NotRegistered`. For other reasons, it sends its next heartbeat
+    /// within the retry backoff.
     fn handle_rejection(&mut self, now: Instant, reason: BrokerRejection, out: &mut Outbox<LifecycleEffect>) {
         if self.is_stopping() {
             // A rejected process leads no partition, so the shutdown can complete.

@@ -121,8 +121,8 @@ impl<T: PartitionProposal> ProposalQueue<T> {
     }
 }
 
-/// Tracks which local replicas have failed or were recreated after a failure, and which of these reports the
-/// controller has not confirmed yet.
+/// A broker's reports to the controller that a local replica's log has failed or was recreated after a failure.
+/// Each report stays queued until the controller confirms it.
 #[derive(Debug, Default)]
 pub(super) struct HealthReports {
     /// The latest report for each local replica whose log has failed or was recreated after a failure.
@@ -152,7 +152,8 @@ impl HealthReports {
         }
     }
 
-    /// Drops the health record of a replica that is no longer on this broker.
+    /// Stops reporting the failure or recreation of a replica's log to the controller, because the replica is
+    /// no longer on this broker.
     pub(super) fn remove(&mut self, partition: TopicPartition) {
         self.latest.remove(&partition);
         self.unconfirmed.remove(&partition);

@@ -89,7 +89,9 @@ impl Replica {
         }
     }
 
-    /// Takes this replica offline if its log has damaged records and another replica can supply them.
+    /// Takes this replica offline if its log has damaged records and another replica can replace it. A leader
+    /// needs another ISR member that is neither fenced nor shutting down. A follower only needs the partition
+    /// to have a leader.
     pub(super) fn go_offline_if_replaceable(&mut self, out: &mut Outbox<ReplicaEffect>) {
         self.lost.retain_within(self.log.local_start, self.log.end);
         if self.lost.is_empty() {

@@ -21,7 +21,9 @@ pub struct EpochEnd {
     /// requested epoch is undefined or newer than all epochs of the log. A requested epoch that is older than
     /// all of them is returned unchanged.
     pub epoch: LeaderEpoch,
-    /// The offset after the last record of the leader epoch that the lookup found, or −1 if it found none.
+    /// The exclusive end offset of the leader epoch that the lookup found. It is the start of the oldest known
+    /// epoch if the requested epoch is even older, and −1 if the requested epoch is undefined or newer than all
+    /// epochs of the log.
     pub end: Offset,
 }
 
@@ -124,8 +126,9 @@ impl LeaderEpochIndex {
         }
     }
 
-    /// Replaces the entries before `local_start` with those of `older`. Changes nothing if the two indexes
-    /// contradict each other.
+    /// Extends this index to the records before the local log, which starts at offset `local_start`. Takes the
+    /// entries below that offset from `older`, the epoch index of the records in the object store. Changes
+    /// nothing if the joined epochs or offsets would be out of order.
     pub(super) fn prepend(&mut self, older: &Self, local_start: Offset) {
         let entries = older.entries.iter().copied().take_while(|entry| entry.start < local_start).collect();
         let mut joined = Self { entries };

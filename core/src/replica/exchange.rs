@@ -58,8 +58,7 @@ pub enum ReplicaInput {
     AppendFailed,
     /// A flush has completed: all records below `through` would survive a power loss.
     Flushed {
-        /// The exclusive end of the flushed records: the requested offset, or the log end when the flush
-        /// started.
+        /// The exclusive end offset of the records that the completed flush made durable.
         through: Offset,
     },
     /// A flush failed. It is never retried, because the kernel may have dropped the dirty pages and would then
@@ -95,8 +94,8 @@ pub enum ReplicaInput {
         /// The log end offset after a truncation: the requested offset, or the base offset of the batch that
         /// contained it.
         end: Offset,
-        /// The producer state rebuilt from the remaining log, or `None` if [`ReplicaEffect::Truncate`] did not
-        /// request a rebuild.
+        /// The producer state rebuilt from the remaining log, which is empty after a log reset. `None` if
+        /// [`ReplicaEffect::Truncate`] did not request a rebuild.
         producers: Option<Producers>,
     },
     /// Delete all records before an offset (KIP-107).
@@ -155,7 +154,8 @@ pub enum ReplicaInput {
     /// Batches downloaded from the partition's backup in the object store, for an elected replica that must
     /// catch up before it leads.
     Downloaded {
-        /// Complete batches in offset order. The replica skips the batches that its log already contains.
+        /// The complete record batches downloaded from the partition's backup in the object store, in offset
+        /// order. The replica skips the batches that its log already contains.
         batches: Vec<StampedBatch>,
         /// Whether these are the last batches in the object store.
         is_last: bool,
@@ -276,13 +276,15 @@ pub struct IsrAccepted {
 /// The reason why the controller did not apply an ISR proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IsrRejection {
-    /// The ISR proposal was based on outdated partition state, or the partition no longer exists. A metadata
-    /// update will bring the current state.
+    /// The ISR proposal was based on outdated partition state or had an invalid member list, or the partition
+    /// no longer exists. A metadata update will bring the current state.
     Stale,
-    /// A broker that the proposal adds to the ISR is fenced, is shutting down, or has restarted since it caught
-    /// up. The leader must discard the proposal.
+    /// A member of the proposed ISR may not be in the ISR. Its broker is unregistered, fenced or shutting down,
+    /// has restarted since it caught up, or has a failed log or a disk fault. The leader must discard the
+    /// proposal.
     Ineligible,
-    /// The controller could not decide on the ISR proposal, so the leader should send it again.
+    /// The proposal has a newer leader epoch or partition epoch than the controller knows, so the leader should
+    /// send it again.
     Retry,
 }
 
@@ -294,8 +296,9 @@ pub enum TruncationReason {
         /// The largest leader epoch that both logs may have in common.
         epoch: LeaderEpoch,
     },
-    /// The leader's log starts at or after the end of the local log, or an empty mirror replica must move back
-    /// to the leader's log start.
+    /// The follower restarts its log at the leader's log start offset. Either the leader's log starts at or
+    /// after the end of the local log, or the follower of a mirror topic has an empty log that starts after the
+    /// leader's log start.
     BehindLogStart,
     /// The follower's fetch offset is beyond the end of the leader's log.
     BeyondLogEnd,
@@ -364,8 +367,8 @@ pub enum ReplicaEffect {
         /// The result to deliver to the requester.
         reply: ReplicaReply,
     },
-    /// A waiting fetch's watch has fired. The fetch should read the partition again, and will find new data or
-    /// an error.
+    /// A waiting fetch's watch has fired, so the fetch should read the partition again. New data may be
+    /// available, or the replica's role or log may have changed.
     Wake {
         /// The token with which the watch was registered.
         token: Token,

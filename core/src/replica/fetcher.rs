@@ -42,9 +42,9 @@ pub struct FetcherConfig {
 /// How long the fetcher still waits for a fetch reply after a later reply has arrived. A connection preserves
 /// order, so the earlier reply is lost unless it travels over another connection.
 const OVERTAKEN_REPLY_TIMEOUT: Duration = Duration::from_millis(100);
-/// How long the fetcher waits for the leader to resend the high watermark and log start of a dropped reply,
-/// before it starts a new session. The next write delivers them anyway, so only idle partitions reach this
-/// timeout.
+/// How long the fetcher waits for a high watermark and log start that it missed by discarding a stale fetch
+/// reply. After this time, the next reply makes it start a new session, so that the leader sends them again.
+/// The next write delivers them anyway, so only idle partitions reach this timeout.
 const MISSED_OFFSETS_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The backoff after the first failure. It doubles with each consecutive failure.
@@ -90,14 +90,16 @@ pub enum FetchPartitionChange {
     },
     /// Stop fetching the partition from this leader.
     Unfollow { partition: TopicPartition },
-    /// The partition's replica is still processing the fetch reply that was delivered to it. Its new position
-    /// will be reported later.
+    /// The partition's replica has no new position for this fetcher after a fetch reply was delivered to it.
+    /// The replica is still waiting for its disk, or no longer follows this leader. A later change will report
+    /// its state.
     Busy { partition: TopicPartition },
     /// The partition's replica could not apply the fetch reply that was delivered to it. The fetcher retries
     /// the partition after a backoff.
     Failed { partition: TopicPartition },
     /// The partition is throttled and the replication quota is exhausted (KIP-73). The fetcher pauses this
-    /// partition and continues with the others.
+    /// partition and continues with the others. It ignores this change while the partition's replica is
+    /// processing a fetch reply.
     Throttled {
         partition: TopicPartition,
         /// The earliest time at which the partition may be fetched again.
@@ -171,7 +173,8 @@ enum PartitionFetchPhase {
 struct FollowedPartition {
     position: FetchPosition,
     phase: PartitionFetchPhase,
-    /// The number of consecutive failures, which determines the partition's backoff.
+    /// The number of backoffs since the partition's fetch position last moved or was resent after a closed
+    /// session. It determines the length of the next backoff.
     failures: u32,
     /// The leader's high watermark and log start in the last fetch reply that was delivered to the partition's
     /// replica.
@@ -429,8 +432,9 @@ impl ReplicaFetcher {
         }
     }
 
-    /// Returns whether a partition in the session has waited `MISSED_OFFSETS_TIMEOUT` for a high watermark or
-    /// log start that arrived only in a dropped reply, and that the leader therefore considers already sent.
+    /// Returns whether the fetcher must open a new session to obtain a partition's high watermark or log start.
+    /// The leader sends these only when they change, so they are lost if the fetcher discards a stale reply.
+    /// They are overdue once a partition in the session has lacked them for `MISSED_OFFSETS_TIMEOUT`.
     fn has_overdue_offsets(&self, now: Instant) -> bool {
         self.missed_offsets.iter().any(|(partition, (_, since))| {
             now.since(*since) >= MISSED_OFFSETS_TIMEOUT
@@ -570,9 +574,10 @@ impl ReplicaFetcher {
 
 /// Merges a newly reported fetch position into the current one.
 ///
-/// While the leader epoch and the log end stay the same, `safe_end` and `log_start` only increase, so the merge
-/// takes their maxima. Otherwise `reported` replaces `current`. Reports can arrive out of order: the outcomes
-/// of a reply are reported together, and a flush that completes in the meantime may be reported first.
+/// While the leader epoch and the log end stay the same, the end of the acknowledged records (`safe_end`) and
+/// the log start only increase, so the merge takes their maxima. Otherwise `reported` replaces `current`.
+/// Reports can arrive out of order: the outcomes of a reply are reported together, and a flush that completes
+/// in the meantime may be reported first.
 fn merge_position(current: FetchPosition, reported: FetchPosition) -> FetchPosition {
     let log_end = |position: &FetchPosition| (position.leader_epoch, position.last_epoch, position.offset);
     if log_end(&current) != log_end(&reported) {
