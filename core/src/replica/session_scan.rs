@@ -8,7 +8,7 @@ use crate::ids::TopicPartition;
 /// A partition of a follower's fetch session that may have new data, and that the leader must therefore read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DirtyPartition {
-    /// The partition's slot in the session's fetch set.
+    /// The partition's index among the partitions of the follower's fetch session.
     pub slot: FetchSlot,
     pub partition: TopicPartition,
     /// The follower's fetch position in the partition.
@@ -21,7 +21,7 @@ pub struct DirtyPartition {
 /// The result of reading one partition for a follower: batches, new offsets or an error.
 #[derive(Clone, Copy, Debug)]
 pub struct PartitionUpdate<T> {
-    /// The partition's slot in the session's fetch set.
+    /// The partition's index among the partitions of the follower's fetch session.
     pub slot: FetchSlot,
     pub reply: PartitionFetchReply,
     /// Whether the partition has further batches that did not fit into the byte limits of the fetch reply.
@@ -30,7 +30,8 @@ pub struct PartitionUpdate<T> {
     pub batches: T,
 }
 
-/// The updates collected during one scan of a fetch session's dirty partitions; see
+/// The updates that a leader collects for a follower while it reads, once, each partition of the fetch session
+/// that may have new data. `T` is the caller's handle for a partition's batches. See
 /// [`ReplicaSession::record_update`](super::ReplicaSession::record_update).
 #[derive(Debug)]
 pub struct SessionScan<T> {
@@ -53,8 +54,8 @@ impl<T> Default for SessionScan<T> {
 pub(crate) enum ScanDecision<T> {
     /// Leave the fetch pending.
     Wait,
-    /// A reply to the follower is due, but earlier scans deferred new high watermarks or log starts. Read the
-    /// partitions once more to collect them, then reply.
+    /// Read the partitions once more, then reply to the follower. A reply is due, and it must include the new
+    /// high watermarks and log start offsets that earlier reads found but did not send.
     Rescan,
     /// Reply to the fetch with these updates.
     Reply(Vec<PartitionUpdate<T>>),

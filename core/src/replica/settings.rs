@@ -24,7 +24,8 @@ pub struct ReplicaSettings {
     pub producer_check_interval: Duration,
     /// `replica.lag.time.max.ms`: a follower that lags for longer than this is removed from the ISR.
     pub lag_max: Duration,
-    /// Whether `cleanup.policy` includes `delete`, which permits DeleteRecords requests.
+    /// Whether DeleteRecords requests are permitted. `cleanup.policy` must include `delete`, and a mirror topic
+    /// must also apply its own retention instead of following the source cluster's.
     pub allow_deletion: bool,
     /// Whether old records move from the local disk to the object store: `remote.storage.enable` is set and the
     /// topic is not compacted.

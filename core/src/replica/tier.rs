@@ -40,7 +40,8 @@ const REFETCH_BACKOFF: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(super) struct ReplicaTierState {
     pointer: ManifestPointer,
-    /// The leader epochs and producer state of the records that are no longer on the local disk.
+    /// The leader epochs and producer state of the partition's records in the object store, if the replica has
+    /// loaded them. They replace the state that it cannot derive once those records have left the local disk.
     producer_snapshot: Option<Arc<ProducerSnapshot>>,
     /// The offset below which records were deliberately deleted. The log start does not move back below it,
     /// even if outdated metadata still list earlier records in the object store.
@@ -56,7 +57,8 @@ pub(super) struct ReplicaTierState {
     pub(super) refetch_at: Option<Instant>,
     /// Whether all batches that the backup can provide have been downloaded into the log.
     is_downloaded: bool,
-    /// The watch tokens of readers that wait for data from the object store.
+    /// Identifies the reads that wait for data from the object store. The replica wakes each reader with its
+    /// token when data arrive or the role of the replica changes.
     pub(super) watches: SortedSet<Token>,
 }
 
@@ -123,8 +125,8 @@ impl Replica {
         self.tier.refetch_at.is_some()
     }
 
-    /// Pauses fetching, and schedules a log reset to the offset where the object store's records end. Called
-    /// when the leader replies that the follower's next offset is only in the store.
+    /// Pauses fetching for `REFETCH_BACKOFF`, and schedules a log reset to the offset where the object store's
+    /// records end. Called when the leader replies that the follower's next offset is only in the store.
     pub(super) fn schedule_reset_to_store_end(&mut self, now: Now) {
         self.tier.is_reset_to_store_end_pending = true;
         self.tier.refetch_at = Some(now.mono + REFETCH_BACKOFF);
@@ -182,7 +184,9 @@ impl Replica {
         has_reason && matches!(self.role, ReplicaRole::Follower(_))
     }
 
-    /// Whether the log must catch up with the object store before this replica may lead.
+    /// Whether the local log lacks records that the partition has uploaded to the object store, or diverges
+    /// from them, so that it must be repaired before this replica may lead. For a backup, the result is `false`
+    /// once the download has completed, or if the topic's restore policy requires none.
     pub(super) fn must_catch_up(&self) -> bool {
         let pointer = &self.tier.pointer;
         match pointer.kind {
@@ -243,9 +247,9 @@ impl Replica {
         }
     }
 
-    /// Returns the log start offset that would survive a crash of all brokers. For a tiered log, this is capped
-    /// at the start that the metadata record for the object store, because the disk persists only the local
-    /// start.
+    /// Returns the log start offset that would survive a crash of all brokers. A tiered log persists only its
+    /// local start on disk. Its result is therefore capped at the start offset of its uploaded records, as
+    /// stored in the cluster metadata.
     pub(super) fn durable_start(&self) -> Offset {
         let has_two_starts = self.settings.is_tiering_enabled || self.tier.pointer.is_tiered();
         if has_two_starts && !guard!(DeletionWaitsForPointer, self.tier.pointer.start >= self.log.start) {
@@ -279,9 +283,13 @@ impl Replica {
         self.advance_high_watermark(out);
     }
 
-    /// Aligns the log start with the partition's records in the object store, and decides whether a follower
-    /// must reset its log to their end. If an elected replica waits to lead, starts its leadership once the log
-    /// has caught up, or resets a log that ends before the store's records start.
+    /// Brings the replica in line with the manifest pointer, the metadata entry that describes the partition's
+    /// records in the object store.
+    ///
+    /// - It aligns the log start offset with those records.
+    /// - It decides whether a follower must reset its log to their end.
+    /// - If an elected replica waits to lead, it starts the leadership once the log has caught up. It may first
+    ///   reset a log that ends before those records start.
     ///
     /// Called whenever the manifest pointer, the log or the postponed leadership changes.
     pub(super) fn reconcile_with_pointer(&mut self, now: Now, out: &mut Outbox<ReplicaEffect>) {
@@ -310,9 +318,9 @@ impl Replica {
         !self.tier.pointer.is_tiered() || !self.tier.pointer.has_records()
     }
 
-    /// Moves the log start to the start of the partition's records in tiered storage if they reach the local
-    /// log, and otherwise to the first offset on disk. Never moves it back below records that were deliberately
-    /// deleted.
+    /// Sets the log start offset to the first record that is still readable. That is the first record in tiered
+    /// storage if no gap separates the uploaded records from the local log, and otherwise the first offset on
+    /// disk. The log start never moves back to records that were deliberately deleted.
     fn align_log_start(&mut self, out: &mut Outbox<ReplicaEffect>) {
         let pointer = self.tier.pointer;
         let is_contiguous = pointer.is_tiered() && self.log.local_start <= pointer.end;

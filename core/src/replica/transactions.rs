@@ -74,7 +74,8 @@ impl AbortedIndex {
     }
 }
 
-/// Aborted transactions indexed by producer, to test whether an individual batch was aborted.
+/// Aborted transactions indexed by producer, to test whether an individual batch was aborted. Maps the producer
+/// id and the abort marker's offset to the transaction's first offset.
 #[derive(Clone, Debug, Default)]
 pub struct AbortedBatches(SortedMap<(ProducerId, Offset), Offset>);
 

@@ -90,7 +90,7 @@ acl_enum! {
 }
 
 acl_enum! {
-    /// Whether an ACL allows or denies its operation.
+    /// The effect of an ACL: it either allows or denies its operation.
     Permission, "permission type" {
         Deny = 2 "deny",
         Allow = 3 "allow",

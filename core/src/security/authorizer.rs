@@ -176,8 +176,8 @@ impl Authorizer {
         principal == NODE || self.super_users.iter().any(|user| user == principal)
     }
 
-    /// Decides whether `subject` may perform `operation` on `resource`. A deny rule takes precedence over all
-    /// allow rules.
+    /// Decides whether `subject` may perform `operation` on `resource`. Super users are always allowed. For
+    /// other principals, a deny rule takes precedence over all allow rules.
     pub fn decide<'a>(
         &self,
         acls: &'a Acls,

@@ -88,7 +88,8 @@ pub trait BearerValidator: std::fmt::Debug + Send + Sync {
     /// Verifies a token and returns its claims, or the reason for rejecting it. Does not block.
     fn verify(&self, token: &str, now: Timestamp) -> Result<OAuthClaims, String>;
 
-    /// Verifies a token and returns its user and expiry time. Rejects a token that is bound to a record key.
+    /// Verifies an OAuth token and returns its user and expiry time. Rejects a token whose `highwater_key`
+    /// claim restricts its holder to records with one key.
     fn validate(&self, token: &str, now: Timestamp) -> Result<(String, Timestamp), String> {
         let claims = self.verify(token, now)?.require_unbound()?;
         Ok((claims.user, claims.expires))
@@ -169,7 +170,8 @@ pub enum SaslStep {
 pub struct SaslExchange {
     /// The SASL mechanism that the client selected.
     pub mechanism: Mechanism,
-    /// The user name that the client claims, or an empty string until the client has sent one.
+    /// The user name or delegation token id that the client claims, or an empty string until the client has
+    /// sent one. With OAUTHBEARER, it stays empty until the token has been validated.
     pub user: String,
     /// The SCRAM client-first message and the challenge sent in response, while the broker waits for the
     /// client-final message.

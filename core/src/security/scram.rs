@@ -102,8 +102,10 @@ impl ScramCredential {
         Self::new(hash, self.salt.clone(), self.iterations, &salted).stored_key == self.stored_key
     }
 
-    /// Creates a fake credential for an unknown user, which no password matches. Its salt format and iteration
-    /// count imitate `template`, so that the challenge does not reveal whether the user exists.
+    /// Creates a fake credential for an unknown user, which no password matches. The salt derives from `user`
+    /// and the secret `key`, so it is the same on every attempt. The salt format and iteration count imitate
+    /// `template`, a real user's credential if there is one. The challenge therefore does not reveal whether
+    /// the user exists.
     pub(super) fn decoy(hash: Hash, user: &str, key: &[u8], template: Option<&Self>) -> Self {
         let mut salt = Hash::Sha512.hmac(key, &hash.digest(user.as_bytes()).0);
         salt.truncate(template.map_or(SALT_BYTES, |template| template.salt.len()));
@@ -117,8 +119,8 @@ impl ScramCredential {
         Self { salt, iterations, stored_key: zeroes.clone(), server_key: zeroes }
     }
 
-    /// XORs `key` with SCRAM's client signature. This turns a client key into a client proof, and a proof back
-    /// into the key.
+    /// XORs `key` with SCRAM's client signature of `transcript`, the exchange's messages (`AuthMessage` in RFC
+    /// 5802). This turns a client key into a client proof, and a proof back into the key.
     fn xor_client_signature(&self, hash: Hash, transcript: &str, key: &[u8]) -> Vec<u8> {
         hash.hmac(&self.stored_key.0, transcript.as_bytes()).iter().zip(key).map(|(a, b)| a ^ b).collect()
     }
@@ -174,7 +176,8 @@ pub struct ClientFirstMessage {
 }
 
 impl ClientFirstMessage {
-    /// Creates the message with which a client starts a SCRAM exchange.
+    /// Creates the message with which a client starts a SCRAM exchange. If `is_token` is set, `user` is the id
+    /// of a delegation token rather than a user name.
     pub fn new(user: &str, is_token: bool, nonce: String) -> Self {
         let extension = if is_token { format!(",{TOKEN_EXTENSION}") } else { String::new() };
         let bare = format!("n={},r={nonce}{extension}", user.replace('=', "=3D").replace(',', "=2C"));

@@ -44,12 +44,13 @@ impl SecurityProtocol {
     }
 }
 
-/// Whether a TLS listener requests or requires client certificates (`ssl.client.auth`).
+/// A TLS listener's policy for client certificates (`ssl.client.auth`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ClientAuth {
     /// The listener does not request a client certificate.
     None,
-    /// The listener requests a certificate. A client without a certificate is treated as `User:ANONYMOUS`.
+    /// The listener requests a certificate, but also accepts a client without one. That client is
+    /// `User:ANONYMOUS` unless it authenticates with SASL.
     Requested,
     /// The listener rejects a client that has no certificate.
     Required,
@@ -69,8 +70,9 @@ pub fn is_per_listener(setting: &str) -> bool {
         .any(|prefix| setting.starts_with(prefix))
 }
 
-/// A view of a node's settings for one listener. A lookup tries `listener.name.LISTENER.MECHANISM.NAME`, then
-/// `listener.name.LISTENER.NAME`, then `NAME`.
+/// A view of a node's settings for one listener. For a security setting that a listener can override, a lookup
+/// tries `listener.name.LISTENER.MECHANISM.NAME`, then `listener.name.LISTENER.NAME`, then `NAME`. For other
+/// settings, it tries only `NAME`.
 #[derive(Clone, Copy)]
 pub struct ListenerSettings<'a> {
     layers: ConfigLayers<'a>,

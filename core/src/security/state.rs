@@ -34,8 +34,9 @@ pub struct SecurityMetadata {
 }
 
 impl SecurityMetadata {
-    /// Returns the SCRAM credential to authenticate `user` against, and whether the user exists. For an unknown
-    /// user, returns a realistic fake credential, so that a client cannot discover which users exist.
+    /// Returns the SCRAM credential to authenticate `user` against, and whether the user has a credential for
+    /// `hash`. If not, the returned credential is a realistic fake, so that a client cannot discover which
+    /// users exist.
     pub(crate) fn credential(&self, hash: Hash, user: &str) -> (ScramCredential, bool) {
         let template =
             self.credentials.iter_from(&(hash, String::new())).next().map(|(_, template)| template);

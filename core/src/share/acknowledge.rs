@@ -64,8 +64,9 @@ pub enum AcknowledgementError {
     NotAcquired,
     /// The member tried to renew a lock, but the group disables renewal (`share.renew.acknowledge.enable`).
     RenewalDisabled,
-    /// The acknowledgement was applied, but not persisted before the timeout. Contains the error code for the
-    /// member.
+    /// The broker cannot confirm that the acknowledgement is persisted: the write timed out, or the share
+    /// partition has been closed or has failed on this broker. The acknowledgement may still take effect.
+    /// Contains the error code for the member.
     NotStored(ErrorCode),
 }
 

@@ -11,7 +11,7 @@ pub struct AcquireLimits {
     /// The number of records that the member requests.
     pub records_max: usize,
     /// Whether `records_max` is a hard limit (KIP-1206). If not, the member also acquires the rest of the
-    /// record batch in which the limit is reached.
+    /// record batch in which the limit is reached, as far as the group's limit on record locks allows.
     pub is_strict: bool,
 }
 
@@ -40,8 +40,8 @@ impl SharePartition {
         Some(acquirable.map_or(self.runs.end(), |(offset, _)| offset))
     }
 
-    /// Whether any tracked record can be acquired now. Ignores records that have not been read from the log
-    /// yet.
+    /// Whether a member can acquire any record now, among those whose delivery state the share partition holds.
+    /// Ignores records that have not been read from the log yet.
     pub(super) fn has_acquirable(&self, now: Now) -> bool {
         self.runs.iter().any(|(_, run)| self.is_acquirable(now, run))
     }
@@ -80,8 +80,9 @@ impl SharePartition {
         acquired
     }
 
-    /// Starts tracking the offsets from `first` to `last` as available, except those that are already tracked.
-    /// Untracked offsets before `first` are a gap in the log and become done.
+    /// Adds delivery state for the offsets from `first` to `last` and marks them as available, so that members
+    /// can acquire them. Offsets that already have a state keep it. Offsets before `first` that have no state
+    /// are a gap in the log, and are marked as done.
     fn track_range(&mut self, first: Offset, last: Offset) {
         let run = |state| RecordRun {
             last: Offset::ZERO,
@@ -115,7 +116,8 @@ impl SharePartition {
         }
     }
 
-    /// Locks up to `remaining` acquirable records from `first` to `last` for `holder`.
+    /// Locks at most `remaining` acquirable records from `first` to `last` for the member `holder`, and returns
+    /// the locked ranges.
     ///
     /// A record on its final delivery attempt is delivered alone: if that record crashes consumers, it wastes
     /// no attempts of other records. `is_first_range` is true if this fetch has acquired nothing yet.

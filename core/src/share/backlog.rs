@@ -22,7 +22,8 @@ pub struct BacklogOffsets {
 pub struct PartitionBacklog {
     /// The offset up to which consumers can read the partition.
     pub end: Offset,
-    /// The number of records that the group has yet to consume.
+    /// The number of records that the group has yet to consume. It can be an estimate if the log has offsets
+    /// without consumable records, as after compaction.
     pub records: i64,
     /// The time at which the oldest unfinished record was written. `None` if the backlog is empty or the time
     /// is unknown.
@@ -85,8 +86,9 @@ mod tests {
         StoredRun { records, state, deliveries: 1 }
     }
 
-    /// A window is rewritten only when its records change, so it can still describe offsets below a start that
-    /// has advanced.
+    /// Checks that the backlog ignores persisted record states below the share partition's start offset. The
+    /// states are stored in windows of consecutive offsets. A window is rewritten only when its records change,
+    /// so it can still describe offsets below a start that has advanced.
     #[test]
     fn stale_window_entries_below_the_start_are_ignored() {
         let (done, available) = (StoredRecordState::Done, StoredRecordState::Available);

@@ -53,16 +53,17 @@ const PATH: &str = "__dlq.errors.path";
 /// offset of that earlier dead letter, which is in the same partition.
 const REPEATS: &str = "__dlq.errors.repeats";
 
-/// Header with the number of times that a record was redriven from a dead-letter topic. It stays on the record,
-/// so that a record that always fails is not redriven forever.
+/// Header with the number of times that a record was redriven, that is, sent back from a dead-letter topic to
+/// its source topic. It stays on the record, so that a record that always fails is not redriven forever.
 pub(crate) const REDRIVES: &str = "__dlq.redrives";
 
 /// Header with the record's original timestamp, in milliseconds. Dead letters and redriven records carry the
 /// time of their own write as their timestamp, because retention counts from the timestamp.
 pub(crate) const RECORD_TIME: &str = "__dlq.timestamp";
 
-/// The consumer group in whose committed offsets earlier releases record which dead letters were redriven (sent
-/// back to their source topic). These offsets never expire and do not count as lag.
+/// The id of the consumer group that earlier Highwater releases use to remember which dead letters were
+/// redriven (sent back to their source topic). They store this in the group's committed offsets, which never
+/// expire and do not count as lag.
 pub const REDRIVES_GROUP: &str = "highwater-redrive";
 
 /// The source record and failure details that a dead letter's headers describe.
@@ -85,9 +86,11 @@ pub struct DeadLetterOrigin {
     pub reason: Option<String>,
     /// The time at which the record was given up. `None` in dead letters written by Kafka.
     pub time: Option<Timestamp>,
-    /// The timestamp of the record that failed. If `None`, the dead letter's own timestamp is the original one.
+    /// The original timestamp of the record that failed, from the `__dlq.timestamp` header. `None` if the dead
+    /// letter has no valid header of this name; readers then use the dead letter's own timestamp.
     pub record_time: Option<Timestamp>,
-    /// The number of times that the record was redriven before this failure.
+    /// The number of times that the record was sent back from a dead-letter topic to its source topic before
+    /// this failure.
     pub redrives: u32,
     /// The offset of the first dead letter for the same record in the same partition, if this dead letter
     /// reports a later failure.
@@ -109,8 +112,9 @@ pub struct FailedRecord<'a> {
 /// Builds the headers of a dead letter for `dead_letter_topic`: the record's original headers if
 /// `include_record_headers` is set, followed by the failure details.
 ///
-/// Returns `None` if the record is itself a dead letter and another one would create a loop (see the module
-/// documentation). The caller then writes no dead letter.
+/// Returns `None` if the record is itself a dead letter and another one would create a loop. That is the case
+/// if it has already passed through `dead_letter_topic` and is now in another topic, or if it fails in
+/// `dead_letter_topic` and already reports a failure there. The caller then writes no dead letter.
 pub fn dead_letter_headers(
     failed_record: FailedRecord<'_>,
     include_record_headers: bool,
@@ -169,8 +173,9 @@ pub fn dead_letter_headers(
     )
 }
 
-/// Returns the text of the `__dlq.errors.message` header: why the record was given up, whether the member's
-/// failure reason was lost, and, if `repeats` is set, the offset at which the record already is a dead letter.
+/// Returns the text of a dead letter's `__dlq.errors.message` header, which explains why the share group gave
+/// the record up. The text also mentions if the member's failure reason was lost. `repeats` is the failed
+/// record's offset if that record is itself a dead letter in the same dead-letter topic.
 fn error_message(request: &DeadLetterRequest, repeats: Option<Offset>) -> String {
     let mut message = match request.cause {
         DeadLetterCause::Rejected => "A member of the group rejected the record.".to_owned(),
@@ -271,8 +276,9 @@ mod tests {
         Record { offset: Offset(offset), timestamp: Timestamp(7), key: None, value: None, headers }
     }
 
-    /// Returns the dead letter, at `offset` of `dead_letter_topic`, for a record that fails in `topic`. Returns
-    /// `None` if loop prevention suppresses it.
+    /// Returns the dead letter, at `offset` of `dead_letter_topic`, for the record `source` that a member
+    /// rejects in `topic`. Returns `None` if `source` is itself a dead letter and another one would create a
+    /// loop.
     fn dead_letter_for(source: &Record, topic: &str, dead_letter_topic: &str, offset: i64) -> Option<Record> {
         let request = DeadLetterRequest {
             first: source.offset,
