@@ -157,9 +157,12 @@ impl Replica {
         self.log.local_start == self.log.end
     }
 
-    /// Whether the local log is not empty and the leader's log starts exactly at its end, in the middle of the
-    /// first of `batches`. The local log lacks that batch, so its records belong to a different history. Epochs
-    /// cannot reveal this, because the leader retains no epochs from before its log start.
+    /// Whether the follower must discard its log, because its records are not the ones that the leader had at
+    /// those offsets. This is the case if the local log is not empty, the leader's `log_start` equals the local
+    /// log end, and the first of the fetched `batches` starts before that offset.
+    ///
+    /// A matching log would contain that entire batch. Leader epochs cannot reveal the divergence, because the
+    /// leader retains no epochs from before its log start.
     fn has_divergent_history(&self, batches: &[StampedBatch], log_start: Offset) -> bool {
         let overlaps = batches.first().is_some_and(|first| first.header.base_offset < self.log.end);
         overlaps && log_start == self.log.end && !self.is_empty()
@@ -369,8 +372,9 @@ impl Replica {
         self.high_watermark = self.high_watermark.min(end);
     }
 
-    /// Completes a truncation or reset. `end` can be below the requested offset, because storage removes only
-    /// entire batches.
+    /// Updates the replica after storage has completed a truncation or reset. `end` is the new log end offset.
+    /// It can be below the requested offset, because storage removes only entire batches. `producers` is the
+    /// producer state rebuilt from the remaining log, if the truncation requested a rebuild.
     pub(super) fn handle_truncated(
         &mut self,
         now: Now,

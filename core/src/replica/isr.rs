@@ -24,7 +24,9 @@ use crate::sorted::SortedMap;
 use crate::time::Instant;
 use std::time::Duration;
 
-/// How long the leader waits for the controller's reply before it resends an ISR proposal.
+/// How long the leader waits for the controller's reply before it resends an ISR proposal. The leader waits
+/// equally long after a retriable rejection, and before it proposes a just removed follower that has not
+/// fetched again.
 const PROPOSAL_RETRY: Duration = Duration::from_millis(1000);
 
 /// The initial backoff after the controller rejects an ISR proposal because a member is ineligible. It is short
@@ -43,21 +45,24 @@ pub(super) struct FollowerProgress {
     pub(super) end: Offset,
     /// The follower's log start offset.
     pub(super) log_start: Offset,
-    /// The last time at which the follower had all of the leader's records.
+    /// The last time at which the follower had all of the leader's records. Until the follower first catches up
+    /// in its broker epoch, this is the time at which this replica became the leader.
     caught_up_at: Instant,
     /// The time of the follower's last fetch. If a later fetch reaches `leader_end_at_fetch`, the follower
     /// counts as caught up as of this time.
     fetched_at: Instant,
     leader_end_at_fetch: Offset,
-    /// The earliest time at which the leader may propose this follower for the ISR.
+    /// The earliest time at which the leader may propose to add this follower to the ISR.
     ///
-    /// - Normally this is the time of its last fetch.
-    /// - After the follower leaves the ISR, it is the end of a pause. The follower's next fetch may have
-    ///   arrived before the leader learned of the removal, and an idle follower reports no further position.
-    /// - After a rejected proposal, it is the end of the backoff, which further fetches do not shorten.
+    /// - Normally this is the time of the follower's last fetch.
+    /// - After the follower's removal from the ISR, it is `PROPOSAL_RETRY` later, unless the follower fetches
+    ///   first. The leader cannot rely on another fetch: the follower may have caught up before the leader
+    ///   learned of the removal, and does not report an unchanged position again.
+    /// - After the controller has rejected the proposal as ineligible, it is the end of the backoff, which
+    ///   further fetches do not shorten.
     candidate_from: Instant,
-    /// How often the controller has rejected a proposal to add this follower to the ISR, since the follower
-    /// restarted or was last in the ISR. Determines the backoff before the next proposal.
+    /// How often the controller has rejected as ineligible a proposal to add this follower to the ISR, since
+    /// the follower restarted or was last in the ISR. Determines the backoff before the next proposal.
     rejections: u32,
 }
 
@@ -69,7 +74,7 @@ pub(super) struct FollowerOffsets {
     pub(super) log_start: Offset,
 }
 
-/// An ISR proposal that was sent to the controller and is not resolved yet.
+/// An ISR change that the leader has proposed to the controller, and resends until it learns the outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct PendingProposal {
     isr: Vec<IsrMember>,
@@ -103,7 +108,9 @@ pub(super) struct IsrTracker {
     /// does not contain the ELR, so replicas that the proposal removed from the ISR count as eligible until the
     /// metadata update arrives.
     pub(super) is_eligible_confirmed: bool,
-    /// The latest ISR proposal, until it is resolved or rejected as ineligible.
+    /// The ISR change that the leader has proposed to the controller and still resends, if any. The leader
+    /// clears it when the partition epoch advances, when the controller rejects a member as ineligible, or when
+    /// a proposed member is no longer a replica.
     proposal: Option<PendingProposal>,
     /// The maximal ISR: the committed members plus every replica proposed in the current partition epoch.
     maximal: Vec<BrokerId>,
@@ -283,8 +290,9 @@ impl IsrTracker {
         Some(OutgoingProposal { partition_epoch, isr })
     }
 
-    /// Whether the maximal ISR has members beyond the committed ISR. The controller may still add them by
-    /// accepting a duplicate of a rejected proposal.
+    /// Whether the leader has proposed, in this partition epoch, to add a replica that is not in the committed
+    /// ISR. This remains true after a rejection, because the controller may still accept a resent copy of the
+    /// proposal.
     fn has_uncommitted_members(&self) -> bool {
         self.maximal.len() > self.members.len()
     }

@@ -14,16 +14,16 @@ use crate::sorted::SortedMap;
 use crate::time::Instant;
 use std::collections::VecDeque;
 
-/// Whether a leader's high watermark is exact in the current leader epoch. It changes from `Unknown` to `Known`
-/// when the high watermark reaches the epoch's start offset. Only the truncation or reset of a mirror topic's
-/// log can change it back.
+/// The state of a leader's high watermark: `Known` if it covers all records that earlier leaders committed, or
+/// else `Unknown`. It becomes `Known` when the high watermark reaches the start offset of the leader epoch.
+/// Only the truncation or reset of a mirror topic's log can change it back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HighWatermarkStatus {
     /// The high watermark is below the start of this leader's epoch, so more records may be committed than it
     /// indicates.
     Unknown,
-    /// The high watermark has reached the start of this leader's epoch. It is now exact and does not decrease
-    /// in this epoch.
+    /// The high watermark has reached the start of this leader's epoch, so it covers all committed records. It
+    /// does not decrease in this epoch, unless the log of a mirror topic is truncated or reset.
     Known,
 }
 
@@ -138,8 +138,10 @@ impl LeaderState {
         }
     }
 
-    /// Whether the ISR satisfies `min.insync.replicas`, capped at the number of replicas. The controller must
-    /// agree: if its metadata list eligible leader replicas (KIP-966), the ISR is too small by its setting.
+    /// Whether the ISR has at least `min.insync.replicas` members, or all replicas if there are fewer.
+    ///
+    /// Also returns `false` while the metadata list eligible leader replicas (KIP-966), because the ISR is then
+    /// too small by the controller's value of that setting.
     pub(super) fn has_min_isr(&self, settings: &ReplicaSettings) -> bool {
         let meets_local_min_isr = self.isr().len() >= settings.min_isr.min(self.replicas().len());
         let is_below_controller_min_isr = self.isr.is_eligible_confirmed && !self.isr.eligible.is_empty();
@@ -216,9 +218,11 @@ impl LeaderState {
         self.isr.next_timeout(&offsets, settings.lag_max)
     }
 
-    /// Computes the new high watermark: the minimum of `local_end` and the acknowledged end offsets of the
-    /// followers in the maximal ISR (committed or proposed members), but never less than `before`. Returns
-    /// `before` unless [`Self::can_commit`] holds and all these followers have fetched.
+    /// Returns the new high watermark, given the current one, `before`. The result is the minimum of the
+    /// leader's own end offset `local_end` and the acknowledged end offsets of the followers in the maximal ISR
+    /// (committed or proposed members), but never less than `before`. It remains `before` until all these
+    /// followers have fetched, and while [`Self::can_commit`] is false because the ISR is too small or a
+    /// replica outside it may be elected.
     ///
     /// Marks the high watermark as known once it reaches the start of the leader epoch.
     pub(super) fn advance_high_watermark(
@@ -297,9 +301,10 @@ impl LeaderState {
         self.deletions.insert((before, token), ());
     }
 
-    /// Replies to the DeleteRecords requests that every in-sync replica has applied, provided that
-    /// [`Self::can_commit`] holds. The reply carries the low watermark, the smallest log start offset of these
-    /// replicas.
+    /// Replies to the DeleteRecords requests that all committed and proposed ISR members have applied. The
+    /// reply carries the low watermark: the smallest log start offset of these replicas, including the leader's
+    /// `log_start`. Sends no reply while [`Self::can_commit`] is false because the ISR is too small or a
+    /// replica outside it may be elected.
     ///
     /// The leader does not wait for replicas outside the ISR, which may be offline. Such a replica must apply
     /// the deletion before it rejoins, and the controller does not elect it while the ISR is large enough.

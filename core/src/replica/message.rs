@@ -35,7 +35,8 @@ pub struct FetchPosition {
     /// The offset up to which the follower acknowledges records: its log end, or its flushed end with
     /// `highwater.acks.durable`.
     pub safe_end: Offset,
-    /// The leader epoch of the follower's last batch, or [`LeaderEpoch::NONE`] if its log is empty.
+    /// The latest leader epoch in the follower's epoch index, which is normally that of its last batch. It is
+    /// [`LeaderEpoch::NONE`] if the index is empty, as for a new or reset log.
     pub last_epoch: LeaderEpoch,
     pub log_start: Offset,
 }
@@ -81,8 +82,8 @@ pub struct ReplicaFetchReply {
 pub enum ReplicaFetchBody {
     /// The replies of the partitions that have an update. The list may be empty.
     Partitions(Vec<PartitionFetchReply>),
-    /// The leader does not know the session or expected another sequence number. The follower must open a new
-    /// session.
+    /// The leader rejected the fetch: it does not know the session, expected another sequence number, or the
+    /// session would have too many partitions. The follower must open a new session.
     UnknownSession,
 }
 
@@ -133,6 +134,9 @@ pub enum FetchOutcome {
     },
     /// The logs diverge. Holds the leader's largest epoch that does not exceed the follower's last epoch, and
     /// that epoch's end offset in the leader's log.
+    ///
+    /// If the follower's log is empty and must restart at an earlier offset, holds `LeaderEpoch::NONE` and the
+    /// leader's log start.
     Diverging(EpochEnd),
     /// The fetch offset is outside the leader's log. The fields give the log's range at the time of the check,
     /// because later values could make the follower truncate wrongly (PR-10).

@@ -21,9 +21,12 @@ use crate::replica::ProduceError;
 use crate::time::Now;
 use crate::{guard, planted};
 
-/// The amount by which a partition's epochs increase when its mirror topic is promoted, that is, stops copying
-/// from the source cluster and accepts writes. Elections and restores never raise an epoch this high, so it is
-/// also the lowest epoch that indicates a promotion.
+/// The lowest leader epoch that marks a mirror topic as promoted: it no longer copies from the source cluster,
+/// and accepts writes.
+///
+/// A promotion adds this value, plus one, to each partition's leader epoch and partition epoch. Restoring a
+/// mirror topic from a backup also adds it to the leader epoch. Elections and other restores never raise an
+/// epoch this high.
 pub const PROMOTED_EPOCH_MIN: i32 = 500_000_000;
 
 /// The coordinator epoch in the abort markers that a leader writes for the source cluster's open transactions
@@ -80,8 +83,9 @@ pub struct CopyPosition {
     /// The offset after the last batch that the target partition's leader has accepted, including appends in
     /// flight.
     pub end: Offset,
-    /// The offset up to which every in-sync replica of the target partition has the log, or `None` while a new
-    /// leader does not know it yet.
+    /// The offset up to which every in-sync replica of the target partition has the log, at most the high
+    /// watermark. It is `None` until every committed or proposed ISR follower has fetched and the high
+    /// watermark has reached the start of the leader epoch.
     pub committed: Option<Offset>,
     /// The high watermark of the target partition's leader. A log reset moves it to the new log start, before
     /// any follower has reached that offset.
@@ -209,10 +213,12 @@ impl Replica {
         leader.restart_at(self.log.next, self.high_watermark);
     }
 
-    /// Aborts the open transactions of the producers that were copied from the source cluster, and discards
-    /// their state, if `epoch` follows a mirror topic's promotion and this has not happened yet. These
-    /// transactions have no coordinator in this cluster. If the leader fails partway, the next leader aborts
-    /// the rest.
+    /// Aborts the open transactions of the producers copied from the source cluster, and discards their state,
+    /// when a mirror topic starts to accept writes. These transactions have no coordinator in this cluster. If
+    /// the leader fails partway, the next leader aborts the rest.
+    ///
+    /// Does nothing if the new leader epoch `epoch` is below `PROMOTED_EPOCH_MIN`, or if the copied producers
+    /// are already discarded.
     pub(super) fn abort_and_discard_copied_producers(
         &mut self,
         now: Now,

@@ -107,7 +107,8 @@ pub enum ReplicaRole {
 pub enum OfflineReason {
     /// The controller has not assigned the replica a role yet.
     Starting,
-    /// An append or a flush failed. All later requests fail with KAFKA_STORAGE_ERROR (ST-01, ST-05).
+    /// A storage operation failed: an append, a flush, a truncation or an advance of the log start. All later
+    /// requests fail with KAFKA_STORAGE_ERROR (ST-01, ST-05).
     Storage,
     /// The replica's log has corrupt records, and another replica can take over. All later requests fail with
     /// KAFKA_STORAGE_ERROR.

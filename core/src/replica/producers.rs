@@ -40,7 +40,8 @@ pub struct ProducerStateEntry {
     pub epoch: ProducerEpoch,
     /// The producer's most recent batches in its current epoch, oldest first.
     pub batches: VecDeque<RetainedBatch>,
-    /// The largest timestamp of the producer's last batch, which determines when this entry expires.
+    /// The largest timestamp of the producer's last batch or transaction marker, which determines when this
+    /// entry expires.
     pub last_timestamp: Timestamp,
     /// The first offset of the producer's open transaction, if it has one.
     pub open_transaction: Option<Offset>,
@@ -96,7 +97,8 @@ pub enum SequenceError {
 pub(crate) struct LastMarker {
     /// The offset of the marker.
     pub(crate) offset: Offset,
-    /// The epoch of the coordinator that wrote the marker, and the number of the transaction that it ended.
+    /// The epoch of the coordinator that wrote the marker, and the serial number of the ended transaction among
+    /// those of its producer id. The leader compares a new marker with them to detect a stale or duplicate one.
     pub(crate) transaction_number: TransactionNumber,
 }
 
@@ -463,13 +465,15 @@ impl Producers {
         self.open.first().copied()
     }
 
-    /// Removes producers that have not written for `expiration_ms` (`producer.id.expiration.ms`) and have no
-    /// open transaction.
+    /// Removes the producers that have no open transaction and whose last batch has a timestamp at least
+    /// `expiration_ms` (`producer.id.expiration.ms`) before `now`.
     pub fn expire(&mut self, now: Timestamp, expiration_ms: i64) {
         self.expire_unless(now, expiration_ms, |_| false);
     }
 
-    /// Like [`Producers::expire`], but always retains the producers for which `should_retain` returns `true`.
+    /// Removes the producers that have no open transaction and whose last batch has a timestamp at least
+    /// `expiration_ms` before `now`. Unlike [`Producers::expire`], retains those for which `should_retain`
+    /// returns `true`.
     pub fn expire_unless(
         &mut self,
         now: Timestamp,

@@ -160,8 +160,8 @@ impl Replica {
         self.high_watermark
     }
 
-    /// Returns the last stable offset, up to which a `read_committed` consumer may read. No transaction below
-    /// it is open.
+    /// Returns the last stable offset, up to which a `read_committed` consumer may read. The log retains no
+    /// record of an open transaction below it.
     pub fn last_stable_offset(&self) -> Offset {
         let open = planted!(StableBeforeOpen, None, self.producers.first_unstable_offset());
         let unstable = open.into_iter().chain(self.unreplicated_transactions.first_offset());
@@ -388,9 +388,9 @@ impl Replica {
         self.limit_to_intact_records(position.offset, bounds).map_err(FetchOutcome::rejected)
     }
 
-    /// Whether a follower's empty log starts after the leader's log start and must be reset. An empty log has
-    /// no epoch to reveal whether its start comes from a different history, from before a mirror's truncation
-    /// or an unclean election. In that case the follower would lack the records below its start.
+    /// Whether a follower's log is empty and starts after the leader's log start, so that the follower would
+    /// never fetch the records in between and must reset its log. Such a start may date from before a mirror's
+    /// truncation or an unclean election, and an empty log has no leader epoch that would reveal this.
     ///
     /// Returns `false` if the controller may elect the follower and an earlier leader may have deleted those
     /// records.
@@ -407,7 +407,8 @@ impl Replica {
     }
 
     /// Returns the replicas that may serve a consumer at `offset`, each with its log end offset: the leader,
-    /// and the ISR members that have that offset (KIP-392). The list is empty on a follower.
+    /// and the ISR members that have that offset (KIP-392). The list is empty unless this replica is the
+    /// leader.
     pub fn read_replicas(&self, offset: Offset) -> Vec<(BrokerId, Offset)> {
         let ReplicaRole::Leader(leader) = &self.role else { return Vec::new() };
         let mut serving = vec![(self.broker, self.log.end)];

@@ -43,8 +43,8 @@ pub struct ReplicaSessionConfig {
     pub response_bytes_max: i32,
 }
 
-/// The reason why a leader rejects a follower's fetch at the session level. The follower must open a new
-/// session.
+/// The reason why a leader rejects a follower's entire fetch, before it reads any partition. The follower must
+/// open a new session, unless the fetch was merely stale.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SessionRejection {
     /// The follower's fetch session is not open, or the fetch does not have the next sequence number.
@@ -83,15 +83,16 @@ pub struct ReplicaSession {
     /// Whether earlier scans of the session's partitions found a new high watermark or log start that has not
     /// been sent to the follower yet.
     has_deferred_offsets: bool,
-    /// Whether the session's partitions are being read a second time for the same reply, to collect the offsets
-    /// that earlier scans deferred. The session then replies regardless of the result.
+    /// Whether the leader is reading the session's partitions a second time for the same reply. This read
+    /// collects the new high watermarks and log starts that the leader found earlier, but delayed in case
+    /// records arrived. The leader then replies regardless of the result.
     is_rescanning: bool,
-    /// The slots in the fetch set of the partitions that exceed a replication quota. They are read again at
-    /// `throttled_until`.
+    /// The slots (indexes into `fetch_set`) of the partitions that exceed a replication quota. The leader reads
+    /// these partitions again at `throttled_until`.
     throttled: Vec<FetchSlot>,
     throttled_until: Option<Instant>,
-    /// The slots in the fetch set of partitions that have left the session. The caller must cancel the watches
-    /// that wait for new data in these partitions.
+    /// The slots (indexes into `fetch_set`) of the partitions that have left the session. The caller must
+    /// cancel its watches, the one-shot notifications of new data, on these partitions.
     released: Vec<FetchSlot>,
 }
 
@@ -205,8 +206,8 @@ impl ReplicaSession {
         self.released.extend(slot);
     }
 
-    /// Removes and returns the slots in the fetch set of partitions that have left the session. The caller must
-    /// cancel the watches that wait for new data in these partitions.
+    /// Removes and returns the slots that identified the partitions that have left the session. The caller must
+    /// cancel its watches, the one-shot notifications of new data, on these partitions.
     pub(crate) fn take_released(&mut self) -> Vec<FetchSlot> {
         std::mem::take(&mut self.released)
     }
@@ -223,9 +224,9 @@ impl ReplicaSession {
         }
     }
 
-    /// Withholds a partition's records from the follower until `until`, because of a replication quota
-    /// (KIP-73). The session reads the partition again at that time, and still reports its offsets in the
-    /// meantime.
+    /// Withholds the records of the partition in `slot` from the follower, because of a replication quota
+    /// (KIP-73). The session reads the partition again at `until`, or earlier if another partition's throttle
+    /// ends first. It still reports the partition's offsets in the meantime.
     pub fn throttle(&mut self, slot: FetchSlot, until: Instant) {
         if self.fetch_set.arm(slot) {
             self.throttled.push(slot);
@@ -276,9 +277,9 @@ impl ReplicaSession {
     /// Adds the result of reading one partition to `scan`, unless the result contains nothing new for the
     /// follower.
     ///
-    /// Only a `Data` outcome means that the partition has recorded the follower's position. A partition that
-    /// rejects the fetch may not be led by this broker yet. Its position stays new, because an idle follower
-    /// does not send it again.
+    /// Only a `Data` outcome means that the leader replica has recorded the follower's fetch position. After
+    /// any other outcome, a second scan passes the position to the replica again: this broker may have become
+    /// its leader in the meantime, and an idle follower does not resend its position.
     pub fn record_update<T>(&mut self, scan: &mut SessionScan<T>, update: PartitionUpdate<T>) {
         let PartitionUpdate { slot, reply, has_more, .. } = update;
         let is_recorded = matches!(reply.outcome, FetchOutcome::Data { .. });
@@ -298,8 +299,10 @@ impl ReplicaSession {
         scan.updates.push(update);
     }
 
-    /// Decides, after the leader has read all partitions that may have updates, whether the follower's fetch
-    /// keeps waiting, needs a second scan to collect deferred offsets, or receives its reply.
+    /// Decides whether the leader replies to the follower's pending fetch now, given the partition updates
+    /// collected in `scan`. The fetch keeps waiting if there are no records or errors and no reply is due yet.
+    /// If earlier scans found new high watermarks or log starts that are still unsent, the caller must first
+    /// read those partitions again.
     pub(crate) fn finish_scan<T>(&mut self, now: Instant, scan: SessionScan<T>) -> ScanDecision<T> {
         if std::mem::take(&mut self.is_rescanning) {
             return ScanDecision::Reply(scan.updates);
@@ -369,7 +372,9 @@ impl ReplicaSession {
         Some(self.throttled_until.map_or(reply_at, |until| until.min(reply_at)))
     }
 
-    /// Records a partition's reply as sent. Returns whether the reply contains anything new for the follower.
+    /// Records that the leader sends `reply` for the partition in `slot`. Returns whether the reply contains
+    /// anything new for the follower. `has_more` means that further batches did not fit into the reply, so the
+    /// next fetch must read the partition again.
     ///
     /// Any outcome other than `Data` removes the partition from the session. The follower adds it again with
     /// its new position.
