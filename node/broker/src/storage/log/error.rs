@@ -18,10 +18,11 @@ pub enum LogError {
         /// The underlying I/O error.
         source: io::Error,
     },
-    /// The log rejects writes because an earlier write or sync failed, which leaves the file's content unknown
-    /// (ST-01, ST-05).
+    /// The log is out of service and rejects the operation. Usually an earlier write or sync failed, which
+    /// leaves the file's content unknown (ST-01, ST-05). A deleted, damaged or replaced log also returns this
+    /// error, as does closing a log while an append is pending.
     Poisoned {
-        /// The message of the earlier failure.
+        /// The reason why the log is out of service, such as the message of the earlier failure.
         cause: String,
     },
     /// A batch was rejected because its offset or leader epoch does not continue the log.
@@ -51,9 +52,9 @@ pub enum LogError {
 /// The location and cause of corruption in a log's files.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Corruption {
-    /// The path of the corrupt file.
+    /// The path of the corrupt or missing file, or of the log's directory if its first segment is missing.
     pub path: PathBuf,
-    /// The byte position of the first invalid batch in the file.
+    /// The byte position in the file at which the damaged range starts, or 0 if the entire file is affected.
     pub position: u64,
     /// The offset that was expected at `position`, or -1 for a file that contains no batches.
     pub offset: Offset,
@@ -69,7 +70,8 @@ impl LogError {
         move |source| Self::Io { what: operation, path, source }
     }
 
-    /// Creates the error for data at `position` in a file that differs from what was written.
+    /// Creates the error for data at the byte `position` of the file `path` that differs from what was written.
+    /// `offset` is the record offset that was expected there.
     pub(super) fn corrupt(path: &Path, position: u64, offset: Offset, cause: String) -> Self {
         Self::Corrupt(Corruption { path: path.to_owned(), position, offset, cause })
     }

@@ -226,8 +226,8 @@ impl SegmentFile {
 /// A byte range of a segment file, which a response can carry without reading it into memory first.
 #[derive(Clone, Debug)]
 pub struct FileRegion {
-    /// The segment file. While this reference is held, the bytes stay readable for at least
-    /// `file.delete.delay.ms`.
+    /// The segment file. If the log deletes the segment, the bytes stay readable through this reference for at
+    /// least `file.delete.delay.ms`. A truncation of the file can remove or replace them at any time.
     pub file: Arc<SegmentFile>,
     /// The position of the region's first byte in the file.
     pub from: u64,
@@ -277,7 +277,7 @@ impl FileRegion {
     }
 
     /// Reads the region into `buf` if all of it is in the page cache. Returns `false` if the read would need
-    /// the device.
+    /// the device, or if the file is remote or too short. The caller then needs a blocking read.
     pub fn read_cached_into(&self, buf: &mut [u8]) -> io::Result<bool> {
         assert_eq!(buf.len(), self.len, "the buffer is made for the region");
         if !self.is_local() {
@@ -354,7 +354,8 @@ mod tests {
         assert_eq!(&bytes, b"kept");
     }
 
-    /// The scrubber or another reader may find damage after a read is planned and before it is checked.
+    /// A region must fail its check if another reader or the background verification marked part of it as
+    /// damaged after the region was created. Adjacent regions still pass.
     #[test]
     fn region_fails_its_check_if_damage_was_found_after_planning() {
         let dir = tempfile::tempdir().unwrap();

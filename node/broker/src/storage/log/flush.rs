@@ -76,7 +76,8 @@ pub struct LogStartTicket {
     truncation_count: u64,
 }
 
-/// The syncs that make a log durable up to the end offset that it had when the job was created.
+/// The syncs that make a log durable up to an offset that was fixed when the job was created. That offset is
+/// the log end offset, or the active segment's base offset for `FlushScope::Sealed`.
 #[derive(Clone, Debug)]
 pub struct FlushJob {
     /// Records the offset and position up to which this flush job makes the log durable. Pass it to
@@ -100,7 +101,8 @@ impl FlushJob {
 #[derive(Debug)]
 pub(super) struct FlushState {
     through: Offset,
-    /// The segment and byte position that correspond to the flushed offset `through`.
+    /// The segment and byte position below which the log is known to be durable. A truncation may lower it to
+    /// the start of a segment, before the flushed offset `through`.
     position: RecoveryPosition,
     dir_version: u64,
     synced_dir_version: u64,
@@ -155,8 +157,8 @@ impl Log {
         self.flush.through()
     }
 
-    /// Returns whether the log has unflushed records within `scope`. Always `false` once an I/O error has made
-    /// the log reject writes.
+    /// Returns whether the log has unflushed records within `scope`. Always `false` once the log rejects
+    /// writes, for example after an I/O error or its deletion.
     pub fn is_dirty(&self, scope: FlushScope) -> bool {
         self.poison_cause.is_none() && self.flush.through < self.flush_end(scope)
     }
@@ -179,8 +181,9 @@ impl Log {
         unflushed.map(region).filter(|region| region.len > 0).collect()
     }
 
-    /// Writes the unsaved entries of the active segment's index. Recovery scans the segment from the last saved
-    /// entry.
+    /// Writes the unsaved entries of the active segment's index, because recovery scans the segment from the
+    /// last saved entry. Skips the write without an error if the log is deleted, an append is pending or the
+    /// disk is full.
     pub(crate) fn save_index(&mut self) -> Result<(), LogError> {
         if self.is_deleted || self.pending.is_some() {
             // A deleted log's paths may belong to another log by now, and the last entry of a pending append
@@ -190,8 +193,8 @@ impl Log {
         self.active_mut().index.save_unless_disk_full()
     }
 
-    /// Returns the syncs that make the log durable within `scope`, or `None` if it is already durable or an I/O
-    /// error has made it reject writes.
+    /// Returns the syncs that make the log durable within `scope`. Returns `None` if it is already durable, or
+    /// if it rejects writes, for example after an I/O error or its deletion.
     pub fn flush_job(&mut self, scope: FlushScope) -> Option<FlushJob> {
         let through = self.flush_end(scope);
         let is_dir_synced = self.flush.synced_dir_version == self.flush.dir_version;
@@ -255,10 +258,12 @@ impl Log {
         Ok(self.flush.through)
     }
 
-    /// Flushes all data and writes the indexes, blocking the caller. This is the log's last operation in a
-    /// clean shutdown, after which [`super::DataDir::close`] may mark the directory as clean. The name of the
-    /// log's directory becomes durable only with [`super::DataDir::sync_dir`], which is called once for all
-    /// logs.
+    /// Flushes all data and writes the indexes, blocking the caller. Fails if an append is pending, and syncs
+    /// nothing for a log that never had records.
+    ///
+    /// This is the log's last operation in a clean shutdown, after which [`super::DataDir::close`] may mark the
+    /// directory as clean. The name of the log's directory becomes durable only with
+    /// [`super::DataDir::sync_dir`], which is called once for all logs.
     pub fn close(&mut self) -> Result<(), LogError> {
         self.check_writable()?;
         if self.pending.is_some() {

@@ -47,7 +47,8 @@ const READ_ENTRIES_MAX: usize = 64;
 pub(super) struct IndexIdentity {
     pub(super) partition: TopicPartition,
     pub(super) base: Offset,
-    /// The sequence number of this segment file among those that the log has created.
+    /// The sequence number of this segment file among those that the log has created, or 0 if recovery rebuilt
+    /// the index.
     pub(super) generation: u64,
 }
 
@@ -264,8 +265,9 @@ impl SpanCursor<'_> {
         entry.filter(|entry| u64::from(entry.position) <= self.limit)
     }
 
-    /// Returns the checksum verifier for the batches between the cursor's two current index entries, or `None`
-    /// if one of those entries is missing or damaged.
+    /// Returns the checksum verifier for the cursor's current range of batches, which lies between two index
+    /// entries, or between the segment's start and the first entry. Returns `None` if a required entry is
+    /// missing or damaged.
     pub(super) fn check(&mut self) -> Option<SpanCheck> {
         let until = self.entry(self.next)?;
         let is_first = self.next == 0;
@@ -337,9 +339,12 @@ impl IndexFile {
         IndexFileMatch::Own(Self { seed, entries, check })
     }
 
-    /// Processes the segment's next batch, or the segment's end if `header` is `None`. If the batches between
-    /// two index entries end at `position`, returns their start position and whether they match the index
-    /// checksum.
+    /// Verifies a segment's batches against this index's checksums, one batch per call. Pass each batch's file
+    /// `position` and `header` in order, and finally the segment's size with `None`.
+    ///
+    /// Each index entry has a checksum of the batches since the previous entry. Once `position` reaches an
+    /// entry, this returns the start position of those batches and whether they match. Otherwise it returns
+    /// `None`.
     pub fn observe(&mut self, position: u64, header: Option<&BatchHeader>) -> Option<(u64, bool)> {
         let check = self.check.as_mut()?;
         let ended = (!check.covers(position)).then(|| (check.from(), check.is_valid()));
@@ -511,8 +516,9 @@ impl SegmentIndex {
         self.epoch = header.leader_epoch;
     }
 
-    /// Adds an index entry at `position`. Recovery calls this at both ends of a damaged range, so that later
-    /// checksum failures do not implicate the valid batches next to it.
+    /// Adds an index entry for `base_offset` at the file `position`, unless the segment's start or the last
+    /// entry is already there. Recovery calls this at both ends of a damaged range, so that later checksum
+    /// failures do not implicate the valid batches next to it.
     pub(super) fn split_span(&mut self, position: u64, base_offset: Offset) {
         let position = u32::try_from(position).expect("a segment rolls before 2 GiB");
         if position > self.span.from {
@@ -532,7 +538,8 @@ impl SegmentIndex {
         self.span = SpanChecksum { from: position, crc: self.seed };
     }
 
-    /// Adds the final entry, at the segment's end, when the segment is sealed.
+    /// Adds the final index entry when the segment is sealed. It records the segment's `size` in bytes and its
+    /// end offset `end`.
     pub(super) fn seal(&mut self, size: u64, end: Offset) {
         let position = u32::try_from(size).expect("a segment rolls before 2 GiB");
         if self.last().is_none_or(|last| last.position != position) {

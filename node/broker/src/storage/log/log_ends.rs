@@ -35,7 +35,8 @@ const FILE_BYTES_MAX: u64 = 256 << 20;
 /// are recorded after an idle period.
 const BURST_WRITES: i64 = 1000;
 
-/// The `log-ends` file, which records a lower bound on each log's end offset. See the [module](self). No other
+/// The `log-ends` file, which records a lower bound on each log's end offset. After a process is killed,
+/// recovery uses it to detect segment files that were removed or shortened. See the [module](self). No other
 /// lock of the log layer is acquired while its lock is held.
 #[derive(Debug, Default)]
 pub(super) struct LogEnds {
@@ -115,7 +116,8 @@ impl LogEnds {
         }
     }
 
-    /// Clears and frees the log's slot. Must be called before the log is deleted or emptied.
+    /// Removes the log's recorded end offset from the `log-ends` file, and frees its space for another log.
+    /// Must be called before the log is deleted or emptied.
     pub(super) fn remove(&self, tp: TopicPartition) {
         let mut table = self.table.lock();
         if let Some(slot) = table.slots.remove(&tp) {
@@ -152,8 +154,9 @@ impl LogEndTable {
         })
     }
 
-    /// Writes the slot with index `number`. After a write error, the file could overstate a log's end, so it is
-    /// truncated to zero, which needs no free space, and the table is reset.
+    /// Writes one log's entry, `bytes`, at index `number` of the `log-ends` file. After a write error the file
+    /// could overstate a log's end, so this discards the recorded ends of all logs. It truncates the file to
+    /// zero, which needs no free space, and stops using the file if that fails too.
     fn write(&mut self, number: u64, bytes: &[u8; SLOT_BYTES]) {
         let Some(file) = &self.file else { return };
         if file.write_now(number * SLOT_BYTES as u64, bytes).is_err() {
@@ -173,7 +176,8 @@ fn encode(tp: TopicPartition, end: Offset) -> [u8; SLOT_BYTES] {
     bytes
 }
 
-/// Decodes a slot into its partition and end offset. Returns `None` if the slot is free or damaged.
+/// Decodes one log's entry in the `log-ends` file into its partition and end offset. Returns `None` if the
+/// entry is unused or damaged.
 fn decode(bytes: &[u8; SLOT_BYTES]) -> Option<(TopicPartition, Offset)> {
     if bytes[CHECKSUM_POSITION..] != crc32c(&bytes[..CHECKSUM_POSITION]).to_be_bytes() {
         return None;

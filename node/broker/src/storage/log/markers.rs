@@ -11,27 +11,35 @@ use highwater_core::ids::{Offset, ProducerId};
 use highwater_core::replica::{AbortedBatches, AbortedTxn};
 use highwater_core::sorted::SortedSet;
 
-/// The transaction state that one compaction pass tracks while it reads the log.
+/// The state from which one compaction pass decides which transactional batches it may remove: those of aborted
+/// transactions, and the commit or abort markers of transactions that have no batches left.
 #[derive(Debug, Default)]
 pub(crate) struct CleanerTransactionState {
     pub(super) aborted: AbortedBatches,
     should_drop_markers: bool,
-    /// The producers for which the pass has seen a transactional batch since their last marker.
+    /// The producers for which compaction has read a transactional batch since their last commit or abort
+    /// marker. Their next marker must stay in the log.
     open_producers: SortedSet<ProducerId>,
-    /// The offsets of markers whose transactions have no batches left, and that have not been reported to the
-    /// replica yet.
+    /// The offsets of the commit or abort markers that compaction may remove, because their transactions have
+    /// no batches left. The caller takes them out of this set, and makes the replica forget those transactions
+    /// before the compacted segments replace the old ones.
     pub(super) removable_markers: SortedSet<Offset>,
 }
 
 impl CleanerTransactionState {
-    /// Creates the transaction state for a compaction pass. Set `should_drop_markers` only while all replicas
-    /// are in sync, because a lagging replica may still have the records and need their marker.
+    /// Creates the transaction state for a compaction pass. `aborted` lists the transactions whose records the
+    /// pass removes.
+    ///
+    /// `should_drop_markers` allows the pass to remove the commit or abort markers of transactions that have no
+    /// batches left. Set it only while all replicas are in sync, because a lagging replica may still have the
+    /// records and need their marker.
     pub(crate) fn new(aborted: &[AbortedTxn], should_drop_markers: bool) -> Self {
         Self { aborted: AbortedBatches::from_transactions(aborted), should_drop_markers, ..Self::default() }
     }
 
-    /// Processes the next batch of a compaction pass. Returns whether it is a transaction marker that may be
-    /// removed: no batch of its transaction remains, and this pass is allowed to drop markers.
+    /// Returns whether `batch` is a commit or abort marker that compaction may remove: no batch of its
+    /// transaction remains, and this pass is allowed to drop markers. Call this for every batch in log order,
+    /// because it also records which producers have an open transaction.
     pub(super) fn observe(&mut self, batch: &BatchHeader) -> bool {
         if !batch.attributes.is_transactional() {
             return false;

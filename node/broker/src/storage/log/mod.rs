@@ -173,7 +173,8 @@ impl Log {
         self.active().end
     }
 
-    /// Returns the leader epoch of the last appended batch, or [`LeaderEpoch::NONE`].
+    /// Returns the leader epoch of the last appended batch, or [`LeaderEpoch::NONE`] if the log was opened,
+    /// truncated or reset with no batches left and nothing was appended since.
     pub const fn epoch_last(&self) -> LeaderEpoch {
         self.epoch
     }

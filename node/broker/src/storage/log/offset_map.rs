@@ -25,7 +25,8 @@ struct OffsetMapEntry {
 #[derive(Debug)]
 pub(super) struct OffsetMap {
     entries: Vec<OffsetMapEntry>,
-    /// The maximum number of distinct keys in the map.
+    /// The number of distinct keys that the map is sized for. It is a soft limit: the map may hold up to a
+    /// ninth more, and an empty map accepts any number at once.
     keys_max: usize,
     /// Whether the entries are sorted and deduplicated, with one entry for each key.
     is_sorted: bool,

@@ -22,8 +22,8 @@ pub(super) fn read(disk: &dyn Disk, dir: &Path) -> Option<Vec<u8>> {
     (!text.is_empty() && crc32c(text) == u32::from_be_bytes(*checksum)).then(|| text.to_vec())
 }
 
-/// Updates the backup copy to match `meta.properties`. The copy is not synced, because the next start rewrites
-/// a torn copy.
+/// Writes `meta.properties.copy`, the checksummed backup of the data directory's `meta.properties`, unless it
+/// is up to date. A failure is not fatal. The copy is not synced, because the next start rewrites a torn copy.
 pub(super) fn update(disk: &dyn Disk, dir: &Path) {
     let Ok(text) = read_all(disk, &dir.join(PROPERTIES_FILE), BYTES_MAX) else { return };
     if read(disk, dir).as_ref() == Some(&text) {

@@ -16,15 +16,15 @@ use std::io;
 #[derive(Clone, Debug, Default)]
 pub struct ReadPlan {
     /// The file regions to send, starting with the batch that contains the requested offset. As in Kafka, the
-    /// size limit may end them inside the last batch. If the index has a batch boundary near the limit they end
-    /// there instead, because a partial batch would have to be sent again.
+    /// size limit may cut off the last batch. For a large limit, the regions end at an indexed batch boundary
+    /// below the limit instead, because a partial batch would have to be sent again.
     pub regions: Vec<FileRegion>,
     /// The sum of the regions' lengths.
     pub bytes: usize,
     /// The number of bytes that were available within the read's size limit, including those trimmed to end at
     /// a batch boundary. A first batch that is returned despite exceeding the limit counts in full.
     pub bytes_available: usize,
-    /// The base offset of the first batch, or `None` if the plan is empty.
+    /// The base offset of the first batch that the fetch returns, or `None` if it returns none.
     pub first_offset: Option<Offset>,
     /// The sum of the truncation counters of the segment files to be read, taken when the read was planned. A
     /// different sum later shows that one of the files was truncated.
@@ -32,15 +32,15 @@ pub struct ReadPlan {
 }
 
 impl ReadPlan {
-    /// Returns whether a file of this plan was truncated since the plan was created, so that its regions may
-    /// now contain other batches. Call this after reading the regions.
+    /// Returns whether one of the segment files to be sent was truncated since the read was planned, so that
+    /// `regions` may now contain other batches. Call this after reading the regions.
     pub fn is_invalidated(&self) -> bool {
         let truncation_count: u64 = self.regions.iter().map(|region| region.file.truncation_count()).sum();
         !guard!(ReadPlanNotCut, truncation_count == self.truncation_count)
     }
 
-    /// Verifies the plan's batches that this process has neither written nor verified before. May block on disk
-    /// I/O.
+    /// Verifies the batches that the fetch returns, except those that this process wrote or has already
+    /// verified. May block on disk I/O.
     ///
     /// # Errors
     /// [`LogError::Corrupt`] if the data differs from what was written. The caller should pass the corruption
@@ -49,13 +49,14 @@ impl ReadPlan {
         self.regions.iter().try_for_each(FileRegion::check)
     }
 
-    /// Returns whether all of the plan's file regions are already verified and undamaged, so that
+    /// Returns whether all file regions that the fetch returns are already verified and undamaged, so that
     /// [`ReadPlan::check`] needs no I/O.
     pub(crate) fn is_checked(&self) -> bool {
         self.regions.iter().all(FileRegion::is_checked)
     }
 
-    /// Reads all of the plan's file regions into one buffer, without verifying them. May block on disk I/O.
+    /// Reads all file regions that the fetch returns into one buffer, without verifying them. May block on disk
+    /// I/O.
     ///
     /// # Errors
     /// Fails if a segment file cannot be read.
@@ -237,7 +238,8 @@ impl Log {
         })
     }
 
-    /// Returns the kind of content of a batch in this log. Reads the batch only if it is a control batch.
+    /// Returns whether the batch with this `header` holds data records, a transaction marker or other control
+    /// data. Reads the batch from the log only if it is a control batch.
     pub fn content_of(&self, header: &BatchHeader) -> Result<BatchContent, LogError> {
         if !header.attributes.is_control() {
             return Ok(BatchContent::Records);

@@ -55,7 +55,8 @@ pub struct RecoveryReport {
     pub lost: Vec<LogDamage>,
 }
 
-/// A torn tail that recovery truncated from a log. None of its data was ever flushed.
+/// A torn tail, an incomplete write at a log's end, that recovery truncated. It lay entirely above the recovery
+/// point, the offset below which the log is known to be durable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TruncatedTail {
     /// The segment file in which the log ends after its torn tail was truncated.
@@ -289,9 +290,11 @@ impl LogRecovery<'_> {
         Ok(())
     }
 
-    /// Checks that the segment files cover the log start offset, and returns the stored recovery point, or the
-    /// default one if none is stored. If no retained record was flushed and the page cache was lost, a missing
-    /// first segment is no error: a power loss explains it, and the later segments are deleted too.
+    /// Checks that the segment `files` cover the log start offset, and returns the recovery point to use:
+    /// `stored_point`, or one at offset 0 if none is stored.
+    ///
+    /// A missing first segment is corruption, unless a power loss explains it: no retained record was flushed,
+    /// and the page cache was lost. In that case this deletes the remaining segments and succeeds.
     fn validate_log_start(
         &self,
         files: &mut SortedMap<Offset, u64>,
@@ -383,8 +386,12 @@ impl LogRecovery<'_> {
         Ok(segments)
     }
 
-    /// Scans a segment, and skips damaged ranges if `should_skip_damage` is set. Returns the scan, and the
-    /// fault at which it stopped if that is a torn tail that a crash can explain. Any other damage is an error.
+    /// Validates the batches of the segment that starts at offset `base`, and distinguishes a torn tail from
+    /// corruption. `epoch` is the lowest leader epoch that its batches may have.
+    ///
+    /// Returns how far the valid batches reach, and the defect at that point if it is a torn tail that a crash
+    /// can explain. Any other damage is an error. If the caller chose to open a corrupt log
+    /// (`should_skip_damage`), damaged ranges within the file are skipped and added to `report` instead.
     fn scan_and_classify(
         &self,
         base: Offset,
@@ -420,7 +427,7 @@ impl LogRecovery<'_> {
 
     /// Checks that no segment file is missing after a sealed segment below the recovery point, by comparing the
     /// end offset in its index with the next segment's base offset. Passes if the index is missing or
-    /// incomplete.
+    /// incomplete, or if the gap has more offsets than one segment can span.
     fn check_next_segment_exists(
         &self,
         (base, len): (Offset, u64),
@@ -508,10 +515,12 @@ impl LogRecovery<'_> {
         self.last_run.was_clean || self.last_run.is_page_cache_intact
     }
 
-    /// Fails if the batches between the last two index entries, just before the position at which recovery
-    /// starts to scan, do not match the index's checksum. This detects a misdirected write, which leaves every
-    /// batch with a valid CRC, so that the broker never serves a misplaced record (O41). Does not fail after a
-    /// power loss, or if `should_skip_damage` is set.
+    /// Verifies the batches between the last two index entries against the index's checksum. They lie just
+    /// before the position at which recovery starts to scan.
+    ///
+    /// This detects a write that the disk stored at the wrong location, which leaves every batch with a valid
+    /// CRC, so that the broker never serves a misplaced record (O41). A mismatch is no error after a power
+    /// loss, or if the caller chose to open a corrupt log (`should_skip_damage`).
     fn check_last_span(
         &self,
         index: &SegmentIndex,
@@ -618,8 +627,9 @@ impl LogRecovery<'_> {
         })
     }
 
-    /// Returns a fault if the next segment does not start at the offset where `scan` ended. A forward gap,
-    /// which compaction can leave, is accepted if a crash cannot have lost data there.
+    /// Checks that the next segment starts where the valid batches of the scanned segment end, and returns the
+    /// defect if it does not. Compaction can leave a gap between segments. A gap is therefore accepted if a
+    /// crash cannot have caused it: it lies below the recovery point, or the page cache is intact.
     fn check_gap(
         &self,
         scan: &SegmentScan,
@@ -724,9 +734,12 @@ impl LogRecovery<'_> {
     }
 }
 
-/// Returns whether a batch's offset makes an impossible jump: further from the segment's `base` than one
-/// segment can span, or from `expected` over the recovery point `flushed`, at which a batch always ends. The
-/// CRC does not cover the base offset, so only such a jump reveals a corrupt offset.
+/// Returns whether a batch's base offset is impossible, and so must be corrupt. The CRC does not cover that
+/// field. The offset is impossible in two cases:
+///
+/// - The batch ends further from the segment's base offset `base` than one segment can span.
+/// - The previous batch ended at `expected`, below the recovery point `flushed`, and this one starts at or
+///   after `flushed`. That would skip the batch that must end at the recovery point.
 fn is_offset_jump(header: &BatchHeader, base: Offset, expected: Offset, flushed: Offset) -> bool {
     let skips_recovery_point = expected < flushed && header.base_offset >= flushed;
     skips_recovery_point || header.last_offset().0 - base.0 > i64::from(i32::MAX)

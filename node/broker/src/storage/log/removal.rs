@@ -60,7 +60,9 @@ impl DataDir {
         }
     }
 
-    /// Renames a log's directory to mark it as deleted, and queues it for removal. Returns the new path.
+    /// Renames a log's directory to mark it as deleted, and queues it for removal. Returns the new path. If
+    /// `may_have_readers` is set, the files stay for `file.delete.delay.ms` so that reads in progress can
+    /// finish.
     fn rename_deleted(&self, from: &Path, tp: TopicPartition, may_have_readers: bool) -> io::Result<PathBuf> {
         let to = self.path().join(deleted_dir_name(tp));
         self.disk().rename(from, &to)?;
