@@ -34,8 +34,8 @@ const VERSION: u8 = 0;
 /// How often a node repeats a backup or upload request to a peer while it waits for completion.
 const RESEND_INTERVAL: Duration = Duration::from_millis(25);
 
-/// The time after which the controller abandons an on-demand backup or repair, so that a backup ends even if
-/// its command has exited.
+/// The time after which the controller stops waiting for the brokers' uploads in an on-demand backup or repair.
+/// A backup thus ends even if the operator's command has exited.
 const BACKUP_TIME_MAX: Duration = Duration::from_secs(600);
 
 /// The longest time for which a topic deletion waits for a backup. It is half of the time after which a broker
@@ -171,8 +171,9 @@ impl BackupRequests {
         }
     }
 
-    /// Whether a backup can succeed soon: the cluster's feature level supports the store's lease, this cluster
-    /// owns the store, and the store is not failing. Otherwise callers do not wait for a backup.
+    /// Whether a backup can succeed soon. The cluster's feature level must support the store's lease, this
+    /// cluster must own the store and must not have lost the lease, and the store must not be failing.
+    /// Otherwise callers do not wait for a backup.
     fn can_back_up(&self) -> bool {
         self.maintenance.view.image().supports_store_lease() && self.maintenance.bucket.is_usable()
     }
@@ -292,8 +293,9 @@ impl BackupRequests {
     }
 
     /// Runs one backup: audits the store for lost objects if requested, commands all brokers to upload, and
-    /// writes the metadata. Returns the missing objects and incompletely uploaded partitions, or `None` if the
-    /// store fails, the uploads time out, or this node is no longer the active controller.
+    /// writes the metadata. Returns the missing objects and incompletely uploaded partitions. Returns `None` if
+    /// this cluster may not write to the store, the store fails, the uploads time out, or this node is no
+    /// longer the active controller.
     async fn back_up(&self, request: &BackupRequest) -> Option<BackupGaps> {
         let deadline = self.maintenance.clock().steady().mono() + BACKUP_TIME_MAX;
         let image = self.maintenance.view.image();
@@ -401,8 +403,8 @@ impl BackupRequests {
         None
     }
 
-    /// Requests an upload from each selected partition that this broker leads. Does nothing if this upload has
-    /// already started.
+    /// Requests an upload from each partition that `upload` selects, that this broker leads, and whose settings
+    /// enable uploads. Does nothing if this upload has already started.
     fn start_upload(&self, upload: &UploadCommand) {
         if self.uploads.lock().iter().any(|(upload_id, _)| *upload_id == upload.id) {
             return;
@@ -432,9 +434,9 @@ impl BackupRequests {
         push_bounded(&mut self.uploads.lock(), upload.id, progress);
     }
 
-    /// Returns the partitions that the upload with this id left incomplete, or `None` while the upload is in
-    /// progress. An evicted upload counts as complete, so a caller that needs certainty must compare the backup
-    /// with the logs.
+    /// Returns up to `SHORTFALLS_MAX` partitions that the upload with this id left incomplete, or `None` while
+    /// the upload is in progress. An unknown or evicted upload counts as complete, so a caller that needs
+    /// certainty must compare the backup with the logs.
     fn poll_upload(&self, id: u64) -> Option<PartitionShortfalls> {
         let swap = |mut other: UploadProgress| {
             if let Some((_, known)) = self.uploads.lock().iter_mut().find(|(known, _)| *known == id) {
@@ -513,9 +515,9 @@ fn still_missing(image: &MetadataImage, lost: &[garbage::BrokenPointer]) -> Vec<
     missing.collect()
 }
 
-/// Whether the loss that an audit recorded in `broken` still affects the partition: the metadata still names
-/// the same manifest (the list of its uploaded objects), or, unless the manifest itself is the lost object, a
-/// later manifest that extends it.
+/// Whether a partition still refers to the lost object that an audit recorded in `broken`. It does if the
+/// metadata still names the same manifest, which is the list of the partition's uploaded objects. If the lost
+/// object is not the manifest itself, a later manifest that extends the list also counts.
 fn is_still_broken(image: &MetadataImage, broken: &garbage::BrokenPointer) -> bool {
     image.pointer(broken.object.partition).is_some_and(|current| {
         let is_successor = current.is_tiered()

@@ -21,8 +21,9 @@ pub struct BackupStatus {
     /// The time at which this controller wrote its last metadata backup, or `None` if it has written none since
     /// it became active.
     pub written_at: Option<Timestamp>,
-    /// The time since which the metadata has had changes that are in no backup. `None` while the last backup is
-    /// up to date.
+    /// The time since which the controller has lacked an up-to-date metadata backup, because the metadata
+    /// changed, the last backup is damaged, or the cluster may not write to the store. `None` while the last
+    /// backup is up to date, or this node is not the active controller.
     pub stale_since: Option<Instant>,
 }
 
@@ -30,7 +31,7 @@ pub struct BackupStatus {
 #[derive(Debug, Default)]
 pub(super) struct BackupWriterState {
     schedule: BackupSchedule,
-    /// The time at which the last backup was written or last verified by reading it back.
+    /// The time at which the controller wrote the last backup, or last tried to verify it by reading it back.
     checked_at: Instant,
 }
 
@@ -48,8 +49,9 @@ pub(super) async fn write_backups(maintenance: StoreMaintenance) {
     }
 }
 
-/// Writes a metadata backup without waiting for the backup interval. Returns whether the store then contains
-/// the current metadata.
+/// Brings the metadata backup up to date without waiting for the backup interval. If the last backup is
+/// current, reads it back, and replaces it only if it is missing or damaged. Returns whether the last backup is
+/// then up to date.
 pub(super) async fn write_now(maintenance: &StoreMaintenance) -> bool {
     // Commit an empty plan first: another broker may have seen a manifest pointer that this node has not
     // applied yet.

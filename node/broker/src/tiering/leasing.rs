@@ -35,10 +35,10 @@ struct LeaseScope {
     location_hash: u32,
 }
 
-/// The progress of this node towards holding the store's lease.
+/// The progress of this node towards holding the object store's lease.
 ///
-/// - `Acquiring` goes to `Holding` once the next term is written and committed, or to `Waiting` while a
-///   predecessor's lease is valid.
+/// - `Acquiring` goes to `Holding` once this controller has written its lease to the store and committed that
+///   to the metadata, or to `Waiting` while a predecessor's lease is valid.
 /// - `Waiting` goes to `Holding` after that lease is released or expires.
 /// - Both go to `Lost` if the store has a lease or backup that this cluster does not know, or if the lease is
 ///   held elsewhere.
@@ -54,7 +54,8 @@ enum LeaseState {
     Waiting(LeaseObserver),
     /// This node holds this lease, and renews it in this object store.
     Holding(Lease, Arc<dyn Store>),
-    /// Another cluster holds the lease, or this cluster's metadata is older than the store's newest backup.
+    /// This controller must not take the lease. The stored lease is unknown to this cluster's metadata, another
+    /// cluster keeps renewing it, or the metadata is older than the store's newest backup.
     Lost,
 }
 
@@ -70,8 +71,9 @@ struct LeaseTask {
     previous_token: Option<u64>,
 }
 
-/// Runs forever, and holds the lease whenever this node is the active controller of the cluster that owns the
-/// store.
+/// Runs forever, and acquires and renews the object store's lease whenever this node is the active controller
+/// of the cluster that owns the store. The lease keeps a copy of the cluster from writing to the same store.
+/// `seed` determines the random tokens that identify each acquisition.
 pub(super) async fn hold_lease(maintenance: StoreMaintenance, seed: u64) {
     let clock = maintenance.clock().steady();
     let (random, bucket) = (SplitMix64::new(seed), maintenance.bucket.clone());
@@ -96,8 +98,8 @@ pub(super) async fn hold_lease(maintenance: StoreMaintenance, seed: u64) {
     }
 }
 
-/// Releases the lease, so that the next controller can acquire it immediately. Call this only after the node's
-/// store tasks have ended.
+/// Releases this node's lease on the object store, if it holds one, so that the next controller can acquire it
+/// immediately. Call this only after the node's store tasks have ended.
 pub(super) async fn release(maintenance: &StoreMaintenance) {
     if let Some((lease, store)) = maintenance.bucket.take_lease().zip(maintenance.bucket.unguarded_store()) {
         // If the write fails, the next controller waits until the lease expires.
@@ -225,7 +227,11 @@ impl LeaseTask {
 
     /// Whether the store has a backup that is newer than this cluster's metadata, which means that a disk
     /// snapshot or a quorum recovery has rolled the metadata back. The controller has just committed a record,
-    /// so it has everything that its cluster ever committed. Returns `false` if `scope` is no longer current.
+    /// so it has everything that its cluster ever committed.
+    ///
+    /// `scope` holds the controller epoch, ownership generation and store for which the lease is being
+    /// acquired. Only a backup of that generation counts. Returns `false` if `scope` has changed in the
+    /// meantime.
     async fn is_older_than_backup(&self, scope: LeaseScope, store: &dyn Store) -> Result<bool, StoreError> {
         let newest = backup::list(store).await?.pop().filter(|name| name.generation == scope.generation);
         // If this node is no longer the active controller, its successor may have written the backup.
@@ -234,9 +240,14 @@ impl LeaseTask {
             && is_scope_current())
     }
 
-    /// Whether this controller may now supersede the `stored` lease. It may if the metadata knows the lease's
-    /// token, and the lease is released, has expired, or was held by this process or its killed predecessor on
-    /// the same data directory. May move the task to the `Waiting` or `Lost` state.
+    /// Whether this controller may now replace `stored`, the newest lease in the object store, with its own.
+    /// The metadata must contain the lease's token, and one of these must hold:
+    ///
+    /// - The lease is released or has expired.
+    /// - This process held the lease.
+    /// - An earlier process of this node held it, on the same data directory.
+    ///
+    /// May move the task to the `Waiting` or `Lost` state.
     async fn can_take_next_term(&mut self, stored: Lease) -> bool {
         let is_known = self.maintenance.view.image().store_lease().tokens.contains(&stored.token);
         if !is_known {

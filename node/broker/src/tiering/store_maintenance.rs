@@ -24,9 +24,9 @@ pub(crate) struct StoreMaintenance {
     pub(super) view: Arc<NodeView>,
     pub(super) controller: Arc<ControllerCell>,
     pub(super) jobs: Arc<JobQueue>,
-    /// Whether the kernel confirms that the previous process wrote to the same files that this one uses, which
-    /// proves that the data directory is not a copy. The node may then take over that process's lease without
-    /// waiting for its expiry.
+    /// Whether the data directory is known not to be a copy, because the page cache that this node's previous
+    /// process wrote to still exists. The node may then take over that process's lease on the object store
+    /// without waiting for its expiry.
     pub(super) is_original_data_dir: bool,
 }
 
@@ -48,7 +48,10 @@ impl StoreMaintenance {
     }
 
     /// Spawns the object store tasks for ownership, the lease, audits, metadata backups and garbage collection.
-    /// They sleep without a timer while no store is configured. `seeds` must be different in each process.
+    /// They sleep without a timer while no store is configured.
+    ///
+    /// `seeds` must be different in each process. The first becomes the cluster's random identity in the store
+    /// if it has none yet. The second determines the random tokens of this node's leases.
     pub(super) fn start(self, requests: Arc<BackupRequests>, seeds: [u64; 2]) -> [JoinHandle<()>; 5] {
         [
             tokio::spawn(monitor_ownership(self.clone(), seeds[0])),

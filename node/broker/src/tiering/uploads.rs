@@ -67,7 +67,8 @@ impl UploadDriver {
     }
 
     /// Runs the uploaders of queued partitions until this task is aborted, and periodically queues all
-    /// partitions that use the store. The tasks spawned for uploaders with work are added to `tasks`.
+    /// partitions that use the store. The tasks spawned for uploaders with work are added to `tasks`. `seed`
+    /// determines the seeds of the uploaders' random number generators.
     pub(crate) async fn run(self: Arc<Self>, seed: u64, tasks: Arc<StoreTasks>) {
         let clock = self.shell.clock.clone();
         let mut seeds = SplitMix64::new(seed);

@@ -123,7 +123,9 @@ fn fill(log: &mut Log, end: i64) {
     }
 }
 
-/// Reads the log once from `from`, checks each record's value, and returns the records' offsets.
+/// Reads up to `bytes_max` bytes of the log once, from the batch that contains offset `from` up to the
+/// exclusive offset `until`. The first batch may exceed the limit. Checks each record's value, and returns the
+/// records' offsets.
 fn read_offsets(log: &Log, from: i64, bytes_max: usize, until: i64) -> Vec<i64> {
     let plan = log.read(Offset(from), bytes_max, Offset(until), true).unwrap();
     let mut bytes = Vec::new();

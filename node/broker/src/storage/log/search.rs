@@ -23,8 +23,9 @@ pub struct BatchSearch {
 enum SearchTarget {
     /// The batch being searched for is one of the most recent batches, whose headers the log caches in memory.
     Found(BatchHeader),
-    /// The batch being searched for is in this segment, whose headers must be read, or is the first batch after
-    /// the segment.
+    /// The search must read the batch headers in the first `size` bytes of this segment file. `index_lookup`
+    /// gives the position at which to start. If no batch in the segment matches, the search continues at the
+    /// offset `next_base`.
     Segment { file: Arc<SegmentFile>, size: u64, index_lookup: ScanStart, next_base: Offset },
 }
 

@@ -101,7 +101,8 @@ pub(super) struct Segment {
     pub(super) file: Arc<SegmentFile>,
     pub(super) index: SegmentIndex,
     pub(super) created: Timestamp,
-    /// The timestamp of the first batch, from which `segment.ms` counts.
+    /// The largest timestamp of the segment's first batch, from which `segment.ms` counts. `None` if the
+    /// segment is empty or the timestamp has not been loaded.
     pub(super) first_timestamp: Option<Timestamp>,
     /// The entry count and checksum of the segment's aborted transaction index (`.txnindex`) file, or `None` if
     /// they are unknown.
@@ -120,7 +121,8 @@ struct SegmentFill {
 }
 
 impl Segment {
-    /// Creates the files of a new, empty segment.
+    /// Creates a new, empty segment and its `.log` file in `dir`. `identity` supplies the base offset. The
+    /// index file is not written yet.
     pub(super) fn create(
         context: &LogContext,
         dir: &Path,
@@ -281,8 +283,8 @@ impl Segment {
         released.map_err(|e| LogError::io("cut", &self.file.path())(e))
     }
 
-    /// Records that appends have paused, and releases the blocks that were preallocated only because the log
-    /// was busy. Preallocation that the log's configuration requests is retained.
+    /// Records that appends have paused, and releases the disk blocks that were preallocated while the log was
+    /// busy. Releases nothing if the log's configuration requests preallocation or spare space.
     pub(super) fn on_idle(&mut self, config: &LogConfig) -> Result<(), LogError> {
         self.blocks.mark_idle(self.size);
         let is_preallocation_configured = config.preallocate_bytes > 0 || config.spare_bytes > 0;
@@ -330,8 +332,9 @@ impl Segment {
         Ok(found)
     }
 
-    /// Returns a corruption error if the batches between two index entries, whose headers were added to
-    /// `check`, differ from those that were appended there, as after a misdirected write.
+    /// Returns a corruption error if the batches between two index entries differ from those that were appended
+    /// there, as after a misdirected write. The caller must have added their headers to `check`. `offset` is
+    /// only reported in the error.
     pub(super) fn check_span(&self, check: &SpanCheck, offset: Offset) -> Result<(), LogError> {
         if check.is_valid() {
             return Ok(());

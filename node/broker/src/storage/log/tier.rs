@@ -29,7 +29,8 @@ pub(crate) struct ProducerSnapshotFile {
 }
 
 impl ProducerSnapshotFile {
-    /// Durably replaces the file's content with `snapshot`.
+    /// Durably replaces the producer snapshot file with `snapshot`: the producer state and leader epochs of the
+    /// records that exist only in the object store.
     pub(crate) fn write(&self, snapshot: &ProducerSnapshot) -> Result<(), LogError> {
         let bytes = sealed::seal(PRODUCER_SNAPSHOT_TAG, snapshot);
         replace_file(&*self.disk, &self.path, &bytes).map_err(LogError::io("write", &self.path))
@@ -63,11 +64,12 @@ impl Log {
         ProducerSnapshotFile { disk: self.context.disk.clone(), path: self.dir.join(PRODUCER_SNAPSHOT_FILE) }
     }
 
-    /// Unlinks the files of the segments that were uploaded, are no longer part of the log, and end at or
-    /// before `before`. Ignores `file.delete.delay.ms`, because at a producer's speed one minute of segments
-    /// would fill a small disk. Current readers keep the files open.
+    /// Frees local disk space after an upload: unlinks the files of the segments that are no longer part of the
+    /// log and end at or before `before`. Ignores `file.delete.delay.ms`, because at a producer's speed one
+    /// minute of segments would fill a small disk. Current readers keep the files open.
     ///
-    /// The recovery points must have been written since the log start passed `before`.
+    /// The caller must first persist a log start offset of at least `before` with `RecoveryPoints::write`.
+    /// Otherwise a crash could restore some of the segments but not others.
     pub(crate) fn remove_uploaded(&mut self, before: Offset) -> Result<UnlinkedSegments, LogError> {
         let mut segments = Vec::new();
         while !self.is_deleted

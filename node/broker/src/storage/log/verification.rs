@@ -45,7 +45,7 @@ pub(super) fn hole_at(holes: &[DamagedRange], position: u64) -> Option<&DamagedR
     holes.iter().find(|hole| (hole.from..hole.to).contains(&position))
 }
 
-/// Tracks the unverified and the damaged byte ranges of one segment file. By default all bytes count as
+/// The record of which byte ranges of one segment file are unverified or damaged. By default all bytes count as
 /// verified.
 #[derive(Debug, Default)]
 pub(super) struct FileVerification {
@@ -88,8 +88,8 @@ impl FileVerification {
     }
 
     /// Marks the bytes before `trusted_from` as unverified, because this process found them on disk and has not
-    /// read them yet. They will be checked against the index entries in `spans`. Retains the known damaged
-    /// ranges.
+    /// read them yet. `base` is the segment's base offset. Readers will check the bytes against the saved index
+    /// entries in `spans`, if there are any. Retains the known damaged ranges.
     pub(super) fn mark_unverified_before(&self, trusted_from: u64, base: Offset, spans: Option<SavedSpans>) {
         let mut state = self.state.lock();
         *state = VerificationState {
@@ -259,11 +259,11 @@ impl SegmentFile {
 
 /// The index's information about the next span, which is the run of batches between two index entries.
 enum SpanExpectation {
-    /// The index has a checksum of the batches that were appended between these two index entries, so the
-    /// batches can be verified against it.
+    /// The index has a checksum of the batches that were appended up to the next index entry, so the batches
+    /// can be verified against it.
     Known(SpanCheck),
-    /// The index entry for the next batches is damaged or missing, so only the batches' own checksums and
-    /// continuity can be verified.
+    /// Only the next batches' own checksums and continuity can be verified. Either their index entry is damaged
+    /// or missing, or a known damaged range lies before that entry.
     Unknown {
         /// The file position of the next intact index entry, or the end of the checked region.
         until: u64,

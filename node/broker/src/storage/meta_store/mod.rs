@@ -25,7 +25,8 @@ pub trait MetaStore: fmt::Debug + Send + Sync {
     /// [`MetaStore::flush`].
     fn put_batch(&self, puts: &[Put]) -> Result<(), MetaStoreError>;
 
-    /// Writes all previous puts to the device. Blocks. The data may still not survive a power loss.
+    /// Writes all previous puts to the device, and blocks until that is done. This is no guarantee of
+    /// durability: an implementation may still lose the puts in a power loss.
     fn flush(&self) -> Result<(), MetaStoreError>;
 
     /// Returns up to `count_max` entries whose keys start with `prefix`, in key order.

@@ -62,7 +62,8 @@ impl Bucket {
         is_owned && !is_lost && !self.meter.has_last_request_failed()
     }
 
-    /// Whether another cluster owns the store or holds its lease. An unreadable lease also counts.
+    /// Whether another cluster owns the store or holds its lease. Also `true` if the lease is unreadable, or
+    /// this cluster's metadata is older than the store's newest backup.
     pub(in crate::tiering) fn is_owned_elsewhere(&self) -> bool {
         let state = self.state.lock();
         matches!(state.ownership, Some(OwnershipStatus::Foreign(_))) || state.has_lost_lease()

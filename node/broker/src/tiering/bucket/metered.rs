@@ -207,8 +207,9 @@ impl MeteredStore {
         Some(Box::pin(ready(Err(error))))
     }
 
-    /// Runs `request` with a timeout that grows with `bytes`, and records the outcome. Calls `count` with a
-    /// successful response.
+    /// Runs `request` with a timeout that grows with `bytes`, and updates the request counters and the failure
+    /// alarm. On success, calls `count` with the response, so that it can add the transferred bytes to the
+    /// counters.
     fn send<T: Send + 'static>(
         &self,
         operation: StoreOperation,

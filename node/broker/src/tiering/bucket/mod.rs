@@ -34,8 +34,8 @@ const TAKEOVER_HINT: &str = "`highwater restore` takes it over, and `highwater b
 /// network.
 pub type OpenStore = Arc<dyn Fn(&StoreSettings) -> Result<Arc<dyn Store>, StoreError> + Send + Sync>;
 
-/// A node's handle to its object store. It reopens the store when the settings change, and tracks ownership,
-/// the lease and failures to decide whether the node may write.
+/// A node's handle to its object store. It reopens the store when the settings change. It permits writes only
+/// while this cluster owns the store and holds any required lease, and it reports failures to the operator.
 pub struct Bucket {
     open: Option<OpenStore>,
     meter: Arc<StoreMeter>,
@@ -62,8 +62,8 @@ struct BucketState {
     /// Which cluster owns the object store. `None` until the ownership marker, the object that names the owner,
     /// has been read.
     ownership: Option<OwnershipStatus>,
-    /// The reason why the node does not write to the store although the store responds, as a message for the
-    /// operator.
+    /// The operator message for an ownership or configuration problem that prevents uploads or backups although
+    /// no request fails. The problem may be on another node, such as a broker that has no object store.
     write_blocker: Option<String>,
     /// Whether the metadata allows writes to the object store: the current controller holds the store's lease,
     /// or the cluster's feature level requires no lease.
@@ -103,7 +103,8 @@ impl fmt::Debug for Bucket {
 }
 
 impl Bucket {
-    /// Creates a node's handle to its object store, and opens the store that `config` specifies, if any.
+    /// Creates a node's handle to its object store, and uses `open` to open the store that `config` specifies,
+    /// if any. `open` is `None` if the program that runs this node does not support object stores.
     pub(crate) fn new(open: Option<OpenStore>, clock: &Clock, config: &TieringConfig) -> Arc<Self> {
         let bucket = Self {
             open,
@@ -129,8 +130,8 @@ impl Bucket {
     }
 
     /// Returns the generation (sequence number) of this cluster's ownership of the object store, under which it
-    /// writes. Returns `None` if it may not write, because another cluster owns the store or the lease is not
-    /// held, or if the owner is not known yet.
+    /// writes. Returns `None` if the cluster may not write: it is not known to own the store, or its controller
+    /// does not hold a required lease.
     pub fn generation(&self) -> Option<u32> {
         self.state.lock().generation()
     }
@@ -148,8 +149,8 @@ impl Bucket {
         self.changed.subscribe()
     }
 
-    /// Wakes the tasks that monitor which cluster owns the object store and holds its lease, so that they check
-    /// both immediately.
+    /// Wakes two tasks so that they run their checks immediately: the one that reads which cluster owns the
+    /// object store, and the one that acquires and renews the store's lease.
     pub fn recheck_ownership(&self) {
         self.ownership_notifier.notify_one();
         self.lease_notifier.notify_one();
@@ -165,14 +166,15 @@ impl Bucket {
         self.open.is_some()
     }
 
-    /// Whether the store's requests are failing, or a lease or ownership problem prevents this node from using
-    /// the store normally.
+    /// Whether there is a problem to report to the operator: the store's failure alarm is raised, or a lease,
+    /// ownership or configuration problem prevents normal use of the store.
     pub fn is_failing(&self) -> bool {
         self.fault_message().is_some()
     }
 
-    /// Returns the reason why this node cannot use its store, as a message for an operator, or `None` if there
-    /// is no problem.
+    /// Returns an operator message about the object store's current problem, or `None` if there is none.
+    /// Failing requests take precedence over a lease problem, and that over an ownership or configuration
+    /// problem. The node may still be allowed to write, for example if only another broker lacks a store.
     pub fn fault_message(&self) -> Option<String> {
         let write_blocker = || self.state.lock().write_blocker.clone();
         self.meter.alarm().or_else(|| self.lease_fault().map(str::to_owned)).or_else(write_blocker)
@@ -270,8 +272,8 @@ impl Bucket {
         self.changed.send_replace(());
     }
 
-    /// Sets the reason why the node does not write to the store, or clears it with `None`. Logs the reason only
-    /// when it changes.
+    /// Sets the operator message for an ownership or configuration problem that prevents uploads or backups, or
+    /// clears it with `None`. Logs the message only when it changes.
     fn set_write_blocker(&self, write_blocker: Option<String>) {
         let mut state = self.state.lock();
         let url = state.settings.as_ref().map(|settings| settings.url.as_str());

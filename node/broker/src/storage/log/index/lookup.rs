@@ -15,11 +15,12 @@ struct BlockSearchResult {
     /// The entry number and segment position of the last index entry that precedes the searched offset,
     /// timestamp or position, if the block of entries has one.
     last: Option<(usize, u64)>,
-    /// Whether the block of index entries also contains a valid entry that does not precede the searched value,
-    /// directly after those that do.
+    /// Whether the search stopped at an intact index entry that does not precede the searched offset, timestamp
+    /// or position. No later entry can then be the result. `false` if the search stopped at a damaged entry or
+    /// used up the entries that it read.
     has_next: bool,
-    /// Whether every index entry in the block precedes the searched value, so that the result may be in a later
-    /// block.
+    /// Whether all index entries that this search read precede the searched offset, timestamp or position. The
+    /// result may then be among the later entries of the index file.
     is_exhausted: bool,
 }
 
