@@ -26,8 +26,9 @@ const CLOCK_SKEW_MS_MAX: i64 = 60_000;
 
 const TAG: EnvelopeTag = *b"HWmd";
 
-/// The parsed object name of a metadata backup. Names sort by generation and metadata offset, so wrong clocks
-/// do not affect their order.
+/// The parsed object name of a metadata backup. Names sort first by the store's ownership generation, which
+/// each restore or reclaim increases, and then by metadata offset. A wrong clock therefore cannot make older
+/// metadata sort last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct BackupName {
     /// The ownership generation of the object store in which the backup was written. Each restore or reclaim of
@@ -102,6 +103,9 @@ pub enum BackupError {
 
 /// Encodes a committed metadata image as a backup, without the credentials for the object store and for mirror
 /// sources. Returns the object's name and contents.
+///
+/// The name includes `now` and `generation`, the store's ownership generation, which each restore or reclaim
+/// increases.
 pub fn encode(generation: u32, image: &MetadataImage, now: Timestamp) -> (BackupName, Bytes) {
     let name = BackupName { generation, offset: image.offset(), time: now.max(Timestamp(0)) };
     let records = image.snapshot();
@@ -257,7 +261,9 @@ impl BackupSchedule {
         })
     }
 
-    /// Whether a backup of the committed `image` is due. That requires all of the following:
+    /// Whether the active controller should now write a backup of the committed metadata `image`. `generation`
+    /// is the store's ownership generation, which each restore or reclaim increases. All of the following must
+    /// hold:
     /// - There is no previous backup, or `interval` has elapsed since it started.
     /// - The previous backup is missing or outdated.
     /// - No restore is pending.

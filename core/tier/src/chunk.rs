@@ -99,8 +99,8 @@ impl ChunkFooter {
         Ok(footer)
     }
 
-    /// Whether the chunk is a placeholder for records that were corrupted on the only replica before they were
-    /// uploaded.
+    /// Whether the chunk is an empty placeholder for lost records. Either they were corrupted on the only
+    /// replica before they were uploaded, or a restore could not read them from the store.
     pub const fn is_lost(&self) -> bool {
         self.blocks.is_empty()
     }

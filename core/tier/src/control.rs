@@ -39,7 +39,8 @@ pub struct BackupRequest {
     /// A random number that identifies the request when the command polls for the result.
     #[serde(rename = "number")]
     pub id: u64,
-    /// The names of the topics to back up. Empty means all topics.
+    /// The names of the topics whose records the brokers upload for this backup. Empty means all topics. The
+    /// backup always includes the metadata of all topics.
     pub topics: Vec<String>,
     /// Whether to check the store for missing objects before the backup.
     #[serde(rename = "audits")]
@@ -48,7 +49,7 @@ pub struct BackupRequest {
     #[serde(rename = "is_anew")]
     pub reupload_all: bool,
     /// Whether a tiered partition whose manifest (its list of uploaded objects) is lost abandons the records
-    /// that are no longer on its local disk.
+    /// that are no longer on its local disk. Takes effect only with `audit`, which detects the loss.
     #[serde(rename = "gives_up_lost")]
     pub abandon_lost: bool,
 }
@@ -69,7 +70,8 @@ pub enum BackupControlReply {
 /// The requested data that a completed backup does not contain.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BackupGaps {
-    /// The objects that are missing from the store, and whose records are not on any local disk.
+    /// The objects that the backup's check of the store found missing, and that no broker has replaced from its
+    /// local disk. Empty if the request did not ask for that check (`audit`).
     pub missing: Vec<MissingObject>,
     /// The partitions, as `topic-number`, whose leaders could not complete the upload, each with the reason.
     pub shortfalls: Vec<(String, UploadShortfall)>,
@@ -92,7 +94,8 @@ pub struct MissingObject {
 pub struct BackupOverview {
     /// The URL of the object store (`highwater.tiering.url`).
     pub url: String,
-    /// This cluster's metadata backups in the store, oldest first.
+    /// The metadata backups in the store, oldest first, up to the newest readable one. Empty if another
+    /// cluster, or a copy of this cluster, wrote that one.
     pub backups: Vec<BackupName>,
     /// The time in milliseconds for which the metadata have had changes that are in no backup. Zero if the
     /// newest backup is current.
@@ -130,18 +133,24 @@ pub struct TopicBackupStatus {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OwnershipReport {
     /// The generation of the newest ownership marker (the object that names the store's owner) and the id of
-    /// the cluster that wrote it. `None` if the store has no marker.
+    /// the cluster that wrote it. The id is `unknown` if the marker cannot be decoded. `None` if the store has
+    /// no marker.
     pub marker: Option<(u32, String)>,
     /// Whether this cluster is the undisputed owner of the object store: no other cluster holds the write lease
     /// or has contested the ownership, and no restore is pending.
     pub is_owned: bool,
-    /// Whether the store contains only another cluster's backups, so that this cluster has nothing to reclaim.
+    /// Whether the store belongs to an unrelated cluster, so that this cluster may not reclaim it. That is the
+    /// case if another cluster wrote the newest backup, and the ownership markers do not show that this cluster
+    /// has owned the store.
     pub is_unrelated: bool,
-    /// The topics for which the newest backup contains records that this cluster has not uploaded itself.
+    /// The user topics for which the newest backup has records beyond the end of this cluster's own uploads.
+    /// Empty unless `newest_backup_at` is set.
     pub topics_ahead: Vec<String>,
-    /// The time of the newest backup, if another cluster or a copy of this cluster wrote it.
+    /// The time of the store's newest backup, if another cluster or a copy of this cluster wrote it. Always
+    /// `None` if `is_owned` or `is_unrelated` is set.
     pub newest_backup_at: Option<Timestamp>,
-    /// The node of another cluster that is still renewing the store's lease, if there is one.
+    /// The controller node of another cluster that holds the store's write lease (the renewable permission to
+    /// write to the store). `None` unless such a lease exists and is neither released nor expired.
     pub foreign_lease_holder: Option<BrokerId>,
 }
 

@@ -36,7 +36,9 @@ pub fn renewal_interval(backup_interval: Duration) -> Duration {
     backup_interval.clamp(Duration::from_millis(100), Duration::from_secs(10))
 }
 
-/// One term of the store lease, which permits one controller's cluster to write to the object store.
+/// The renewable permission of one active controller, and thereby of its cluster, to write to the object store.
+/// Each new active controller acquires its own lease with the next term number, and each term is one object in
+/// the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
     /// The ownership generation of the object store to which the lease belongs. Each restore or reclaim of the
@@ -71,9 +73,10 @@ impl Lease {
         Duration::from_millis(u64::try_from(now.ms_since(self.renewed_at)).unwrap_or(0))
     }
 
-    /// Tries to acquire the lease by creating the object for its term with a conditional PUT. Returns whether
-    /// the stored object now carries this lease's token; if not, a rival won the term. Reads the object back,
-    /// because a failed PUT may have taken effect.
+    /// Tries to acquire this write lease on the store, by creating the object for its term number with a
+    /// conditional PUT. Returns true if the stored object then carries this lease's random `token`, and false
+    /// if, for example, another controller created it first. Reads the object back, because a failed PUT may
+    /// have taken effect.
     pub async fn acquire(&self, store: &dyn Store) -> Result<bool, StoreError> {
         let put = store.put_new(&name(self.generation, self.term), sealed::seal(TAG, self)).await;
         match (read(store, self.generation, self.term).await?, put) {
@@ -87,9 +90,9 @@ impl Lease {
         store.put(&name(self.generation, self.term), vec![sealed::seal(TAG, self)]).await
     }
 
-    /// Whether another controller has acquired the lease: the store holds the next term, or holds this term
-    /// with another token. The latter happens if the store ignores PUT conditions, so that a rival can
-    /// overwrite the same term.
+    /// Whether another controller has taken over this write lease on the store. It has if the store holds a
+    /// lease with the next term number, or one with the same number and a different random `token`. The latter
+    /// happens if the store ignores PUT conditions, so that a rival can overwrite the object.
     pub async fn is_lost(&self, store: &dyn Store) -> Result<bool, StoreError> {
         if read(store, self.generation, self.term + 1).await?.is_some() {
             return Ok(true);
@@ -99,7 +102,8 @@ impl Lease {
     }
 }
 
-/// Marks a lease term whose object exists but cannot be decoded.
+/// The error for a write lease (a controller's permission to write to the store) whose object exists, but
+/// cannot be decoded or does not match its name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnreadableLease;
 
@@ -107,7 +111,8 @@ fn prefix(generation: u32) -> String {
     format!("leases/{generation:04}-")
 }
 
-/// Returns the object name of a lease term.
+/// Returns the name of the object that holds a controller's write lease on the store. `generation` increases
+/// with each restore or reclaim of the store, and `term` numbers the successive lease holders within it.
 pub fn name(generation: u32, term: u64) -> String {
     format!("{}{term:012}", prefix(generation))
 }
@@ -131,9 +136,11 @@ async fn read(
     Ok(get(store, &name(generation, term)).await?.map(decode))
 }
 
-/// Reads the lease with the highest term in an ownership generation of the store. Returns `None` if there is
-/// none, and an inner error if its object cannot be decoded. A caller that already knows a term passes it to
-/// avoid a listing.
+/// Reads the newest write lease (a controller's permission to write to the store) of the store's ownership
+/// `generation`. Returns `None` if there is none, and an inner error if its object cannot be decoded.
+///
+/// Successive leases have consecutive term numbers. The search starts at `known_term` if it is given, which
+/// avoids a listing.
 pub async fn newest(
     store: &dyn Store,
     generation: u32,
@@ -194,14 +201,15 @@ pub struct LeaseObserver {
 }
 
 impl LeaseObserver {
-    /// Starts observing from a first reading of the lease.
+    /// Creates an observer that detects when another controller's write lease on the store expires. `lease` is
+    /// its state as first read from the store, at `now`.
     pub const fn new(lease: Lease, now: Instant) -> Self {
         Self { lease, started_at: now, changed_at: now, changes: 0 }
     }
 
-    /// Records a new reading of another controller's lease. A newer term restarts the observation, and a higher
-    /// renewal count postpones the expiry. Any other reading, such as an old renewal that arrives late, is
-    /// ignored.
+    /// Records `lease`, the state of another controller's write lease as read from the store at `now`. A higher
+    /// term number means a new holder, and resets the observer. Otherwise a higher renewal count postpones the
+    /// expiry. Any other state, such as an old renewal that arrives late, is ignored.
     pub fn observe(&mut self, lease: Lease, now: Instant) {
         if lease.term > self.lease.term {
             *self = Self::new(lease, now);
@@ -210,12 +218,14 @@ impl LeaseObserver {
         }
     }
 
-    /// Returns the term number of the observed lease.
+    /// Returns the term number of the other controller's write lease. Terms number the successive holders of
+    /// the lease.
     pub const fn term(&self) -> u64 {
         self.lease.term
     }
 
-    /// Whether the observed lease was released or has expired, so that the next term may be acquired.
+    /// Whether the other controller has released its write lease on the store or has let it expire, so that
+    /// this controller may acquire the lease.
     ///
     /// The lease expires when no renewal has been observed for its duration. If none has been observed at all,
     /// it also expires once its timestamp is older than its duration plus the tolerated clock skew.

@@ -46,8 +46,9 @@ pub struct ManifestEntry {
     pub chunks: u64,
     /// The largest record timestamp in the entry's range.
     pub max_timestamp: Timestamp,
-    /// The timestamp from which time-based retention is measured: `max_timestamp`, or the upload time for a
-    /// chunk whose records have no timestamp.
+    /// The timestamp from which time-based retention is measured. For a chunk it is `max_timestamp`, or the
+    /// upload time if the records have no timestamp. For a page of further entries it is the largest value
+    /// among them.
     pub retention_timestamp: Timestamp,
 }
 
@@ -201,6 +202,9 @@ impl Manifest {
     }
 
     /// Builds the summary that the cluster metadata keep for this manifest when it is stored as object `id`.
+    /// `start` is the first offset to retain, which is raised to the start of the first chunk if it is lower.
+    /// `kind` states whether the uploaded records are tiered, a backup, or being restored.
+    ///
     /// Panics unless the manifest starts with a chunk and ends after `start`.
     pub fn pointer(
         &self,

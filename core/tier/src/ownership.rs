@@ -41,7 +41,8 @@ impl StoreOwner {
     }
 }
 
-/// The object that records which cluster owns a store in one generation.
+/// The object in a store that names the cluster that owns the store and may write to it. Each restore or
+/// reclaim adds a marker with a higher generation number, and the highest one applies.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OwnershipMarker {
     /// The ownership generation: 0 for the first cluster, incremented by each restore or reclaim.
@@ -82,8 +83,9 @@ impl OwnershipStatus {
         }
     }
 
-    /// Returns the ownership generation in which the local cluster writes to the store, or `None` if it does
-    /// not own the store.
+    /// Returns the generation number of the newest ownership marker if that marker names the local cluster as
+    /// the store's owner, and `None` otherwise. Each restore or reclaim of the store starts a higher
+    /// generation.
     pub const fn generation(&self) -> Option<u32> {
         match self {
             Self::Owned(marker) => Some(marker.generation),

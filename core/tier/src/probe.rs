@@ -24,7 +24,8 @@ const MANIFESTS_CHECKED: usize = 32;
 /// The reason why a cluster cannot switch to another object store.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StoreChangeError {
-    /// A store request failed, or the ownership marker cannot be read.
+    /// A store request failed, or the ownership marker (the object that names the cluster that owns the store)
+    /// cannot be decoded.
     #[error("{0}")]
     Ownership(OwnershipError),
     /// The store belongs to another cluster, which has this id.

@@ -41,20 +41,21 @@ pub(crate) enum ReplicationOp {
     Deliver(u8),
     /// The network delivers an in-flight message, and leaves a copy in flight.
     Duplicate(u8),
-    /// The network drops an in-flight message.
+    /// The network drops the in-flight message that the `u8` selects.
     Lose(u8),
     /// The selected broker receives the controller's partition state, or retries its pending registration.
     UpdateMetadata(u8),
     /// The controller fences the selected broker, which leaves the ISR and loses any leadership.
     Fence(u8),
-    /// The controller unfences a broker.
+    /// The controller unfences the broker that the `u8` selects, and tries to elect a leader if there is none.
     Unfence(u8),
     /// The controller elects an unfenced ISR member (or else ELR member) as leader. The `u8` selects which.
     Elect(u8),
     Flush(u8),
     /// The selected broker restarts with its unflushed batches intact, provided that another is electable.
     Kill(u8),
-    /// The selected broker restarts without its unflushed batches, unless that could lose acknowledged records.
+    /// The selected broker restarts without its unflushed batches. Nothing happens if no other broker is
+    /// electable, or if batches would be lost while another broker is still recovering from such a loss.
     PowerLoss(u8),
     /// The clock advances by less than 40 ms, and expired timeouts fire.
     Tick(u8),

@@ -36,7 +36,8 @@ pub(super) struct CheckedBlock {
     aborted: Vec<AbortedTxn>,
 }
 
-/// A slice of a cached block that is handed to a reader. Its lease keeps the block's memory accounted for.
+/// A slice of a cached block of record batches that is handed to a reader. While the slice exists, the block's
+/// memory counts against the cache's limit, even if the block has been evicted.
 struct LeasedBytes {
     bytes: Bytes,
     _lease: MemoryLease,
@@ -50,6 +51,8 @@ impl AsRef<[u8]> for LeasedBytes {
 
 impl CheckedBlock {
     /// Validates `bytes` from the store against the block's entry in the chunk footer, and indexes the batches.
+    /// `aborted` holds the aborted transactions to report to `read_committed` readers, ordered by the offset of
+    /// their abort markers.
     pub(super) fn new(
         bytes: Bytes,
         block: &ChunkBlock,
@@ -183,8 +186,9 @@ impl CheckedBlock {
         candidates.iter().filter(|aborted| aborted.first_offset < until).copied().collect()
     }
 
-    /// Returns a slice of the block that holds a clone of `lease`. The store client may share its buffers, so
-    /// their own reference count does not show whether the block is in use.
+    /// Returns the bytes of the block in `range`. They hold a clone of `lease`, so the cache counts the block's
+    /// memory as used until they are dropped. The buffer's own reference count cannot show that, because the
+    /// store client may share its buffers.
     fn leased_slice(&self, range: Range<usize>, lease: &MemoryLease) -> Bytes {
         Bytes::from_owner(LeasedBytes { bytes: self.bytes.slice(range), _lease: lease.clone() })
     }

@@ -24,8 +24,9 @@ const BLOCK_IDLE_MAX: Duration = Duration::from_secs(30);
 /// A manifest, manifest page or footer that has not been used for this long is evicted. These entries are
 /// small, and should survive from one metrics scrape to the next.
 const INDEX_IDLE_MAX: Duration = Duration::from_secs(150);
-/// Manifests, manifest pages and footers are not evicted in favour of blocks while they use at most the memory
-/// limit divided by this number.
+/// Reserves the memory limit divided by this number for manifests, manifest pages and footers. While they use
+/// no more than that, they are evicted to make room only if the cache holds no blocks or already exceeds its
+/// limit.
 const INDEX_SHARE_DIVISOR: usize = 8;
 
 /// The key of a read cache entry. A partition's stored data form a tree (manifest, manifest pages, chunk
@@ -98,7 +99,9 @@ pub(super) struct ColdReadCache {
     entries: SortedMap<CacheKey, CacheEntry>,
     /// The loaded entries, in the order in which they are evicted.
     eviction_order: SortedSet<(EvictionRank, Instant, CacheKey)>,
-    /// The leases and sizes of removed entries that a request or a response still references.
+    /// The entries that were removed from the cache while a request or a response still references their
+    /// memory. Each has the token whose reference count shows whether the memory is still in use, and its size
+    /// in bytes.
     removed_in_use: Vec<(MemoryLease, usize)>,
     /// The total size of `entries` and `removed_in_use`, which counts against the memory limit.
     bytes: usize,
@@ -303,12 +306,12 @@ impl ColdReadCache {
         });
     }
 
-    /// Evicts entries whose eviction rank is at most `rank_max` until `bytes` more bytes fit within `limit`,
-    /// and returns whether they fit.
+    /// Evicts entries whose eviction rank is at most `rank_max` until `bytes` more bytes for `reader` fit
+    /// within the memory `limit`, and returns whether they fit.
     ///
-    /// Blocks that are pinned, protected after a partial read or referenced by a response are not evicted. For
-    /// fairness, if `reader` already holds blocks, a block that is charged to a reader is evicted only if that
-    /// reader holds more bytes than `reader` would hold afterwards.
+    /// A block is not evicted while a completed read waits to be collected from it, while a response references
+    /// it, or briefly after a partial read. For fairness, a reader that already has blocks in its memory share
+    /// evicts another reader's block only if the other share is larger than its own would become.
     pub(super) fn evict_to_fit(
         &mut self,
         now: Instant,
@@ -355,7 +358,7 @@ impl ColdReadCache {
     }
 
     /// Evicts the entries that have been unused for `BLOCK_IDLE_MAX` (blocks) or `INDEX_IDLE_MAX` (other
-    /// entries), unless they are pinned or still referenced.
+    /// entries). Keeps those that a request, a response or an uncollected read result still references.
     pub(super) fn remove_idle(&mut self, now: Instant) {
         self.reclaim_unreferenced();
         let is_idle = |&&(rank, used_at, key): &&(EvictionRank, Instant, CacheKey)| {
@@ -374,8 +377,9 @@ impl ColdReadCache {
         self.entries.values().filter(|entry| entry.bytes > 0).count() + self.removed_in_use.len()
     }
 
-    /// Panics if the byte totals or the eviction order are inconsistent with the entries. `pins` holds the
-    /// expected pin count of each entry.
+    /// Panics if the byte totals or the eviction order are inconsistent with the entries. `pins` holds, for
+    /// each block, the number of uncollected read results that refer to it, which must equal the count in the
+    /// block's entry.
     pub(super) fn assert_invariants(&self, pins: &SortedMap<CacheKey, usize>) {
         let removed_in_use: usize = self.removed_in_use.iter().map(|(_, bytes)| bytes).sum();
         assert_eq!(
