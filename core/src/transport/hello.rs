@@ -51,7 +51,8 @@ pub struct Hello {
     pub address: Option<PeerAddress>,
 }
 
-/// The accepting node's reply to a [`Hello`], the first handshake message on a peer connection.
+/// The second handshake message on a peer connection: the accepting node's reply to the connecting node's
+/// [`Hello`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HelloReply {
     /// The receiving node accepts the connection, and frames may follow.
@@ -67,10 +68,11 @@ pub enum HelloReply {
     Rejected(HandshakeRejection),
 }
 
-/// A decoded hello reply, the addresses of other nodes that follow its fields, and the total size in bytes.
+/// A decoded handshake reply, the addresses of other nodes that follow its fields, and the total size in bytes.
 ///
-/// A node includes these addresses in its reply to a discovery hello ([`super::ANY_PEER`]). A new node can thus
-/// find the entire quorum from one address, as with `controller.quorum.bootstrap.servers` in KIP-853.
+/// A node includes these addresses when the connecting node does not know its id yet ([`super::ANY_PEER`]). A
+/// new node can thus find the entire quorum from one address, as with `controller.quorum.bootstrap.servers` in
+/// KIP-853.
 pub type DecodedHelloReply = (HelloReply, Vec<(BrokerId, PeerAddress)>, usize);
 
 /// The reason why a node rejects a peer handshake.
@@ -87,7 +89,7 @@ pub enum HandshakeRejection {
         /// The data directory id of the live node that uses the node id.
         directory_id: [u8; 16],
     },
-    /// The two nodes have no frame format in common.
+    /// The two nodes support no common version of the wire format for frames.
     UnsupportedFormat {
         /// The frame formats that the rejecting node supports.
         formats: FormatRange,
@@ -97,7 +99,8 @@ pub enum HandshakeRejection {
         /// The id of the node that actually listens at the address.
         id: BrokerId,
     },
-    /// The handshake message cannot be parsed, or exceeds a limit.
+    /// The rejecting node received invalid input: a handshake message whose cluster id is too long or, after
+    /// the handshake, a malformed or oversized frame.
     Malformed,
     /// The rejecting node is shutting down.
     Stopping,
@@ -126,14 +129,14 @@ impl fmt::Display for HandshakeRejection {
     }
 }
 
-/// An error in decoding a hello or its reply.
+/// An error in decoding a peer handshake message, `Hello` or `HelloReply`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HelloError {
     /// The message does not start with the magic bytes. The sender uses another protocol, and may be a Kafka
     /// client.
     #[error("it begins with {0:02x?}, not as a Highwater node does")]
     Magic([u8; 4]),
-    /// The declared length exceeds [`HELLO_BYTES_MAX`].
+    /// The message's total size in bytes, according to its length field, exceeds [`HELLO_BYTES_MAX`].
     #[error("a hello of {0} bytes is beyond {HELLO_BYTES_MAX}")]
     Length(usize),
     /// The message's fields cannot be parsed.
@@ -141,9 +144,9 @@ pub enum HelloError {
     Malformed,
 }
 
-/// Returns the total size of the hello or reply at the start of `bytes`, or `None` if the prefix is still
-/// incomplete. Rejects a wrong magic or an excessive length before the caller waits for more bytes or
-/// allocates.
+/// Returns the total size of the handshake message at the start of `bytes`, or `None` until its magic bytes and
+/// length field have arrived. Rejects a wrong magic or an excessive length before the caller waits for more
+/// bytes or allocates.
 pub fn hello_bytes(bytes: &[u8]) -> Result<Option<usize>, HelloError> {
     let magic_len = bytes.len().min(MAGIC.len());
     if bytes[..magic_len] != MAGIC[..magic_len] {
@@ -181,7 +184,7 @@ fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<Option<DecodedMessage<'_,
 }
 
 impl Hello {
-    /// Encodes the hello, including its magic and length prefix.
+    /// Encodes this handshake request, including its magic bytes and length field.
     pub fn encode(&self) -> Bytes {
         let mut fields = encode_fields(self);
         if let Some(address) = self.address.as_ref().filter(|address| address.host.len() <= HOST_BYTES_MAX) {
@@ -190,8 +193,8 @@ impl Hello {
         add_prefix(&fields)
     }
 
-    /// Decodes the hello at the start of `bytes`, and returns it with its size in bytes. Returns `None` while
-    /// it is incomplete.
+    /// Decodes the handshake request at the start of `bytes`, and returns it with its size in bytes. Returns
+    /// `None` while it is incomplete.
     pub fn decode(bytes: &[u8]) -> Result<Option<(Self, usize)>, HelloError> {
         let Some((hello, trailing, total_bytes)) = decode::<Self>(bytes)? else { return Ok(None) };
         let address = postcard::take_from_bytes(trailing).ok().map(|(address, _)| address);
@@ -200,7 +203,8 @@ impl Hello {
 }
 
 impl HelloReply {
-    /// Encodes the reply, followed by as many addresses of `other_peers` as fit within [`HELLO_BYTES_MAX`].
+    /// Encodes this handshake reply, followed by as many addresses of `other_peers` as fit within
+    /// [`HELLO_BYTES_MAX`].
     pub fn encode<'a>(&self, other_peers: impl IntoIterator<Item = (BrokerId, &'a PeerAddress)>) -> Bytes {
         let mut fields = encode_fields(self);
         for other in other_peers.into_iter().filter(|(_, address)| address.host.len() <= HOST_BYTES_MAX) {
@@ -213,8 +217,8 @@ impl HelloReply {
         add_prefix(&fields)
     }
 
-    /// Decodes the reply at the start of `bytes`, and returns it with any addresses of other nodes and the
-    /// total size in bytes. Returns `None` while it is incomplete.
+    /// Decodes the handshake reply at the start of `bytes`, and returns it with any addresses of other nodes
+    /// and the total size in bytes. Returns `None` while it is incomplete.
     pub fn decode(bytes: &[u8]) -> Result<Option<DecodedHelloReply>, HelloError> {
         let Some((reply, mut trailing, total_bytes)) = decode(bytes)? else { return Ok(None) };
         let mut other_peers = Vec::new();
@@ -243,12 +247,13 @@ pub struct LocalPeer {
     pub identity: PeerIdentity,
     /// The local node's cluster id, or `None` until it has joined a cluster.
     pub cluster_id: Option<String>,
-    /// The address at which peers can reach the local node.
+    /// The address at which peers can reach the local node, or `None` if its handshake requests announce no
+    /// address.
     pub address: Option<PeerAddress>,
 }
 
 impl LocalPeer {
-    /// Builds the hello that this node sends when it connects to node `to`.
+    /// Builds the handshake request that this node sends when it connects to node `to`.
     pub fn hello(&self, to: BrokerId, class: TrafficClass) -> Hello {
         let (cluster_id, address) = (self.cluster_id.clone(), self.address.clone());
         Hello { formats: FORMATS, cluster_id, from: self.identity, to, class, address }
@@ -287,7 +292,7 @@ impl LocalPeer {
         Ok(AcceptedHandshake { format, peer: hello.from })
     }
 
-    /// Builds the reply to a hello that this node has accepted.
+    /// Builds the reply to a handshake request that this node has accepted.
     pub fn reply(&self, accepted: AcceptedHandshake) -> HelloReply {
         HelloReply::Accepted {
             format: accepted.format.version(),
@@ -296,9 +301,11 @@ impl LocalPeer {
         }
     }
 
-    /// Validates the reply to a hello that was sent to node `to`. The flag in an error is `true` if the peer
-    /// rejected the hello, and `false` if this node rejects the reply, in which case the caller must send the
-    /// rejection to the peer.
+    /// Validates the reply to a handshake request that this node sent to node `to`. `connected_peer` is the
+    /// currently connected peer with that node id, if any.
+    ///
+    /// The flag in an error is `true` if the peer rejected the request. It is `false` if this node rejects the
+    /// reply, and the caller must then send the rejection to the peer.
     pub fn check_reply(
         &self,
         to: BrokerId,
@@ -331,9 +338,10 @@ impl LocalPeer {
         }
     }
 
-    /// Performs the handshake checks that both ends of a connection share: the cluster ids must match if both
-    /// are known, and neither this node nor `connected_peer` may use the peer's node id with another data
-    /// directory.
+    /// Validates the cluster id and identity (`from`) that a peer presents in a handshake, at either end of the
+    /// connection. The cluster ids must match if both are known. The peer's node id must not be in use with
+    /// another data directory, either by this node or by `connected_peer`, the currently connected peer with
+    /// that id.
     fn check_peer(
         &self,
         cluster_id: Option<&str>,

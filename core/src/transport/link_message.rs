@@ -17,12 +17,14 @@ pub enum LinkMessage {
     KeepAlive,
     /// The sending process is shutting down gracefully and closes the connection.
     Stopping,
-    /// The node that opened the connection rejects the other node's handshake reply, for this reason.
+    /// The sender rejects the connection for this reason, and closes it. The connecting node sends this if it
+    /// rejects the handshake reply. Either node sends it, with the reason `Malformed`, if it receives a
+    /// malformed frame.
     Rejected(HandshakeRejection),
     /// A third node has connected to the sender from a new address. The sender relays this because two nodes
     /// that move at the same time cannot find each other.
     Moved {
-        /// The node that has moved.
+        /// The id of the node whose listening address has changed.
         peer: BrokerId,
         /// The moved node's new listening address.
         to: PeerAddress,
@@ -30,7 +32,7 @@ pub enum LinkMessage {
 }
 
 impl LinkMessage {
-    /// Encodes the message as a link frame.
+    /// Encodes the message as a frame of kind `FrameKind::Link`, which the receiving transport consumes itself.
     pub fn to_frame(&self) -> Frame {
         let header = postcard::to_allocvec(self).expect("serialising to a vector cannot fail");
         Frame::new(FrameKind::Link, VERSION, header)

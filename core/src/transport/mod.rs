@@ -96,7 +96,8 @@ impl fmt::Display for TrafficClass {
 pub struct PeerIdentity {
     /// The node's id.
     pub id: BrokerId,
-    /// A random id that each process generates when it starts (KIP-380).
+    /// An id that distinguishes this process from earlier processes of the same node (KIP-380). A broker builds
+    /// it at startup from random bytes and its last known broker epoch.
     pub incarnation: [u8; 16],
     /// A random id generated when the data directory was formatted (KIP-853). A node with a new disk is a
     /// different replica.
@@ -187,9 +188,10 @@ pub trait PeerTransport: Send + Sync {
         self.try_send(to, class, frame)
     }
 
-    /// Sets the address of a peer, or removes it with `None`. The transport then connects and reconnects to the
-    /// peer, even if there is nothing to send. It tries the newest address first and falls back to earlier
-    /// ones. Setting an already known address has no effect while a connection exists.
+    /// Sets the address of a peer, or removes it with `None`. The transport connects and reconnects to a peer
+    /// that has an address, even if there is nothing to send. It tries the newest address first and falls back
+    /// to earlier ones. Setting an already known address has no effect while an outgoing connection to the peer
+    /// exists.
     fn set_address(&self, peer: BrokerId, address: Option<PeerAddress>);
 
     /// Discovers the node at `address`, whose id is unknown. The transport retries until it learns the id, and

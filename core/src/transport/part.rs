@@ -31,7 +31,7 @@ pub trait FilePart: Any + Send + Sync {
     }
 }
 
-/// One part of the payload that follows the head of a peer frame or a response.
+/// One part of the payload of a peer frame or a client response: bytes in memory, or a byte range of a file.
 #[derive(Clone)]
 pub enum PayloadPart {
     /// Bytes in memory. Large buffers are sent without copying.

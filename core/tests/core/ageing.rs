@@ -8,7 +8,7 @@ use std::time::Duration;
 const WAIT: Duration = Duration::from_secs(3600);
 const GAP_MAX: Duration = Duration::from_secs(600);
 
-/// Returns the true wall-clock time `minute` minutes after the start of the test.
+/// Returns the time that a correct wall clock shows `minute` minutes after the start of the test.
 const fn true_time(minute: i64) -> Timestamp {
     Timestamp(1_700_000_000_000 + minute * 60_000)
 }

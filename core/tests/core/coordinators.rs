@@ -32,8 +32,9 @@ fn word_record(word: &str) -> CoordinatorRecord {
 }
 
 impl Coordinator for WordCoordinator {
-    /// Maps the record key of each stored word to the id of the producer whose open transaction wrote it, or to
-    /// `None` if the word is committed or was written outside a transaction.
+    /// The test coordinator's persistent state, a set of strings (words). Maps the record key of each word to
+    /// the id of the producer whose open transaction wrote it. The value is `None` if the word is committed or
+    /// was written outside a transaction.
     type Durable = SortedMap<Bytes, Option<ProducerId>>;
     type Volatile = ();
     type Request = &'static str;
@@ -92,8 +93,8 @@ impl Coordinator for WordCoordinator {
     fn assert_invariants(&self, (): &(), _: &Self::Durable) {}
 }
 
-/// A test host that runs the group coordinator and a `WordCoordinator` on one in-memory log, and commits every
-/// append immediately.
+/// A test host that runs two coordinators on one in-memory log: the group coordinator, and `WordCoordinator`,
+/// which only stores strings. It commits every append immediately.
 struct CoordinatorHost {
     coordinators: Coordinators<Vec<String>>,
     log: Vec<CoordinatorLogEntry>,

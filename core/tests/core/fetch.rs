@@ -86,7 +86,10 @@ impl FetchSessionHarness {
             .collect()
     }
 
-    /// Runs one fetch and returns the number of partitions that the broker read.
+    /// Runs one fetch of the simulated consumer, and returns the number of partitions that the broker read.
+    /// Each record counts as one byte against `bytes_max`. If `should_watch`, the broker registers to be
+    /// notified of new records in those partitions. If `is_response_lost`, the consumer's positions do not
+    /// advance.
     fn fetch(&mut self, bytes_max: i32, should_watch: bool, is_response_lost: bool) -> usize {
         let requested = self.take_changed_partitions();
         let (session_id, epoch) = self.session.map_or((0, 0), |(id, epoch)| (id.0, epoch));

@@ -101,8 +101,9 @@ impl ProduceHarness {
         }));
     }
 
-    /// Produces a batch of `records` records. `id` holds the producer's index, epoch and base sequence. Returns
-    /// the base offset and whether the batch was a duplicate, or `None` if the replica rejected it.
+    /// Produces a batch of `records` records. `id` holds the producer's index in `clients`, its epoch and the
+    /// base sequence, or is `None` for a non-idempotent batch. Returns the base offset and whether the batch
+    /// was a duplicate, or `None` if the replica rejected it.
     fn send(&mut self, id: Option<(usize, i16, i32)>, records: i32) -> Option<(Offset, bool)> {
         let mut builder = BatchBuilder::new(Codec::None);
         if let Some((producer, epoch, sequence)) = id {
@@ -246,7 +247,9 @@ proptest! {
         }
     }
 
-    /// Arbitrary bytes are either rejected or decode to a snapshot that round-trips.
+    /// Checks that arbitrary bytes are either rejected or decode to a producer state snapshot that round-trips.
+    /// If `version` is true, the test sets the first byte to snapshot version 1, so that decoding gets past the
+    /// version check.
     #[test]
     fn arbitrary_bytes_are_a_valid_snapshot_or_rejected(mut bytes in proptest::collection::vec(any::<u8>(), 0..80), version in any::<bool>()) {
         if version && !bytes.is_empty() {

@@ -300,9 +300,10 @@ fn a_paused_broker_has_no_lease_until_a_new_heartbeat_succeeds() {
     assert!(!has_lease(&broker), "the broker is fenced, so another broker leads");
 }
 
-/// Checks that a broker whose lease from the controller has expired during a pause serves no committed offsets.
-/// Another broker may now coordinate its groups and may have accepted newer commits, and a committed offset
-/// must behave like a single register (O20). The next test covers the lease during a shutdown (O3, O20).
+/// Checks that a broker serves no committed offsets after a pause during which its lease expired. The lease is
+/// the period after a successful heartbeat in which the controller keeps the broker's session alive. Another
+/// broker may now coordinate its groups and may have accepted newer commits, and all clients must see the same
+/// committed offset (O20). `a_broker_that_is_shutting_down_has_no_lease` covers a shutdown (O3, O20).
 #[test]
 pub(crate) fn a_paused_broker_returns_no_committed_offsets() {
     let mut broker = LifecycleHarness::active();

@@ -251,8 +251,9 @@ impl ScriptRunner {
         }
     }
 
-    /// Builds the leader's reply to this follower's fetch. Unless the command overrides `epoch`, `at` or
-    /// `last`, the reply matches the follower's current fetch position.
+    /// Builds the leader's reply to this follower's fetch from the script command `c`. By default, the reply
+    /// echoes the follower's current fetch position. The arguments `epoch`, `at` and `last` override the leader
+    /// epoch, the fetch offset and the last fetched epoch.
     fn leader_reply(&self, c: &ScriptCommand<'_>) -> LeaderFetchResult {
         let position = self.replica.fetch_position();
         let position =
@@ -282,8 +283,9 @@ impl ScriptRunner {
         }
     }
 
-    /// Returns the batches for a leader's reply: one batch with `n` records, base offset `base` and leader
-    /// epoch `of`, taken from the command's arguments. Returns no batch if `n` is absent or 0.
+    /// Returns the batches for a scripted leader's reply: one batch, or none if the record count argument `n`
+    /// is absent or 0. The arguments `base` and `of` set the batch's base offset and leader epoch, which
+    /// default to `offset` and `epoch`.
     fn copied_batches(&self, c: &ScriptCommand<'_>, epoch: LeaderEpoch, offset: Offset) -> Vec<StampedBatch> {
         if c.number_or("n", 0) == 0 {
             return Vec::new();

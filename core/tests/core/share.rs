@@ -596,8 +596,12 @@ fn an_acknowledgement_that_is_not_persisted_in_time_fails_but_still_takes_effect
 }
 
 /// Randomized test: members acquire and acknowledge records and leave, state writes are delayed, and leaders
-/// change. Checks that no record is locked by two members, that no accepted or rejected record is redelivered,
-/// that the delivery limit is respected, and that every record is eventually finished.
+/// change. Checks that:
+///
+/// - No record is locked by two members.
+/// - No accepted or rejected record is redelivered once its acknowledgement has succeeded.
+/// - No record exceeds the delivery limit.
+/// - Every record is eventually finished.
 #[test]
 fn every_record_is_finished_exactly_once() {
     for seed in 0..40 {

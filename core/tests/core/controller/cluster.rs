@@ -329,8 +329,8 @@ fn replicas_that_leave_the_isr_join_the_elr_only_below_min_isr() {
     ]);
 }
 
-/// The last ISR member loses the tail of its log in a power loss. The ELR members, which have all acknowledged
-/// records, must be elected instead.
+/// Checks that the controller elects an ELR member after the last ISR member crashes. The crashed replica may
+/// have lost the tail of its log in a power loss, whereas each ELR member still has every acknowledged record.
 #[test]
 pub(crate) fn a_crashed_replica_leads_only_if_there_is_no_other_candidate() {
     run_scenario(&[("isr 1", "1 1 23"), ("crashed 1", "2 2 3"), ("beats 1", "2 2 3"), ("isr 12", "2 12 -")]);
@@ -457,8 +457,9 @@ pub(crate) fn a_broker_is_unfenced_once_it_has_applied_its_registration() {
     assert_eq!(cluster.heartbeat(1, false, Offset(epoch.0)), Ok(false));
 }
 
-/// A broker that regained its lease with metadata from before its fencing would act as leader, and could report
-/// an acknowledged schema or offset as missing.
+/// Checks that the controller unfences a broker only after the broker has applied the metadata record that
+/// fenced it. With older metadata, the broker would still act as leader, and could report an acknowledged
+/// schema or offset as missing.
 #[test]
 fn a_fenced_broker_is_unfenced_only_after_it_has_applied_its_fencing() {
     for is_controller_new in [false, true] {

@@ -8,8 +8,8 @@ use highwater_core::tier::{ManifestPointer, PointerKind};
 const URL: &str = "highwater.tiering.url";
 const ENABLE: &str = "remote.storage.enable";
 
-/// Alters the settings of a resource, and returns the error message, or an empty string on success. A `None`
-/// value deletes the setting.
+/// Alters the settings of the config resource `name` of resource type `kind`. Returns the error message, or an
+/// empty string on success. A `None` value deletes the setting.
 fn alter_error(
     harness: &mut ControllerHarness,
     kind: i8,

@@ -313,7 +313,8 @@ fn a_static_member_that_rejoins_in_time_retains_its_epoch_and_partitions() {
     assert_eq!(fixture.type_and_state(), "consumer Empty");
 }
 
-/// Regression test for kafka#21075.
+/// Checks that a regex subscription picks up a new topic with the next heartbeat, and that removing the regex
+/// bumps the member epoch. Regression test for kafka#21075.
 #[test]
 fn a_pattern_matches_new_topics_immediately_and_its_removal_bumps_the_epoch() {
     let mut fixture = fixture();
@@ -332,7 +333,8 @@ fn a_pattern_matches_new_topics_immediately_and_its_removal_bumps_the_epoch() {
     }
 }
 
-/// Regression test for kafka#20626.
+/// Checks that a classic member which takes over the instance id of a static member does not inherit that
+/// member's regex subscription. Regression test for kafka#20626.
 #[test]
 fn a_classic_member_does_not_inherit_the_pattern_of_the_static_one_that_it_replaces() {
     let mut fixture = AssignedGroupFixture::new("t:2,u:3", AssignedGroupConfig::for_consumer_group);
@@ -376,7 +378,8 @@ fn offset_fetch_accepts_the_previous_member_epoch() {
     assert_eq!(results, [(ErrorCode::None, 1), (ErrorCode::None, 1), (ErrorCode::StaleMemberEpoch, 0)]);
 }
 
-/// Regression test for kafka#23514.
+/// Checks that a classic group with active members converts to a consumer group and back, and survives log
+/// compaction and a coordinator failover in each state. Regression test for kafka#23514.
 #[test]
 fn an_active_group_upgrades_and_downgrades_across_compaction() {
     let mut fixture = fixture();

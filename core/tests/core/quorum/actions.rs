@@ -32,11 +32,11 @@ pub(crate) enum QuorumAction {
     /// links.
     Disconnect(u8, u8),
     Heal,
-    /// Requests that the second node becomes a voter. The request goes to the leader, or to the first node if
-    /// there is no leader.
+    /// Requests that the node selected by the second field becomes a voter. The request goes to the leader. If
+    /// there is no leader, it goes to the node selected by the first field.
     AddVoter(u8, u8),
-    /// Requests the removal of the second node as a voter. The request goes to the leader, or to the first node
-    /// if there is no leader.
+    /// Requests the removal of the voter selected by the second field. The request goes to the leader. If there
+    /// is no leader, it goes to the node selected by the first field.
     RemoveVoter(u8, u8),
 }
 

@@ -223,7 +223,8 @@ impl QuorumCluster {
         cluster
     }
 
-    /// Adds a node with an empty disk, and starts it immediately.
+    /// Adds a node with an empty disk, and starts it immediately. The node uses `bootstrap` as the voter set
+    /// until its log or snapshot contains one.
     pub(crate) fn add_node(&mut self, key: ReplicaKey, bootstrap: VoterSet) {
         let node = QuorumNode {
             key,
@@ -358,8 +359,8 @@ impl QuorumCluster {
         node.committed = node.disk.start().end;
     }
 
-    /// Replaces the disk of node `id` with an empty one, and restarts the node with the same node id and a new
-    /// directory id.
+    /// Replaces the disk of node `id` with an empty one, and restarts the node with the same node id.
+    /// `directory` fills the bytes of its new directory id, and `bootstrap` is its initial voter set.
     pub(crate) fn wipe(&mut self, id: BrokerId, directory: u8, bootstrap: VoterSet) {
         self.crash(id, true);
         self.nodes.remove(&id);
