@@ -82,8 +82,9 @@ fn invalid_address_error(text: &str) -> String {
     format!("'{text}' is not HOST:PORT")
 }
 
-/// Returns an error message that shows the bracketed form if `authority` is an IPv6 address without brackets.
-/// Without brackets, the port cannot be distinguished from the address.
+/// Returns an error message that suggests brackets if `authority` is an IPv6 address without them, with or
+/// without a port. `text` is the user's complete input, which the message quotes, and `authority` is its
+/// `HOST:PORT` part.
 fn missing_brackets_error(text: &str, authority: &str) -> Option<String> {
     let is_address = |text: &str| text.parse::<Ipv6Addr>().is_ok();
     let suggestion = match authority.rsplit_once(':') {

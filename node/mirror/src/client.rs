@@ -9,7 +9,8 @@ use highwater_protocol::messages::MirrorRequest;
 /// Sends a mirror command to any node of a cluster, without retries. The caller may send the command again
 /// after a retriable error.
 ///
-/// Statuses are always returned as [`MirrorControlReply::Status`], with their details included.
+/// A reply that lists the statuses of mirrors is always returned as [`MirrorControlReply::Status`]. Each status
+/// includes its `details`, unless the controller runs an earlier release that does not report them.
 pub async fn send_command(
     connection: &Connection,
     command: &MirrorControlRequest,

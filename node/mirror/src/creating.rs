@@ -13,8 +13,8 @@ use highwater_mirror::plan;
 use highwater_mirror::selection::{MirrorSelection, TopicDecision};
 use std::sync::Arc;
 
-/// The placeholder name of the mirror in a preview. It appears in the commands that the preview's findings
-/// suggest.
+/// The placeholder name of the mirror that `highwater mirror check` simulates without creating it. The name
+/// appears in the commands that the check suggests to the operator.
 const PREVIEW_NAME: &str = "NAME";
 
 impl MirrorService {

@@ -27,7 +27,8 @@ use std::time::Duration;
 const COORDINATOR_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The approximate maximum size of the group offsets that a mirror sends in one commit. A coordinator writes a
-/// commit as one batch, so the offsets of a large group are split into parts.
+/// commit as one batch, so the offsets of a large consumer group are split into parts. A share group is never
+/// split.
 const PART_BYTES_MAX: usize = 256 << 10;
 /// The estimated size of an offset record without its group id and metadata string. The topic name accounts for
 /// most of it.
@@ -36,8 +37,8 @@ const RECORD_OVERHEAD_BYTES: usize = 350;
 /// The offsets and activity of the target cluster's groups in a mirror's topics, by group id.
 pub(crate) type TargetGroups = SortedMap<String, MirroredGroupStatus>;
 
-/// The reason why the target cluster's group offsets could not be read. The mirror then sends all source
-/// offsets, and the coordinators' replies show which groups are active on the target.
+/// The reason why the target cluster's group offsets could not be read. A sync of the mirror then sends all
+/// source offsets, and the coordinators' replies show which groups are active on the target.
 pub(crate) enum TargetGroupsError {
     /// The target cluster's feature level is too low to query its groups' offsets, because brokers of an
     /// earlier release would not reply.
@@ -94,9 +95,9 @@ pub(crate) fn following_groups<'a>(
     })
 }
 
-/// Returns the target's groups that match neither `--groups` nor `--exclude-groups`, but have a mirrored topic
-/// which they have not started to consume on the target. The mirror copied their offsets under an earlier
-/// `--groups`, and those offsets are going stale.
+/// Returns the target's groups whose copied offsets are going stale, because the mirror's `--groups` option no
+/// longer selects them. Such a group matches neither `--groups` nor `--exclude-groups`. It also has a mirrored
+/// topic that it has not started to consume on the target.
 fn deselected_groups<'a>(
     target_groups: &'a TargetGroups,
     selection: &'a MirrorSelection,
@@ -179,9 +180,13 @@ pub(crate) async fn sync_offsets(
     Ok(compared)
 }
 
-/// Sends the offsets in `compared.changes` to the target's group coordinators, and adds a finding to `compared`
-/// for each group whose offsets were rejected. If the target's offsets could not be read (`has_target_offsets`
-/// is false), a group that is active on the target is recorded as moved instead.
+/// Commits on the target the group offsets that a comparison with the source found to differ
+/// (`compared.changes`). Skips topics that `preserve_offsets_of_lost_topics` finds missing or recreated at the
+/// source. Adds a finding (a message for the operator) to `compared` for each group whose commit fails.
+///
+/// `has_target_offsets` is false if the comparison could not read the target's offsets. A commit that is
+/// rejected because the group is active on the target is then no failure: the group is added to
+/// `compared.moved_groups`.
 async fn commit_changes(
     mirrors: &Arc<MirrorService>,
     run: &MirrorRun,
@@ -246,13 +251,15 @@ fn unstable_offset_findings(groups: &[SourceGroup], promoting: &[String]) -> Vec
     findings
 }
 
-/// Removes from `changes`, the group offsets about to be written to the target, those of topics that the source
-/// no longer shows or has recreated. Returns a finding (a note for the operator) for each such topic.
+/// Prevents a mirror from overwriting or removing the target's group offsets in topics that are missing,
+/// unreadable or recreated at the source. Removes those topics from `changes`, the offsets about to be written
+/// to the target. Returns a finding (a note for the operator) for each such topic.
 ///
 /// A source drops the offsets of a deleted topic, and hides those of a topic that the mirror's user may not
-/// describe. The target's leaders may not have noticed yet, and a failover needs those offsets. So the source's
-/// metadata is checked again before an offset is removed. No leader monitors the source of a promoted topic, so
-/// every change to such a topic is checked.
+/// describe. The target's leaders may not have noticed yet, and a failover needs those offsets. So this
+/// function checks a topic in the source's metadata if `changes` would remove one of its offsets. It also
+/// checks each topic in `changes` that is already writable on the target, because no leader monitors its
+/// source. It checks no other topics.
 async fn preserve_offsets_of_lost_topics(
     mirrors: &MirrorService,
     run: &MirrorRun,

@@ -14,10 +14,12 @@ use highwater_mirror::selection::MirrorSelection;
 /// are not copied.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LateWrites {
-    /// For each topic with late writes, the number of offsets that the source has beyond the end of the copy.
+    /// For each topic that received records at the source after it became writable on the target, the number of
+    /// offsets that the source has beyond the end of the copy.
     late_offsets: SortedMap<TopicId, i64>,
     /// A finding (a message for the operator) for each topic whose end offsets could not be read from the
-    /// source, so that records written there after a promotion or failover may go unnoticed.
+    /// source, so that records written there after a promotion or failover may go unnoticed. Omits topics that
+    /// are deleted at the source or that the mirror excludes.
     unreadable: Vec<MirrorFinding>,
 }
 

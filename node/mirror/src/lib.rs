@@ -108,7 +108,8 @@ impl fmt::Debug for MirrorService {
 }
 
 impl MirrorService {
-    /// Creates a node's mirror service without starting any task. `seed` determines the first id of the
+    /// Creates a node's mirror service without starting any task. `open_source` creates the dialers for source
+    /// clusters; with `None`, this node cannot connect to any source. `seed` determines the first id of the
     /// requests to other nodes. Panics if called outside a tokio runtime.
     pub fn new(host: Box<dyn MirrorHost>, open_source: Option<OpenSource>, seed: u64) -> Arc<Self> {
         Arc::new(Self {

@@ -20,7 +20,8 @@ const SEND_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 const REPLY_SEND_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl MirrorService {
-    /// Handles an encoded mirror request or reply from another node.
+    /// Decodes a mirror message from the node `from`. Executes a request in the background and sends the reply,
+    /// or passes a reply to the task that waits for it. Logs and drops a message that cannot be decoded.
     pub fn handle_peer_message(self: &Arc<Self>, from: BrokerId, message: &[u8]) {
         match decode(message) {
             Some(MirrorPeerMessage::Request(request_id, request)) => {

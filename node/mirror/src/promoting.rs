@@ -38,8 +38,9 @@ const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The state that persists between the attempts of promotions and failovers of one mirror.
 #[derive(Default)]
 pub(crate) struct PromotionAttempts {
-    /// When a command last requested the promotion or failover of each topic. The operation expires if no
-    /// command renews it.
+    /// When a command last requested the promotion or failover of each topic. If this controller has received
+    /// no such command, the time at which it noticed the operation. The operation expires if no command renews
+    /// it.
     requested_at: SortedMap<TopicId, Instant>,
     /// Each topic's end offsets at the source, and the time since which they have been unchanged.
     ends: SortedMap<TopicId, (SourceEnds, Instant)>,

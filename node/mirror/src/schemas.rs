@@ -86,11 +86,11 @@ pub(crate) struct SchemaTaskHandle {
 
 #[derive(Default)]
 struct SchemaCopyState {
-    /// The start time and duration of the last full copy of the source's schema registry, or `None` before the
-    /// first.
+    /// The start time and duration of the last successful full copy of the source's schema registry. `None` if
+    /// this node has completed none since it became the active controller.
     last_copy: Option<(Instant, Duration)>,
-    /// A promotion or comparison has requested a full copy of the source's schema registry that starts at or
-    /// after this time.
+    /// The latest time after which a promotion or comparison needs a full copy of the source's schema registry
+    /// to start. It remains set after such a copy has completed.
     requested_after: Option<Instant>,
     conflicts: Vec<String>,
     deviations: Vec<String>,
@@ -168,8 +168,11 @@ pub(crate) async fn wait_for_copy_after(mirrors: &MirrorService, run: &MirrorRun
     }
 }
 
-/// Whether a mirror must still copy schemas: it has no topics yet, or a topic is not writable on the target
-/// yet. That topic may also belong to another mirror of the same source that copies no registry itself.
+/// Whether the mirror `run` must still copy schemas from the source's registry. This is true in three cases:
+///
+/// - The mirror has no topics yet.
+/// - One of its topics is not writable on the target yet.
+/// - Another mirror of the same source has such a topic, and copies no registry itself.
 fn should_copy_schemas(mirrors: &MirrorService, run: &MirrorRun) -> bool {
     let image = mirrors.host.image();
     let all_mirrors = image.mirrors();

@@ -17,8 +17,8 @@ use std::time::Duration;
 const REPORT_TIMEOUT: Duration = Duration::from_millis(1500);
 
 impl MirrorService {
-    /// Returns each mirror's status as of its last periodic comparison with the source, for the metrics. Sends
-    /// no requests. Empty unless this node is the active controller.
+    /// Returns each mirror's status for the metrics, from the current metadata and the mirror's last comparison
+    /// with the source. Sends no requests. Empty unless this node is the active controller.
     pub fn last_statuses(&self) -> Vec<MirrorStatus> {
         if !self.host.is_active_controller() {
             return Vec::new();

@@ -165,7 +165,8 @@ pub(crate) async fn run_round(
 
 /// Compares the topics, settings, ACLs, quotas and group offsets of a mirror's source and target, and copies
 /// what differs. Returns the remaining differences and, if a part of the source could not be read, the reason.
-/// A regular round of a paused mirror copies nothing, and returns no differences.
+/// That reason is always `None` for a paused mirror. A regular round of a paused mirror copies nothing, and
+/// returns no differences.
 async fn compare_and_copy(
     mirrors: &Arc<MirrorService>,
     run: &MirrorRun,

@@ -39,8 +39,9 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// The first bytes that an internal client sends to a peer listener, which echoes them. No peer hello and no
-/// Kafka request starts with these bytes.
+/// The first bytes that a node's own Kafka client, such as that of the web UI, sends to a peer listener (the
+/// port for traffic between nodes). The listener echoes them. Neither a peer's hello message nor a Kafka
+/// request starts with these bytes.
 const PREFACE: [u8; 4] = *b"KFK1";
 
 /// How long the peer listener waits for the first byte of a new connection. Equals the time for which a node
@@ -52,8 +53,8 @@ const FIRST_BYTE_TIMEOUT: Duration = Duration::from_secs(2);
 /// authentication is required and missing.
 const PREFACE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The timeout for connecting to one of a broker's client listeners, when its peer listener does not accept
-/// internal clients.
+/// The timeout for connecting to one of a broker's client listeners. A node's own Kafka client, such as that of
+/// the web UI, falls back to them if the broker's peer listener closes its connection.
 const FALLBACK_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The first byte of a TLS handshake record.
@@ -61,8 +62,9 @@ const TLS_HANDSHAKE: u8 = 0x16;
 
 type AcceptedConnection = (MaybeTlsStream, SocketAddr);
 
-/// Accepts connections on the peer port, completes TLS and authentication, and routes each connection: internal
-/// clients to [`InternalClientListener`], and all others to the peer transport.
+/// Accepts connections on the peer port, completes TLS and authentication, and routes each connection. The
+/// nodes' own Kafka clients, such as those of the web UI, go to [`InternalClientListener`]. All other
+/// connections go to the peer transport, which carries the messages between nodes.
 #[derive(Debug)]
 pub(crate) struct PeerDemultiplexer {
     listener: TcpListen,
@@ -70,7 +72,8 @@ pub(crate) struct PeerDemultiplexer {
     /// time.
     pending_connections: Arc<PendingConnections>,
     /// One task for each connection that is not yet known to come from another node or from an internal Kafka
-    /// client. A task returns the socket if the connection is for the peer transport.
+    /// client. A task returns the remote address, and also the socket if the connection is for the peer
+    /// transport.
     routing_tasks: JoinSet<(SocketAddr, io::Result<Option<MaybeTlsStream>>)>,
     credentials: Arc<NodeCredentials>,
     rejection_log_limiter: LogRateLimiter<String>,
@@ -85,8 +88,9 @@ pub struct InternalClientListener {
     peer_listener: PeerListener,
 }
 
-/// Creates the channel that carries internal clients' connections from `peer_listener` to the broker. Returns
-/// the sender, and the listener that receives from it.
+/// Creates the channel that passes connections from `peer_listener` to the broker if they come from a node's
+/// own Kafka client, such as that of the web UI. The channel holds up to `pending_max` connections. Returns the
+/// sender, and the listener that receives from it.
 pub(crate) fn internal_client_channel(
     peer_listener: PeerListener,
     pending_max: usize,
@@ -286,7 +290,8 @@ pub struct InternalDial {
 }
 
 impl InternalDial {
-    /// Creates a dialer for the internal clients of the node whose peer listener is bound to `peer_port`.
+    /// Creates a dialer for a node's own Kafka clients, such as those of the web UI. `peer_port` is the address
+    /// to which that node's peer listener is bound.
     pub const fn new(view: Arc<NodeView>, peer_port: SocketAddr, credentials: Arc<NodeCredentials>) -> Self {
         Self { view, credentials, local_address: connectable_address(peer_port), ui_user: None }
     }
@@ -318,7 +323,8 @@ impl InternalDial {
         }
     }
 
-    /// Returns the bootstrap address for an internal client: this node's own peer listener.
+    /// Returns the bootstrap address for a Kafka client that runs inside this node: the node's own peer
+    /// listener.
     pub const fn bootstrap(&self) -> SocketAddr {
         self.local_address
     }

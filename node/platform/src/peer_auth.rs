@@ -187,7 +187,8 @@ impl PeerAuthenticator {
     }
 }
 
-/// Creates an `InvalidData` error for an authentication failure that a retry would not fix.
+/// Creates the `InvalidData` error for an authentication between nodes that was rejected, was malformed or took
+/// too long.
 fn rejection(reason: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, reason.into())
 }

@@ -22,7 +22,8 @@ use tokio::runtime::Handle;
 #[derive(Clone, Debug)]
 pub struct PeerListener {
     bound: Arc<Mutex<BoundSocket>>,
-    /// The node's control runtime, with which the peer listener's socket is registered.
+    /// The tokio runtime with which the peer listener's socket is registered. It is the node's runtime for
+    /// control traffic, such as heartbeats.
     control: Handle,
     credentials: Arc<NodeCredentials>,
 }
@@ -86,9 +87,9 @@ impl PeerListener {
         (open, client_listener)
     }
 
-    /// Returns a function that rebinds the peer listener to an advertised address, for use before the peer
-    /// transport starts. If `host` is set, the function binds to that local host instead of the advertised
-    /// host.
+    /// Returns a function that rebinds the peer listener to the address passed to it. A node calls it before
+    /// the peer transport starts, to return to the port that it advertised before a restart. If `host` is set,
+    /// the function binds to that local host instead of the host in the address.
     pub fn rebinder(&self, host: Option<String>) -> MoveDoor {
         let peer_listener = self.clone();
         Box::new(move |advertised: &PeerAddress| {

@@ -61,8 +61,8 @@ impl MaybePlain for MaybeTlsStream {
 #[derive(Debug)]
 pub struct SendfileStream<S = TcpStream> {
     stream: S,
-    /// Whether the kernel has rejected `sendfile` as unsupported on this stream. Not every file system supports
-    /// it.
+    /// Whether `sendfile` has proved unsupported on this stream, because the kernel rejected it or a file had
+    /// no descriptor. Not every file system supports it.
     is_sendfile_unsupported: bool,
 }
 

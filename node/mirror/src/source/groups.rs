@@ -270,9 +270,11 @@ fn share_resume_offset(
     }
 }
 
-/// Returns how many offsets after its start offset a share group may already have acknowledged in a source
-/// partition: the distance to the end offset in `ends`, minus the group's lag. An unknown (negative) lag counts
-/// as 0. Returns 0 if the group has no lag or no start offset, or if the end offset is unknown.
+/// Estimates how many records after its start offset a share group has already acknowledged in a source
+/// partition. The estimate is the number of offsets from the start offset to the high watermark in `ends`,
+/// minus the group's lag. An unknown (negative) lag subtracts nothing.
+///
+/// Returns 0 if the lag is exactly 0, the group has no start offset, or the high watermark is unknown.
 fn share_acknowledged_count(
     described: &DescribeShareGroupOffsetsResponsePartition,
     ends: Option<&SourceEnds>,

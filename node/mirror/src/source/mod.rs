@@ -184,11 +184,12 @@ impl SourceClient {
         Ok(response)
     }
 
-    /// Reads two kinds of offsets from the source's `broker`, which takes two ListOffsets requests: the
-    /// earliest and the latest offsets, or the last stable offsets and the high watermarks.
+    /// Sends two ListOffsets requests to the source's `broker`, one after the other, and returns both
+    /// responses.
     ///
-    /// The second request is sent after the first has completed. Callers request the lower offset first, so
-    /// that it does not exceed the higher one even if the log advances between the requests.
+    /// Callers use this for pairs of offsets: earliest and latest, or last stable offset and high watermark.
+    /// They request the lower offset first, so that it does not exceed the higher one even if the log advances
+    /// between the requests.
     pub async fn list_offsets(
         &self,
         broker: BrokerId,
