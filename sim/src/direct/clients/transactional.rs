@@ -20,7 +20,8 @@ pub(crate) struct TransactionClient {
     actor: TransactionActor,
     /// The in-flight request, if any, with its id and destination node.
     in_flight: Option<(u64, EndpointId, TransactionRequest)>,
-    /// The time of the client's next action: the end of its pause, or the deadline of its in-flight request.
+    /// The time of the client's next action: the end of its pause, or the deadline of its in-flight request. It
+    /// is `SimTime::MAX` once the workload has no further action.
     wake_at: SimTime,
 }
 

@@ -39,7 +39,7 @@ enum RequestPhase {
     Outbound(SourceRequest),
     /// The fetch waits for records at the given source broker, until the given deadline.
     Waiting(BrokerId, SimTime),
-    /// The response is travelling back to the copier.
+    /// The source cluster's response is travelling back to the node that sent the request.
     Inbound(SourceResponse),
 }
 
@@ -52,8 +52,8 @@ struct ProcessCopier {
     /// The offset of the metadata image from which the partitions to copy were last assigned to the mirror's
     /// copier.
     assignment_offset: Offset,
-    /// The in-flight requests to the source cluster, each with the time at which it advances to its next
-    /// `RequestPhase`.
+    /// The in-flight requests to the source cluster, each with the earliest time at which it can advance to its
+    /// next `RequestPhase`. A fetch that waits for records is polled again at every step.
     requests: Vec<(SimTime, RequestPhase)>,
 }
 
@@ -201,8 +201,9 @@ fn update_assignment<'a>(
 }
 
 impl ProcessCopier {
-    /// Advances the in-flight requests to the source cluster that are due, passes arrived responses to the
-    /// `MirrorCopier`, and sends its new requests.
+    /// Runs one simulation step of this node's copying from the source cluster, over the simulated network
+    /// `link`. Advances the in-flight requests that are due, passes arrived responses to the production
+    /// `MirrorCopier`, and sends the new requests that it generates.
     fn step(&mut self, process: &mut SimProcess, env: &mut SimEnv, link: &mut SourceLink<'_>) {
         let (time, now) = (env.now, env.clock());
         let logs = ProcessLogs(RefCell::new((&mut process.partitions.cells, env)));

@@ -57,8 +57,8 @@ pub(crate) struct MirrorSimulation {
     writers: TargetWriters,
     oracles: MirrorOracles,
     faults_end: SimTime,
-    /// The time from which the operator sends `promote` or `failover`. In most runs, faults are still being
-    /// injected then.
+    /// The time from which the simulated administrator tries to make the mirrored topic writable in the target
+    /// cluster, with the `promote` or `failover` command. In most runs, faults are still being injected then.
     cutover_at: SimTime,
     is_failover: bool,
 }
@@ -107,8 +107,8 @@ impl MirrorSimulation {
         env.queue.push(env.now + self.rng.within(MILLI, 20 * MILLI), SimEvent::Mirror);
     }
 
-    /// Records that the target's leader acknowledged, at `offset`, the batch with `sequence` from the target's
-    /// producer with index `writer`.
+    /// Records that a leader in the target cluster acknowledged the batch with `sequence` at `offset`. `writer`
+    /// is the index of the pair of producer and partition that sent the batch.
     pub(crate) fn on_acknowledged(
         &mut self,
         env: &mut SimEnv,

@@ -22,7 +22,8 @@ use highwater_mirror::status::{CopyState, PartitionReports};
 /// The id of the mirrored topic in the target cluster.
 pub(super) const TARGET_TOPIC_ID: TopicId = TopicId([0xc0; 16]);
 
-/// The state that the operator is trying to reach: ongoing copying, a promotion or a failover.
+/// The goal of the simulated administrator who sends the mirror's commands: to keep copying, or to make the
+/// mirrored topic writable by a promotion or a failover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum OperatorGoal {
     Copy,
@@ -43,8 +44,8 @@ struct MirrorObservation {
 #[derive(Debug)]
 pub(super) struct MirrorOperator {
     rng: Rng,
-    /// The time at which the operator next observes the source and the copying progress or, if it holds an
-    /// observation already, plans a command from it.
+    /// The time of the simulated administrator's next action. The actions alternate: it takes a snapshot of the
+    /// source cluster and the copying progress, and later plans a mirror command from that snapshot.
     due_at: SimTime,
     observation: Option<MirrorObservation>,
     /// The reasons why the last `promote` attempt could not complete, for violation messages.
@@ -73,8 +74,12 @@ impl MirrorOperator {
         self.due_at = env.now + self.rng.below(age_max);
     }
 
-    /// Once the pending `MirrorObservation` is due, consumes it to plan and submit the next mirror command on a
-    /// node that believes it is the active controller. Drops the observation if no such node is up.
+    /// Plans and submits the simulated administrator's next mirror command, on a node that believes it is the
+    /// active controller. The command is based on an earlier snapshot of the source cluster and the copying
+    /// progress.
+    ///
+    /// Does nothing without a snapshot or before `due_at`. Otherwise consumes the snapshot, even if no such
+    /// node is up.
     pub(super) fn act_if_due(&mut self, env: &mut SimEnv, nodes: &mut [Node]) {
         let Some(observation) = self.observation.take_if(|_| env.now >= self.due_at) else { return };
         self.due_at = env.now + self.rng.within(10 * MILLI, 200 * MILLI);
@@ -99,8 +104,9 @@ impl MirrorOperator {
         });
     }
 
-    /// Chooses the operator's next mirror command, and returns the command's name with its planned metadata
-    /// records and notes, or its rejection.
+    /// Chooses and plans the simulated administrator's next mirror command. Returns the command's name and the
+    /// result of planning it. On success, the result holds the metadata records to append and the messages for
+    /// the administrator.
     fn plan(
         &mut self,
         image: &MetadataImage,

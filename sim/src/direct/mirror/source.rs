@@ -68,7 +68,8 @@ pub(super) struct SourceCluster {
     pub(super) logs: Vec<SourceLog>,
     sessions: SortedMap<(usize, BrokerId), SourceFetchSession>,
     has_fetch_sessions: bool,
-    /// The probability, in permille per step, of a fault at the source.
+    /// The probability, in permille per step, of a fault at the source. After the source's producers have
+    /// stopped, only elections remain, at a tenth of this rate.
     faults_permille: u32,
     /// The timestamp of the next batch that the source appends.
     next_timestamp: i64,
@@ -152,8 +153,9 @@ impl SourceLog {
 }
 
 impl SourceCluster {
-    /// Creates a source with two empty partitions. With `has_old_records`, the timestamps are so old that the
-    /// producers expire at the target as soon as their transactions end.
+    /// Creates the model of the cluster from which the mirror copies, with one topic of two empty partitions.
+    /// With `has_old_records`, the record timestamps are so old that the receiving cluster expires the
+    /// producers as soon as their transactions end.
     pub(super) fn new(mut rng: Rng, has_old_records: bool) -> Self {
         Self {
             topic_id: INITIAL_TOPIC_ID,

@@ -21,13 +21,15 @@ const SEND_INTERVAL: SimTime = 100 * MILLI;
 /// of the source.
 const PRODUCER_IDS: [ProducerId; 2] = [ProducerId(0), ProducerId(FIRST_TRANSACTIONAL)];
 
-/// The progress of one of the target's producers on one partition.
+/// The progress of one idempotent producer that writes to one partition of the mirrored topic in the target
+/// cluster, the cluster that receives the copy.
 #[derive(Debug)]
 struct PartitionWriter {
     partition: i32,
     id: ProducerId,
     sequence: Sequence,
-    /// The time at which the writer next sends a batch, either a new one or a retry.
+    /// The earliest time at which this producer sends its next batch to the partition, either a new one or a
+    /// retry.
     next_send_at: SimTime,
 }
 

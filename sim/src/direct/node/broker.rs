@@ -39,7 +39,8 @@ pub(crate) struct SimBroker {
 }
 
 impl SimBroker {
-    /// Creates the registration state for a process that has just started.
+    /// Creates the registration state for a process that has just started. Moves the clean-shutdown marker from
+    /// `log_dir` into the registration request. `directory` is the id of the node's disk.
     pub(crate) fn new(
         env: &mut SimEnv,
         config: &NodeConfig,
@@ -155,7 +156,8 @@ impl SimBroker {
     }
 
     /// Starts or stops tracking broker sessions if this node has become, or has ceased to be, the active
-    /// controller.
+    /// controller. If the cluster has no id yet, a new controller also submits the records for the id and the
+    /// feature levels.
     pub(crate) fn sync_session_tracking(&mut self, env: &mut SimEnv, meta: &mut MetadataReplica) {
         let is_active = meta.quorum().is_active();
         if is_active == self.session_tracker.is_active() {

@@ -39,9 +39,11 @@ pub(crate) enum SimPartitionWaiter {
     /// A producer that waits for the acknowledgement of a batch; `records` is the batch's record count.
     Producer { caller: ClientRequestId, acks: Acks, records: i64 },
     /// A producer to the mirrored topic that waits for the acknowledgement of its batch with this sequence
-    /// number.
+    /// number. `writer` is the index of its pair of producer and partition in `TargetWriters`.
     MirrorWriter { writer: usize, sequence: Sequence },
-    /// A consumer's fetch or fetch session that waits for the partition to have more to read.
+    /// A consumer's fetch that waits for the partition to have more to read. `watcher` is the fetch session or
+    /// sessionless fetch to wake. `watch_key` holds the partition's index in it, and a number that
+    /// distinguishes this wait from earlier ones.
     Fetch { watcher: FetchWatcher, watch_key: (FetchSlot, WatchNumber) },
     /// The share group, waiting for the partition to have more to read. `watch` identifies this registration
     /// when the group is woken.
@@ -50,7 +52,9 @@ pub(crate) enum SimPartitionWaiter {
     ShareColdRead,
     /// The simulated admin client, waiting for the deletion of the records before the offset `before`.
     DeleteRecords { caller: ClientRequestId, before: Offset },
-    /// A follower's fetch session that waits for an update of this partition.
+    /// The fetch session of the follower on `broker`, which waits for an update of this partition. `watch_key`
+    /// holds the partition's index in that session, and a number that distinguishes this wait from earlier
+    /// ones.
     Follower { broker: BrokerId, watch_key: (FetchSlot, WatchNumber) },
 }
 
@@ -378,7 +382,8 @@ impl SimPartitionCell {
         token
     }
 
-    /// Cancels the waiter or watch that is registered under `token`.
+    /// Removes the requester that waits under `token` for a result or for new records, so that the replica no
+    /// longer replies to it or wakes it.
     pub(crate) fn cancel_waiter(&mut self, env: &mut SimEnv, token: Token) {
         self.core.remove_waiter(env.clock(), token);
         self.run(env);

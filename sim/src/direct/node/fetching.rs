@@ -172,9 +172,11 @@ impl ConsumerFetches {
         }
     }
 
-    /// Reads again for the pending fetch, if any, that waits on a partition that now has more to read, and
-    /// responds if the fetch has enough data. `watch_key` identifies the partition's registration within
-    /// `watcher`.
+    /// Resumes a consumer's pending fetch after one of its partitions has more to read, and responds if the
+    /// fetch now has enough data. Sends nothing if no fetch is pending.
+    ///
+    /// `watcher` is the fetch session or sessionless fetch that waited. `watch_key` holds the partition's index
+    /// in it, and a number that distinguishes this wait from earlier ones.
     pub(crate) fn handle_watch_fired(
         &mut self,
         host: &mut SimFetchHost<'_>,

@@ -31,6 +31,8 @@ pub(crate) struct GroupRequestContext {
 
 impl SimProcess {
     /// Forwards a client's request to the group coordinator on the given partition of `__consumer_offsets`.
+    /// Rejects an OffsetFetch request with `NotCoordinator` while the broker's lease from the controller is not
+    /// valid.
     pub(super) fn group_request(
         &mut self,
         env: &mut SimEnv,

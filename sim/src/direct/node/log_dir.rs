@@ -15,16 +15,18 @@ use std::sync::Arc;
 pub(crate) struct LogDir {
     /// The partition logs that are not open. A process removes a log from this map when it opens the log.
     logs: SortedMap<TopicPartition, SimLog<StampedBatch>>,
-    /// The partitions whose logs are corrupt on disk. A process detects the corruption only when it opens the
-    /// log.
+    /// The partitions whose logs are corrupt on disk. Fault injection adds a partition while the node is down,
+    /// and the next process detects that when it opens the log. A running process adds a partition when it
+    /// closes a log because of damaged records.
     pub(crate) corrupt: SortedSet<TopicPartition>,
     /// The checkpointed high watermark of each partition, which may lag behind the replica's high watermark.
     high_watermarks: SortedMap<TopicPartition, Offset>,
     /// Each partition's producer snapshot file, with the leader epochs and producer state of the records that
     /// have moved to the object store.
     pub(crate) producer_snapshots: SortedMap<TopicPartition, Arc<ProducerSnapshot>>,
-    /// The clean-shutdown marker: the broker epoch in which the last process shut down cleanly. `None` after an
-    /// unclean shutdown.
+    /// The clean-shutdown marker: the broker epoch in which the last process shut down cleanly. A starting
+    /// process removes the marker, so it is `None` while the broker runs, on a new disk, and after a crash or a
+    /// shutdown with a failed log.
     pub(crate) clean_shutdown_epoch: Option<BrokerEpoch>,
     /// The broker epoch of the latest registration that a process has persisted in this directory.
     pub(crate) persisted_broker_epoch: Option<BrokerEpoch>,

@@ -17,8 +17,8 @@ use highwater_core::sorted::SortedMap;
 use highwater_core::time::Now;
 use std::sync::Arc;
 
-/// The maximum size of a metadata fetch reply and of a snapshot part. It is small, so that both kinds of
-/// transfer need several requests.
+/// The size limit of a metadata fetch reply and of a snapshot part. It is small, so that both kinds of transfer
+/// need several requests. A reply includes its first batch even if that is larger.
 const FETCH_BYTES_MAX: usize = 2_000;
 
 /// The persistent metadata state on a simulated node's disk: the log, the snapshots and the vote.

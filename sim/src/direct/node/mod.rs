@@ -44,7 +44,7 @@ use sim_log::SimLog;
 use std::sync::Arc;
 use step_context::{CurrentNode, broker_of};
 
-/// Whether a node's process is running, paused or down.
+/// The state of a node's process: running, paused or down.
 ///
 /// A node is created `Down`, and `Node::start` moves it to `Up`. Injected faults move it between `Up` and
 /// `Paused`. `Node::terminate` moves it from any state to `Down`.

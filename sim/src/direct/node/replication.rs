@@ -196,7 +196,9 @@ impl NodePartitions {
         env.send_to(follower, SimMessage::ReplicaFetchReply { reply, parts });
     }
 
-    /// Serves a follower's fetch session again after the partition in `slot` has signalled an update.
+    /// Serves a follower's fetch session again after one of its partitions has signalled an update. `slot` is
+    /// the partition's index in the session, and `number` distinguishes this notification from earlier ones for
+    /// that index.
     pub(crate) fn handle_watch_fired(
         &mut self,
         env: &mut SimEnv,

@@ -109,9 +109,11 @@ impl SimProcess {
         }
     }
 
-    /// Evaluates a schema registry request against the coordinator's current state, and either responds or
-    /// queues the request again with its proposed change. If the request already has a proposal, schedules its
-    /// submission after a delay that simulates the evaluation time.
+    /// Runs the next stage of a schema registry request.
+    ///
+    /// The first stage evaluates the request against the schema coordinator's current state. It responds at
+    /// once unless the request proposes a change, in which case it queues the request again with that proposal.
+    /// The second stage schedules the proposal's submission, after a delay that simulates the evaluation time.
     pub(super) fn advance_schema_request(&mut self, env: &mut SimEnv, pending: PendingSchemaRequest) {
         if pending.proposal.is_some() {
             let (number, at) = (env.next_id(), env.now + env.load_delay().min(TASK_DURATION_MAX));

@@ -9,7 +9,8 @@ use highwater_core::time::Timestamp;
 /// active segment.
 #[derive(Clone, Debug)]
 pub(crate) struct SegmentSummaries {
-    /// The size limit of a segment (`segment.bytes`).
+    /// The size limit of a segment. It is the topic's `segment.bytes` for a partition in a run with an object
+    /// store, and otherwise `u64::MAX`.
     pub(crate) bytes_max: u64,
     all: Vec<SegmentSummary>,
 }

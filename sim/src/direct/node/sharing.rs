@@ -162,7 +162,8 @@ pub(crate) struct NodeShareState {
     /// The last id that was assigned to a share fetch, a `ShareCellInstance` or a request to the share
     /// coordinator.
     last_id: u64,
-    /// The share group's settings, derived from the broker's settings.
+    /// The share group's settings, derived from the broker's settings. Each share partition overrides two of
+    /// them: it uses the run's offset reset policy, and `u16::MAX` as the delivery limit.
     config: ShareGroupConfig,
 }
 
@@ -282,8 +283,8 @@ impl NodeShareState {
         self.advance_ready_fetches(context);
     }
 
-    /// Advances the share fetches that wait on `partition`, which now has more records to read. `watch`
-    /// identifies the registration that fired.
+    /// Advances the share fetches that wait on `partition`, which now has more records to read. `watch` is the
+    /// number under which the share partition requested this one-time notification from the replica.
     pub(crate) fn handle_watch_fired(
         &mut self,
         context: &mut ShareStepContext<'_>,
@@ -679,8 +680,11 @@ fn check_share_stats(machine: &SharePartition, now: Now) -> Result<(), String> {
     Err(format!("members hold {} records, but the stats report {stats:?}", machine.acquired_count()))
 }
 
-/// Returns the share group's start offset and the partition's log start offset. The start offset comes from the
-/// reset policy; it is 0, and irrelevant, if `persisted` already has one.
+/// Returns the two offsets that a share partition needs before it can serve: first the offset at which a new
+/// share group starts according to its reset policy, then the partition's log start offset. The first is 0, and
+/// irrelevant, if `persisted` already has a start offset.
+///
+/// Also records a newly chosen start offset for the oracles.
 fn resolve_start_offsets(
     context: &mut ShareStepContext<'_>,
     cell: &cell::ShareCell<AckRequester, u64>,

@@ -138,8 +138,8 @@ pub(crate) fn value_of(batch: &StampedBatch) -> u64 {
 /// The initial value of a log's prefix hash, the running hash over its batches.
 pub(crate) const EMPTY_LOG_HASH: u64 = 0xcbf2_9ce4_8422_2325;
 
-/// Computes the prefix hash of a log up to and including the batch with `header`, given the hash of the log
-/// `before` that batch.
+/// Extends a log's running hash by the batch with `header`. `before` is the hash of all earlier batches. The
+/// oracles use the result to compare two logs up to that batch in one step.
 pub(crate) fn prefix_hash(before: u64, header: &BatchHeader) -> u64 {
     let mix = |hash: u64, value: u64| {
         let mixed = (hash ^ value).wrapping_mul(0xff51_afd7_ed55_8ccd);

@@ -126,10 +126,12 @@ impl PartitionLogIo<'_> {
         LogResult::Done(self.storage.log.end())
     }
 
-    /// If the log contains only records that replicas are allowed to have deleted, replaces the hash of its
-    /// contents with the oracles' hash of the committed records. A leader keeps no epochs for deleted records,
-    /// so it cannot report to a follower that their logs diverge there, and the oracles must not count that as
-    /// a violation.
+    /// Prevents the oracles from reporting a divergence among deleted records. They compare logs by a running
+    /// hash over the batches. If this log contains only records that replicas are allowed to have deleted, its
+    /// hash is replaced by that of the committed records.
+    ///
+    /// Such a divergence is no violation: a leader keeps no epochs for deleted records, so it cannot report to
+    /// a follower that their logs diverge there.
     fn adopt_committed_hash(&mut self) {
         let end = self.storage.log.end();
         let partition_model = self.env.oracle_state.partitions.get_mut(&self.storage.id);
@@ -153,8 +155,9 @@ impl PartitionLogIo<'_> {
 }
 
 impl PartitionLog for PartitionLogIo<'_> {
-    /// Appends batches up to and including the first that is slow or fails. A crash can happen between any two
-    /// batches.
+    /// Appends `batches` in order, and stops after the first whose write is slow or fails. Returns the number
+    /// of batches attempted, including that one, and the result of the last write: on success, the new log end
+    /// offset. A crash can happen between any two batches.
     fn append(&mut self, _now: Now, batches: &[StampedBatch]) -> (usize, LogResult<Offset>) {
         for (index, batch) in batches.iter().enumerate() {
             let outcome = self.start_append(batch.clone());
@@ -205,8 +208,8 @@ impl PartitionLog for PartitionLogIo<'_> {
         LogResult::Done(())
     }
 
-    /// Advances the log start offset. The simulated disk persists the new offset at once, so a successful
-    /// result is always `true`.
+    /// Advances the log start offset to `to`. A successful result reports whether the new offset is already
+    /// durable. That is always `true`, because the simulated disk persists it at once.
     fn advance_start(&mut self, _now: Now, to: Offset, _is_leader: bool) -> LogResult<bool> {
         if !self.env.try_disk_operation() {
             return LogResult::Pending;
