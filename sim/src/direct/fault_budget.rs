@@ -19,20 +19,23 @@ use highwater_core::metadata::PartitionState;
 pub(crate) struct DataLossTimes {
     /// When the node's process last ended without a clean shutdown.
     pub(crate) crashed_at: Option<SimTime>,
-    /// When one of the node's logs was last corrupted.
+    /// When one of the node's logs was last corrupted or damaged, or its disk was replaced with an empty one.
     pub(crate) corrupted_at: Option<SimTime>,
-    /// When the node last lost unflushed data, as in a power loss.
+    /// When the node last may have lost records from its disk: through a power loss, a corrupted or damaged
+    /// log, or a replaced disk.
     pub(crate) lost_power_at: Option<SimTime>,
 }
 
 impl SimWorld {
-    /// Whether `node` may crash now without a legitimate loss of acknowledged records, which must survive every
-    /// injected fault (KIP-966).
+    /// Whether the simulation may crash `node` now without endangering acknowledged records, which must survive
+    /// every injected fault (KIP-966). `loses_power` means that the crash also discards unflushed data.
     ///
-    /// A crash is always allowed if acks=all waits for a flush and no log is damaged or recovering from
-    /// corruption. It is also allowed if no data is at risk: this crash is no power loss, no node has damage or
-    /// is recovering from a power loss, and no other node has a failure armed. Otherwise, fewer than
-    /// `min.insync.replicas` nodes, including `node`, may be incomplete.
+    /// The crash is allowed in any of these cases:
+    ///
+    /// - `acks=all` waits for a flush, and no node has a damaged log or is recovering from corruption.
+    /// - No data is at risk: this crash is no power loss, no node has a damaged log or is recovering from a
+    ///   loss of data, and no other node has an injected failure pending.
+    /// - Fewer than `min.insync.replicas` nodes, counting `node`, may lack records or be unable to serve them.
     ///
     /// A killed process loses no data, but its broker cannot prove that. So when any node has lost power, a
     /// kill counts as much as another power loss.
@@ -54,9 +57,9 @@ impl SimWorld {
         !has_lossy || incomplete + 1 < self.plan.min_isr
     }
 
-    /// Kills `node` and corrupts one of its logs, which the node detects at its next start. Does nothing if the
-    /// fault budget does not allow the loss of that replica, because one copy of each acknowledged record must
-    /// remain.
+    /// Kills `node` and corrupts one of its logs, which the node detects at its next start. `log` selects among
+    /// the eligible logs, modulo their number. Does nothing if the node is not up, or if the loss of that
+    /// replica could destroy the last copy of an acknowledged record.
     ///
     /// Only the workload's and the internal topics are chosen. A topic that the operator creates at random may
     /// have no other replica. And for a new topic this node may be the only in-sync replica, so that the
@@ -86,8 +89,8 @@ impl SimWorld {
     /// Chooses a log of `node`, from one of `topics`, whose loss does not endanger acknowledged records: its
     /// partition has another broker in the ISR or ELR. `log` selects among the candidates, modulo their number.
     ///
-    /// Returns `None` if there is no candidate, if `node` is not up, or if `min.insync.replicas` nodes,
-    /// including `node`, would be incomplete.
+    /// Returns `None` if there is no candidate or `node` is not up. Also returns `None` if at least
+    /// `min.insync.replicas` nodes, counting `node`, might then lack records or be unable to serve them.
     fn choose_losable_log(&self, node: usize, log: usize, topics: &[&str]) -> Option<TopicPartition> {
         let others = (0..self.nodes.len()).filter(|other| *other != node);
         let incomplete = others.filter(|other| self.is_incomplete(*other)).count();
@@ -114,8 +117,8 @@ impl SimWorld {
     }
 
     /// Kills `node` and replaces its disk with an empty one. Does nothing if the run has already lost a disk,
-    /// if another node is not up to vote, or if `min.insync.replicas` nodes, including `node`, would then lack
-    /// records.
+    /// or if any other node is down or paused and so cannot vote in the metadata quorum. Also does nothing if
+    /// at least `min.insync.replicas` nodes, counting `node`, might then lack records.
     pub(super) fn lose_disk(&mut self, node: usize) {
         let others = || (0..self.nodes.len()).filter(|other| *other != node);
         let incomplete = others().filter(|other| self.is_incomplete(*other)).count();

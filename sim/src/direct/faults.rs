@@ -10,7 +10,8 @@ use crate::shared::tier::StoreOutage;
 use serde::{Deserialize, Serialize};
 
 /// An event that starts or ends a fault. Nodes are identified by their ids, which start at 1, and clients by
-/// their zero-based index.
+/// their zero-based index. The simulation may skip a crash or disk fault that could destroy acknowledged
+/// records.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 pub enum Fault {
@@ -31,14 +32,16 @@ pub enum Fault {
     /// Makes the next write or sync of one partition's log fail. The node continues without that replica.
     LogError { node: usize },
     /// Kills the node's process and corrupts one of its partition logs, which the node detects when it opens
-    /// the log. Direct driver only.
+    /// the log. Only the direct driver, the simulator that steps the state machines from one event loop,
+    /// supports this fault.
     CorruptLog {
         node: usize,
         /// The zero-based index of the log to corrupt, modulo the number of eligible logs.
         log: usize,
     },
     /// Overwrites a batch in one of the node's partition logs on disk. The damage goes unnoticed until the
-    /// batch is read. Direct driver only.
+    /// batch is read. Only the direct driver, the simulator that steps the state machines from one event loop,
+    /// supports this fault.
     DamageLog {
         node: usize,
         /// Selects both the log and the batch to damage: a zero-based index, modulo the number of logs or
@@ -59,9 +62,10 @@ pub enum Fault {
     PauseClient { client: usize },
     /// Resumes a paused client.
     ResumeClient { client: usize },
-    /// Permanently kills the client with this index if it is a classic group member, or a share group member
-    /// other than the last. If the scenario sets `has_random_settings`, it can also kill a producer or
-    /// consumer. Only the direct driver applies this fault.
+    /// Permanently kills the client with this zero-based index if it is a member of a classic group or of the
+    /// share group. The share group's last surviving member is spared. If the scenario sets
+    /// `has_random_settings`, the fault can also kill a producer or consumer. The simulator that runs full
+    /// nodes ignores this fault.
     KillClient { client: usize },
     /// Disconnects or restores one direction of the link between two nodes.
     Cut {
@@ -99,23 +103,26 @@ pub enum Fault {
         /// behind.
         ahead_ms: i64,
     },
-    /// Starts or ends an outage of the object store. Direct driver only.
+    /// Starts or ends an outage of the object store. Only the direct driver, the simulator that steps the state
+    /// machines from one event loop, supports this fault.
     StoreOutage {
         /// The id of the node that the outage affects. `None` affects all nodes.
         node: Option<usize>,
         /// The way in which requests to the store fail. `None` ends the outage.
         outage: Option<StoreOutage>,
     },
-    /// Removes an object of a tiered partition from the object store, as an accidental deletion would. Direct
-    /// driver only.
+    /// Removes an object of a tiered partition from the object store, as an accidental deletion would. Only the
+    /// direct driver, the simulator that steps the state machines from one event loop, supports this fault.
     TakeObject {
         /// The zero-based index of the object to remove, modulo the number of objects.
         object: usize,
     },
-    /// Restores the objects that `TakeObject` removed, as an operator would. Direct driver only.
+    /// Restores the objects that `TakeObject` removed from the object store, as an operator would. Only the
+    /// direct driver, the simulator that steps the state machines from one event loop, supports this fault.
     PutBackObjects,
-    /// Makes a node's disk low on space, so that the node deletes uploaded segments early, or ends that state.
-    /// Direct driver only.
+    /// Starts or ends a shortage of disk space on a node, during which the node deletes uploaded segments
+    /// early. Only the direct driver, the simulator that steps the state machines from one event loop, supports
+    /// this fault.
     LowDisk {
         node: usize,
         /// `true` starts the shortage of disk space, and `false` ends it. Unlike other faults, the shortage
@@ -175,7 +182,8 @@ pub struct PlannedFault {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum FaultProfile {
-    /// Generates all kinds of faults. Each run randomly disables about half of the kinds.
+    /// Generates the faults of all other profiles: crashes, shutdowns, pauses, and faults of links, disks and
+    /// logs. Each run randomly disables about half of the kinds.
     #[default]
     Mixed,
     /// Generates frequent isolations, one-way disconnections, kills and shutdowns, so that leaders change
@@ -351,8 +359,8 @@ fn draw_faults(scenario: &Scenario, clients: usize, rng: &mut Rng) -> Vec<Planne
     faults
 }
 
-/// Adds wall-clock jumps and long node outages. Removes any `Start` of another episode that would end such an
-/// outage early.
+/// Adds the faults of a long-running cluster to `faults`: wall-clock jumps and long node outages. Removes any
+/// planned `Start` of the node that would end such an outage early.
 fn add_ageing(faults: &mut Vec<PlannedFault>, scenario: &Scenario) {
     let episodes = ageing::generate_episodes(scenario.seed, scenario.nodes, (1500, scenario.seconds * 1000));
     for AgeingEpisode { node, from_ms, until_ms, kind } in episodes {
@@ -372,7 +380,8 @@ fn add_ageing(faults: &mut Vec<PlannedFault>, scenario: &Scenario) {
     faults.sort_by_key(|planned| planned.at_ms);
 }
 
-/// Adds `DamageLog` faults to some runs, independently of the fault kinds that are enabled in the run.
+/// Adds zero or more `DamageLog` faults before the time `end_ms`, each on a random node of a cluster with
+/// `nodes` nodes. They do not depend on the fault kinds that are enabled in the run.
 fn add_log_damage(faults: &mut Vec<PlannedFault>, nodes: usize, end_ms: u64, rng: &mut Rng) {
     let mut at_ms = 2000 + rng.within(0, 4000);
     while at_ms < end_ms && rng.happens(600) {

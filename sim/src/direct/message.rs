@@ -32,7 +32,8 @@ pub(crate) enum SimMessage {
     SimRequest { id: u64, sequence: RequestSequence, body: SimRequest },
     /// A node's response to the client request with this `id`.
     SimResponse { id: u64, body: SimResponse },
-    /// A message between two replicas of the metadata log.
+    /// A message between two replicas of the metadata log. `payload` holds the record batches or snapshot bytes
+    /// that accompany a fetch reply.
     Quorum { from: ReplicaKey, message: quorum::QuorumMessage, payload: Bytes },
     /// A broker's request to the node that it believes to be the active controller.
     BrokerRequest(BrokerRequest),
@@ -155,11 +156,12 @@ pub(crate) struct ShareRequest {
     pub(crate) limits: FetchLimits,
 }
 
-/// Identifies, for the oracles, the instance of a share partition that delivered records to a member.
+/// Identifies, for the oracles, the share partition instance that delivered records to a member. An instance is
+/// a leader's in-memory delivery state for the share group in one partition.
 ///
-/// The leader epoch alone is not enough. A leader replaces an instance that loses ownership of the group's
-/// state at the share coordinator, and the new instance may have older state. That happens if an ownership
-/// request arrives long after a newer one.
+/// The leader epoch alone is not enough. Each instance requests ownership of the persisted state from the share
+/// coordinator, and loses it if an older request arrives late. The leader then opens a new instance in the same
+/// epoch, which may have older state.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SharePartitionOwner {
     pub(crate) leader_epoch: LeaderEpoch,

@@ -60,7 +60,8 @@ const STORE_CLIENTS: usize = 2;
 /// Options that control how a run is checked and recorded.
 #[derive(Clone, Copy, Debug)]
 pub struct RunOptions {
-    /// Whether the oracles check the run.
+    /// Whether the oracles check the run. If not, the run ends with its fault phase, without waiting for the
+    /// cluster to recover.
     pub is_checking: bool,
     /// Whether the run records its key events as text. Key events are those that may explain a violation.
     pub is_recording: bool,
@@ -82,7 +83,7 @@ pub enum RunVerdict {
     Safety,
     /// The cluster or a client did not recover after all faults had ended.
     Liveness,
-    /// An assertion in a state machine failed.
+    /// The run panicked, for example because an assertion in a state machine failed.
     Crash,
 }
 
@@ -91,8 +92,8 @@ pub enum RunVerdict {
 pub struct RunResult {
     /// The seed of the run.
     pub seed: u64,
-    /// The hash of all events of the run. Oracle O42 compares it to check that the same seed always produces
-    /// the same run.
+    /// A hash of the run's events, such as message deliveries, node timers and faults. Oracle O42 compares it
+    /// to check that the same seed always produces the same run.
     pub trace_hash: u64,
     /// Whether the run succeeded, or how it failed.
     pub verdict: RunVerdict,
@@ -102,8 +103,8 @@ pub struct RunResult {
     pub totals: RunTotals,
     /// The simulated duration of the run, in nanoseconds.
     pub simulated_ns: u64,
-    /// The events that may explain a violation, one line of text each. Empty unless `RunOptions::is_recording`
-    /// was set.
+    /// The events that may explain a violation, one line of text each. A long run retains only the latest ones.
+    /// Empty unless `RunOptions::is_recording` was set.
     pub key_events: Vec<String>,
     /// The run's scenario with all generated faults written out, so that it can be saved or shrunk.
     pub scenario: Scenario,
@@ -291,8 +292,8 @@ fn build_world(scenario: &Scenario, options: RunOptions, rng: &mut Rng) -> SimWo
     world
 }
 
-/// Adds the clients of a run with an object store: an operator for the tiered topics, and a producer for the
-/// archive topic.
+/// Adds the clients of a run with an object store: an operator for the tiered topics, and a producer for
+/// `archive`, a tiered topic that this operator repeatedly deletes and recreates.
 fn add_tiering_clients(clients: &mut Vec<SimClient>, scenario: &Scenario, rng: &mut Rng) {
     let nodes = scenario.nodes;
     let endpoint = EndpointId::try_from(nodes + clients.len()).expect("a run has few clients");

@@ -17,8 +17,8 @@ use highwater_core::metadata::MetadataImage;
 use highwater_core::quorum::VoterSet;
 use highwater_tier::names::TOPICS_PREFIX;
 
-/// The base of the fault numbers that restart a node. Number `RESTART_FAULT_BASE - n` is not in the fault plan:
-/// it restarts the node with index `n` after that node crashed or shut down cleanly.
+/// Encodes node restarts in `SimEvent::Fault`, which otherwise holds an index into the fault plan. The value
+/// `RESTART_FAULT_BASE - n` restarts the node with index `n` after that node crashed or shut down cleanly.
 const RESTART_FAULT_BASE: u32 = u32::MAX;
 
 /// The interval at which the oracles check the backups in the object store.
@@ -31,7 +31,8 @@ pub(crate) struct SimWorld {
     pub(crate) nodes: Vec<Node>,
     pub(crate) clients: Vec<SimClient>,
     pub(crate) plan: FaultPlan,
-    /// The simulated mirror, or `None` if the run has no mirror.
+    /// The simulation of a mirror, which copies a topic from a model of a source cluster into the run's
+    /// cluster. `None` if the run has no mirror.
     pub(crate) mirror: Option<MirrorSimulation>,
     /// For each endpoint, the events that are deferred until that paused node or client resumes.
     deferred_events: Vec<Vec<SimEvent>>,
@@ -324,8 +325,8 @@ impl SimWorld {
 
     /// Permanently kills the client with this index if it is a classic group member, a share group member or,
     /// where the fault plan allows it, a producer or consumer. The last member of the share group survives, to
-    /// finish the remaining records. The group-member and transaction workloads simulate their own client
-    /// deaths, because both simulators run them.
+    /// finish the remaining records. Other clients are spared. The group-member and transaction workloads
+    /// simulate their own client deaths, because they also run in the full-node simulator.
     fn kill_client(&mut self, client: usize) {
         let share_members =
             self.clients.iter().filter(|client| matches!(client, SimClient::ShareMember(_))).count();
@@ -468,10 +469,10 @@ impl SimWorld {
         }
     }
 
-    /// Checks O39 after `node` has committed the metadata log up to `through`. If the node is the leader that
-    /// committed the records (`is_first`), a majority of the voters must have flushed them. Then, if the node's
-    /// metadata image is newer than the oracles' image, adopts it and checks its changes to tiered storage and
-    /// partition states.
+    /// Runs the oracles after `node` has committed the metadata log up to `through`. If the node is the leader
+    /// that committed the records (`is_first`), a majority of the voters must have flushed them (oracle O39).
+    /// If the node's metadata image is newer than the oracles' image, the oracles adopt it and check its
+    /// changes to tiered storage and partition states.
     fn check_metadata_commit(&mut self, node: usize, through: Offset, is_first: bool) {
         let broker = super::node::step_context::broker_of(node);
         let Some(meta) = self.nodes[node].meta() else { return };
@@ -590,9 +591,10 @@ impl SimWorld {
         node.cell(partition).filter(|_| is_counted).map(|cell| cell.log())
     }
 
-    /// Checks O14: when an acks=all request is acknowledged, `min.insync.replicas` replicas, or all if there
-    /// are fewer, hold the records before `end`. Skips partitions that may lose records. A node that is
-    /// recovering from a power loss counts as holding them.
+    /// Checks oracle O14 when an `acks=all` request is acknowledged: at least `min.insync.replicas` replicas,
+    /// or all if there are fewer, must hold the records before `end`. A node that is recovering from a loss of
+    /// data counts as holding them. Skips the topic that the run deliberately configures to tolerate lost
+    /// records.
     fn check_ack(&mut self, partition: TopicPartition, end: Offset) {
         // Take the required number from the scenario, because the replica may have misread its settings.
         let copies_min = self.plan.min_isr;

@@ -29,8 +29,8 @@ pub(crate) struct ClientContext {
     refreshed_at: Option<SimTime>,
     /// For each node, the connection number and request number that the next request will carry.
     next_sequences: Vec<RequestSequence>,
-    /// For each node, the send time of the first request since the node's last message, or `None` if no request
-    /// was sent since then.
+    /// For each node, the send time of the first request since the node's last message or the last reconnect,
+    /// or `None` if no request was sent since then. The client uses it to time out the connection.
     silent_since: Vec<Option<SimTime>>,
 }
 
@@ -125,9 +125,9 @@ pub(crate) struct ClientConnections {
 }
 
 impl ClientConnections {
-    /// Returns whether the node receives the client's request with this connection and request number, and if
-    /// so expects the following request. The node receives a request that is the next on the current
-    /// connection, or the first on that or a newer connection.
+    /// Returns whether the node should receive a request from `client`, and if so advances the expected request
+    /// number. `sequence` must be the next number on the client's current connection, or number 0 on that or a
+    /// newer connection. A gap means that an earlier request was lost.
     pub(crate) fn accept(&mut self, client: EndpointId, sequence: RequestSequence) -> bool {
         let next = self.next.entry(client).or_default();
         let is_new = sequence.number == 0 && sequence.connection >= next.connection;

@@ -90,8 +90,8 @@ impl GroupWorkloadClient {
         self.context.set_timer(env, time);
     }
 
-    /// Sends an administrative request to all nodes, because the direct driver's nodes do not forward requests
-    /// to the controller.
+    /// Sends an administrative request to all nodes, so that it reaches the active controller. The nodes of
+    /// this simulator do not forward requests to the controller.
     fn send_to_controller(&mut self, env: &mut SimEnv, request: &AdminRequest) {
         for node in 0..env.disks.len() {
             self.context.send_request(env, node as EndpointId, SimRequest::Admin(Box::new(request.clone())));

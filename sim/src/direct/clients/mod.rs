@@ -108,8 +108,10 @@ impl SimClient {
         }
     }
 
-    /// Notifies the client that the faults have ended, so that it starts no new work and finishes its pending
-    /// work. The group, registry and transaction workloads learn this from the oracles' state instead.
+    /// Notifies the client that the faults have ended, so that the run can settle. Producers and operators
+    /// start no new work. Consumers and group members keep reading, but no longer rewind, leave their group or
+    /// fail records. The group, registry and transaction workloads learn of the end from the oracles' state
+    /// instead.
     pub(crate) const fn wind_down(&mut self) {
         match self {
             Self::Producer(client) => client.stop(),

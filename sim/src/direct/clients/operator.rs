@@ -239,8 +239,8 @@ impl ClusterOperator {
         self.reconfiguration_planner.plan(&mut self.context.rng, &image)
     }
 
-    /// Sometimes queues the requests that move a leader of the main topic to another replica and back. That
-    /// causes two elections within a few round trips, without any node failure.
+    /// Sometimes queues the requests that move the leadership of a partition of the main topic to a random
+    /// replica and back. That causes up to two elections within a few round trips, without any node failure.
     fn plan_leader_move(&mut self, env: &mut SimEnv) {
         let permille = self.leader_moves_permille;
         if self.is_stopping || permille == 0 || !self.context.rng.happens(permille) {

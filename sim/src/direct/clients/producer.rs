@@ -15,8 +15,8 @@ use highwater_core::replica::{Acks, ProduceError, ProduceResult};
 use highwater_core::sorted::SortedMap;
 use std::collections::VecDeque;
 
-/// The producer's `max.in.flight.requests.per.connection`: the highest value at which idempotence preserves
-/// order.
+/// The maximum number of unacknowledged batches per partition, like `max.in.flight.requests.per.connection`. It
+/// is the highest value at which idempotence preserves order.
 const IN_FLIGHT_MAX: u64 = 5;
 
 /// The producer's `retry.backoff.ms`.
@@ -306,10 +306,14 @@ impl SimProducer {
         }
     }
 
-    /// Drops all pending batches and the producer id, because a broker has rejected the producer's id, epoch or
-    /// sequence number. Reports a violation of O3 (idempotence) if the newest leader rejected the batch, unless
-    /// the partition may have lost records or forgotten the producer, or the producer's first batch is still
-    /// pending.
+    /// Drops all pending batches and the producer id, because the node `rejected_by` has rejected the
+    /// producer's id, epoch or sequence number for `partition`.
+    ///
+    /// Reports the rejection as a violation of oracle O3 (idempotence), except in these cases:
+    ///
+    /// - The node is not the partition's leader in the highest epoch so far.
+    /// - The partition may have lost records or forgotten the producer.
+    /// - The producer's first batch for the partition is still pending.
     fn restart_session(
         &mut self,
         env: &mut SimEnv,
@@ -346,8 +350,9 @@ impl SimProducer {
 }
 
 impl crate::direct::oracles::oracle_state::OracleState {
-    /// Checks O1: the batch identified by `value`, which was acknowledged at offset `base`, is committed at
-    /// that offset. Partitions that may lose records are exempt.
+    /// Checks oracle O1: a batch that was acknowledged at offset `base` must be committed at that offset.
+    /// `value` is the unique number that the producer wrote into the batch's records. Skips the topic that the
+    /// run deliberately configures to tolerate lost records.
     pub(crate) fn check_acked(&mut self, partition: TopicPartition, base: Offset, value: u64) {
         let Some(partition_model) = self.partition(partition) else { return };
         let result = match partition_model.committed_at(base) {

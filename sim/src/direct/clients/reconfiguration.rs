@@ -16,8 +16,8 @@ use highwater_core::metadata::MetadataImage;
 use highwater_core::sorted::SortedSet;
 use highwater_protocol::messages as wire;
 
-/// The probability, in permille, that a timer tick of the operator produces a request that changes replicas,
-/// leaders or voters.
+/// The probability, in permille, that an idle timer tick of the operator tries to change replicas, leaders or
+/// voters. The chosen kind of change may have nothing to do.
 const REQUEST_PERMILLE: u32 = 250;
 
 /// The probability, in permille, that a replica move is a request to cancel a running reassignment instead
@@ -38,13 +38,15 @@ pub(crate) struct ReconfigurationPlanner {
     /// The node whose removal from the quorum's voters was requested, and may have taken effect. It must be
     /// added back before another voter is removed.
     removed_voter: Option<BrokerId>,
-    /// The nodes that were successfully added back as quorum voters, so that the voter set names their current
-    /// disk.
+    /// The nodes that were successfully added back as quorum voters. A voter is identified by its node and
+    /// disk, so the planner does not replace these voters again after a disk loss.
     replaced: SortedSet<BrokerId>,
 }
 
 impl ReconfigurationPlanner {
     /// Creates a planner that makes the given kinds of changes to a cluster of `nodes` nodes.
+    /// `partitions_permille` is the probability, in permille, that a timer tick adds a partition to the main
+    /// topic.
     pub(crate) const fn new(kinds: Vec<ReconfigurationKind>, partitions_permille: u32, nodes: usize) -> Self {
         Self { kinds, partitions_permille, nodes, removed_voter: None, replaced: SortedSet::new() }
     }
@@ -116,9 +118,9 @@ impl ReconfigurationPlanner {
         Some(reassign(topic, index, Some(&drawn)))
     }
 
-    /// Returns the next request that replaces the quorum voter of a lost disk with the node's new disk: first a
-    /// removal, then an addition (KIP-853). Returns `None` if no registered broker has a new disk that still
-    /// needs this.
+    /// Returns the next request that makes a node a quorum voter again after its disk was replaced. A voter is
+    /// identified by its node and disk, so the planner first removes the old voter and then adds the node back
+    /// (KIP-853). Returns `None` if no addition is pending and no registered broker needs this.
     fn replace_lost_voter(&mut self, image: &MetadataImage) -> Option<AdminRequest> {
         if let Some(removed_voter) = self.removed_voter {
             return Some(AdminRequest::AddVoter(removed_voter));

@@ -45,7 +45,8 @@ const TIERING_OFF: [(&str, &str); 2] =
 pub(crate) struct TieringOperator {
     pub(crate) context: ClientContext,
     nodes: usize,
-    /// The node that this client believes to be the active controller.
+    /// The node that receives the next admin request. The client moves to the next node after each request, and
+    /// moves back if the response is not `NotController`.
     controller: EndpointId,
     /// The probability, in permille, that a timer tick sends a request.
     request_permille: u32,
