@@ -114,8 +114,9 @@ impl SledMeta {
         }
     }
 
-    /// Returns the reason why opening found the previous checkpoint store unreadable and discarded it, or
-    /// `None` if nothing was discarded. The contents of a discarded store must be rebuilt.
+    /// Returns the reason why opening found the previous checkpoint store unreadable and replaced it with an
+    /// empty one. The contents of a replaced store must be rebuilt. Returns `None` if the store was readable,
+    /// or if the disk was too full to open or replace it.
     pub fn thrown_away(&self) -> Option<&str> {
         self.discard_reason.as_deref()
     }

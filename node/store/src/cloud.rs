@@ -23,7 +23,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-/// The `Store` implementation for S3, Google Cloud Storage and Azure. It runs each request on its own runtime.
+/// The `Store` implementation for S3, Google Cloud Storage and Azure. It runs all requests on a tokio runtime
+/// that the store owns.
 pub(crate) struct CloudStore {
     operations: Arc<BucketOperations>,
     runtime: StoreRuntime,

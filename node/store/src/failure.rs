@@ -110,8 +110,9 @@ impl ErrorResponse {
         self.status == StatusCode::RANGE_NOT_SATISFIABLE
     }
 
-    /// Whether the server rejected an upload because it lacks a content digest. A bucket with Object Lock
-    /// requires a digest on every PUT.
+    /// Whether the server seems to have rejected an upload because it lacks a content digest: the status is
+    /// 400, and the error text mentions MD5, a checksum or Object Lock. A bucket with Object Lock requires a
+    /// digest on every PUT.
     pub(crate) fn is_digest_required(&self) -> bool {
         let text = format!("{} {}", self.code, self.message).to_ascii_lowercase();
         self.status == StatusCode::BAD_REQUEST

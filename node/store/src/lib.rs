@@ -44,7 +44,8 @@ pub fn open(settings: &StoreSettings) -> Result<Arc<dyn Store>, StoreError> {
     open_with(settings, variables)
 }
 
-/// Like [`open`], but uses `variables` instead of the process's environment variables.
+/// Opens the object store that `settings` describe, like [`open`], but reads credentials and other defaults
+/// from the (name, value) pairs in `variables` instead of the process's environment.
 ///
 /// # Errors
 ///

@@ -30,8 +30,9 @@ pub(crate) struct ProxyFailure(String);
 
 impl TunnelProxy {
     /// Creates the proxy configuration from `setting`, the value of `highwater.tiering.proxy`. `endpoint` is
-    /// the object store's URL, if one is configured. The error does not quote `setting`, which may contain a
-    /// password.
+    /// the object store's URL, if one is configured, and `tcp` opens the connections to the proxy.
+    ///
+    /// Fails if `setting` is invalid. The error does not quote `setting`, which may contain a password.
     pub(crate) fn new(setting: &str, endpoint: Option<&str>, tcp: HttpConnector) -> Result<Self, StoreError> {
         let invalid_setting = || {
             permanent_error(

@@ -24,7 +24,7 @@ pub(crate) const PACKAGES: [&str; 6] = [
 /// The number of seeds that a sweep runs in each simulator, starting at seed 0.
 #[derive(Debug, Args)]
 pub(crate) struct SweepSize {
-    /// Number of seeds for the direct driver
+    /// Number of seeds for the direct driver, which simulates only the core's state machines
     #[arg(long, default_value_t = 200, value_name = "COUNT")]
     direct: u64,
     /// Number of seeds for clusters of full nodes
@@ -138,9 +138,11 @@ impl SimulatorBinaries {
         [&self.direct.path, &self.cluster.path, &self.single.path]
     }
 
-    /// Returns one job for each seed that `size` selects and, unless `size` excludes them, for the scenario
-    /// files below `root`. The jobs form two labelled groups: first those of the direct driver, which simulates
-    /// only the core's state machines and is cheaper, then those that simulate full brokers.
+    /// Returns one job for each seed that `size` selects and, unless `size` excludes them, for the direct and
+    /// cluster scenarios in `root/scenarios`. Writes copies of the direct scenarios to the directory `work`.
+    ///
+    /// The jobs form two labelled groups: first those of the direct driver, which simulates only the core's
+    /// state machines and is cheaper, then those that simulate full brokers.
     pub(crate) fn jobs(
         &self,
         size: &SweepSize,

@@ -58,8 +58,9 @@ pub(crate) struct SeedBatch<'a> {
 type SeedResult = (u64, Result<(RunResult, Duration), ScenarioError>);
 
 impl SeedBatch<'_> {
-    /// Runs the seeds, and calls `on_result` with each run's result and CPU time, in seed order. Stops at the
-    /// first failed run unless `keep_going` is set.
+    /// Runs the seeds, and calls `on_result` with each run's result and CPU time, in seed order. The elapsed
+    /// time replaces the CPU time if the operating system does not report that. Stops at the first failed run
+    /// unless `keep_going` is set.
     pub(crate) fn run(&self, mut on_result: impl FnMut(&RunResult, Duration)) -> Result<(), ScenarioError> {
         let next = AtomicU64::new(self.seeds.start);
         let (sender, receiver) = mpsc::channel::<SeedResult>();

@@ -51,7 +51,7 @@ struct RunArgs {
     /// Print one line of JSON for each seed
     #[arg(long)]
     json: bool,
-    /// Disable a guard, like `removed` in a scenario (needs a build with guard switches)
+    /// Disable the named safety check (guard), like `removed` in a scenario; needs a build with `--cfg sim`
     #[arg(long, value_name = "GUARD")]
     removed: Option<String>,
     /// Print the run's key events, one per line

@@ -23,7 +23,8 @@ const LOW_DISK_RNG_STREAM: u64 = 0x4c4f_5744_4953_4b00;
 pub(crate) const ARCHIVE_TOPIC: &str = "archive";
 
 /// The tiering settings of the nodes, each with the values from which a run picks one. The sizes are so small
-/// that a few batches fill a block, and a few chunks fill a manifest page.
+/// that a few batches fill a block (the unit of a read from the store), and a few chunks (uploaded objects of
+/// batches) fill a page of a partition's chunk index.
 const SETTING_CHOICES: [(&str, &[&str]); 16] = [
     ("highwater.tiering.url", &["file:///simulated"]),
     ("highwater.tiering.backup", &["false", "false", "true"]),
@@ -51,7 +52,11 @@ pub(crate) struct StorePlan {
 }
 
 impl StorePlan {
-    /// Returns the store plan for a scenario, or `None` if the run has no object store.
+    /// Decides whether a run of `scenario` has an object store, and with which request fault rates. Returns
+    /// `None` if it has no store.
+    ///
+    /// A scenario that sets `store` always has one, with those rates. Otherwise, with `has_store`, about half
+    /// of the seeds have one.
     pub(crate) fn for_scenario(scenario: &Scenario) -> Option<Self> {
         let mut rng = Rng::new(scenario.seed ^ STORE_RNG_STREAM);
         let is_drawn = rng.happens(500) && scenario.has_store;
@@ -125,7 +130,8 @@ impl StorePlan {
         faults
     }
 
-    /// Creates the run's object store, initially empty.
+    /// Creates the run's object store, initially empty, and picks how often the partitions' uploaders stall.
+    /// They never stall if `profile`, the scenario's choice of faults, is `FaultProfile::None`.
     pub(crate) fn into_bucket(mut self, profile: FaultProfile) -> SimBucket {
         let store = Arc::new(Mutex::new(SimStore::new(self.rng.fork(), self.faults)));
         let stall_permille = *self.rng.pick(&[0, 0, 30, 200]);
@@ -246,7 +252,7 @@ impl StoreClock for TaskClock {
 /// Counters of the tiered storage activity in a run.
 #[derive(Clone, Copy, Debug, Default, serde::Serialize)]
 pub struct TierTotals {
-    /// The number of chunks that were uploaded.
+    /// The number of started uploads of chunks, the objects that hold record batches. Failed uploads count too.
     #[serde(rename = "pieces")]
     pub chunks_uploaded: u64,
     /// The number of times that a node deleted uploaded segments from its local disk.
@@ -257,7 +263,8 @@ pub struct TierTotals {
     pub cold_reads: u64,
     /// The number of reads from the object store that served the share group.
     pub shared_cold_reads: u64,
-    /// The number of offset lookups by timestamp that were resolved in the object store.
+    /// The number of offset lookups by timestamp that the oracles made in the object store and that found a
+    /// record.
     pub cold_searches: u64,
     /// The number of times that a replica discarded its log and restarted it at the end offset of the object
     /// store.

@@ -6,12 +6,12 @@
 
 use highwater_core::guard::Guard;
 
-/// A reason why some guards (named safety checks) never reject anything in this simulator, and the guards to
-/// which the reason applies.
+/// A reason why some guards (named safety checks) rarely or never reject anything in this simulator, and the
+/// guards to which the reason applies.
 type ExemptionGroup = (&'static str, &'static [Guard]);
 
-/// The guards (named safety checks) whose condition need not be false in any run of a seed sweep, grouped by
-/// the reason for the exemption.
+/// The guards (named safety checks) that rarely or never reject anything in this simulator, grouped by the
+/// reason. Every other guard is expected to reject in some run of a sweep over many seeds, or it is untested.
 const EXEMPT_GUARDS: &[ExemptionGroup] = &[
     (
         "a planted bug that replaces a correct expression, not a condition that is evaluated",
@@ -188,8 +188,8 @@ const EXEMPT_GUARDS: &[ExemptionGroup] = &[
     ("replicas move only where a scenario reshapes them", &[Guard::ReassignmentKeepsMinimum]),
 ];
 
-/// Returns the reason why the guard (safety check) called `name` need not reject anything in this simulator.
-/// Returns `None` if the guard is not exempt, so that it must reject in some run of a seed sweep.
+/// Returns the reason why the guard (safety check) called `name` rarely or never rejects anything in this
+/// simulator. Returns `None` for a guard that is expected to reject in some run of a sweep over many seeds.
 pub fn exemption_reason(name: &str) -> Option<&'static str> {
     let contains_guard = |guards: &[Guard]| guards.iter().any(|guard| guard.name() == name);
     EXEMPT_GUARDS.iter().find(|(_, guards)| contains_guard(guards)).map(|(reason, _)| *reason)

@@ -60,9 +60,10 @@ pub(crate) enum OracleHook {
     /// The leader acknowledged a batch that a producer in the target cluster wrote to the mirrored topic.
     /// `writer` is the producer's index, and `offset` is the batch's base offset.
     MirrorAcked { writer: usize, sequence: Sequence, offset: Offset },
-    /// A follower truncated its log.
+    /// The replica of `partition` on `node` truncated its log.
     Truncated { node: usize, partition: TopicPartition },
-    /// A node deleted the records before offset `to` from its local disk.
+    /// A node deleted the records before offset `to` from its local disk, by advancing the log start or by
+    /// resetting the log.
     LocalRecordsDeleted { node: usize, partition: TopicPartition, to: Offset },
     /// A request to delete the records before offset `before` succeeded.
     RecordsDeleted { partition: TopicPartition, before: Offset },
@@ -90,7 +91,8 @@ pub(crate) enum LocalTask {
     /// A partition has an update for the replication session of the follower `broker`. `watch` identifies the
     /// partition in that session, and the registration for updates that fired.
     FollowerUpdate { broker: BrokerId, watch: (FetchSlot, WatchNumber) },
-    /// A partition has an update for a client's waiting fetch or fetch session.
+    /// A partition has an update for `watcher`, a client's waiting fetch or fetch session. `watch` identifies
+    /// the partition in that fetch or session, and the registration for updates that fired.
     FetchUpdate { watcher: FetchWatcher, watch: (FetchSlot, WatchNumber) },
     /// `partition` has more records to read for the share group, which had registered for updates under the
     /// number `watch`.
@@ -108,7 +110,7 @@ pub(crate) enum LocalTask {
     PatternMatched { caller: ClientRequestId, coordinator: PartitionIndex, request: Box<GroupRequest> },
     /// A pending schema registry request can continue, so the node must resume processing it.
     Schemas(Box<PendingSchemaRequest>),
-    /// The local follower of `partition` has a new fetch position or leader.
+    /// The local follower of `partition` has a new fetch position or leader, or has stopped fetching.
     FollowChanged { partition: TopicPartition, change: FollowChange },
 }
 
@@ -120,7 +122,8 @@ pub struct RunTotals {
     pub messages_delivered: u64,
     /// The number of events of any kind that the event loop processed.
     pub events: u64,
-    /// The number of records that were acknowledged to producers.
+    /// The number of records that were acknowledged to producers. Of the ordinary producers, only those with
+    /// `acks=all` count. A producer that writes to a mirror topic counts once per batch.
     #[serde(rename = "acked")]
     pub records_acked: u64,
     /// The number of records that consumers read.
@@ -150,7 +153,8 @@ pub struct RunTotals {
     pub elections: u64,
     /// The number of times that a node's process ended, by a crash, a power loss or a shutdown.
     pub crashes: u64,
-    /// The number of planned faults of any kind that came due, including those that the fault budget skipped.
+    /// The number of planned faults of any kind that came due before the run's faults ended. Includes those
+    /// that the simulator skipped because acknowledged records would not have to survive them.
     pub faults: u64,
     /// The counters of consumers' fetch requests.
     pub fetches: FetchTotals,
@@ -255,8 +259,9 @@ impl SimEnv {
         Now { wall: Timestamp(true_time.wall.0 + self.clock_skews_ms[self.current_node.node]), ..true_time }
     }
 
-    /// Returns the wall-clock time that the current node uses to compute ages for expiry. The node is assumed
-    /// to have started with a correct clock, and no run lasts long enough for it to accept a clock jump.
+    /// Returns the time from which the current node computes the age of data for expiry. This is normally its
+    /// wall clock, but the true time if that clock has jumped far ahead. The node is assumed to have started
+    /// with a correct clock, and no run lasts long enough for it to trust the clock again after a jump.
     pub(crate) fn ageing_time(&self) -> Timestamp {
         ClockJumpDetector::new(self.true_clock()).ageing_time(self.clock())
     }
@@ -308,8 +313,9 @@ impl SimEnv {
         self.disks.get(endpoint as usize).is_some_and(|disk| disk.operations_until_crash == Some(0))
     }
 
-    /// Counts one operation on the current node's disk towards an armed crash. Returns `false` if the process
-    /// crashed before the operation, which then must not execute.
+    /// Returns whether the current node may execute its next disk operation, or `false` if its process has
+    /// crashed. If a fault has scheduled a crash after a number of disk operations (`operations_until_crash`),
+    /// counts this operation, and crashes the process instead of executing the last one.
     pub(crate) fn try_disk_operation(&mut self) -> bool {
         let node = self.current_node.node;
         match &mut self.disks[node].operations_until_crash {

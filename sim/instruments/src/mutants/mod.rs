@@ -131,9 +131,9 @@ pub(crate) fn run(root: &Path, options: &MutantsOptions) -> Result<()> {
 }
 
 /// Writes a copy of the tree with the sampled mutants, and builds the simulators from it (the tests, with
-/// `--no-simulators`). Replaces each mutant that does not compile with the next candidate.
+/// `--no-simulators`). If a function does not compile, replaces all its mutants with the next candidates.
 ///
-/// Such a mutant costs only a type check of its crate, because the compiler stops before code generation.
+/// A failed attempt costs only a type check of the crate, because the compiler stops before code generation.
 fn build_mutated_copy(root: &Path, work_dir: &Path, options: &MutantsOptions) -> Result<MutatedBuild> {
     let tree = SourceTree::read(root)?;
     let mut candidates = tree.mutants(&options.paths())?;

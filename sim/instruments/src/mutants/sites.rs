@@ -13,8 +13,8 @@ use syn::{Attribute, BinOp, Block, Expr, ExprBinary, Signature, Stmt};
 /// A small bug that can be introduced at one site in a source file.
 #[derive(Clone, Debug)]
 pub(super) struct Mutant {
-    /// The mutant's identifier: a hash of its file, function and mutation. It stays the same when other code
-    /// moves.
+    /// The mutant's identifier: a hash of its file, function and mutation, and of the number of identical
+    /// mutations earlier in the file. It does not depend on line numbers.
     pub(super) name: String,
     /// The path of the source file, relative to the workspace root.
     pub(super) file: String,

@@ -58,12 +58,13 @@ impl MutationTrial {
             .collect()
     }
 
-    /// Tries the surviving mutants against `jobs`, the seeds of one simulator or the tests of one binary, and
-    /// updates `results`.
+    /// Tests each mutant (injected bug) that is still undetected against `jobs`, and updates `results`. The
+    /// jobs are the seeds of one simulator or the tests of one binary. `detector` is their kind, and `name`
+    /// labels them in messages.
     ///
-    /// First runs every job with no mutant active, to learn which mutants affect it. Jobs that fail in that run
-    /// are left out, and it is an error if all fail. Then runs each mutant in the jobs that it affects, until
-    /// one fails or the time budget is spent.
+    /// First runs every job with no mutant active, to learn which mutants would change its behaviour. Jobs that
+    /// fail in that run are left out, and it is an error if all fail. Then runs each mutant in the jobs that it
+    /// would change, until one fails or the time budget is spent.
     pub(super) fn run_stage(&mut self, name: &str, detector: MutantDetector, jobs: &[TestJob]) -> Result<()> {
         let survivors = self.surviving_mutants();
         if survivors.is_empty() || jobs.is_empty() {
@@ -93,10 +94,13 @@ impl MutationTrial {
         Ok(())
     }
 
-    /// Runs the jobs that `mutant` affects with it active, until one fails, or until the time budget is spent
-    /// and `RUNS_MIN` jobs have run. Jobs that hit the mutant most often relative to their run time go first.
+    /// Tries to detect `mutant` by running, with it active, those `jobs` whose behaviour it would change. Each
+    /// job comes with the result of its run without a mutant. Stops when a job fails, or when the time budget
+    /// is spent and `RUNS_MIN` jobs have run. Jobs that the mutant changes most often relative to their run
+    /// time go first.
     ///
-    /// Returns the run counts, and the name of the job that failed, if any.
+    /// Returns how many jobs the mutant would change and how many of them ran, and the name of the job that
+    /// failed, if any.
     fn try_to_kill(
         &self,
         mutant: usize,
@@ -146,8 +150,9 @@ mod tests {
     use super::*;
     use std::path::Path;
 
-    /// Returns a shell job that reports hits for the mutants in `affected`, and fails when mutant `fails_with`
-    /// is active. The job logs each of its runs to the file `runs`.
+    /// Returns a shell script that imitates a test. It reports that the mutants in `affected`, a
+    /// space-separated list of numbers, would change its behaviour. It fails when mutant `fails_with` is
+    /// active, and logs each of its runs to the file `runs` in `folder`.
     fn job(folder: &Path, name: &str, affected: &str, fails_with: usize) -> TestJob {
         let script = format!(
             "echo {name}:$HIGHWATER_MUTANT >> runs; printf '%s\\n' {affected} >> ${{HIGHWATER_MUTANT_LOG:-/dev/null}}
