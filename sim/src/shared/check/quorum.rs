@@ -7,7 +7,8 @@ use highwater_core::ids::{BrokerId, DirectoryId, Offset};
 use highwater_core::quorum::{ControlRecord, Quorum, QuorumRole, ReplicaKey, VoterSet, control_records};
 use highwater_core::sorted::SortedMap;
 
-/// A snapshot of one replica of the metadata log, for the oracles.
+/// The state of one replica of the metadata log at one moment: its epoch, vote, offsets and voter sets. The
+/// simulator checks Raft's invariants on these snapshots.
 #[derive(Clone, Debug)]
 pub struct QuorumReplicaSnapshot {
     /// The replica's node id and directory id.
@@ -179,7 +180,8 @@ pub fn check_majority_has_committed(
 }
 
 /// Returns the node's quorum epoch and the offsets of the voter changes at or after its high watermark. Returns
-/// `None` if the node is not the leader.
+/// an inner error if the metadata log cannot be read. Returns `None` if the node is not the leader, or if a
+/// panic has left its quorum state unusable.
 pub fn uncommitted_voter_changes(node: &Node) -> Option<Result<(i32, Vec<i64>), String>> {
     node.controller().inspect(|quorum, log| {
         let is_leader = matches!(quorum.role(), QuorumRole::Leader(_));

@@ -12,8 +12,9 @@ fn value_label(value: &Bytes) -> String {
     String::from_utf8_lossy(value.split(|b| *b == b'.').next().unwrap_or_default()).into_owned()
 }
 
-/// O1: checks that each record acknowledged with acks=all stays at its offset with the same bytes, and that the
-/// log start offset advances only as far as retention or a client's deletion request allows.
+/// O1: checks that each record acknowledged with acks=all stays at its offset with the same bytes, unless it is
+/// below the log start offset. On a topic without retention, also checks that the log start offset has advanced
+/// no further than clients' deletion requests allow.
 pub fn check_acked_records_retained(history: &PartitionHistory, log: &LogDump) -> Result<(), String> {
     let log_start = log.start;
     if log_start > history.removable_before && !history.has_retention && log_start > 0 {
@@ -81,7 +82,8 @@ pub fn check_readers_agree(history: &PartitionHistory, offset: i64, value: &Byte
     Ok(())
 }
 
-/// O2 for a quiescent log: checks that the log contains every record that a consumer read.
+/// O2 for a quiescent log: checks that the log contains every record that a consumer read at or after the log
+/// start offset.
 pub fn check_seen_records_retained(history: &PartitionHistory, log: &LogDump) -> Result<(), String> {
     let Some((offset, value, actual)) = first_difference(&history.seen, log) else { return Ok(()) };
     let actual = actual.map_or_else(|| "nothing".to_owned(), value_label);

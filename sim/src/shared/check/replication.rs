@@ -19,7 +19,7 @@ pub struct ReplicaSnapshot {
     pub high_watermark: i64,
     /// The start offset of the replica's local log.
     pub start: i64,
-    /// The replica's log end offset.
+    /// The replica's log end offset, excluding appends that the disk has not completed yet.
     pub end: i64,
     /// The offset up to which the log would survive a power loss.
     pub flushed: i64,
@@ -239,8 +239,9 @@ pub fn check_logs_match(
     Ok(())
 }
 
-/// O11: checks that the replica's leader epoch index is sorted and agrees with the epoch of every batch in the
-/// log. On a stalled disk the log may still start before the replica's start offset.
+/// O11: checks that the replica's leader epoch index is sorted and agrees with the epochs of the batches in
+/// `dump`, a copy of its log. Skips batches before the replica's start offset, which a stalled disk may not
+/// have deleted yet.
 pub fn check_epochs_match_scan(
     topic: &str,
     node: i32,

@@ -139,9 +139,10 @@ impl ShareHistory {
         self.records.values().filter(|record| record.finished.is_some()).count()
     }
 
-    /// Records that a member received a record with the delivery count `count`. Checks that the count increases
-    /// and stays within the limit (O33), and that the record was not already accepted or rejected (O34). An
-    /// error contains the code of the violated invariant and a description.
+    /// Records that a member received a record with the delivery count `count`. Checks that the count stays
+    /// within the limit and increases while the same process leads the partition (O33), and that the current
+    /// leader did not redeliver an accepted or rejected record (O34). An error contains the code of the
+    /// violated invariant and a description.
     pub fn record_delivery(
         &mut self,
         (partition, offset): RecordPosition,
@@ -171,7 +172,8 @@ impl ShareHistory {
         self.records.entry(position).or_default().pending_acks.insert(ack);
     }
 
-    /// Records that a member is about to return the record without having attempted to process it.
+    /// Records that a share group member is about to hand an acquired record back to the broker without having
+    /// attempted to process it. That delivery then need not raise the record's delivery count.
     pub fn record_return(&mut self, position: RecordPosition) {
         self.records.entry(position).or_default().return_count += 1;
     }
@@ -216,8 +218,10 @@ impl ShareHistory {
         }
     }
 
-    /// O35: returns the first of `offsets` whose record is neither accepted (or possibly so) nor in
-    /// `dead_letters`. A record that a member rejected must be in `dead_letters`.
+    /// O35: returns the first of `offsets` whose record the share group has not finished. A record is finished
+    /// if it is in `dead_letters`, the records found in the dead-letter queue, or if a member's acceptance was
+    /// confirmed. Without a confirmed outcome, an acceptance or rejection that received no response also
+    /// counts.
     pub fn first_unfinished(
         &self,
         partition: TopicPartition,

@@ -10,7 +10,8 @@ pub(super) enum DirTarget {
     Dir(u64),
 }
 
-/// A change to a directory's entries that has not been synced. Each change, including a rename, is atomic.
+/// A change to one directory's entries that has not been synced. A power loss keeps or loses each change as a
+/// whole. A rename within the directory is one change, but a move to another directory is two.
 #[derive(Clone, Debug)]
 pub(super) enum DirChange {
     Add(String, DirTarget),

@@ -9,7 +9,8 @@ pub struct DiskFaults {
     pub sync_error_permille: u32,
     /// The probability, in permille, that a read returns one flipped bit. The file stays intact.
     pub read_flip_permille: u32,
-    /// The probability, in permille, that an append or sync completes asynchronously.
+    /// The probability, in permille, that an append or a file sync completes asynchronously. Appends to the
+    /// metadata log and directory syncs always complete at once.
     pub slow_permille: u32,
     /// Whether the disk is stalled: while `true`, its asynchronous operations do not complete.
     pub is_stalled: bool,

@@ -171,8 +171,9 @@ impl SimDisk {
         state.freeze_if_due();
     }
 
-    /// Freezes the contents from which the node will restart, right after an operation of the given kind, once
-    /// `skip_count` operations of that kind have passed. See [`SimDisk::freeze_after`].
+    /// Schedules a crash point: the disk skips `skip_count` operations of the kind `operation`, and saves its
+    /// contents right after the next one. The node keeps running, but its next restart discards all later
+    /// changes. See [`SimDisk::freeze_after`].
     pub fn freeze_after_kind(&self, operation: DiskOperation, skip_count: u64) {
         self.state().freeze_after_kind = Some((operation, skip_count));
     }

@@ -33,9 +33,11 @@ impl MembershipHistory {
         Ok(())
     }
 
-    /// Checks that each Streams task is active on exactly one member, that each stateful task has
-    /// `STANDBY_REPLICAS` standbys if there are enough other processes, that members run no other tasks, and
-    /// that the active tasks are balanced.
+    /// Checks the final assignment of the streams group:
+    /// - Each task is active on exactly one member.
+    /// - Each stateful task has `STANDBY_REPLICAS` standbys, or fewer if there are too few other processes.
+    /// - Members run no other tasks.
+    /// - No member has more active tasks than the average, rounded up.
     fn check_streams_tasks(&self, members: &[&MemberState], topics: &WorkloadTopics) -> Result<(), String> {
         let tasks = self.topology.tasks(topics);
         let processes: SortedSet<_> = members.iter().map(|member| &member.process).collect();

@@ -59,9 +59,9 @@ impl MembershipHistory {
         self.violation.get_or_insert((oracle, message));
     }
 
-    /// Records a member's assignment, and checks that no active task has two owners in one epoch (O22). Ignores
-    /// the group that is repeatedly deleted, and tasks whose identity is not stable (see
-    /// `MemberTask::has_stable_identity`).
+    /// Records the tasks (partitions or Streams tasks) that a member was assigned in `epoch`, and checks that
+    /// no active task has two owners in one epoch (O22). Ignores the group and the topic that the workload
+    /// repeatedly deletes.
     pub(super) fn record_assignment(&mut self, (group, number): MemberKey, epoch: i32, tasks: &MemberTasks) {
         // The contested group is deleted repeatedly, which restarts its epochs.
         if group == WorkloadGroup::Contested {
@@ -84,9 +84,14 @@ impl MembershipHistory {
         later.any(|(_, owner)| *owner != number)
     }
 
-    /// O52: checks that a member does not start an active task that another member is still running, unless the
-    /// other member may have missed a deadline. Threads of one Streams process share state files, so they may
-    /// not even hold standby copies of each other's tasks. A violation is recorded in `violation`.
+    /// O52: checks that a member does not start an active task (a partition or a Streams task) that another
+    /// member is still running. A violation is recorded in `violation`.
+    ///
+    /// `process` is the member's Streams process id. Threads of one process share state files, so they may not
+    /// even hold standby copies of each other's tasks.
+    ///
+    /// Ignores members whose session or rebalance timeout may have expired, and partitions of the topic that
+    /// the workload repeatedly deletes.
     pub(super) fn check_task_start(
         &mut self,
         (group, number): MemberKey,

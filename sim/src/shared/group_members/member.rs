@@ -35,7 +35,8 @@ pub(super) struct MembershipView {
     pub(super) pattern: TopicSelection,
     /// The member epoch or generation, or 0 while the member has to join.
     pub(super) epoch: i32,
-    /// The latest assignment that the member received.
+    /// The latest assignment that the member received. The member clears it when it loses its membership, and
+    /// before an eager rebalance.
     pub(super) assigned: MemberTasks,
     /// The tasks that the member is running: its assignment, plus the tasks that it has not revoked yet.
     pub(super) owned: MemberTasks,
@@ -46,7 +47,8 @@ pub(super) struct MembershipView {
 pub(super) struct MembershipUpdate {
     pub(super) code: ErrorCode,
     pub(super) assigned: Option<MemberTasks>,
-    /// Whether the reply is to a heartbeat, which restarts the coordinator's session timer if it succeeds.
+    /// Whether the reply is to a heartbeat, which restarts the coordinator's session timer. Meaningful only if
+    /// `code` is not an error.
     pub(super) is_heartbeat: bool,
     /// Whether the coordinator may be waiting for the member to revoke tasks or to sync, so that the rebalance
     /// timeout may be running.
@@ -98,12 +100,14 @@ struct MemberIncarnation {
     /// send. The coordinator's rebalance timeout cannot have started earlier.
     reconciled_at: Instant,
     /// The earliest time at which the member's session or rebalance timeout can expire, according to the last
-    /// heartbeat. A deposed coordinator also accepts heartbeats, so the member relies on this time (as
-    /// `safe_until`) only after an offset commit succeeds.
+    /// heartbeat. A deposed coordinator also accepts heartbeats, so the member relies on this time only after
+    /// an offset commit succeeds, which moves it to `safe_until`. A failed request or a describe request
+    /// discards it.
     unconfirmed_until: Option<Instant>,
     safe_until: Instant,
-    /// Whether no request has failed since the last commit, which means that requests still go to the node that
-    /// accepted the commit.
+    /// Whether the member's requests certainly still go to the node that accepted its last offset commit. Set
+    /// by a successful commit in the current epoch, and cleared by any request after which the simulator looks
+    /// up the coordinator again.
     is_same_node: bool,
     /// The member epoch in which the coordinator accepted the member's latest subscription. Descriptions of the
     /// group in this epoch or earlier may still show an older subscription.
@@ -431,8 +435,9 @@ impl SimMember {
         }
     }
 
-    /// O20: checks that the owner of a partition fetches the offset that it has just committed, unless the
-    /// member may have missed a deadline since. Returns the response's error code.
+    /// O20: checks that an OffsetFetch `response` contains `offset`, which the member has just committed. Skips
+    /// the check if the member's session or rebalance timeout may have expired, because another member may then
+    /// own the partition. Returns the response's error code.
     fn check_fetched_offset(
         &self,
         context: &mut MemberContext<'_>,

@@ -35,9 +35,10 @@ impl PersistedProtocol {
 }
 
 impl MembershipHistory {
-    /// O56: checks that a group that has just changed its protocol preserved each member's epoch and the
-    /// partitions that the member is processing. `durable` is the coordinator's committed state. Skips members
-    /// that may have missed a deadline.
+    /// O56: checks that the consumer group lost no state when it switched between the classic and KIP-848
+    /// protocols. `durable`, the coordinator's committed state, must not have lowered a member's epoch or
+    /// dropped a partition of the workload's main topic that the member is processing. Skips members whose
+    /// session or rebalance timeout may have expired.
     pub(crate) fn check_migration(
         &self,
         durable: &GroupDurable,

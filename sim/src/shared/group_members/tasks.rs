@@ -54,7 +54,8 @@ impl MemberTask {
     }
 }
 
-/// Groups the partitions of the tasks that have `role` by their source.
+/// Returns the partition numbers of those `tasks` that have `role` (active, standby or warm-up), grouped by
+/// their topic or Streams subtopology.
 pub(super) fn by_source(tasks: &MemberTasks, role: TaskRole) -> SortedMap<TaskSource, Vec<i32>> {
     let mut sources = SortedMap::<_, Vec<_>>::new();
     for task in tasks.iter().filter(|task| task.role == role) {
@@ -100,7 +101,9 @@ impl WorkloadTopics {
         if name == self.main { TaskSource::Main } else { TaskSource::Transient(Uuid::ZERO) }
     }
 
-    /// Returns the name and id of the topic that tasks of `source` consume and commit offsets for.
+    /// Returns the name and id of the topic that group members use for `source`, a topic or Streams
+    /// subtopology, in assignments and offset commits. For every subtopology this is the workload's main topic,
+    /// because only the subtopology that reads it commits offsets.
     pub(super) fn topic_of(&self, source: TaskSource) -> (&str, Uuid) {
         match source {
             TaskSource::Transient(id) => (TRANSIENT_TOPIC, id),

@@ -14,7 +14,8 @@ const RUNS_PERMILLE: u32 = 600;
 const WRITERS: usize = 3;
 const READERS: usize = 2;
 
-/// All writers send their requests at multiples of this interval, so that the requests overlap.
+/// All writers send their random writes just after multiples of this interval, so that the requests overlap.
+/// Follow-up requests and the requests at the end of the run do not wait for it.
 const WRITE_INTERVAL_MS: u64 = 200;
 
 /// The number in the name of the subject in which each writing client registers a final version after fault

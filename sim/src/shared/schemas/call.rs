@@ -129,7 +129,7 @@ pub(super) enum CallOutcome {
     Succeeded(Value),
     /// The registry rejected the call with this `error_code`.
     Rejected(i64),
-    /// No leader accepted the call, so it had no effect.
+    /// The call had no effect, because the registry had no leader, was busy, or could not create its topic.
     NotAttempted,
     /// No response arrived, or the write was not confirmed. A write may still take effect.
     Unknown,

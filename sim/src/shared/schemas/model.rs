@@ -27,8 +27,8 @@ pub(super) enum ModelSchema {
     /// A record with up to three fields. If `part` is set, the record also has an optional field whose type is
     /// a reference to that subject and version.
     Order { fields: [Option<ModelField>; 3], part: Option<(WorkloadSubject, i32)> },
-    /// A record that `Order` schemas reference. `Part` schemas differ only in a default value, so all of them
-    /// are mutually compatible.
+    /// An Avro record that `Order` schemas reference. The number is the default value of its only field. `Part`
+    /// schemas differ in nothing else, so all of them are mutually compatible.
     Part(u64),
 }
 

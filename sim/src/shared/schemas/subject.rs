@@ -90,7 +90,9 @@ impl SubjectHistory {
         })
     }
 
-    /// Whether `version` must be absent for a request that started at `started_at` and ends now.
+    /// Whether a request that started at `started_at` and ends now must not find the subject's `version`. This
+    /// holds if the version's deletion was acknowledged before the request started, and no permanent deletion
+    /// of the whole subject can have freed the number for reuse.
     pub(super) fn is_certainly_deleted(&self, version: i32, started_at: u64) -> bool {
         self.deletions.iter().any(|DeletionAttempt { deleted, span, .. }| {
             deleted.contains(&version)
@@ -113,9 +115,13 @@ impl SubjectHistory {
         levels
     }
 
-    /// Checks a newly observed subject version against the subject's history: its number keeps its schema id
-    /// (O67), it was not deleted (O68), its schema is compatible (O69), and a client sent that schema (O66).
-    /// Records the observation unless the version is already known to exist.
+    /// Checks a subject version from a registry response against the subject's history, and records it unless
+    /// it is already known to exist. The version number must keep its schema id (O67), and must not have been
+    /// deleted (O68).
+    ///
+    /// A version number seen for the first time is also compared with the other known versions: the later
+    /// schema must be compatible (O69), and a client must have sent it (O66). This comparison is skipped if the
+    /// subject is in import mode, or may have been permanently deleted as a whole.
     pub(super) fn observe(&mut self, new: VersionObservation) -> Result<(), OracleFailure> {
         let same_version = || self.observations.iter().filter(|observed| observed.version == new.version);
         let is_conflicting = |observed: &&VersionObservation| {
