@@ -6,7 +6,8 @@ use highwater_broker::storage::meta_store::{MetaStore, MetaStoreError, Put};
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::{Mutex, MutexGuard};
 
-/// A simulated node's `MetaStore`. Like a disk, the store survives restarts of the node.
+/// An in-memory `MetaStore`, the key-value store for a node's data that can be rebuilt from the logs. Like a
+/// disk, the store survives restarts of the simulated node.
 #[derive(Debug, Default)]
 pub struct SimMetaStore {
     state: Mutex<MetaStoreContents>,

@@ -31,7 +31,8 @@ struct FieldCoverage {
     multi_element: u64,
     /// How often the field was null, or was a tagged field that the request omitted.
     omitted: u64,
-    /// The counts of the nested fields, in schema order, if this field is a struct or an array of structs.
+    /// The value counts of each nested field, in schema order. Empty unless this field is a struct or an array
+    /// of structs.
     fields: Vec<FieldCoverage>,
 }
 

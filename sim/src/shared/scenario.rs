@@ -13,14 +13,14 @@ use std::path::Path;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Simulator {
-    /// A single full node on madsim, run with `cargo sim`.
+    /// A single production broker on madsim, run with `cargo sim`.
     Madsim,
-    /// A cluster of full nodes on madsim, run with `cargo sim`.
+    /// A cluster of production brokers on madsim, run with `cargo sim`.
     Cluster,
     /// The direct driver, which runs only the core state machines: `highwater sim run`.
     Direct,
-    /// Two clusters of full nodes, one of which mirrors the other, run with `cargo sim`. The seed determines
-    /// the entire run.
+    /// Two clusters of production brokers, one of which mirrors the other, run with `cargo sim`. The seed
+    /// determines the entire run.
     Mirror,
 }
 
@@ -55,8 +55,8 @@ pub struct Scenario {
     /// The seed for all random choices of the run.
     pub seed: u64,
     /// Whether a cluster of full nodes (production brokers on madsim) is generated from the seed, as in a seed
-    /// sweep. The run then ignores the scenario's cluster size, duration, workload and faults. Only valid with
-    /// `Simulator::Cluster`.
+    /// sweep. The run then ignores the scenario's cluster size, duration, workload, faults, reconfigurations
+    /// and `durable` setting. Only valid with `Simulator::Cluster`.
     #[serde(rename = "drawn")]
     pub is_generated: bool,
     /// Whether nodes sometimes restart at new addresses, and idle topics are created. Only valid with
@@ -94,8 +94,9 @@ pub struct Scenario {
     /// Whether a client sends the requests that admin tools send. Applies only to full nodes (production
     /// brokers on madsim).
     pub has_tools: bool,
-    /// Whether several broker features use one topic together, while a simulated operator alters all topics and
-    /// restarts their leaders. Applies only to full nodes (production brokers on madsim).
+    /// Whether transactions, non-transactional records, a `read_committed` consumer and a share group all use
+    /// one topic, while a simulated operator alters all topics and restarts their leaders. Applies only to full
+    /// nodes (production brokers on madsim), and only with at least three nodes or durable acknowledgements.
     #[serde(rename = "mixes")]
     pub has_mixed_topic: bool,
     /// Whether producers and consumers die or stall, and the run finally checks that the brokers' timeouts
@@ -114,8 +115,9 @@ pub struct Scenario {
     /// randomised, with values small enough for a run to reach. Applies only to full nodes (production brokers
     /// on madsim).
     pub has_small_steps: bool,
-    /// Whether clients repeat changes, reuse one name for many resources, and lose permissions that they are
-    /// using. Applies only to full nodes (production brokers on madsim).
+    /// Whether clients exercise edge cases of the admin APIs, such as sending each request to create, alter or
+    /// delete a topic twice. With `has_acls`, clients also reuse one name for several resources, and lose
+    /// permissions that they are using. Applies only to full nodes (production brokers on madsim).
     pub has_edge_cases: bool,
     /// Whether the cluster copies a topic from a modelled source cluster and then promotes the topic, which
     /// makes it writable. Only valid with `Simulator::Direct`, which runs only the core state machines.
@@ -134,9 +136,9 @@ pub struct Scenario {
     /// The partition count of the topic that producers write to. Simulators that run production brokers use
     /// this value only if the scenario's `workload` is set.
     pub partitions: i32,
-    /// The number of replicas of each partition.
+    /// The number of replicas of each partition. Only `Simulator::Direct` uses this value.
     pub replication_factor: i16,
-    /// The `min.insync.replicas` setting of the simulated cluster.
+    /// The `min.insync.replicas` setting of the simulated cluster. Only `Simulator::Direct` uses this value.
     pub min_isr: usize,
     /// The duration of the phase in which faults are injected, in simulated seconds.
     pub seconds: u64,
@@ -144,10 +146,12 @@ pub struct Scenario {
     /// workload.
     pub workload: Option<Workload>,
     /// The kinds of reconfiguration that the simulated operator performs during the run. Requires at least
-    /// three nodes.
+    /// three nodes. With an object store, `Simulator::Direct` may randomly add reassignments and unclean
+    /// elections.
     #[serde(rename = "reshape")]
     pub reconfigurations: Vec<ReconfigurationKind>,
-    /// The network's fault rates, which apply throughout the run. If `None`, the seed decides.
+    /// The network's fault rates, which apply throughout the run. If `None`, the seed decides. Only
+    /// `Simulator::Direct` uses this value.
     pub network: Option<NetworkFaults>,
     /// The fault rates of requests to the object store. If set, every seed uses a store. Only valid with
     /// `Simulator::Direct`, which runs only the core state machines.
@@ -207,7 +211,8 @@ impl Default for Workload {
 }
 
 impl Default for Scenario {
-    /// Returns a scenario with the default workload and all kinds of faults.
+    /// Returns a scenario with the default workload and the mixed fault profile. All optional features and
+    /// faults (the `has_` flags) are off.
     fn default() -> Self {
         Self {
             about: String::new(),

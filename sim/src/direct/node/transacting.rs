@@ -66,8 +66,9 @@ pub(super) fn serve(
 }
 
 /// Carries out a transactional client's request on `cell`, the local replica of the partition or coordinator
-/// that is responsible for it. Returns `None`, without responding, if a named topic does not exist, or if the
-/// request fetches offsets and the broker's lease has expired.
+/// that is responsible for it. Returns `None`, without responding, if a named topic does not exist. Also
+/// returns `None` for an offset fetch if the broker holds no lease, that is, no recent heartbeat guarantees
+/// that it is still unfenced.
 fn serve_in_cell(
     env: &mut SimEnv,
     cell: &mut SimPartitionCell,

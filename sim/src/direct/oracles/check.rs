@@ -157,8 +157,11 @@ pub(crate) fn epochs_match_scan(cell: &SimPartitionCell) -> Result<(), String> {
     Err(format!("the epoch index is {derived:?}, but a scan of the log gives {scanned:?}"))
 }
 
-/// Checks O15: the replica's producer state matches a scan of its log. Skips the check if the log no longer
-/// starts at offset 0 or an append is in flight. `image` is the newest committed metadata.
+/// Checks O15: the replica's producer state matches a scan of its log. `image` is the newest committed
+/// metadata.
+///
+/// Skips the check if the log no longer starts at offset 0 or an append is in flight. Compares only the
+/// transactions of a mirrored topic whose producers may have expired, or that has just become writable.
 pub(crate) fn producers_match_scan(cell: &SimPartitionCell, image: &MetadataImage) -> Result<(), String> {
     let is_complete = cell.log().start().0 == 0 && cell.replica().log_end() == cell.log().end();
     if !is_complete || cell.replica().producers_snapshot().is_none() {

@@ -145,6 +145,7 @@ impl ConsumerGroupOracle {
     }
 
     /// Records that a member has sent an offset fetch, and captures the offsets that the response may contain.
+    /// `request` is the request id, which the caller later passes to `check_fetched_offsets`.
     pub(crate) fn record_fetch_sent(&mut self, request: u64, group: &str, partitions: &[i32]) {
         let history = self.group(group);
         let allowed = partitions.iter().map(|partition| {
@@ -159,9 +160,12 @@ impl ConsumerGroupOracle {
         }
     }
 
-    /// Checks the response to an offset fetch (O20). Each offset must come from the last commit acknowledged
-    /// before the fetch, a later commit, or a commit with an unknown outcome. "No offset" is invalid after an
-    /// acknowledged commit.
+    /// Checks the response to the offset fetch with the id `request` (O20). `read` holds pairs of partition
+    /// index and fetched offset.
+    ///
+    /// Each offset must come from the last commit acknowledged before the fetch, a later commit, or a commit
+    /// with an unknown outcome. "No offset" is invalid after an acknowledged commit. Passes if the fetch is no
+    /// longer recorded: the oracle retains only 64 pending fetches.
     pub(crate) fn check_fetched_offsets(
         &mut self,
         request: u64,

@@ -19,7 +19,8 @@ use highwater_core::share::BacklogOffsets;
 const EXTRA_RECORDS: i64 = 100;
 
 /// Checks that the reported lag of every consumer group and share group whose coordinator is loaded equals the
-/// number of records that its members would still receive (O47).
+/// number of records that its members would still receive (O47). For consumer groups, checks only the
+/// partitions of `MAIN_TOPIC`.
 pub(crate) fn check_all_groups(world: &SimWorld) -> Result<(), String> {
     for cell in world.nodes.iter().flat_map(|node| node.cells()) {
         let coordinators = cell.core().coordinators();

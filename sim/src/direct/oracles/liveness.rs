@@ -375,9 +375,12 @@ fn groups_are_stable(world: &SimWorld) -> Result<(), OracleFailure> {
     Ok(())
 }
 
-/// Runs the final checks after the cluster has recovered: derived state matches the logs (O11, O15, O24),
-/// leaders and backups agree with the object store, no waiting requests have leaked (O43), and the share group
-/// has skipped no record (O35).
+/// Runs the final checks after the cluster has recovered:
+///
+/// - Derived state matches the logs (O11, O15, O24).
+/// - Leaders and backups agree with the object store.
+/// - No replica has more than four waiting requests per client, which would indicate a leak (O43).
+/// - The share group has skipped no record (O35).
 fn check_quiescent_state(world: &mut SimWorld) {
     world.check_backups();
     let mut verdicts = Vec::new();

@@ -46,14 +46,14 @@ pub struct Violation {
 }
 
 /// A committed batch as the oracles record it: its offset range, the hash of the log up to and including it,
-/// and the number that identifies it.
+/// and the id that its simulated producer wrote into the first record.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CommittedBatchSummary {
     pub(crate) base: Offset,
     pub(crate) next: Offset,
     pub(crate) prefix_hash: u64,
-    /// The number that the simulated producer wrote into the batch, or 0 for a batch of a coordinator or of the
-    /// metadata log.
+    /// The id that a simulated producer wrote into the first 8 bytes of the first record's value, to recognise
+    /// the batch later. It is 0 for a batch of `__consumer_offsets` or of the metadata log.
     pub(crate) value: u64,
 }
 
@@ -77,9 +77,9 @@ pub(crate) struct PartitionModel {
     /// The group coordinator state that a replay of the committed batches gives. `None` unless the partition
     /// belongs to `__consumer_offsets`.
     durable: Option<Box<GroupDurable>>,
-    /// The group protocol that the committed records showed at the last check for the test group that migrates
-    /// between protocols, or `None` if they showed none yet. A change triggers the check that members keep
-    /// their epochs and partitions (O56).
+    /// The protocol (classic or consumer) that the workload's migrating consumer group had in this partition's
+    /// committed records at the last check. `None` until those records contain the group. When the protocol
+    /// changes, the oracles check that the members retain their epochs and partitions (O56).
     logged_protocol: Option<PersistedProtocol>,
     /// The offset before which replicas are allowed to have deleted records.
     pub(crate) log_start: Offset,
@@ -193,7 +193,9 @@ impl OracleState {
         self.partitions.iter().filter_map(term_of).collect()
     }
 
-    /// Starts tracking a partition, unless it is already tracked or its topic is deleted or mirrored.
+    /// Creates the oracles' model of a partition of the topic `name`. Does nothing if the model exists, or if
+    /// the topic is deleted or mirrored. `is_coordinator` is true for a partition of `__consumer_offsets`,
+    /// whose model also replays the group coordinator's state.
     pub(crate) fn track_partition(&mut self, partition: TopicPartition, name: &str, is_coordinator: bool) {
         // A mirrored topic has its own oracles.
         if self.deleted_topics.contains(&partition.topic_id) || name == MIRRORED_TOPIC {
@@ -207,7 +209,8 @@ impl OracleState {
     }
 
     /// Records a replica's append, and checks O6: all replicas have the same prefix hash for a batch with the
-    /// same epoch and offset.
+    /// same epoch and offset. Skips the check if the batch may already be deleted, or if the partition's hashes
+    /// can no longer be compared (`has_unknown_history`).
     pub(crate) fn record_append(
         &mut self,
         partition: TopicPartition,
@@ -331,7 +334,7 @@ impl OracleState {
     }
 
     /// Records that a leader's high watermark has reached `to`: checks the newly committed batches, and adds
-    /// them to the partition's history.
+    /// them to the partition's history. Reports no violation for a partition that may lose records.
     pub(crate) fn record_commit(
         &mut self,
         partition: TopicPartition,
@@ -467,8 +470,8 @@ impl PartitionModel {
         stored
     }
 
-    /// Whether a batch that `producer` may still retry has been deleted. A replica may then reject the retry,
-    /// as in Kafka.
+    /// Whether replicas are allowed to have deleted a batch that `producer` may still retry. A replica may then
+    /// reject the retry, as in Kafka.
     pub(crate) fn may_forget_producer(&self, producer: ProducerId) -> bool {
         // Five batches may be in flight, in addition to the retried batch.
         let newest = self.batches.iter().rev().filter(|batch| batch.header.producer_id == producer).take(6);
@@ -528,8 +531,8 @@ impl PartitionModel {
     }
 
     /// Extends the committed history with the batches of a leader's log up to `to`. `on_batch` checks each new
-    /// batch first, and returns the number that identifies it. Fails if the log differs from the earlier
-    /// history (O1), or if no batch ends at `to` (O5).
+    /// batch first, and returns the batch id to store in `CommittedBatchSummary::value`. Fails if the log
+    /// differs from the earlier history (O1), or if no batch ends at `to` (O5).
     fn extend<B: StorableBatch>(
         &mut self,
         log: &SimLog<B>,
@@ -559,8 +562,9 @@ impl PartitionModel {
         Err(("O5", format!("its high watermark {to} is beyond its log or inside a batch")))
     }
 
-    /// Checks and records a newly committed batch of a partition, and replays it if the partition has a group
-    /// coordinator. Returns the number that the producer wrote into the batch, or 0 for a coordinator's batch.
+    /// Checks and records a newly committed batch of a partition. Returns the id that the simulated producer
+    /// wrote into the batch's first record. For a partition of `__consumer_offsets`, replays the batch into the
+    /// group coordinator's state and returns 0.
     fn record_batch(&mut self, batch: &LogEntry<StampedBatch>) -> Result<u64, OracleFailure> {
         self.check_sequence(batch.header()).map_err(|reason| ("O3", reason))?;
         self.batches.push(CommittedBatch { header: *batch.header(), content: batch.batch.content });

@@ -23,12 +23,14 @@ pub(crate) struct QuorumObserver {
 }
 
 impl QuorumObserver {
-    /// Creates the observer before the replica's first step. `image` is the metadata at the start of the log.
+    /// Creates the checker for one node's replica of the metadata log, before that replica's first step.
+    /// `image` is the metadata at the start of the log.
     pub(crate) const fn new(image: MetadataImage) -> Self {
         Self { replayed: image, was_active: false }
     }
 
-    /// Restarts the observer's replay from the `image` of a snapshot that the replica is about to install.
+    /// Replaces the metadata that this checker has replayed from the log with `image`, the contents of a
+    /// snapshot that the replica is about to install.
     pub(crate) fn reset_to_snapshot(&mut self, image: &MetadataImage) {
         self.replayed = image.clone();
     }

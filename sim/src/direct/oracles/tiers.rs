@@ -59,9 +59,10 @@ impl OracleState {
             .map(PartitionModel::history)
     }
 
-    /// Checks O71 when a leader proposes `pointer`, a new range of uploaded records for the metadata: the range
-    /// may drop records at its start only if retention or an admin client's deletion allows it. Also records
-    /// that the dropped records may now disappear.
+    /// Checks O71 when a leader proposes `pointer`, a new range of uploaded records for the metadata. The range
+    /// may drop records at its start only if retention or an admin client's deletion allows it, or if tiering
+    /// is being disabled with deletion of the remote data. Also records that the dropped records may now
+    /// disappear. Skips the check for a partition that may lose records.
     pub(crate) fn check_pointer_proposal(
         &mut self,
         context: &UploaderContext<'_>,
@@ -185,9 +186,10 @@ impl OracleState {
 }
 
 impl PartitionModel {
-    /// Checks that each new uploaded object (chunk) in `manifest` continues the previous chunk within the log
-    /// of some replica, and records the log's hash at its end. This check also works for partitions without a
-    /// reliable committed history.
+    /// Checks that the uploaded objects (chunks) in `manifest` do not mix records from diverging logs. The hash
+    /// of the previous chunk, extended with a new chunk's batches, must equal the hash of the replica log that
+    /// contained those batches. Records the hash at the end of each new chunk. This check also works for
+    /// partitions without a reliable committed history.
     fn check_chunk_continuity(
         &mut self,
         objects: &BucketObjects,
@@ -317,7 +319,8 @@ fn cold_state_matches_history(
 
 impl SimWorld {
     /// Checks the objects that were deleted from the store since the last call (O72). None may be one that a
-    /// partition still references through the metadata, or a backup that must be retained.
+    /// partition still references through the metadata. None may be a backup that must be retained, unless its
+    /// timestamp is in the future or the store has another backup of the same metadata.
     pub(crate) fn check_store_deletions(&mut self) {
         let Some(bucket) = &self.env.bucket else { return };
         let mut store = bucket.store.lock();
@@ -373,8 +376,12 @@ impl SimWorld {
             partitions.iter().map(|(id, partition_model)| (*id, partition_model.high_watermark())).collect();
     }
 
-    /// Checks O73: all due records are uploaded, the local logs are within their retention limits, and garbage
-    /// collection has deleted all unneeded objects.
+    /// Checks that tiered storage has caught up after the faults (O73):
+    ///
+    /// - The records that were committed when the faults ended are uploaded, unless the topic's settings
+    ///   disable or delay uploads.
+    /// - The local logs are within their retention limits.
+    /// - Garbage collection has deleted the unneeded objects from the time of the faults.
     pub(crate) fn check_store_settled(&self) -> Result<(), OracleFailure> {
         let Some(bucket) = &self.env.bucket else { return Ok(()) };
         for node in &self.nodes {

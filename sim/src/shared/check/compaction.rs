@@ -25,12 +25,14 @@ struct KeyWrites {
 }
 
 impl CompactionHistory {
-    /// Records that a client is about to send write `number` as a tombstone for `key`.
+    /// Records that a client is about to send a tombstone for `key`. `number` is the sequence number that the
+    /// client gave this write.
     pub fn record_tombstone_sent(&mut self, key: &Bytes, number: u64) {
         self.keys.entry(key.clone()).or_default().tombstones.insert(number);
     }
 
-    /// Records that write `number` of `key` was acknowledged with acks=all at `offset`.
+    /// Records that a write of `key` was acknowledged with acks=all at `offset`. `number` is the sequence
+    /// number that the client gave this write.
     pub fn record_ack(&mut self, key: &Bytes, number: u64, offset: i64) {
         self.keys.entry(key.clone()).or_default().acked.insert(offset, number);
     }
@@ -75,7 +77,8 @@ impl CompactionHistory {
 
 impl KeyWrites {
     /// Checks that the key's last acknowledged write is retained, overwritten or deleted. `newest` is the
-    /// number of the write that supplies the key's current value, or `None` if the key has no value.
+    /// client-assigned sequence number of the key's current value in the log, or `None` if the key has no
+    /// value.
     fn check(&self, key: &Bytes, newest: Option<u64>) -> Result<(), String> {
         let Some(acked) = self.acked.values().max() else { return Ok(()) };
         let is_retained = newest.is_some_and(|newest| newest >= *acked);

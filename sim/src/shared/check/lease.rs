@@ -7,8 +7,9 @@ use highwater_core::metadata::{BrokerState, MetadataImage, SessionLimits};
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Instant;
 
-/// Checks that broker `id`, which holds a lease under `epoch`, is neither fenced nor re-registered in `image`,
-/// the newest committed metadata.
+/// Checks that broker `id` is neither fenced nor re-registered in `image`, the newest committed metadata, while
+/// it holds a lease under the broker epoch `epoch`. A lease is the period after a successful heartbeat in which
+/// a broker relies on not being fenced.
 pub fn check_holder_not_fenced(
     image: &MetadataImage,
     id: BrokerId,

@@ -169,9 +169,11 @@ pub fn check_producers_match_full_log(
 }
 
 /// O15 for a compacted log: checks that a full scan recovers every batch that a producer may still retry.
+/// Passes while an append is pending or after the log has failed.
 ///
-/// `last_sent` returns a producer's last sequence number. A replica that lacks that batch may have truncated
-/// it, and then tracks older batches that compaction was allowed to remove.
+/// `last_sent` returns the last sequence number that a producer has sent. The check skips a producer whose last
+/// batch the replica lacks. After a truncation, such a replica may remember older batches that compaction was
+/// allowed to remove.
 pub fn check_retryable_batches_in_scan(
     topic: &str,
     replica: &Replica,

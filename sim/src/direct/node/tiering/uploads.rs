@@ -125,7 +125,8 @@ impl LocalLog for SimLog<StampedBatch> {
         later.map(|stored| stored.batch.size_bytes() as u64).sum()
     }
 
-    /// Always returns `false`: only the full-node driver compacts logs.
+    /// Reports that the log cleaner has never compacted this log. Only simulations that run production brokers
+    /// compact logs.
     fn was_cleaned(&self) -> bool {
         false
     }
