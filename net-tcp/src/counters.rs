@@ -61,7 +61,8 @@ impl CountersSnapshot {
 }
 
 impl ServerCounters {
-    /// Returns the number of failed TLS handshakes.
+    /// Returns the number of TLS handshakes that failed with a protocol error (`InvalidData`). Other I/O errors
+    /// during a handshake, such as a reset connection, do not count.
     pub fn handshakes_failed(&self) -> u64 {
         self.handshakes_failed.load(Relaxed)
     }

@@ -36,8 +36,8 @@ const HEAD_BYTES_MIN: usize = 8;
 /// The maximum number of leading bytes of a large request (above `UNRESERVED_BYTES_MAX`) that are parsed as its
 /// header before the rest arrives. A longer header is parsed once the frame is complete.
 pub(crate) const HEAD_BYTES_MAX: usize = 1 << 10;
-/// The memory to reserve for a request that is decoded in full, as a multiple of its encoded size. Includes the
-/// encoded bytes (see [`highwater_protocol::Reader::memory_max`]).
+/// The memory to reserve for a large request that has no `RequestFilter`, as a multiple of its encoded size. It
+/// covers both the encoded bytes and the decoded request (see [`highwater_protocol::Reader::memory_max`]).
 const DECODED_SIZE_FACTOR: u64 = 5;
 /// How many times, within the time that a large request may take to arrive, the connection checks whether that
 /// request has stalled.
@@ -54,7 +54,8 @@ pub(crate) struct FrameReader {
     /// `UNRESERVED_BYTES_MAX` is reserved. `None` for connections between nodes, which reserve nothing.
     memory: Option<Arc<RequestMemory>>,
     /// The reservation from the server's request memory budget that covers the read buffer. `None` if the
-    /// buffer needs none, because it is within `UNRESERVED_BYTES_MAX` or the connection has no budget.
+    /// buffer is within `UNRESERVED_BYTES_MAX`, if the connection has no budget, or while the connection waits
+    /// for a new reservation.
     reservation: Option<Arc<MemoryReservation>>,
     /// The reservation from the server's request memory budget for the entire frame that is being received,
     /// retained so that the buffer can grow again without reserving again.
@@ -504,8 +505,8 @@ impl FrameReader {
         Poll::Ready(())
     }
 
-    /// Ensures capacity for `additional` bytes. Reuses the current allocation if no frame still references it,
-    /// and otherwise allocates a new buffer.
+    /// Ensures that the read buffer has capacity for `additional` more bytes. Reuses the current allocation if
+    /// it can provide that space, and otherwise allocates a new buffer.
     fn reserve(&mut self, additional: usize) {
         if !self.buf.try_reclaim(additional) {
             let reservation = self.reservation.take().filter(|_| self.buf.len() > UNRESERVED_BYTES_MAX);

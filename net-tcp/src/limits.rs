@@ -8,7 +8,8 @@ use std::time::Duration;
 /// The resource limits and timeouts of a server and its connections. All durations and sizes are upper bounds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServerLimits {
-    /// The maximum size of a request frame (`socket.request.max.bytes`).
+    /// The maximum size of a request frame (`socket.request.max.bytes`). Bytes that the service's
+    /// `RequestFilter` discards on arrival do not count.
     pub request_bytes_max: usize,
     /// The total memory that all connections may reserve for incoming large requests
     /// (`queued.max.request.bytes`). A request that exceeds it is admitted only when no other memory is
@@ -38,8 +39,9 @@ pub struct ServerLimits {
     pub lockstep_wait_max: Duration,
     /// The maximum number of connections that may busy-poll at the same time. Fixed when the server is created.
     pub lockstep_connections_max: usize,
-    /// The maximum number of open connections. At the limit, new connections wait in the listen backlog
-    /// (`max.connections`).
+    /// The maximum number of open connections (`max.connections`). At the limit, new connections wait in the
+    /// listen backlog. If many of the open connections have not authenticated, the server evicts one of those
+    /// to admit a new one.
     pub connections_max: usize,
     /// The maximum number of new connections per second. Above it, accepting is delayed
     /// (`max.connection.creation.rate`).
@@ -105,7 +107,8 @@ impl ServerLimits {
         self.listeners.get(name).copied().unwrap_or_default()
     }
 
-    /// Returns the maximum number of open connections for `ip`, taking overrides into account.
+    /// Returns the maximum number of open connections from `ip`: its entry in `connections_per_ip_overrides`,
+    /// or else `connections_per_ip_max`.
     pub(crate) fn connections_max_for_ip(&self, ip: IpAddr) -> usize {
         self.connections_per_ip_overrides
             .get(&ip.to_canonical())

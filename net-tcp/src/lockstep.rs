@@ -84,7 +84,9 @@ enum LockstepPhase {
 }
 
 impl LockstepDetector {
-    /// Creates a detector that busy-polls for at most `wait_max` per request. Zero disables busy-polling.
+    /// Creates the detector that decides when a connection busy-polls for its client's next request. `permits`
+    /// limits how many connections of the server do so at once. `wait_max` is the longest busy-poll after a
+    /// response; zero disables busy-polling.
     pub(crate) const fn new(permits: Arc<BusyPollPermits>, wait_max: Duration) -> Self {
         Self {
             permits,

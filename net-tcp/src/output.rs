@@ -100,8 +100,9 @@ impl ResponseWriter {
         }
     }
 
-    /// Queues a response frame of `len` bytes, and prepends its length prefix. Returns `false` and queues
-    /// nothing if `len` exceeds the maximum frame length.
+    /// Queues a response for writing: a length prefix, then `head`, then `parts`. `head` holds the response
+    /// header and the start of the body, and `len` is the total size of `head` and `parts`. Returns `false` and
+    /// queues nothing if `len` does not fit in an `i32`.
     #[must_use]
     pub(crate) fn push_frame(&mut self, head: Bytes, parts: Vec<ReplyPart>, len: u64) -> bool {
         let Ok(length) = i32::try_from(len) else { return false };

@@ -36,7 +36,7 @@ struct EvictionRank {
     id: u64,
 }
 
-/// Whether a tracked connection can be evicted.
+/// A connection's state with regard to eviction, which closes it to admit a new connection at the port's limit.
 ///
 /// A connection starts as `Evictable`, and becomes `Authenticated` or `Evicted`. An `Authenticated` connection
 /// returns to `Evictable` when it is marked idle. `Evicted` is final.
@@ -226,7 +226,8 @@ impl PendingConnectionPermit {
         self.pending_connections.state.lock().set_status(self.id, EvictionStatus::Evictable(rank));
     }
 
-    /// Records that the client has authenticated, which exempts the connection from eviction.
+    /// Records that the client has authenticated, which exempts the connection from eviction. Does nothing if
+    /// the connection has already been evicted.
     pub fn mark_authenticated(&self) {
         self.pending_connections.state.lock().set_status(self.id, EvictionStatus::Authenticated);
     }

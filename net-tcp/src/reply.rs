@@ -26,7 +26,8 @@ pub struct ReplySlot(pub u64);
 pub struct Reply {
     pub(crate) kind: ReplyKind,
     pub(crate) throttle: Option<Duration>,
-    /// If set, the connection closes for this reason after the response has been sent.
+    /// If set, the connection closes for this reason, `FINAL_RESPONSE_DELAY` after it starts to send this
+    /// response. It sends no later response.
     pub(crate) close_after: Option<Box<CloseReason>>,
 }
 
@@ -51,8 +52,9 @@ impl Reply {
         Self { kind: ReplyKind::Send { head, parts, len }, throttle: None, close_after: None }
     }
 
-    /// Like [`Reply::with_parts`], but `head` starts with a 4-byte length prefix, as the protocol crate encodes
-    /// it. The prefix is dropped and recomputed on write.
+    /// Creates a reply from an encoded response frame that consists of `head` followed by `parts`. Unlike in
+    /// [`Reply::with_parts`], `head` starts with the 4-byte length prefix, as the protocol crate encodes it.
+    /// This function drops the prefix, and the writer recomputes it.
     pub fn framed(mut head: Bytes, parts: Vec<ReplyPart>) -> Self {
         head.advance(head.len().min(4));
         Self::with_parts(head, parts)
@@ -63,8 +65,9 @@ impl Reply {
         Self { kind: ReplyKind::None, throttle: None, close_after: None }
     }
 
-    /// Creates a reply that closes the connection after the responses to all earlier requests have been sent.
-    /// Kafka does the same for a malformed request body and for a failed produce with `acks=0`.
+    /// Creates a reply that closes the connection once the responses to all earlier requests have been sent.
+    /// The client has at most a second to read them. Kafka also closes the connection for a malformed request
+    /// body and for a failed produce with `acks=0`.
     pub fn close(reason: impl Into<Cow<'static, str>>) -> Self {
         Self::close_with_reason(CloseReason::Service(reason.into()))
     }
@@ -81,7 +84,8 @@ impl Reply {
         self
     }
 
-    /// Makes the connection close after this reply's response has been sent.
+    /// Makes this reply's response the last one on its connection. The connection starts to send the response,
+    /// and closes after a short fixed delay that lets the client read it.
     #[must_use]
     pub fn then_close(self, reason: impl Into<Cow<'static, str>>) -> Self {
         Self { close_after: Some(Box::new(CloseReason::Service(reason.into()))), ..self }

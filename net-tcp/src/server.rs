@@ -186,8 +186,8 @@ impl<S: Service> Server<S> {
         self.inner.limits.lock().clone()
     }
 
-    /// Records a newly accepted connection, and returns how long the connection rate limits delay it. The delay
-    /// also holds up later connections on the same listener.
+    /// Records a newly accepted connection in the connection rate limiters, and returns how long the server
+    /// must wait before it serves that connection. The listener accepts no other connection in the meantime.
     fn admission_delay(&self, listener: &Arc<str>) -> Duration {
         let now = self.inner.shared.instant(Instant::now());
         self.inner.admission.record_connection(now, listener, &self.limits())
@@ -267,8 +267,9 @@ impl<S: Service> Server<S> {
         registration.deregister(ctx, &reason);
     }
 
-    /// Completes the TLS handshake and returns the user of the client's certificate, if any. Fails on eviction
-    /// or shutdown. Runs on the connection's own task, so that a slow client delays no other client.
+    /// Completes the TLS handshake and returns the user of the client's certificate, if any. Fails if the
+    /// handshake fails, if the server shuts down, or if it evicts the connection through `pending_permit` to
+    /// admit a newer one. Runs on the connection's own task, so that a slow client delays no other client.
     async fn complete_handshake(
         &self,
         stream: &mut impl crate::Stream,

@@ -200,6 +200,7 @@ pub trait Service: Send + Sync + 'static {
 
     /// Called when a connection has closed. Any outstanding replies to it will be dropped.
     ///
-    /// Not called when the entire runtime shuts down, or when the simulator kills the node.
+    /// Not called when the connection's task panics, when the entire runtime shuts down, or when the simulator
+    /// kills the node.
     fn disconnected(&self, conn: ConnCtx<Self::State>, reason: &CloseReason);
 }

@@ -47,10 +47,12 @@ impl YieldPolicy {
         WokenConnection(self.clone())
     }
 
-    /// Lets the calling connection pause until a connection that its request woke has had a chance to write its
-    /// response: registers `waker` to be woken once any woken connection has been polled. Returns `false`,
-    /// without registering, if no connection was woken since `snapshot` or one has already been polled since
-    /// then.
+    /// Lets the calling connection pause after a request that woke other connections, so that they write their
+    /// responses first. `snapshot` holds the server-wide wake counters from before that request.
+    ///
+    /// Registers `waker`, which is woken as soon as any woken connection has been polled, and returns `true`.
+    /// Returns `false`, without registering, if no connection was woken since `snapshot`, or if one has already
+    /// been polled since then.
     pub(crate) fn register_waiter(&self, snapshot: WakeSnapshot, waker: &Waker) -> bool {
         if self.woken.load(Relaxed) == snapshot.woken {
             return false;

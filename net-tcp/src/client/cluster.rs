@@ -52,7 +52,8 @@ pub struct Topic {
 }
 
 impl Topic {
-    /// See [`highwater_client::Topic::leader`].
+    /// Returns a partition's leader and leader epoch. Fails if the partition is unknown or has no leader. See
+    /// [`highwater_client::Topic::leader`].
     pub fn leader(&self, partition: PartitionIndex) -> Result<(BrokerId, LeaderEpoch), ClientError> {
         // Copy only the requested partition, so that the cost does not grow with the partition count.
         let partitions = self.partitions.range(partition..=partition).map(|(index, state)| (*index, *state));
@@ -72,42 +73,49 @@ impl<D> Clone for Cluster<D> {
 }
 
 impl<D: Dial> Cluster<D> {
-    /// See [`highwater_client::Cluster::new`].
+    /// Creates a handle to the cluster at `bootstrap`, a comma-separated list of `host:port` addresses. The
+    /// handle opens its connections through `dial`, on first use. See [`highwater_client::Cluster::new`].
     pub fn new(dial: D, bootstrap: &str, options: ClusterOptions) -> Result<Self, ClientError> {
         Ok(Self(current::Cluster::new(dial, bootstrap, options)?))
     }
 
-    /// See [`highwater_client::Cluster::options`].
+    /// Returns the options with which this handle was created. See [`highwater_client::Cluster::options`].
     pub fn options(&self) -> &ClusterOptions {
         self.0.options()
     }
 
-    /// See [`highwater_client::Cluster::cluster_id`].
+    /// Returns the cluster id, or `None` until a broker has reported it. See
+    /// [`highwater_client::Cluster::cluster_id`].
     pub fn cluster_id(&self) -> Option<String> {
         self.0.cluster_id()
     }
 
-    /// See [`highwater_client::Cluster::unreached`].
+    /// Returns how long all brokers have been unreachable, and the error of the first failed connection
+    /// attempt. Returns `None` while a shared connection is open, or if no attempt has failed since the last
+    /// successful one. See [`highwater_client::Cluster::unreached`].
     pub fn unreached(&self) -> Option<(Duration, ClientError)> {
         self.0.unreached().map(|(elapsed, error)| (elapsed, error.into()))
     }
 
-    /// See [`highwater_client::Cluster::brokers`].
+    /// Returns the brokers listed in the latest metadata. See [`highwater_client::Cluster::brokers`].
     pub fn brokers(&self) -> BTreeMap<BrokerId, BrokerAddress> {
         self.0.brokers().into_iter().map(|(id, address)| (id, BrokerAddress::from_current(address))).collect()
     }
 
-    /// See [`highwater_client::Cluster::topic_name`].
+    /// Returns the name of the topic with this id, or `None` if the cached metadata does not contain it. See
+    /// [`highwater_client::Cluster::topic_name`].
     pub fn topic_name(&self, id: Uuid) -> Option<String> {
         self.0.topic_name(id)
     }
 
-    /// See [`highwater_client::Cluster::send`].
+    /// Sends a request to any reachable broker, with retries, and returns the response. See
+    /// [`highwater_client::Cluster::send`].
     pub async fn send<R: Request + Sync>(&self, request: &R) -> Result<R::Response, ClientError> {
         Ok(self.0.send(request).await?)
     }
 
-    /// See [`highwater_client::Cluster::send_to`].
+    /// Sends a request to `broker`, without retries, and returns the response. See
+    /// [`highwater_client::Cluster::send_to`].
     pub async fn send_to<R: Request + Sync>(
         &self,
         broker: BrokerId,
@@ -116,7 +124,8 @@ impl<D: Dial> Cluster<D> {
         Ok(self.0.send_to(broker, request).await?)
     }
 
-    /// See [`highwater_client::Cluster::retry`].
+    /// Repeats `call` while it fails with a retriable error, for at most `ClusterOptions::call_max`. See
+    /// [`highwater_client::Cluster::retry`].
     pub async fn retry<T, F>(&self, mut call: impl FnMut() -> F) -> Result<T, ClientError>
     where
         F: Future<Output = Result<T, ClientError>>,
@@ -128,12 +137,14 @@ impl<D: Dial> Cluster<D> {
         Ok(self.0.retry(attempt).await?)
     }
 
-    /// See [`highwater_client::Cluster::broker`].
+    /// Returns the connection to `broker` that all clones of this handle share, and connects first if
+    /// necessary. See [`highwater_client::Cluster::broker`].
     pub async fn broker(&self, broker: BrokerId) -> Result<Connection, ClientError> {
         Ok(Connection(self.0.broker(broker).await?))
     }
 
-    /// See [`highwater_client::Cluster::dedicated`].
+    /// Opens a new connection to `broker` for the caller's exclusive use. See
+    /// [`highwater_client::Cluster::dedicated`].
     pub async fn dedicated(
         &self,
         broker: BrokerId,
@@ -142,7 +153,9 @@ impl<D: Dial> Cluster<D> {
         Ok(Connection(self.0.dedicated(broker, options).await?))
     }
 
-    /// See [`highwater_client::Cluster::send_to_controller`].
+    /// Sends a request to the controller, or to any broker if no controller is known. The request is not
+    /// retried, because it may have taken effect even if no response arrives. See
+    /// [`highwater_client::Cluster::send_to_controller`].
     pub async fn send_to_controller<R: Request + Sync>(
         &self,
         request: &R,
@@ -150,18 +163,20 @@ impl<D: Dial> Cluster<D> {
         Ok(self.0.send_to_controller(request).await?)
     }
 
-    /// See [`highwater_client::Cluster::any`].
+    /// Returns a connection to any reachable broker. See [`highwater_client::Cluster::any`].
     pub async fn any(&self) -> Result<Connection, ClientError> {
         Ok(Connection(self.0.any().await?))
     }
 
-    /// See [`highwater_client::Cluster::topic`].
+    /// Returns a topic's cached metadata, or else fetches it with retries. See
+    /// [`highwater_client::Cluster::topic`].
     pub async fn topic(&self, name: &str) -> Result<Arc<Topic>, ClientError> {
         let topic = self.0.topic(name).await?;
         Ok(Arc::new(Topic { name: topic.name.clone(), id: topic.id, partitions: topic.partitions.clone() }))
     }
 
-    /// See [`highwater_client::Cluster::leader`].
+    /// Returns a partition's leader and leader epoch. Retries while the partition has no leader. See
+    /// [`highwater_client::Cluster::leader`].
     pub async fn leader(
         &self,
         topic: &str,
@@ -170,22 +185,26 @@ impl<D: Dial> Cluster<D> {
         Ok(self.0.leader(topic, partition).await?)
     }
 
-    /// See [`highwater_client::Cluster::known_leader`].
+    /// Returns a partition's leader and the topic's id from the cached metadata, without sending a request.
+    /// Returns `None` if the cache has no leader for the partition. See
+    /// [`highwater_client::Cluster::known_leader`].
     pub fn known_leader(&self, topic: &str, partition: PartitionIndex) -> Option<(BrokerId, Uuid)> {
         self.0.known_leader(topic, partition)
     }
 
-    /// See [`highwater_client::Cluster::forget`].
+    /// Discards a topic's cached metadata. Call it when a response shows that the metadata is stale. See
+    /// [`highwater_client::Cluster::forget`].
     pub fn forget(&self, topic: &str) {
         self.0.forget(topic);
     }
 
-    /// See [`highwater_client::Cluster::refresh`].
+    /// Fetches metadata for `topics`, or for all topics if it is `None`. An empty list fetches only the
+    /// brokers. See [`highwater_client::Cluster::refresh`].
     pub async fn refresh(&self, topics: Option<&[&str]>) -> Result<MetadataResponse, ClientError> {
         Ok(self.0.refresh(topics).await?)
     }
 
-    /// See [`highwater_client::Cluster::coordinator`].
+    /// Finds the broker that coordinates `group`, with retries. See [`highwater_client::Cluster::coordinator`].
     pub async fn coordinator(&self, group: &str) -> Result<BrokerId, ClientError> {
         Ok(self.0.coordinator(group).await?)
     }

@@ -13,7 +13,8 @@ pub struct Connection(pub(super) current::Connection);
 pub struct Pending<R>(current::Pending<R>);
 
 impl Connection {
-    /// See [`highwater_client::Connection::connect`].
+    /// Connects to a broker through `dial`, negotiates API versions, and authenticates if `dial` has
+    /// credentials. See [`highwater_client::Connection::connect`].
     pub async fn connect<D: Dial>(
         dial: &D,
         host: &str,
@@ -23,44 +24,49 @@ impl Connection {
         Ok(Self(current::Connection::connect(dial, host, port, options).await?))
     }
 
-    /// See [`highwater_client::Connection::open`].
+    /// Creates a connection on a stream that is already connected to a broker, and negotiates API versions. See
+    /// [`highwater_client::Connection::open`].
     pub async fn open<S: Stream>(stream: S, options: ClientOptions) -> Result<Self, ClientError> {
         Ok(Self(current::Connection::open(stream, options).await?))
     }
 
-    /// See [`highwater_client::Connection::version`].
+    /// Returns the newest version of the request `R` that both client and broker support. Fails if there is
+    /// none. See [`highwater_client::Connection::version`].
     pub fn version<R: Request>(&self) -> Result<i16, ClientError> {
         Ok(self.0.version::<R>()?)
     }
 
-    /// See [`highwater_client::Connection::send`].
+    /// Sends a request and waits for its response. See [`highwater_client::Connection::send`].
     pub async fn send<R: Request>(&self, request: &R) -> Result<R::Response, ClientError> {
         Ok(self.0.send(request).await?)
     }
 
-    /// See [`highwater_client::Connection::begin`].
+    /// Sends a request without waiting for its response, so that the caller can pipeline requests. Waits first
+    /// if the connection is at its limit of requests in flight. See [`highwater_client::Connection::begin`].
     pub async fn begin<R: Request>(&self, request: &R) -> Result<Pending<R>, ClientError> {
         Ok(Pending(self.0.begin(request).await?))
     }
 
-    /// See [`highwater_client::Connection::begin_in`].
+    /// Sends a request in the given API `version`, without waiting for its response. See
+    /// [`highwater_client::Connection::begin_in`].
     pub async fn begin_in<R: Request>(&self, request: &R, version: i16) -> Result<Pending<R>, ClientError> {
         Ok(Pending(self.0.begin_in(request, version).await?))
     }
 
-    /// See [`highwater_client::Connection::send_unanswered`].
+    /// Sends a request to which the broker does not respond, namely a Produce request with `acks=0`. See
+    /// [`highwater_client::Connection::send_unanswered`].
     pub fn send_unanswered<R: Request>(&self, request: &R) -> Result<(), ClientError> {
         Ok(self.0.send_unanswered(request)?)
     }
 
-    /// See [`highwater_client::Connection::is_closed`].
+    /// Whether the connection has closed. See [`highwater_client::Connection::is_closed`].
     pub fn is_closed(&self) -> bool {
         self.0.is_closed()
     }
 }
 
 impl<R: Request> Pending<R> {
-    /// See [`highwater_client::Pending::answer`].
+    /// Waits for the response to this request and decodes it. See [`highwater_client::Pending::answer`].
     pub async fn answer(self) -> Result<R::Response, ClientError> {
         Ok(self.0.answer().await?)
     }

@@ -61,7 +61,9 @@ impl ConsumerOptions {
 pub struct Consumer<D: Dial>(current::Consumer<D>);
 
 impl<D: Dial> Consumer<D> {
-    /// See [`highwater_client::Consumer::assign`].
+    /// Creates a consumer that reads `partitions` without joining a group. A `Lane` names a topic and a
+    /// partition. Each partition starts at its given offset, or with `None` according to `options.reset`. See
+    /// [`highwater_client::Consumer::assign`].
     pub fn assign(
         cluster: Cluster<D>,
         options: ConsumerOptions,
@@ -70,7 +72,8 @@ impl<D: Dial> Consumer<D> {
         Self(current::Consumer::assign(cluster.0, options.into_current(), partitions))
     }
 
-    /// See [`highwater_client::Consumer::subscribe`].
+    /// Creates a consumer that joins the group named in `membership`. The group divides the partitions of
+    /// `topics` among its members. See [`highwater_client::Consumer::subscribe`].
     pub fn subscribe(
         cluster: Cluster<D>,
         options: ConsumerOptions,
@@ -80,27 +83,33 @@ impl<D: Dial> Consumer<D> {
         Self(current::Consumer::subscribe(cluster.0, options.into_current(), membership, topics))
     }
 
-    /// See [`highwater_client::Consumer::positions`].
+    /// Iterates over the assigned partitions, each with the next offset to read, or `None` until that offset is
+    /// known. See [`highwater_client::Consumer::positions`].
     pub fn positions(&self) -> impl Iterator<Item = (&Lane, Option<Offset>)> {
         self.0.positions()
     }
 
-    /// See [`highwater_client::Consumer::seek`].
+    /// Sets the next offset to read from `partition`. Returns `false` if the partition is not assigned to this
+    /// consumer. See [`highwater_client::Consumer::seek`].
     pub fn seek(&mut self, partition: &Lane, offset: Offset) -> bool {
         self.0.seek(partition, offset)
     }
 
-    /// See [`highwater_client::Consumer::poll`].
+    /// Fetches the next records. The result may be empty. Not cancel-safe: the consumer may skip the records
+    /// that a dropped call would have returned. See [`highwater_client::Consumer::poll`].
     pub async fn poll(&mut self) -> Result<Vec<ConsumedRecord>, ClientError> {
         Ok(self.0.poll().await?)
     }
 
-    /// See [`highwater_client::Consumer::commit`].
+    /// Commits the consumer's positions to its group, so that all records polled so far count as consumed. Does
+    /// nothing if the consumer is not currently a member of a group. See
+    /// [`highwater_client::Consumer::commit`].
     pub async fn commit(&mut self) -> Result<(), ClientError> {
         Ok(self.0.commit().await?)
     }
 
-    /// See [`highwater_client::Consumer::close`].
+    /// Closes the consumer. A group member commits its offsets if automatic commits are enabled, and then
+    /// leaves the group. See [`highwater_client::Consumer::close`].
     pub async fn close(self) -> Result<(), ClientError> {
         Ok(self.0.close().await?)
     }
@@ -111,7 +120,8 @@ impl<D: Dial> Consumer<D> {
 pub struct ShareConsumer(current::ShareConsumer);
 
 impl ShareConsumer {
-    /// See [`highwater_client::ShareConsumer::subscribe`].
+    /// Creates a consumer that joins the share group named in `options` and subscribes to `topics`. See
+    /// [`highwater_client::ShareConsumer::subscribe`].
     pub fn subscribe<D: Dial>(
         cluster: Cluster<D>,
         options: ShareOptions,
@@ -120,22 +130,26 @@ impl ShareConsumer {
         Self(current::ShareConsumer::subscribe(cluster.0, options, topics))
     }
 
-    /// See [`highwater_client::ShareConsumer::poll`].
+    /// Returns the next records, at most `ShareOptions::records_max`. The result may be empty. See
+    /// [`highwater_client::ShareConsumer::poll`].
     pub async fn poll(&mut self) -> Result<Vec<SharedRecord>, ClientError> {
         Ok(self.0.poll().await?)
     }
 
+    /// Returns the next records, at most `records_max`, and does not prefetch more. The result may be empty.
     /// See [`highwater_client::ShareConsumer::poll_at_most`].
     pub async fn poll_at_most(&mut self, records_max: usize) -> Result<Vec<SharedRecord>, ClientError> {
         Ok(self.0.poll_at_most(records_max).await?)
     }
 
-    /// See [`highwater_client::ShareConsumer::acknowledge`].
+    /// Acknowledges a polled record with the outcome `kind`. The consumer sends the acknowledgement with the
+    /// next poll, or after a short delay. See [`highwater_client::ShareConsumer::acknowledge`].
     pub fn acknowledge(&mut self, record: &SharedRecord, kind: AcknowledgeType) {
         self.0.acknowledge(record, kind);
     }
 
-    /// See [`highwater_client::ShareConsumer::acknowledge_all`].
+    /// Acknowledges all `records` with the same outcome `kind`. See
+    /// [`highwater_client::ShareConsumer::acknowledge_all`].
     pub fn acknowledge_all<'a>(
         &mut self,
         records: impl IntoIterator<Item = &'a SharedRecord>,
@@ -144,12 +158,15 @@ impl ShareConsumer {
         self.0.acknowledge_all(records, kind);
     }
 
-    /// See [`highwater_client::ShareConsumer::commit`].
+    /// Waits until all acknowledgements so far are persisted or have failed. Returns those that failed since
+    /// the last commit; their records may be redelivered. With `ShareOptions::accepts_by_polling`, it first
+    /// accepts the polled records that were not acknowledged. See [`highwater_client::ShareConsumer::commit`].
     pub async fn commit(&mut self) -> Result<Vec<LostAcknowledgement>, ClientError> {
         Ok(self.0.commit().await?)
     }
 
-    /// See [`highwater_client::ShareConsumer::close`].
+    /// Leaves the share group. Pending acknowledgements are persisted, and all other acquired records are
+    /// released for redelivery. See [`highwater_client::ShareConsumer::close`].
     pub async fn close(self) -> Result<(), ClientError> {
         Ok(self.0.close().await?)
     }
