@@ -54,6 +54,8 @@ pub struct SimWorld {
 
 impl SimWorld {
     /// Creates the shared state for a new run with `nodes` nodes, an empty history and an empty trace.
+    /// `is_durable` states that records acknowledged with acks=all must survive a power loss. With
+    /// `is_printing`, the trace prints each line as it is recorded.
     pub fn new(nodes: usize, net: Arc<NetFaults>, is_durable: bool, is_printing: bool) -> Arc<Self> {
         let trace = Arc::new(Mutex::new(RunTrace::new(is_printing)));
         Arc::new(Self::with_hosts((1..).take(nodes).map(node_host).collect(), net, is_durable, trace))

@@ -36,7 +36,7 @@ pub struct RunTotals {
     pub acked: u64,
     /// The number of records that consumers read.
     pub seen: u64,
-    /// The number of retried produce requests.
+    /// The number of times that a producer had to retry one or more of its batches in flight.
     pub retries: u64,
     /// The number of times that the simulator killed a node's process or cut its power, including the kill that
     /// follows each clean shutdown.
@@ -57,9 +57,9 @@ pub struct RunTotals {
     pub reassignments: u64,
     /// The number of committed changes to the voter set.
     pub voter_changes: u64,
-    /// The number of unclean leader elections that an operator requested.
+    /// The number of partition leaders elected by an operator's requests for unclean elections.
     pub unclean_elections: u64,
-    /// The number of offset commits that a coordinator rejected for an outdated generation.
+    /// The number of rejected offset commits whose generation was already outdated when the member sent them.
     pub stale_commits: u64,
     /// The number of records that share group members finished processing.
     pub share_records_finished: u64,
@@ -206,9 +206,11 @@ impl RunTotals {
 pub struct PartitionHistory {
     /// The name of the partition's topic.
     pub topic: String,
-    /// Every value that a producer sent, acknowledged or not.
+    /// Every value that a producer sent, acknowledged or not. The keyed records of a compacted topic are in
+    /// `RunHistory::compacted` instead.
     pub sent: SortedSet<Bytes>,
-    /// The values of the records acknowledged with acks=all, keyed by offset.
+    /// The values of the records acknowledged with acks=all, keyed by offset. The keyed records of a compacted
+    /// topic are in `RunHistory::compacted` instead.
     pub acked: SortedMap<i64, Bytes>,
     /// The values of the records that a consumer read, keyed by offset.
     pub seen: SortedMap<i64, Bytes>,
@@ -257,7 +259,9 @@ pub struct OffsetRegister {
     /// The offset of the last acknowledged offset commit, or `None` if there is none or a power loss may have
     /// discarded it.
     pub acked: Option<i64>,
-    /// The offsets of commits that received no response. Each may take effect at any time, or never.
+    /// The offsets of commits that may take effect at any time, or never. These commits are in flight, returned
+    /// an error or received no response. After a power loss that may have discarded acknowledged commits, the
+    /// set includes all offsets sent until then.
     pub unknown: SortedSet<i64>,
     /// The offsets of all commits ever sent.
     pub sent: SortedSet<i64>,
@@ -268,23 +272,24 @@ pub struct OffsetRegister {
 pub struct SettingRegister {
     /// The value of the topic setting after the last acknowledged change.
     pub acked: Option<String>,
-    /// The values of changes that received no response. Each may take effect at any time, or never.
+    /// The values that the operator requested for the topic setting without an acknowledgement: the request is
+    /// in flight, returned an error or received no response. Each may take effect at any time, or never.
     pub unknown: SortedSet<String>,
 }
 
 /// The progress of a consumer group in one partition: how far its members have read and committed.
 #[derive(Clone, Debug, Default)]
 pub struct GroupPosition {
-    /// The offset of the group's last acknowledged commit, or `None` if there is none or a power loss may have
-    /// discarded it.
+    /// The highest offset among the group's acknowledged commits, or `None` if there is none or a power loss
+    /// may have discarded them.
     pub acked: Option<i64>,
     /// The highest offset up to which any member of the group had consumed when it sent a commit. The committed
     /// offset must never exceed it (O21).
     pub consumed_end: i64,
 }
 
-/// An acknowledged offset commit that still awaits the check that it was the group's current coordinator that
-/// acknowledged it (O25).
+/// An acknowledged offset commit that the oracles have not checked yet. The broker that acknowledged it must
+/// have been the group's coordinator at the time (O25).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UncheckedCommit {
     /// The partition of `__consumer_offsets` that coordinates the group.
@@ -338,15 +343,15 @@ pub struct RunHistory {
     pub(crate) sequences: SortedMap<(PartitionKey, ProducerId), Sequence>,
     /// The values that each committed offset may currently have, keyed by group and partition index.
     pub offset_registers: SortedMap<(String, i32), OffsetRegister>,
-    /// The progress of the consumer groups that read records, keyed by group and partition.
+    /// The progress of the consumer groups that read records, keyed by group name and partition index.
     pub group_positions: SortedMap<(String, i32), GroupPosition>,
     /// The number of partitions of `__consumer_offsets`, or 0 until it has been observed.
     pub coordinator_count: i32,
     /// The newest epoch in which a leader was observed, for each partition of `__consumer_offsets`. Empty until
     /// a leader has been observed.
     pub coordinator_epochs: SortedMap<i32, i32>,
-    /// The offset commits acknowledged since the oracles last polled. The next poll checks that each came from
-    /// the current coordinator (O25).
+    /// The offset commits of the `group_reader` workload that were acknowledged since the oracles last polled.
+    /// The next poll checks that the group's coordinator acknowledged each one (O25).
     pub unchecked_commits: Vec<UncheckedCommit>,
     /// The member to which each partition index was assigned, keyed by consumer group and generation.
     pub owners: SortedMap<(String, i32), SortedMap<i32, String>>,
@@ -357,9 +362,10 @@ pub struct RunHistory {
     /// The partitions that the run deletes and then restores under the same topic id from the object store.
     /// They may lose committed records.
     pub restored: SortedSet<PartitionKey>,
-    /// The partitions that take part in mirroring between two clusters. The mirror's own oracles check their
-    /// committed end offset instead of the replication oracles, because it can decrease after a truncation, and
-    /// jump where a copy restarts.
+    /// The partitions of a mirror between two clusters whose committed end offset can decrease after a
+    /// truncation, or jump where copying restarts. They are the target cluster's copies, and the source
+    /// partitions that the run allows to lose records. The mirror's oracles check that offset in place of the
+    /// replication oracles.
     pub mirrored: SortedSet<PartitionKey>,
     /// The leader, its leader epoch and its process incarnation for each partition that clients write to, as of
     /// the oracles' last poll. Clients compare two readings to detect a leader change.

@@ -228,7 +228,8 @@ impl SimMachine {
         self.node.as_ref()
     }
 
-    /// Records an event that may explain a later violation in the trace, prefixed with this node's id.
+    /// Adds a key event to the trace, prefixed with this node's id. A key event, such as a crash, may explain a
+    /// later violation, so failure reports list it separately.
     fn record_key_event(&self, event: impl std::fmt::Display) {
         self.world.record_key_event(format_args!("node {}: {event}", self.id));
     }
@@ -487,9 +488,9 @@ impl SimMachine {
             Handle::current().get_node(self.madsim_node.id()).expect("the machine still exists");
     }
 
-    /// Discards the log contents and allowed losses recorded at earlier crashes, and records the current
-    /// flushed offsets. Called after a successful start, so that the next recovery is compared only with this
-    /// process's logs.
+    /// Discards the state recorded at earlier crashes: the log contents, and how much data each crash was
+    /// allowed to lose. Then records the current flushed offsets. Called after a successful start, so that the
+    /// next recovery is compared only with this process's logs.
     pub fn reset_baseline(&mut self) {
         self.previous = PreviousIncarnation::default();
         self.record_flushed_offsets();
@@ -588,8 +589,9 @@ async fn listen(ip: IpAddr, port: u16, world: &SimWorld, disk: &SimDisk) -> SimL
 }
 
 /// Checks that each recovered log contains everything that was flushed before the crash, and nothing that was
-/// never written (O40). Removes legitimately lost data from the history, and then runs `check_node`. Runs in
-/// the node's first task, before any client is served.
+/// never written (O40). This comparison skips compacted topics and deliberately corrupted logs. Removes
+/// legitimately lost data from the history, and then runs `check_node`. Runs in the node's first task, before
+/// any client is served.
 fn check_after_start(world: &SimWorld, node: &Node, logs: &NodeLogReaders, previous: &PreviousIncarnation) {
     for (key, (topic, before)) in &previous.logs {
         let id = highwater_core::ids::TopicPartition {
@@ -647,9 +649,10 @@ fn check_after_start(world: &SimWorld, node: &Node, logs: &NodeLogReaders, previ
     check_node(world, node, logs);
 }
 
-/// Runs the checks that need only one node: each partition's producer state and coordinators must match its
-/// log, and its records must match the clients' history. Skips deliberately corrupted logs. Returns each
-/// checked partition with its log contents.
+/// Runs the checks that need only one node. Each partition's producer state and coordinators must match its
+/// log. Its records must match the clients' history, except in compacted topics and the transactional
+/// workload's input topic. Skips deliberately corrupted logs. Returns each checked partition with its log
+/// contents.
 pub fn check_node(
     world: &SimWorld,
     node: &Node,

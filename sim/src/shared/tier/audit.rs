@@ -93,7 +93,8 @@ fn check_pointer_order(previous: &ManifestPointer, pointer: &ManifestPointer) ->
     Ok(())
 }
 
-/// O73: checks that garbage collection has deleted every unneeded object among `old_names`.
+/// O73: checks that garbage collection has deleted every unneeded object among `old_names`, the objects in the
+/// bucket whose PUT was sent before fault injection ended.
 ///
 /// An object may remain if the metadata in `image` reference it, or if the partition's current leader uploaded
 /// it and can still add it to the metadata. One metadata backup may also remain.

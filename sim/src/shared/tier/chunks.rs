@@ -16,7 +16,7 @@ use highwater_tier::names::ObjectName;
 pub struct CommittedBatch {
     /// The batch header, with the offset and leader epoch that the log assigned.
     pub header: BatchHeader,
-    /// Whether the batch holds records or a transaction marker.
+    /// The kind of batch: data records, a transaction marker or another control batch.
     pub content: BatchContent,
 }
 
@@ -204,8 +204,9 @@ impl StoredChunk {
         batch.attributes.is_transactional() && self.footer.aborted.iter().any(covers)
     }
 
-    /// Checks that the chunk is self-contained: all its transactions have ended, and its footer lists exactly
-    /// the aborted ones.
+    /// Checks that the transaction of each data batch in this chunk (an uploaded object of record batches) has
+    /// ended in `history`. The chunk's footer must mark a batch as aborted if and only if its transaction was
+    /// aborted.
     pub fn check_transaction_outcomes(&self, history: ChunkHistory<'_>) -> Result<(), String> {
         for (header, _) in &self.batches {
             let has_records = !header.attributes.is_control() && header.record_count > 0;

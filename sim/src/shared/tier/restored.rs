@@ -75,8 +75,9 @@ async fn plan_restore(
     Ok(Some((chosen.backup.image, plan)))
 }
 
-/// Returns the batches of a restored partition, after checking that they are the committed batches up to the
-/// backup's end offset, and that every transaction ends with its original outcome.
+/// Returns the batches of a partition that was restored from a backup, after checking that every transaction in
+/// them has ended. If `history` is given, the batches up to the backup's end offset must also match the
+/// committed batches, and each transaction must have its original outcome.
 fn restored_log(
     objects: &BucketObjects,
     end: &PartitionEnd,
@@ -136,8 +137,9 @@ fn saved_end(image: &MetadataImage, partition: TopicPartition) -> Offset {
     image.pointer(partition).map_or(Offset::ZERO, |pointer| pointer.end)
 }
 
-/// Checks that no committed group offset exceeds the end of its restored partition. Such a group would skip the
-/// first records written to the new cluster.
+/// Checks that no committed group offset exceeds its partition's end offset in the backup's metadata, `image`.
+/// Such a group would skip the first records written to the new cluster. `batches` is the restored log of one
+/// `__consumer_offsets` partition.
 fn check_group_offsets(image: &MetadataImage, batches: &[Bytes]) -> Result<(), String> {
     for (group, topics) in &replay::<GroupCoordinator>(batches)?.offsets {
         for (name, offsets) in topics {
@@ -157,7 +159,8 @@ fn check_group_offsets(image: &MetadataImage, batches: &[Bytes]) -> Result<(), S
     Ok(())
 }
 
-/// Checks that no share partition's start offset exceeds the end of its restored partition.
+/// Checks that no share partition's start offset exceeds its partition's end offset in the backup's metadata,
+/// `image`. `batches` is the restored log of one `__share_group_state` partition.
 fn check_share_group_offsets(image: &MetadataImage, batches: &[Bytes]) -> Result<(), String> {
     for (key, persisted) in &replay::<ShareStateCoordinator>(batches)? {
         let is_restored = image.topic_by_id(key.partition.topic_id).is_some();

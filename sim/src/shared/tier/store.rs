@@ -79,7 +79,8 @@ pub struct StoreTotals {
     pub gets: u64,
     /// The number of objects deleted.
     pub deletes: u64,
-    /// The number of requests affected by a fault or an outage.
+    /// The number of requests that received an injected error, a corrupted body or a stale listing. Requests
+    /// that were only slow do not count.
     pub faults: u64,
 }
 
@@ -95,7 +96,8 @@ pub struct SimStore {
     objects: BucketObjects,
     /// The objects that appear deleted to nodes until a simulated operator restores them.
     hidden: SortedSet<String>,
-    /// The names of the objects whose PUT was sent before fault injection ended.
+    /// The names of the remaining objects that were in the bucket initially, or whose PUT was sent before fault
+    /// injection ended. Garbage collection must eventually delete the unneeded ones.
     fault_phase_objects: SortedSet<String>,
     scheduled: SortedMap<(Duration, u64), ScheduledStoreRequest>,
     request_count: u64,

@@ -16,8 +16,9 @@ const PAYER_COUNT: usize = 2;
 #[derive(Debug, Default)]
 pub(crate) struct TransactionAuditor {
     positions: [Offset; 4],
-    /// For each audited partition, whether the last successful fetch reached the high watermark, so that no
-    /// transaction was open, and also passed every acknowledged record.
+    /// For each entry of `AUDITED_PARTITIONS`, whether the last successful fetch read the partition to its end.
+    /// The fetch must have passed every acknowledged record and reached the high watermark, which proves that
+    /// no transaction was open.
     is_caught_up: [bool; 4],
     current_index: usize,
     is_final_pass: bool,
@@ -53,8 +54,9 @@ impl TransactionAuditor {
         }))
     }
 
-    /// Describes what still prevents the audit from completing: an unfinished producer, a partition that is not
-    /// read to its end, or a payment without a receipt. Returns `None` if the audit is complete.
+    /// Describes why this consumer cannot yet finish its final read of the input topic (`payments`) and the
+    /// output topic (`receipts`). The reason is an unfinished producer, a partition that is not read to its
+    /// end, or an input record without a copy in the output topic. Returns `None` if no reason remains.
     fn pending_condition(&self, history: &TransactionHistory) -> Option<String> {
         if !self.is_final_pass {
             return Some("a payer's transaction does not end".to_owned());

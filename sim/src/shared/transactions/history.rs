@@ -35,25 +35,27 @@ struct ObservedTransaction {
 pub(crate) struct TransactionHistory {
     /// The first violation found: the oracle's code and a description.
     pub(crate) violation: Option<(&'static str, String)>,
-    /// Whether fault injection has ended. The producers of payments then finish, and the final audit can
-    /// complete.
+    /// Whether fault injection has ended. The producers that write to the input topic (`payments`) then finish,
+    /// so that the auditing consumer can complete its final read.
     pub(crate) have_faults_ended: bool,
     /// A description of what the final audit of the topics is still waiting for. Empty until fault injection
     /// has ended.
     pub(crate) pending_condition: String,
-    /// Whether the final audit has read both topics to their ends and found a receipt for every payment.
+    /// Whether the auditing consumer has read the input topic (`payments`) and the output topic (`receipts`) to
+    /// their ends, and has found a copy of every input record in the output topic.
     pub(crate) is_audit_complete: bool,
     pub(super) finished_payers: usize,
-    /// The number of extra producers of payments with long transactions, which run in addition to the usual
-    /// two.
+    /// The number of extra producers that write long transactions to the input topic (`payments`). They run in
+    /// addition to the two producers that the workload always has.
     pub(super) slow_payers: usize,
     transactions: Vec<ObservedTransaction>,
     last_payment: u32,
     acknowledged: SortedMap<(NamedPartition, Offset), PaymentRecord>,
-    /// The partition and offset at which each payment or receipt was first read, keyed by topic and payment
-    /// number.
+    /// The partition index and offset at which a consumer first read each record, keyed by topic and by the
+    /// serial number in the record's value. Reading the same key at another position reveals a duplicate (O30).
     read_positions: SortedMap<(&'static str, u32), (i32, Offset)>,
-    /// The transaction state of each payments partition, built from the batches that readers fetched.
+    /// The transaction state of each partition of the input topic (`payments`), built from the batches that
+    /// consumers fetched.
     logs: SortedMap<NamedPartition, PartitionTransactions>,
     /// Every producer id and epoch that InitProducerId has returned.
     epochs: SortedSet<ProducerIdAndEpoch>,
@@ -138,8 +140,8 @@ impl TransactionHistory {
         self.report_violation(oracle, format!("transaction {transaction}: {description}"));
     }
 
-    /// Records transaction outcomes from the markers in fetched batches, independently of the broker's list of
-    /// aborted transactions.
+    /// Records transaction outcomes from the markers in `batches`, which a fetch from offset `from` returned.
+    /// It does not rely on the broker's list of aborted transactions.
     fn record_markers(&mut self, partition: NamedPartition, from: Offset, batches: &[FetchedBatch]) {
         // Use a scratch log for receipts, which compaction changes between two fetches, and for a copier that
         // starts after the range read so far.
@@ -162,8 +164,8 @@ impl TransactionHistory {
     }
 
     /// Records the response to a `read_committed` fetch from offset `from`, and reports any violation of
-    /// atomicity, isolation or exactly-once processing. Returns the payment numbers and offsets of the records
-    /// that a consumer receives, and the next offset to fetch.
+    /// atomicity, isolation or exactly-once processing. Returns the serial number (`PaymentRecord::payment`)
+    /// and offset of each record that a consumer receives, and the next offset to fetch.
     pub(super) fn record_fetch(
         &mut self,
         partition: NamedPartition,
@@ -216,7 +218,8 @@ impl TransactionHistory {
         self.acknowledged.range((partition, from)..(partition, Offset(i64::MAX))).next().is_some()
     }
 
-    /// Returns the number of a payment that was read but whose receipt has not been read.
+    /// Returns the serial number of a record that was read from the input topic (`payments`), but whose copy
+    /// has not been read from the output topic (`receipts`). Returns `None` if there is no such record.
     pub(super) fn payment_without_receipt(&self) -> Option<u32> {
         let mut payments =
             self.read_positions.keys().filter(|(topic, _)| *topic == PAYMENTS).map(|(_, payment)| *payment);

@@ -29,18 +29,19 @@ use std::fmt;
 use writer::{TransactionalWriter, WriterRole};
 
 pub(crate) const PAYMENTS: &str = "payments";
-/// The topic to which the workload's consume-transform-produce clients write one receipt for each payment that
-/// they read. The full-node driver configures it as compacted.
+/// The workload's output topic. Its consume-transform-produce clients write one record (a receipt) to it for
+/// each record that they read from the input topic, `PAYMENTS`. Simulations that run complete nodes configure
+/// it as compacted.
 pub(crate) const RECEIPTS: &str = "receipts";
-/// The number of partitions in each of the payments and receipts topics.
+/// The number of partitions in each of the workload's two topics, `PAYMENTS` and `RECEIPTS`.
 pub(crate) const PARTITIONS: i32 = 2;
-/// The consumer group in which the consume-transform-produce clients commit their offsets in the payments
-/// topic.
+/// The consumer group in which the consume-transform-produce clients commit their offsets in the workload's
+/// input topic, `PAYMENTS`.
 pub(crate) const COPIER_GROUP: &str = "group-copiers";
 /// The transaction timeout of the workload's producers, in milliseconds.
 pub(crate) const TIMEOUT_MS: i32 = 2500;
-/// The number of clients in the basic workload: two producers of payments, two consume-transform-produce
-/// clients that copy payments to receipts, and one consumer that audits both topics.
+/// The number of clients in the basic workload. Two producers write to the input topic, two
+/// consume-transform-produce clients copy its records to the output topic, and one consumer checks both topics.
 pub(crate) const ACTOR_COUNT: usize = 5;
 
 /// A topic name and a partition index.
@@ -52,7 +53,8 @@ pub(crate) type NamedPartition = (&'static str, i32);
 pub(crate) struct TransactionRequest {
     /// The transactional id.
     pub(crate) id: &'static str,
-    /// The producer id and epoch. Both are -1 until the client's InitProducerId request succeeds.
+    /// The producer id and epoch. Both are -1 until the client's InitProducerId request succeeds, and again
+    /// after the client crashes.
     pub(crate) producer: ProducerIdAndEpoch,
     /// Whether the client uses the transaction protocol from before KIP-890.
     pub(crate) is_legacy: bool,
@@ -66,16 +68,16 @@ pub(crate) enum TransactionOperation {
     AddPartitions(SortedSet<NamedPartition>),
     AddOffsets,
     Produce(NamedPartition, PaymentRecord, ValidBatch),
-    /// Commits an offset of the payments topic within the transaction. With `is_unknown_member`, it uses a
-    /// member id that is not in the group.
+    /// Commits an offset of the workload's input topic, `PAYMENTS`, within the transaction. With
+    /// `is_unknown_member`, the request uses a member id that is not in the group.
     CommitOffset {
         partition: i32,
         offset: Offset,
         is_unknown_member: bool,
     },
     EndTransaction(TransactionMarker),
-    /// Fetches the stable committed offset of the consumer group `COPIER_GROUP` for the given partition of the
-    /// payments topic.
+    /// Fetches the consume-transform-produce clients' stable committed offset for the given partition of their
+    /// input topic, `PAYMENTS`.
     FetchOffset(i32),
     /// Fetches records from the given offset with `read_committed` isolation.
     Fetch(NamedPartition, Offset),
@@ -93,12 +95,13 @@ impl fmt::Display for TransactionRequest {
     }
 }
 
-/// The value of a payment or receipt record. Every value in a run is unique.
+/// The value of a record in the workload's input topic (`PAYMENTS`) or output topic (`RECEIPTS`). Every value
+/// in a run is unique.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PaymentRecord {
     transaction: u32,
-    /// The number that uniquely identifies a payment in a run. A receipt carries the number of the payment from
-    /// which it was copied.
+    /// The serial number of a record in the input topic (`PAYMENTS`), unique within a run. The record's copy in
+    /// the output topic (`RECEIPTS`) carries the same number.
     payment: u32,
 }
 
@@ -173,9 +176,9 @@ impl TransactionActor {
         ]
     }
 
-    /// Creates three extra producers of payments whose transactions stay open for a while and often abort, and
-    /// counts them in `history`. Three transactions can then overlap in one partition, and the last stable
-    /// offset can fall inside aborted transactions.
+    /// Creates three extra producers for the input topic (`PAYMENTS`), and counts them in `history`. Their
+    /// transactions stay open for a while and often abort. Three transactions can then overlap in one
+    /// partition, and the last stable offset can fall inside aborted transactions.
     pub(crate) fn slow_payers(rng: &mut Rng, history: &mut TransactionHistory) -> Vec<Self> {
         let ids = ["dawdler-1", "dawdler-2", "dawdler-3"];
         history.slow_payers = ids.len();

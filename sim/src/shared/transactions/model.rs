@@ -87,7 +87,8 @@ pub(super) fn visible_records(
 #[derive(Debug, Default)]
 struct LoggedProducer {
     epoch: Option<ProducerEpoch>,
-    /// The producer's transaction that has records in this partition but no marker yet.
+    /// The number that the workload gave to the producer's open transaction, which has records in this
+    /// partition but no marker yet.
     open_transaction: Option<u32>,
     last_marker: Option<TransactionNumber>,
 }

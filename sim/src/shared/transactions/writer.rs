@@ -20,11 +20,11 @@ use std::collections::VecDeque;
 
 pub(super) const NO_PRODUCER: ProducerIdAndEpoch =
     ProducerIdAndEpoch { id: ProducerId::NONE, epoch: ProducerEpoch(-1) };
-/// The maximum number of payments that a consume-transform-produce client copies to receipts in one
-/// transaction.
+/// The maximum number of records that a consume-transform-produce client copies from the input topic to the
+/// output topic in one transaction.
 const COPIED_PAYMENTS_MAX: usize = 8;
-/// The probability, in thousandths, that a producer of payments crashes in its last transaction and never
-/// restarts.
+/// The probability, in thousandths, that a producer of the workload's input records crashes in its last
+/// transaction and never restarts.
 const PERMANENT_CRASH_PERMILLE: u32 = 200;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +47,8 @@ enum WriterStep {
     /// immediately.
     SendWithoutWaiting(TransactionOperation),
     Sleep(u64),
-    /// Restarts the writer, which loses all state except its transactional id.
+    /// Simulates a crash and restart. The writer abandons its planned steps and its producer id, and then sends
+    /// InitProducerId with the same transactional id.
     Crash,
 }
 
@@ -74,8 +75,9 @@ pub(crate) struct TransactionalWriter {
     needs_new_epoch: bool,
     /// A request from an earlier producer epoch, saved to be sent later as a delayed request.
     stale_request: Option<TransactionRequest>,
-    /// For each partition, the last record written in a transaction that was planned to commit. Later aborted
-    /// records reuse its key, to test that compaction does not remove it in their favour.
+    /// For each partition, the last record that the writer built for a transaction that it planned to commit.
+    /// Later aborted records reuse that record's key, to test that compaction does not replace a committed
+    /// record with an aborted one.
     last_committed_records: SortedMap<NamedPartition, PaymentRecord>,
     /// Whether the writer crashes permanently in its last transaction, which only the transaction timeout can
     /// then end.
