@@ -150,8 +150,9 @@ impl PeerNet {
         self.state.lock().link_faults.clear();
     }
 
-    /// Removes a crashed node from the network and drops the frames in flight to it. Connected peers receive a
-    /// reset event, and peers that have its address also a refusal, unless the link to them is blocked.
+    /// Removes a crashed node from the network and drops the frames in flight to it. Each connected peer
+    /// receives `LinkEvent::Reset`. A peer that has the node's address also receives `LinkEvent::Refused`, as
+    /// if it had failed to reconnect. A blocked link drops both events.
     pub fn crash(&self, id: BrokerId) {
         let mut state = self.state.lock();
         let Some(dead) = state.nodes.remove(&id) else { return };

@@ -58,7 +58,7 @@ pub struct RunResult {
     pub totals: RunTotals,
     /// How often each guard (a named safety check in the broker) accepted and rejected an operation.
     pub guards: SortedMap<Guard, guards::GuardCounts>,
-    /// The simulated duration of the run.
+    /// The simulated time from the start of the run to its last trace event.
     pub simulated: Duration,
     /// The number of reads from simulated connections that returned data.
     pub data_read_count: u64,
@@ -217,7 +217,7 @@ async fn simulate_single_node(plan: SingleNodePlan, world_slot: WorldSlot) {
 }
 
 /// Picks a random broker configuration with small segments, small caches and short intervals, so that events
-/// that are rare in production happen constantly.
+/// that are rare in production happen constantly. With `is_durable`, acks=all waits for a disk sync.
 pub(crate) fn random_config(rng: &mut Rng, is_durable: bool) -> ConfigMap {
     let mut config = ConfigMap::new();
     let mut set = |name: &str, values: &[&str]| {
@@ -354,7 +354,8 @@ async fn crash_and_start(world: &SimWorld, machine: &mut SimMachine, crash_kind:
     }
 }
 
-/// Crashes a node that is still recovering from a crash.
+/// Tests crashes during recovery. Crashes the node, and then starts and crashes it repeatedly, each time with a
+/// disk that soon stops persisting writes. Reports a violation if the node then fails to start normally.
 async fn crash_while_starting(world: &Arc<SimWorld>, machine: &mut SimMachine, rng: &mut Rng) {
     machine.crash(*rng.pick(&[CrashKind::Kill, CrashKind::PowerLoss]));
     for _ in 0..rng.within(1, 3) {

@@ -26,9 +26,11 @@ use highwater_core::sorted::SortedSet;
 pub(super) struct FaultBudget {
     nodes: usize,
     is_durable: bool,
-    /// The one node that may have lost unflushed records or its entire disk.
+    /// The one node that may have lost records and has not caught up yet. The cause is a power loss without
+    /// durable acks, or a disk that failed, was corrupted or was replaced.
     lossy_node: Option<i32>,
-    /// The nodes that lost power with durable acks, and so lost no acknowledged records.
+    /// The nodes that lost power with durable acks and have not caught up yet. They lost no acknowledged
+    /// records, but the controller must assume that they did, so no disk may be replaced meanwhile.
     unclean_nodes: SortedSet<i32>,
     /// Whether a disk was replaced in this run. A machine with an empty disk is no longer a voter, so a run
     /// allows only one replacement.

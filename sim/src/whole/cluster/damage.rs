@@ -110,7 +110,8 @@ impl SimCluster {
         })
     }
 
-    /// Updates the history's set of corrupted logs, which the oracles skip.
+    /// Stores in the shared `RunHistory` which logs still use a corrupted file, so that the oracles do not
+    /// check their contents.
     pub(super) fn update_damaged_logs(&self) {
         if !self.damaged.is_empty() {
             let damaged = self.damaged_logs().map(|log| (log.node, log.key)).collect();

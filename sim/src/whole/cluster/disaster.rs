@@ -67,9 +67,10 @@ struct DisasterRun<'a> {
 }
 
 impl SimCluster {
-    /// Injects `disaster` into a healthy cluster whose clients have finished, and checks the recovery. If the
-    /// quorum cannot spare a node, corrupts records instead of removing a leader. Returns `None` if the
-    /// scenario ends early, after a violation or because a precondition does not hold.
+    /// Injects `disaster` into a healthy cluster whose clients have finished, and checks the recovery.
+    /// `LostLeader` and `UnregisteredLeader` need a metadata quorum that survives the loss of a node; without
+    /// one, `DamagedRecords` runs instead. Returns `None` if the scenario ends early, after a violation or
+    /// because a precondition does not hold.
     pub(super) async fn run_disaster(
         &mut self,
         disaster: DisasterKind,
@@ -121,8 +122,9 @@ impl DisasterRun<'_> {
         condition.then_some(())
     }
 
-    /// Creates a topic on `replicas` consecutive nodes and writes to it. Returns the client and the replicas'
-    /// machine indexes, with the leader first.
+    /// Creates a single-partition topic on `replicas` consecutive nodes and writes to it. With `should_flush`,
+    /// the topic has `flush.messages=1`. Returns the client and the replicas' machine indexes, with the leader
+    /// first.
     async fn create_topic(
         &mut self,
         replicas: usize,
@@ -351,9 +353,9 @@ impl DisasterRun<'_> {
         nodes.map(|node| node.counters().unclean_elections.load(Relaxed)).sum()
     }
 
-    /// Kills the only in-sync replica. Checks that the partition stays offline until an operator triggers an
-    /// unclean election, that it then serves the other replica's records, and that the old leader truncates the
-    /// rest.
+    /// Tests an unclean election on a partition with two replicas. Stops the follower, writes more records,
+    /// kills the leader and restarts the follower. Checks that the follower leads only after an operator
+    /// triggers an unclean election, and that the old leader then truncates the records that were lost.
     async fn lose_leader(&mut self) -> Option<()> {
         let (disaster_client, indexes) = self.create_topic(2, false).await?;
         let (leader, follower, key) = (indexes[0], indexes[1], disaster_client.topic.key(0));

@@ -37,7 +37,8 @@ pub enum ClusterFaultKind {
     DiskErrors,
     /// A disk's operations become slow or stall.
     SlowDisk,
-    /// All nodes crash simultaneously.
+    /// All running nodes that are not suspended crash simultaneously. They lose power if that cannot lose
+    /// acknowledged records, and are killed otherwise.
     KillAll,
     /// A machine restarts with an empty disk.
     EmptyDisk,
@@ -97,8 +98,8 @@ enum FaultRecovery {
     Resume(usize),
     UnblockLinks(Vec<(IpAddr, IpAddr)>),
     ClearDiskFaults(usize),
-    /// Crashes a node whose disk has stopped persisting writes, has failed or was corrupted, so that the node
-    /// recovers from that disk at its next start.
+    /// Crashes the node at this index, whose disk has stopped persisting writes, has failed or was corrupted.
+    /// The node then recovers from that disk at its next start.
     Crash(usize, CrashKind),
 }
 
@@ -253,8 +254,10 @@ impl FaultInjector {
     }
 
     /// Stops or kills the node whose restart a workload client has requested, and schedules its start. Drops
-    /// the request if any node is down or suspended, this node has a frozen disk or cannot safely crash, or the
-    /// last such restart was less than 2.5 s ago, which leaves time for the other faults.
+    /// the request in these cases:
+    /// - Any node is down or suspended.
+    /// - The node's disk has stopped persisting writes, or its crash would risk acknowledged records.
+    /// - The last requested restart was less than 2.5 s ago. This leaves time for the other faults.
     async fn restart_if_requested(&mut self, cluster: &mut SimCluster) {
         let Some(node) = cluster.world.history().requested_restart.take() else { return };
         let index = node as usize - 1;

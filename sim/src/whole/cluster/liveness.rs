@@ -88,8 +88,9 @@ impl SimCluster {
     }
 
     /// After all writes have stopped, waits until replicas and metadata have converged, all replicas are in
-    /// sync, and no reassignment is in progress (L2, L5, L6, L7). Then checks that the metadata contain every
-    /// acknowledged administrative change (O46). Reports a violation if the wait exceeds a minute.
+    /// sync, and no reassignment is in progress (L2, L5, L6, L7). Each node must also host the replicas that
+    /// the metadata assign to it. Then checks that the metadata contain every acknowledged administrative
+    /// change (O46). Reports a violation if the wait exceeds a minute.
     pub(crate) async fn await_convergence(&mut self) {
         let mut failure = ("L6", String::new());
         for _ in 0..POLLS_MAX {
@@ -158,8 +159,8 @@ impl SimCluster {
     }
 }
 
-/// Returns the number of timers that an idle node may have armed: a few for each partition, each peer and each
-/// of the node's own tasks.
+/// Returns the maximum number of timers that an idle node may have armed: a few for each partition that it
+/// hosts, plus a fixed allowance for its peers and its own tasks.
 fn armed_timers_max(node: &Node) -> usize {
     50 + 10 * node.partition_table().all().len()
 }

@@ -354,7 +354,7 @@ impl SimCluster {
     }
 
     /// Waits until some committed metadata is not yet flushed on the node at `index`, or for at most
-    /// `timeout_ms` milliseconds.
+    /// `timeout_ms` milliseconds. Returns early if the node is down or the run is stopping.
     async fn await_unflushed_metadata(&mut self, index: usize, timeout_ms: u64) {
         for _ in 0..timeout_ms {
             let offsets_of = |machine: &SimMachine| {

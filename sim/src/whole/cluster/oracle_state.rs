@@ -39,7 +39,8 @@ const RECORDS_BETWEEN_SNAPSHOTS: i64 = 25;
 /// them. The oracles check the nodes against it.
 #[derive(Debug, Default)]
 pub(crate) struct OracleState {
-    /// For each partition, the largest high watermark that any leader has had.
+    /// For each partition, the largest high watermark observed on any leader. Omits `__consumer_offsets` and
+    /// the partitions that are allowed to lose records.
     committed: SortedMap<PartitionKey, i64>,
     /// The node that led each partition in each leader epoch.
     leaders: SortedMap<(PartitionKey, i32), i32>,
@@ -62,14 +63,14 @@ pub(crate) struct OracleState {
     /// The newest metadata image that any node has applied so far. The nodes that applied it may be down, and
     /// the running nodes may lag.
     newest_image: Option<Arc<MetadataImage>>,
-    /// The metadata image at the last check of snapshots and deltas. The next check starts its delta from this
-    /// image.
+    /// The metadata image that was last checked to survive a round trip through a snapshot (O37). The next
+    /// check also verifies that this image plus the changes since then equals the newest image.
     last_snapshot_checked_image: Arc<MetadataImage>,
     /// The incarnation id of each node at the previous poll.
     incarnations: SortedMap<i32, [u8; 8]>,
-    /// The logs, as node id and partition, that were corrupted at the previous poll, or whose replica has not
-    /// rejoined the ISR since a corruption. The replication check assumes that they have every acknowledged
-    /// record.
+    /// The replicas, as node id and partition, whose log was corrupted at the previous poll, or that have not
+    /// rejoined the ISR since a corruption. They may have lost records through no fault of the broker, so
+    /// `check_acks` counts them as having every acknowledged batch.
     damaged: SortedSet<(i32, PartitionKey)>,
 }
 
@@ -553,8 +554,9 @@ fn observe_partitions(
     observed
 }
 
-/// O48: checks that no fenced broker holds a lease. Reports a violation only if all nodes are running and none
-/// has metadata beyond `image`, because the controller may have granted the lease based on newer records.
+/// O48: checks that no fenced broker holds a lease, the controller's time-limited confirmation that its
+/// leaderships are current. Reports a violation only if all nodes are running and none has metadata beyond
+/// `image`, because the controller may have granted the lease based on newer records.
 fn check_leases(world: &SimWorld, machines: &[SimMachine], image: &MetadataImage) {
     let has_no_newer_metadata =
         |node: &Arc<Node>| node.controller().inspect(|quorum, _| quorum.log_end()) <= Some(image.offset());
@@ -568,7 +570,8 @@ fn check_leases(world: &SimWorld, machines: &[SimMachine], image: &MetadataImage
     }
 }
 
-/// Records in the history the current leader of each partition that clients write to.
+/// Stores in the shared `RunHistory` the current leader, leader epoch and leader incarnation of each partition
+/// that clients write to. Clients compare these values over time to detect a leader change.
 fn record_leaders(world: &SimWorld, machines: &[SimMachine], image: &MetadataImage) {
     let mut history = world.history();
     let leader_term = |key: &PartitionKey| {
@@ -598,14 +601,14 @@ pub(crate) const fn topic_partition_of(key: PartitionKey) -> TopicPartition {
 /// Checks that at least `min_isr` replicas have each batch acknowledged since the last poll, and have flushed
 /// it if acks are durable (O14).
 ///
-/// A replica is assumed to have the batch whenever the simulator cannot verify that:
+/// The simulator cannot verify a replica in the following cases, and so counts it as having the batch:
 /// - Its node is down, has not opened the partition yet, or has a disk that persists no further writes.
 /// - Its current incarnation is not active in the metadata. The leader still counts what the previous
 ///   incarnation had, although a power loss may have discarded it.
-/// - Its incarnation differs from that in `previous_incarnations`. The new process has yet to sync again what
-///   the old one synced and acknowledged.
-/// - Its log is in `damaged`. The log may have been set aside with the batch, while a paused leader still
-///   counts it.
+/// - Its node has restarted since the last poll, whose incarnation ids are in `previous_incarnations`. The new
+///   process has yet to sync again what the old one synced and acknowledged.
+/// - Its log is in `damaged`, the set of corrupted logs. The node may have set the log aside with the batch,
+///   while a paused leader still counts it.
 fn check_acks(
     world: &SimWorld,
     machines: &[SimMachine],

@@ -12,7 +12,8 @@ use highwater_protocol::Uuid;
 
 impl SimCluster {
     /// Looks a workload topic up in the newest metadata of any running node. If the topic is missing, reports a
-    /// violation (O46) and returns `None`, because no client deletes these topics.
+    /// violation (O46) and returns `None`, because no client deletes these topics. Also returns `None`, without
+    /// a violation, if no node is running.
     pub(super) fn current_topic(&self, name: &str) -> Option<TopicInfo> {
         let image = self.newest_image()?;
         let Some(topic) = image.topic(name) else {

@@ -44,10 +44,12 @@ impl ReplicaStartOffsets {
         }
     }
 
-    /// Whether the follower has deleted records on its own initiative since `before`. Deletions caused by a new
-    /// manifest pointer, the metadata entry that describes the uploaded records, do not count, because a
-    /// follower may receive the pointer before its leader does. Such a pointer starts later, or ends tiering
-    /// and so drops the records that were only in the object store.
+    /// Whether the follower has deleted records on its own initiative since `before`.
+    ///
+    /// Deletions that a new manifest pointer causes do not count, because a follower may receive the pointer
+    /// before its leader does. The pointer is the metadata entry that describes the uploaded records. It
+    /// deletes records when its start offset advances, or when it ends tiering and so drops the records that
+    /// were only in the object store.
     fn has_deleted_since(&self, before: &Self) -> bool {
         // Between two polls, a follower can both restart its log at the end of the tiered data and learn that
         // tiering has ended.

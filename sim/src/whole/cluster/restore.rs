@@ -27,7 +27,8 @@ const CHECKED_TOPICS: [&str; 7] =
 /// A wait longer than the object deletion delay plus one garbage collection pass.
 const GARBAGE_COLLECTION_WAIT_MS: u64 = 6000;
 
-/// The committed log of each partition before the loss, against which the restored logs are checked.
+/// The committed log of each partition just before the test wiped all disks or deleted the topic. The restored
+/// logs are checked against these logs.
 type LostLogs = SortedMap<PartitionKey, CommittedLog>;
 
 impl SimCluster {
@@ -167,9 +168,9 @@ impl SimCluster {
         Some(())
     }
 
-    /// Checks that a restored topic accepts new records, and that its replicas converge on them. Skips a
-    /// missing topic, and all but the orders and archive topics, because the others cannot take records without
-    /// a key.
+    /// Checks that the restored topic `name` accepts new records, and that its replicas converge on them. Does
+    /// nothing unless the topic exists and its name starts with `orders` or `ARCHIVE`. The test records have no
+    /// key, so the workload's other topics cannot take them.
     async fn check_accepts_writes(&mut self, clients: &NodeHandle, rng: &mut Rng, name: &str) -> Option<()> {
         // The other topics cannot take these records, which have no key.
         if !name.starts_with("orders") && !name.starts_with(ARCHIVE)

@@ -113,21 +113,24 @@ pub struct ClusterPlan {
     pub has_compacted_topic: bool,
     /// Whether logs may be silently corrupted. Disabled for seeds recorded before this feature existed.
     pub has_log_damage: bool,
-    /// Whether clients use transactions.
+    /// Whether clients use transactions. Ignored if the cluster has fewer than three nodes and acks=all does
+    /// not wait for a disk sync, because a power loss could then discard half a transaction.
     pub has_transactions: bool,
     /// Whether the run has SASL users and ACLs.
     pub has_acls: bool,
-    /// Whether a consumer group switches between the classic protocol and the KIP-848 protocol.
+    /// Whether a consumer group switches between the classic protocol and the KIP-848 protocol. Ignored if the
+    /// cluster has fewer than three nodes and acks=all does not wait for a disk sync.
     pub has_group_members: bool,
     /// Whether the run may include schema registry clients. If so, most seeds include them.
     pub has_schemas: bool,
     /// Whether wall clocks jump, nodes stay offline for long periods, and keys of the compacted topic are
-    /// deleted permanently.
+    /// deleted permanently. A run with scripted `faults` omits these clock jumps and outages.
     pub has_ageing_faults: bool,
     /// Whether a client sends the requests of administrative tools, and the nodes are assigned to racks.
     pub has_tools: bool,
     /// Whether several features use one topic at once, while an operator alters the topics of all features and
-    /// restarts their leaders.
+    /// restarts their leaders. Ignored if the cluster has fewer than three nodes and acks=all does not wait for
+    /// a disk sync.
     pub has_mixed_topic: bool,
     /// Whether some producers and consumers crash or stall, and the end of the run checks that fetches, share
     /// record locks and other timeouts expire on time.
@@ -139,7 +142,8 @@ pub struct ClusterPlan {
     /// Whether the broker's limits on the work per processing step and on response sizes are randomly set so
     /// low that a run reaches them.
     pub has_small_steps: bool,
-    /// Whether clients repeat changes, use the same name for different resources, and lose permissions that
+    /// Whether clients test edge cases of the admin APIs, such as requesting the same change twice. With
+    /// `has_acls`, they also give a group and a transactional id the name of a topic, and lose permissions that
     /// they are using.
     pub has_edge_cases: bool,
     /// The disasters with which the run may end: faults that exceed the usual limits and may lose acknowledged
@@ -203,8 +207,8 @@ impl ClusterPlan {
         }
     }
 
-    /// Returns a plan with the optional features that a scenario enables regardless of whether it is random or
-    /// scripted.
+    /// Returns the base plan that `from_scenario` completes. It has the scenario's seed, and the options that
+    /// apply to both seed-generated and hand-written scenarios, such as the object store and the disasters.
     fn with_extras_of(scenario: &Scenario) -> Self {
         let Scenario { has_schemas, has_tools, has_mixed_topic, has_stragglers, has_store, .. } = *scenario;
         let disasters = if scenario.has_disasters { DisasterKind::ALL.into() } else { Vec::new() };
@@ -249,7 +253,8 @@ pub enum RunPart {
     Ageing,
     /// The client that sends the requests of administrative tools.
     Tools,
-    /// The topic that several features use at once, and its operator.
+    /// The topic that several features use at once, and the operator client that alters topics and restarts
+    /// their leaders meanwhile.
     Mixing,
     /// Clients that crash or stall, and the final check that the broker's timeouts expire on time.
     Stragglers,
@@ -261,7 +266,8 @@ pub enum RunPart {
     LowDisks,
     /// The low limits on the broker's work per processing step and on response sizes.
     SmallSteps,
-    /// Repeated changes, names used for several resources, and permissions revoked while in use.
+    /// The clients that test edge cases: they request the same administrative change twice, give resources of
+    /// different types the same name, and lose permissions that they are using.
     EdgeCases,
     /// All random faults of the given kind.
     Fault(ClusterFaultKind),
@@ -687,8 +693,9 @@ async fn run_idle_audits(
 }
 
 /// Picks the kinds of change that an operator makes to replicas, leaders and voters. A third of the runs, and
-/// all with fewer than three nodes, have none. Picks at most one of `Voters` and `LostVoters`, because removing
-/// voters in a run with disk loss could cost the majority.
+/// all with fewer than three nodes, have none. A run never both removes voters (`Voters`) and re-adds voters
+/// that lost their disk (`LostVoters`), because a removal together with a disk loss could cost the quorum its
+/// majority.
 fn random_reconfigurations(rng: &mut Rng, nodes: usize) -> Vec<ReconfigurationKind> {
     if nodes < 3 || rng.happens(330) {
         return Vec::new();
@@ -723,7 +730,7 @@ async fn await_setup(
 }
 
 /// Picks a random broker configuration as for a single-node run, which makes rare events frequent, and adds
-/// replication settings that fit the node count.
+/// replication settings that fit the node count. With `is_durable`, acks=all waits for a disk sync.
 pub(super) fn random_cluster_config(rng: &mut Rng, nodes: usize, is_durable: bool) -> ConfigMap {
     let mut config = crate::whole::run::random_config(rng, is_durable);
     let mut set = |name: &str, values: &[&str]| {
