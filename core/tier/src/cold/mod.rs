@@ -127,7 +127,8 @@ pub enum ColdReadGoal {
     MaxTimestamp(Offset, Offset),
     /// Estimate when the record at this offset was written, without downloading any records. The result is the
     /// timestamp of the record's batch if that is cached, and otherwise the largest timestamp of the stored
-    /// block or chunk that contains the record.
+    /// block or chunk that contains the record. For a chunk whose records have no timestamps, the result may be
+    /// its upload time.
     WrittenAt(Offset),
 }
 
@@ -168,7 +169,8 @@ pub struct ColdBatches {
     pub bytes: Bytes,
     /// The size of the block that contains the batches; 0 if there are no batches.
     pub block_bytes: usize,
-    /// The aborted transactions that overlap the batches, which a `read_committed` consumer must skip.
+    /// The aborted transactions that overlap the batches, which a `read_committed` consumer must skip. Empty
+    /// for a `read_uncommitted` read.
     pub aborted: Vec<AbortedTxn>,
 }
 
@@ -201,7 +203,8 @@ pub enum ColdReadEffect {
     /// Pending reads of this partition have completed, failed or been cancelled. Pass
     /// `ReplicaInput::ColdReadReady` to its replica, so that the readers retry.
     ReadsCompleted(TopicPartition),
-    /// Report damaged data to the operator. Emitted once for each damaged range.
+    /// Report damaged data to the operator. Emitted once when an offset range is found to be damaged, and not
+    /// again while retries keep failing.
     Damaged(ColdReadDamage),
 }
 

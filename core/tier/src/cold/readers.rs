@@ -11,7 +11,8 @@ use highwater_core::sorted::SortedMap;
 use highwater_core::time::Instant;
 use std::time::Duration;
 
-/// The blocks of one reader may use at most the memory limit divided by this number.
+/// A client's share of the read cache is the memory limit divided by this number. A client that holds no blocks
+/// may still load one block that is larger than its share.
 const MEMORY_SHARE_DIVISOR: usize = 4;
 
 /// The timeout for two kinds of stalled reader:
@@ -34,8 +35,8 @@ pub(super) struct QueueTicket {
 struct ReaderQueue {
     queue: SortedMap<(u64, CacheKey), GetTarget>,
     last_read_at: Instant,
-    /// The time of the reader's last read attempt before the first queued request reached the head of the
-    /// queue. Used to detect a queue that does not advance.
+    /// The time from which the wait of the first queued request is measured, to detect a queue that does not
+    /// advance. When a request becomes first, this is set to the time of the reader's latest read attempt.
     waiting_since: Instant,
     /// Whether a block has been loaded for this reader since its last read attempt.
     has_new_block: bool,
@@ -88,12 +89,15 @@ impl ReaderScheduler {
         self.0.get(&id).is_some_and(|reader| !reader.queue.is_empty())
     }
 
-    /// Returns the queue position, cache key and size of the first request in a reader's queue, if that request
-    /// may be sent now.
+    /// Returns the first request in the queue of reader `id` if it may be sent now: its queue position, its
+    /// cache key, and the bytes to reserve for it.
     ///
-    /// Returns `None` if the queue is empty, if the reader has a new block but has not read for
-    /// `READER_IDLE_TIMEOUT`, or if the reader already holds blocks and the requested block would exceed its
-    /// share of the memory `limit`.
+    /// Returns `None` in these cases:
+    ///
+    /// - The queue is empty.
+    /// - The reader has not tried to read for `READER_IDLE_TIMEOUT`, and a block has been loaded for it since
+    ///   its last attempt.
+    /// - The reader already holds blocks, and the requested block would exceed its share of the memory `limit`.
     pub(super) fn eligible_head(
         &self,
         now: Instant,
@@ -124,9 +128,9 @@ impl ReaderScheduler {
         eligible.min_by_key(|(ticket, ..)| (cache.bytes_charged_to(ticket.reader), ticket.number))
     }
 
-    /// Unblocks each reader whose request queue has not advanced for `READER_IDLE_TIMEOUT`: the blocks that it
-    /// has not used in that time no longer count against its memory share. Also removes the readers that have
-    /// neither queued requests nor blocks.
+    /// Unblocks each reader that has kept trying to read for `READER_IDLE_TIMEOUT` while its request queue did
+    /// not advance. The blocks that it has not used in that time no longer count against its memory share. Also
+    /// removes the readers that have neither queued requests nor blocks.
     pub(super) fn release_stale_blocks(&mut self, cache: &mut ColdReadCache) {
         self.0.retain(|id, reader| {
             if !reader.queue.is_empty()

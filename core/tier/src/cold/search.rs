@@ -7,7 +7,8 @@ use highwater_core::batch::{BatchHeader, records};
 use highwater_core::ids::{LeaderEpoch, Offset};
 use highwater_core::time::Timestamp;
 
-/// The result of [`ColdReads::find`](super::ColdReads::find).
+/// The batch or timestamp that [`ColdReads::find`](super::ColdReads::find) found among the records in the
+/// object store, or the offset before which nothing matches.
 #[derive(Clone, Debug)]
 pub enum ColdFindResult {
     /// The batch that matches [`ColdReadGoal::Offset`] or [`ColdReadGoal::Time`].

@@ -18,9 +18,11 @@ pub struct RestoreHold {
     /// The generation of the cluster into which the topic is restored. Generations number the successive
     /// clusters that have owned the store.
     pub generation: u32,
-    /// An offset in the cluster's metadata log at which the topic is already deleted.
+    /// An offset in the cluster's metadata log at which the topic to restore does not exist. If later metadata
+    /// contains the topic, the restore has completed.
     pub metadata_offset: Offset,
-    /// The time at which the restore started.
+    /// The time at which this marker was written. A long restore renews its protection by writing further
+    /// markers.
     pub time: Timestamp,
 }
 

@@ -89,8 +89,8 @@ pub struct CollectionParams<'a> {
 /// The results of one garbage collection run.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CollectionSummary {
-    /// The metadata backup from which the run determined the objects to keep. `None` if no backup is old
-    /// enough, in which case nothing was deleted.
+    /// The metadata backup from which the run determined the objects to keep. `None` if this cluster has no
+    /// suitable backup that is old enough, in which case nothing was deleted.
     pub basis: Option<BackupName>,
     /// The number of backups deleted.
     pub backups: u64,
@@ -107,7 +107,8 @@ pub struct CollectionSummary {
 /// The reason why a garbage collection run stopped early. The next run does the remaining work.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CollectionError {
-    /// Another cluster has taken ownership of the store, or another controller has taken the lease.
+    /// Another cluster has taken ownership of the store, or another controller has taken the store lease, which
+    /// permits a controller's cluster to write to the store.
     #[error("another cluster has taken ownership of the store")]
     OwnershipLost,
     /// A second cluster has used the store under this cluster's ownership marker (the object that identifies
@@ -174,6 +175,9 @@ impl CollectionParams<'_> {
     /// Selects the basis, the backup from which garbage collection determines the objects to keep: the newest
     /// backup that has this cluster's generation number, is at least as old as the delete delay, and is not
     /// ahead of the current metadata. `backups` must be sorted.
+    ///
+    /// Ignores backups that a wrong clock has dated: those in the future, and those that appear old but follow
+    /// a recent one.
     fn select_basis(&self, backups: &[BackupName]) -> Option<BackupName> {
         // A backup that appears old but follows a recent one was dated by a slow clock. A backup dated in the
         // future is ignored.
@@ -207,9 +211,9 @@ struct CollectionRun<'a> {
 }
 
 impl CollectionRun<'_> {
-    /// Deletes the metadata backups older than `basis` (the oldest backup to keep), and copies of `basis` that
-    /// are dated in the future. Any failure ends the run, because no object may be deleted while a backup that
-    /// references it still exists.
+    /// Deletes the metadata backups older than `self.basis`, the oldest backup to keep. Also deletes each
+    /// backup of the same metadata as `self.basis` that a wrong clock has dated in the future. Any failure ends
+    /// the run, because no object may be deleted while a backup that references it still exists.
     async fn delete_backups(&mut self, backups: &[BackupName]) -> Result<(), CollectionError> {
         let basis = self.basis.name;
         let is_misdated_copy = |name: &BackupName| {
@@ -259,9 +263,10 @@ impl CollectionRun<'_> {
         Ok(!self.has_active_hold(topic_id).await?)
     }
 
-    /// Returns whether `basis`, the oldest metadata backup to keep, alone decides if the object is needed: no
-    /// later metadata can reference the object unless that backup does. Returns `false` for an object whose
-    /// upload may have been committed later.
+    /// Returns whether the object's upload was already committed, or could no longer be committed, when
+    /// `self.basis`, the oldest metadata backup to keep, was taken. If that backup does not reference such an
+    /// object, no later upload can add a reference to it. Returns `false` if the upload may have been committed
+    /// after that backup.
     fn is_decided_by_basis(&self, object: &ObjectName) -> bool {
         let (id, image) = (object.id, &self.basis.image);
         if id.generation != self.basis.name.generation {

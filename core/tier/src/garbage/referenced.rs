@@ -33,8 +33,9 @@ impl fmt::Display for ManifestLoadError {
 }
 
 impl ReferencedObjects {
-    /// Reads the manifests of `pointers` and collects all objects that they reference. A page that both
-    /// manifests reference is read once.
+    /// Collects all stored objects of `partition` that are reachable from up to two `pointers`, the metadata
+    /// entries that each name a manifest. Reads those manifests and their pages, and reads a shared page only
+    /// once.
     pub(super) async fn load(
         store: &dyn Store,
         partition: TopicPartition,

@@ -43,8 +43,9 @@ pub async fn newest_backup_with_topic(
     Ok(chosen.and_then(|chosen| matching_topic_id(&chosen.backup).map(|id| (chosen, id))))
 }
 
-/// Returns the id of each topic that was called `name` in a backup not newer than `not_after`, with the newest
-/// such backup that contains it. The result is ordered newest first.
+/// Returns the id of each topic that was called `name` in a readable backup not newer than `not_after`, with
+/// the newest such backup that contains it. `names` lists the backups to search, oldest first. The result is
+/// ordered newest first.
 pub async fn topics_with_name(
     store: &dyn Store,
     names: &[BackupName],

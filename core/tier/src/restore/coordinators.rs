@@ -64,9 +64,9 @@ impl CoordinatorReplay {
         }
     }
 
-    /// Returns the records that a restore must append to this coordinator's partition, and the group offsets
-    /// that they lower. The records lower committed offsets and share states to the end offsets of the backup's
-    /// partitions, and remove the members of all groups.
+    /// Returns the records that a restore must append to this coordinator's partition. They lower committed
+    /// offsets and share group states that lie beyond the end of a partition in the backup `image`, and remove
+    /// the members of all groups. The second value lists each lowered offset, for the report to the operator.
     pub(super) fn repair_records(
         &self,
         image: &MetadataImage,

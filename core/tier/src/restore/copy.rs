@@ -125,8 +125,9 @@ impl PartitionCopyJob<'_> {
         ObjectId { generation, version, leader_epoch, metadata_offset, random: random.wrapping_add(number) }
     }
 
-    /// Reads the manifest and replaces each page with the chunk entries that it contains. An unreadable page
-    /// stays as an entry. Returns `None` if the manifest is unreadable, and the damage found.
+    /// Reads the partition's manifest and replaces each page with the chunk entries that it contains. An
+    /// unreadable page stays as an entry, and entries before the partition's start offset are dropped. Returns
+    /// the manifest, or `None` if it is unreadable, together with the damaged objects found.
     async fn read_flattened_manifest(&self) -> Result<(Option<Manifest>, Vec<DamagedObject>), StoreError> {
         let mut reader = self.reader();
         let id = self.pointer.manifest.expect("the partition has records");

@@ -134,6 +134,7 @@ pub struct PartitionEnd {
     pub saved: Option<ManifestPointer>,
     /// The partition's manifest pointer after the restore: the metadata entry that locates its stored records,
     /// including those that the restore appends. `None` if nothing of the partition was saved.
+    /// `RestorePlan::copy` does not update it to reference the copies.
     pub restored: Option<ManifestPointer>,
 }
 
@@ -157,9 +158,11 @@ pub struct RestorePlan {
     /// The torn transactions: those that, according to the backup, may be restored in only some of their
     /// partitions.
     pub torn: Vec<TornTransaction>,
-    /// Whether the restore covers an entire cluster that had transactional ids.
+    /// Whether the restore covers an entire cluster whose backup contains the topic `__transaction_state`.
     pub had_transactions: bool,
-    /// The objects that cannot be read. The plan skips them, so their records are lost.
+    /// The stored objects that are missing or damaged. The restore proceeds without their records. A partition
+    /// that brokers read from the store keeps referencing a damaged chunk, so that an operator can put the
+    /// object back.
     pub damage: Vec<DamagedObject>,
     /// The chunks, manifest pages and manifests that the restore must write to the store to end open
     /// transactions, lower group offsets and replace damaged chunks.

@@ -23,7 +23,8 @@ use highwater_core::time::Timestamp;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// The target size of the batches of coordinator records that a restore appends. Readers accept any batch,
-/// block and page size, so this constant and the next two need not match the cluster's settings.
+/// block and page size, so this constant, `BLOCK_BYTES` and `PAGE_ENTRIES` need not match the cluster's
+/// settings.
 const BATCH_BYTES: usize = 256 << 10;
 const BLOCK_BYTES: usize = 2 << 20;
 pub(super) const PAGE_ENTRIES: usize = 128;
@@ -34,7 +35,8 @@ pub(super) struct PartitionRestoreJob<'a> {
     pub(super) topic: &'a Topic,
     pub(super) partition: TopicPartition,
     pub(super) options: RestoreOptions,
-    /// Whether brokers will read the restored partition from the store (`Tiered`) or download it (`Restoring`).
+    /// How brokers will access the restored partition's records: they read them from the store (`Tiered`) or
+    /// download them (`Restoring`).
     pub(super) kind: PointerKind,
     /// The version of the partition's manifest pointer (its tiering entry in the metadata) after the restore.
     pub(super) version: u64,
@@ -334,8 +336,12 @@ impl PartitionExamination<'_> {
     }
 }
 
-/// Builds a chunk that covers the offsets from `start` and whose batches start at `first`. `batches` must start
-/// with the markers of `open`. Advances `producer_snapshot` to the chunk's end.
+/// Builds a chunk (a stored object of record batches) from `batches`, and advances `producer_snapshot` to the
+/// chunk's end.
+///
+/// The chunk's offset range begins at `start`. The batches receive the leader `epoch` and consecutive offsets
+/// from `first`, so the offsets between `start` and `first` have no records. `batches` must begin with one
+/// marker for each transaction in `open`, in the same order.
 fn build_chunk(
     start: Offset,
     first: Offset,

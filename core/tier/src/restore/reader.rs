@@ -71,7 +71,8 @@ impl PartitionObjectReader<'_> {
         .await
     }
 
-    /// Reads and verifies a chunk, and returns its batches and its footer.
+    /// Reads and verifies the chunk that `entry` references, and returns its batches and its footer. If the
+    /// chunk is damaged or missing, records the damage and returns `None`.
     pub(super) async fn chunk(
         &mut self,
         entry: &ManifestEntry,

@@ -21,11 +21,11 @@ pub struct RestoreReceipt {
     pub was_chosen_by_time: bool,
     /// The topic's name in the backup; `None` for a cluster restore.
     pub topic: Option<String>,
-    /// The read-only source store, if the restore copied its objects from another store.
+    /// The URL of the read-only source store, if the restore copied its objects from another store.
     pub copied_from: Option<String>,
     /// Whether the restore made the brokers download all records.
     pub download_all: bool,
-    /// The settings that the restore applied to the restored topics.
+    /// The topic settings that the operator specified for the restored topics.
     pub settings: ConfigMap,
 }
 
@@ -36,7 +36,8 @@ impl RestoreReceipt {
         format!("restores/{generation:04}")
     }
 
-    /// Writes the receipt to the store as the object `name`.
+    /// Writes these restore parameters to the store as the object `name`, so that a repeated command can
+    /// recognise that the restore is already done.
     pub async fn write(&self, store: &dyn Store, name: &str) -> Result<(), StoreError> {
         store.put(name, vec![sealed::seal(TAG, self)]).await
     }

@@ -24,9 +24,15 @@ use std::time::Duration;
 /// last stable offset advances.
 const STABLE_OFFSET_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Returns the first uploader job that is due and not backing off, in this order: manifest pointer update,
-/// replica synchronisation, expiry, upload. If there is none, or the replica is offline, the error holds the
-/// conditions on which the uploader should run again.
+/// Selects the next job of a partition's uploader: the first that is due and not backing off, in this order:
+///
+/// 1. Update the manifest pointer, the partition's tiering entry in the metadata.
+/// 2. Bring the local replica in line with the store, for example by downloading records.
+/// 3. Expire stored records.
+/// 4. Upload records.
+///
+/// If there is no such job, or the replica is offline, returns `Err` with the time or log growth, if any, after
+/// which the uploader should run again.
 pub(super) fn choose(
     now: Now,
     context: &UploaderContext<'_>,
@@ -78,8 +84,8 @@ impl JobSelector<'_> {
         self.wake_at(self.now.mono + delay);
     }
 
-    /// Returns the leader epoch if this replica leads and knows its high watermark. Schedules a poll while the
-    /// high watermark is unknown.
+    /// Returns the leader epoch if this replica leads and knows its high watermark. If it leads but the high
+    /// watermark is unknown, schedules the uploader to run again soon.
     fn settled_epoch(&mut self) -> Option<LeaderEpoch> {
         let ReplicaRole::Leader(leader) = self.context.replica.role() else { return None };
         if leader.high_watermark == HighWatermarkStatus::Unknown {
@@ -125,12 +131,17 @@ impl JobSelector<'_> {
         Some(Box::new(ProposalJob::new(leader_epoch, next)))
     }
 
-    /// Returns whether this replica leads, the ISR has its minimum size, and every ISR member has reached the
-    /// end of the stored records or the start of this leader epoch, whichever is lower. A leader schedules a
-    /// poll if not.
+    /// Returns whether every replica that could be elected has caught up with the records in the object store.
+    /// This requires that:
     ///
-    /// Until then, only the manifest pointer in the metadata prevents an elected replica from assigning the
-    /// stored offsets to different records.
+    /// - This replica leads, and the ISR has its minimum size.
+    /// - Every ISR member has reached the end of the stored records or the start of this leader epoch,
+    ///   whichever is lower.
+    ///
+    /// A leader that returns `false` schedules the uploader to run again soon.
+    ///
+    /// Until the replicas have caught up, only the manifest pointer in the metadata prevents an elected replica
+    /// from assigning the stored offsets to different records.
     ///
     /// The high watermark cannot be used for this: a leader that has restarted its log knows it before any
     /// follower has fetched.
@@ -199,7 +210,8 @@ impl JobSelector<'_> {
     }
 
     /// Returns the offset before which local retention allows uploaded segments to be deleted, or `None` if no
-    /// segment can be deleted.
+    /// segment can be deleted. On a nearly full disk, all uploaded segments except the active one qualify,
+    /// regardless of the retention limits.
     fn local_deletion_offset(&self) -> Option<Offset> {
         let UploaderContext { replica, settings, log, ageing_time, is_disk_nearly_full, .. } = *self.context;
         let (pointer, mut limits) = (replica.pointer(), settings.local_retention?);

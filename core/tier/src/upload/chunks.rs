@@ -31,7 +31,8 @@ pub(super) struct UploadPlan {
     /// Whether the upload is committed to the metadata only after every record before `until` has been
     /// uploaded, instead of after a few chunks.
     is_full_upload: bool,
-    /// Whether to abandon the upload if the local disk has lost records that the store may still contain.
+    /// Whether to abandon the upload on reaching records that were uploaded earlier but have since been lost
+    /// from the local disk. Continuing would replace stored data that may hold their only copy.
     pub(super) preserve_uploaded: bool,
 }
 
@@ -53,8 +54,9 @@ impl UploadPlan {
         }
     }
 
-    /// Returns whether the uploaded data, whose manifest ends at `end`, are part of the log (`Tiered`) or only
-    /// a backup (`Saved`). A partition that is already tiered stays tiered.
+    /// Returns the role of the uploaded data, whose manifest ends at `end`: part of the log (`Tiered`) or only
+    /// a backup (`Saved`). A partition becomes tiered only if its settings enable tiering. A partition that is
+    /// already tiered stays tiered.
     ///
     /// A replica compares its log with tiered data by the leader epoch of their last offset. Compaction may
     /// have removed that record from one replica but not from another, except at the last stable offset. A log
@@ -159,7 +161,7 @@ impl UploadJob {
     /// Continues an upload whose next records, `lost`, are damaged on the local disk.
     ///
     /// - Abandons a re-upload that must preserve the store's copy of those records.
-    /// - If no other replica exists and the upload covers the entire range, writes a chunk that marks the
+    /// - If no other replica exists and `lost` ends within the offsets to upload, writes a chunk that marks the
     ///   records as lost.
     /// - Otherwise commits the chunks that an incremental upload has already written, or fails so that a later
     ///   job can retry with an intact copy.
@@ -269,8 +271,9 @@ impl UploadJob {
         JobStep::Execute(self.writer.put_manifest(id, &self.manifest))
     }
 
-    /// Removes obsolete leader epochs and expired producers from the manifest's producer snapshot, so that it
-    /// stays as small as a replica's own state.
+    /// Shrinks the manifest's producer snapshot, so that it stays as small as a replica's own state. Removes
+    /// the leader epochs that end before `start`, the first offset to retain, and the expired producers that
+    /// `replica` no longer knows.
     fn prune_producer_snapshot(&mut self, replica: &Replica, start: Offset, now: Timestamp) {
         let snapshot = &mut self.manifest.producer_snapshot;
         snapshot.epochs.truncate_start(start);
