@@ -10,7 +10,7 @@ use highwater_tier::names::topic_prefix;
 /// A scheduled action that ends an object store fault.
 #[derive(Clone, Copy, Debug)]
 enum StoreFaultRecovery {
-    /// Ends the outage for the given node, or with `None` the outage for all nodes.
+    /// Ends the object store outage for the node with the given id, or with `None` the outage for all nodes.
     EndOutage(Option<usize>),
     /// Restores the objects that were deleted by accident, as an operator would.
     RestoreObjects,
@@ -62,7 +62,8 @@ impl StoreFaultInjector {
     }
 
     /// Starts and ends the object store outages, object losses and periods of low disk space that are due at
-    /// `now_ms`. Also copies the store's contents once that is due. Panics if the run has no object store.
+    /// `now_ms`. Once per run, also copies the store's contents for a restore at the end of the run. Panics if
+    /// the run has no object store.
     pub(super) fn apply_due_faults(&mut self, cluster: &mut SimCluster, now_ms: u64) {
         let world = cluster.world.clone();
         let store = world.store().expect("store faults are injected only in a run with a store");

@@ -28,8 +28,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The number of polls, `SETTLE_STEP_MS` apart, within which uploads, local retention and garbage collection
-/// must complete. Delayed requests to the object store take effect within 6 s, and garbage collection needs a
-/// backup that is older than the deletion delay.
+/// must complete. The total allows for two delays. A delayed request to the object store takes effect within 6
+/// s. Garbage collection must wait until a backup of the cluster metadata is older than
+/// `highwater.tiering.delete.delay.ms`.
 const SETTLE_STEPS_MAX: u64 = 200;
 const SETTLE_STEP_MS: u64 = 200;
 
@@ -39,7 +40,8 @@ const RECENT_READ_TIME_MAX: Duration = Duration::from_millis(400);
 
 const COLD_READERS: usize = 6;
 
-/// The size of the largest batch that a producer sends to a tiered topic.
+/// An upper bound on the size of a batch that a producer sends to a tiered topic. The checks of memory and
+/// retention limits allow this much excess.
 const BATCH_BYTES_MAX: u64 = 1000;
 
 /// The local start offset and log end offset of each replica at the previous poll, keyed by node and partition.
@@ -162,9 +164,11 @@ impl SimCluster {
         Ok(())
     }
 
-    /// If the run has an object store, checks that consumers can read all records (O70). Then makes the store
-    /// hang, sometimes for hours, and checks that recent records are unaffected and that reads from the store
-    /// fail with no fatal error (O76).
+    /// Checks how consumers are served with a healthy object store and with one that never responds. First,
+    /// consumers must be able to read all records (O70). Then the store hangs, sometimes for hours. Recent
+    /// records must stay quickly readable, and a fetch of older records may fail only with a retriable error or
+    /// `OffsetOutOfRange` (O76). Finally, ends the outage and calls `await_store_settled`. Does nothing if the
+    /// run has no object store.
     pub(super) async fn audit_store(
         &mut self,
         clients: &NodeHandle,
@@ -254,8 +258,10 @@ fn check_local_retention(config: &TopicConfig, replica: &Replica, log: &Log) -> 
     Ok(())
 }
 
-/// Checks that `retention.bytes` applies to local and tiered data together, and counts each byte once. Allows
-/// for retention deleting only entire chunks or segments.
+/// Checks that `retention.bytes` applies to local and tiered data together, and counts each byte once. The log
+/// may exceed the limit by one batch plus one segment or chunk (an uploaded object of `chunk_bytes`). Once
+/// retention has deleted records, the log must not be below the limit, unless it was restored from the store
+/// (`is_restored`). Passes if the oracles have not seen the entire retained log.
 fn check_size_retention(
     store: &RunStore,
     config: &TopicConfig,

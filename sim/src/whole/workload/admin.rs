@@ -41,8 +41,9 @@ pub async fn create(
     create_with(client, topic, partitions).await
 }
 
-/// Like [`create`], but the caller specifies the complete `CreatableTopic`. In a run with an object store, adds
-/// the topic's tiering settings.
+/// Creates `topic`, retrying until it exists. Unlike [`create`], takes a complete `CreatableTopic`. In a run
+/// with an object store, adds the topic's tiering settings. `partitions` is the partition count for the
+/// returned `TopicInfo`. Returns `None` if the run stops first.
 pub async fn create_with(
     client: &mut SimClient,
     mut topic: CreatableTopic,
@@ -221,9 +222,10 @@ impl AdminOperator {
         }
     }
 
-    /// Queries the log start offset after a successful DeleteRecords request, and records in the history the
-    /// leader epoch in which the deletion is visible, because DeleteRecords itself carries no leader epoch.
-    /// Records nothing if a crash may have lost data since `losses` was read from `RunHistory::losses`.
+    /// Records in the history the leader epoch in which a successful DeleteRecords request for the offsets
+    /// below `removed_before` is visible. DeleteRecords carries no leader epoch, so this method queries the log
+    /// start offset to obtain one. Records nothing if the query fails or returns a smaller offset, or if a
+    /// crash may have lost data since `losses` was read from `RunHistory::losses`.
     async fn record_log_start(&mut self, partition: i32, removed_before: i64, losses: u64) {
         let Some(start) = list_offset(&mut self.client, &self.topic, partition, EARLIEST).await else {
             return;

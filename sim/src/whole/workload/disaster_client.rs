@@ -194,8 +194,8 @@ impl DisasterClient {
         Some(self)
     }
 
-    /// Reassigns a partition of an internal topic to the single replica `broker`, and configures the topic to
-    /// flush every record.
+    /// Requests that a partition of an internal topic be reassigned to the single replica `broker`, and waits
+    /// 500 ms without checking the result. First sets the topic's `flush.messages` and `min.insync.replicas` to 1.
     pub async fn reduce_to_one_replica(
         mut self,
         (topic, partition_index): (&'static str, i32),
@@ -214,7 +214,7 @@ impl DisasterClient {
     }
 
     /// Commits offset 1 in partition 0 of this client's topic for each of `groups`, and retries until each
-    /// commit is acknowledged.
+    /// commit is acknowledged. Returns this client for the next step, or `None` if the run stops first.
     pub async fn commit(mut self, groups: Vec<String>) -> Option<Self> {
         let mut tries = 0;
         for group in &groups {

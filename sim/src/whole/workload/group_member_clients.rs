@@ -56,7 +56,7 @@ struct GroupActorClient {
     /// A separate client for Metadata requests. A failed request reroutes a client to another node, which must
     /// not happen to the member's connection without the member's knowledge.
     metadata_client: SimClient,
-    /// The name of the topic that the run's producers write to.
+    /// The name of the workload's first topic, which most of the run's producers and consumers use.
     main_topic: String,
     /// The cached topic metadata, and the time at which it was fetched.
     cached_metadata: Option<(WorkloadTopics, Instant)>,

@@ -132,8 +132,9 @@ impl LeavingMember {
         response.responses.pop()?.partitions.pop().filter(|data| !data.acknowledge_error_code.is_error())
     }
 
-    /// Sends a ShareFetch that carries `acknowledgements`, and returns the newly acquired records, each to be
-    /// acknowledged as `kind`. Returns `None` if the request fails or no record was acquired.
+    /// Sends a ShareFetch with the share session epoch `epoch` that carries `acknowledgements`. Returns the
+    /// newly acquired records, each to be acknowledged as `kind`. Returns `None` if the request fails or no
+    /// record was acquired.
     async fn acquire(
         &mut self,
         epoch: i32,
@@ -146,8 +147,9 @@ impl LeavingMember {
         (!ranges.is_empty()).then(|| offsets.map(|offset| ((0, offset), record)).collect())
     }
 
-    /// Sends the member's final acknowledgements, either in a ShareFetch that closes the share session, or in a
-    /// ShareAcknowledge followed by a disconnect. Returns `None` if they fail.
+    /// Sends the member's final acknowledgements for `acquired`, either in a ShareFetch that closes the share
+    /// session, or in a ShareAcknowledge followed by a disconnect. The ShareAcknowledge either closes the
+    /// session too, or carries `epoch`, the session's next epoch. Returns `None` if the acknowledgements fail.
     async fn leave(&mut self, epoch: i32, acquired: &AcquiredRecords) -> Option<()> {
         if self.client.rng.happens(330) {
             return self.fetch(LAST_EPOCH, acquired).await.map(drop);

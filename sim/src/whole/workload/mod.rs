@@ -59,7 +59,8 @@ pub struct RunningWorkload {
     pub tasks: Vec<madsim::task::JoinHandle<()>>,
     /// The topics that the clients write to.
     pub topics: Vec<TopicInfo>,
-    /// The consumer groups that read the first topic, and that must become stable after the faults.
+    /// The consumer groups that read the first topic, and that must become stable after the faults. Only
+    /// `READERS` is listed, if that group was started.
     pub groups: Vec<String>,
 }
 

@@ -28,7 +28,8 @@ pub async fn add_partition_and_produce(mut client: SimClient, producer: SimClien
     }
 }
 
-/// Whether the share group has a stored start offset for every partition of `topic`.
+/// Whether the share group has a stored start offset for every partition of `topic`. Also `false` if the
+/// request fails.
 async fn has_start_offsets(client: &mut SimClient, topic: &TopicInfo) -> bool {
     let offsets = describe_share_offsets(client, SHARE_GROUP, &topic.name).await.unwrap_or_default();
     offsets.iter().filter(|partition| partition.start_offset >= 0).count() == topic.partitions as usize

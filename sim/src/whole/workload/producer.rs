@@ -58,7 +58,8 @@ enum SendResult {
     Acked,
     /// The broker expects a different sequence number, or no longer accepts the producer's id or epoch.
     Rejected(ErrorCode),
-    /// The outcome is unknown or the error is retriable, so the batch must be sent again.
+    /// No response arrived, or the response has an error that `Rejected` does not cover. An idempotent producer
+    /// sends the batch again, and a plain producer drops it.
     Retry,
 }
 
@@ -69,8 +70,9 @@ pub struct Producer {
     client: SimClient,
     topic: TopicInfo,
     is_idempotent: bool,
-    /// The mean interval between batches. With `None`, the producer pauses for `DEFAULT_PAUSE` on average after
-    /// each window of pipelined batches.
+    /// The mean pause per batch. The producer pauses after each window of pipelined batches, and a plain
+    /// producer counts the entire window as one batch. With `None`, the pause after a window is `DEFAULT_PAUSE`
+    /// on average.
     pace: Option<Duration>,
     /// The pattern of the record keys, which also makes some records tombstones. With `None`, all records have
     /// the same key and none is a tombstone.
@@ -98,7 +100,8 @@ impl Producer {
         Self { client, topic, is_idempotent, pace: None, keys: None, session: None, last_number: 0 }
     }
 
-    /// Sets the mean interval between batches.
+    /// Slows the producer down with a mean pause of `pace` per batch. A plain producer pauses that long per
+    /// window of pipelined batches instead.
     #[must_use]
     pub fn with_pace(self, pace: Duration) -> Self {
         Self { pace: Some(pace), ..self }
@@ -261,6 +264,8 @@ impl Producer {
     }
 
     /// Sends all remaining batches of `window` pipelined, and removes the acknowledged batches from its front.
+    /// If the broker rejects an idempotent producer's first remaining batch with a sequence, epoch or producer
+    /// id error, discards the producer id and the entire window.
     async fn send(&mut self, partition: i32, window: &mut VecDeque<PendingBatch>) {
         let losses = self.client.world.history().losses;
         let acks = if self.is_idempotent || self.client.rng.happens(500) { -1 } else { 1 };

@@ -100,8 +100,9 @@ impl ClusterPair {
         self.count_edge_cases(&replicas[0].log);
     }
 
-    /// Checks that `log`, a target replica's log, contains every record that the cluster `side` acknowledged,
-    /// except for those that retention or DeleteRecords removed.
+    /// Checks that `log`, a target replica's log, contains the records that the cluster `side` acknowledged and
+    /// that consumers must receive (`MirrorHistory::acked`). Records that retention or DeleteRecords removed
+    /// may be missing.
     fn check_acked(
         &self,
         side: ClusterSide,

@@ -41,8 +41,9 @@ struct ReplicatedPrefix {
     epoch: LeaderEpoch,
     /// The offset up to which all in-sync replicas of the target partition had the copied records.
     end: Offset,
-    /// The latest target leader epoch of any batch that all in-sync replicas had. Truncations that were
-    /// requested up to that epoch are complete, because copying has resumed since.
+    /// The highest leader epoch of any batch that all in-sync replicas of the target partition had. Such a
+    /// batch shows that copying has resumed, so the entries of `truncations` up to this epoch no longer allow a
+    /// truncation.
     batch_epoch: LeaderEpoch,
     /// The offsets to which `resume --truncate` commands truncate the partition, by the target leader epoch
     /// that each command started.
@@ -331,8 +332,8 @@ impl SimCluster {
 mod tests {
     use super::*;
 
-    /// Checks the position of a leader in `epoch` whose log is fully replicated up to `end`, and whose last
-    /// batch has `batch_epoch`.
+    /// Checks that `copy` allows the target's leader in `epoch` to have a log that ends at `end`, and updates
+    /// `copy`. The log counts as fully replicated, and its last batch has the leader epoch `batch_epoch`.
     fn observe_leader(
         copy: &mut ReplicatedPrefix,
         epoch: i32,

@@ -209,7 +209,8 @@ impl ClusterPair {
     }
 
     /// Crashes the target's active controller, a target partition leader, all target nodes, or a source
-    /// partition leader, and schedules the restarts in `recoveries`.
+    /// partition leader, and schedules the restarts in `recoveries`. Skips nodes that are down or that the
+    /// cluster does not allow to crash. `step` only labels the crash in the trace.
     fn crash(&mut self, step: CutoverStep, recoveries: &mut Vec<(Instant, FaultRecovery)>) {
         let topic = *self.rng.pick(&[ORDERS, COMPACTED, RETAINED]);
         let (side, victims) = match self.rng.below(8) {

@@ -133,8 +133,8 @@ async fn lose_records(source: &mut SimCluster, rng: &mut Rng) -> Option<()> {
     Some(())
 }
 
-/// Disconnects or reconnects, in both directions, the network between the target nodes in `nodes` and all
-/// source nodes.
+/// Disconnects or reconnects, in both directions, the network between some target nodes and all source nodes.
+/// `nodes` holds the zero-based indexes of those target nodes.
 pub(super) fn set_link_disconnected(migration: &MigrationContext, nodes: &[usize], is_disconnected: bool) {
     let (target, source) = (migration.world(ClusterSide::Target), migration.world(ClusterSide::Source));
     target.record_key_event(format_args!(

@@ -97,9 +97,10 @@ pub(super) async fn send_until_done(
     }
 }
 
-/// Reconfigures the mirror to copy only the offsets of `LATE`, the group that moves at the cutover, so that the
-/// other group keeps the offsets that it has committed at the target. That group moved early and permanently,
-/// which the mirror cannot always distinguish from a trial run.
+/// Reconfigures the mirror to stop copying the offsets of the consumer group `EARLY`, so that the group keeps
+/// the offsets that it has committed at the target. `EARLY` has already moved to the target permanently, but
+/// the mirror cannot always distinguish such a move from a trial run. Afterwards the mirror copies only the
+/// offsets of `LATE`, the group that moves at the cutover.
 async fn keep_offsets_of_early_group(client: &mut SimClient) {
     let Some(MirrorControlReply::Status(mut statuses)) =
         send_once(client, &MirrorControlRequest::Status { name: None }).await

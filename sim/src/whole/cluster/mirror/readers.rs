@@ -79,9 +79,10 @@ impl MirrorReader {
         }
     }
 
-    /// Fetches once from `position`, or from the log start if that is `None`. At the target, checks that a
-    /// `read_committed` consumer receives the same records as at the source (O78). Returns the next position,
-    /// which is the log start if `position` was out of range, or `None` after an error.
+    /// Fetches once with `read_committed` from `position`, or from the log start if that is `None`. At the
+    /// target, checks that the response has no uncommitted record and skips no record that consumers must
+    /// receive (O78). Returns the next position, which is the log start if `position` was out of range, or
+    /// `None` after an error.
     async fn read(
         &mut self,
         topic: &TopicInfo,
@@ -221,10 +222,10 @@ impl MirrorReader {
         Some(())
     }
 
-    /// Checks a committed offset that the target's coordinator returned. Once the group has committed at the
-    /// target, the offset must be one of those commits. A copied offset must not exceed the end of the copy
-    /// (O82). The group that resumes after `promote` must find the offset at which it stopped at the source
-    /// (O79).
+    /// Checks a committed offset that the target's coordinator returned. Once the target has acknowledged a
+    /// commit of the group, the offset must be the last such commit, or one whose outcome is unknown. An offset
+    /// copied from the source must not exceed the target's high watermark (O82). The group that resumes after
+    /// `promote` must find the offset at which it stopped at the source (O79).
     ///
     /// `is_active` is whether the group already consumes at the target.
     fn check_fetched_offset(&self, group: &'static str, partition: i32, offset: i64, is_active: bool) {

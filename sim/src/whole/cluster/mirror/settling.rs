@@ -88,9 +88,10 @@ impl ClusterPair {
         }
     }
 
-    /// Returns the partitions whose copying has stopped for a valid reason. Returns an error if any other
-    /// partition has not caught up, or if none has stopped but the target's topic metadata does not match the
-    /// source's yet.
+    /// Returns the partitions that the mirror has stopped copying for a reason that the run explains, such as a
+    /// diverged log or a recreated source topic (see `is_valid_stop`). Returns an error if any other partition
+    /// has not caught up. If none has stopped, also returns an error until the target's topic metadata matches
+    /// the source's.
     fn stopped_partitions(
         &self,
         status: &MirrorStatus,
@@ -177,7 +178,8 @@ impl ClusterPair {
         })
     }
 
-    /// Checks that each target replica of a partition matches the log of the source's leader.
+    /// Checks that each target replica of a partition has the same batches as the source's leader. For the
+    /// compacted topic, compares only the last committed record of each key.
     fn check_equal(&self, topic_partition: MirrorPartition) -> Result<(), String> {
         let source_log = self.source.leader_log(topic_partition)?;
         for replica in self.target.replicas_of(topic_partition)? {

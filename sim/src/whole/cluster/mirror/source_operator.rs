@@ -96,8 +96,8 @@ async fn elect(
     Some(())
 }
 
-/// Deletes all records of a random partition, or all but the last few. The new log start offset may fall inside
-/// a batch.
+/// Sends DeleteRecords for a random partition of `ORDERS` or `LOSSY`, retaining at most the last 40 offsets.
+/// The new log start offset may fall inside a batch.
 async fn delete_records(client: &mut SimClient) -> Option<()> {
     let name = *client.rng.pick(&[ORDERS, ORDERS, LOSSY]);
     let topic = admin::find_topic(client, name).await?;

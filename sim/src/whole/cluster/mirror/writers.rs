@@ -18,7 +18,8 @@ use std::sync::Arc;
 pub(super) const TARGET_KEY_PREFIX: &str = "own-";
 
 /// The number of failed attempts to send one batch after which a producer gives up and reinitialises itself
-/// with InitProducerId.
+/// with InitProducerId. Attempts rejected with `PolicyViolation` or `NotEnoughReplicas` do not count, so that a
+/// producer can wait for the promotion.
 const FAILURES_MAX: u32 = 8;
 
 /// The partition, offset and value of a record that a broker has acknowledged.
