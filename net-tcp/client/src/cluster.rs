@@ -18,8 +18,9 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The metadata age, in milliseconds, above which the client considers a broker outdated. Such a broker may be
-/// isolated from the cluster, so the client tries other brokers first.
+/// The longest time, in milliseconds, that a broker may report since its last contact with a controller before
+/// the client considers its metadata outdated. Such a broker may be isolated from the cluster, so the client
+/// tries other brokers first.
 const METADATA_AGE_MS_MAX: i64 = 2000;
 
 /// The timeouts, retry policy and connection options of a [`Cluster`].
@@ -171,7 +172,10 @@ impl<D: Dial> Cluster<D> {
         Ok(self.retry(|| self.brokers.send_to_any(request)).await?.1)
     }
 
-    /// Sends a request to any reachable broker, without retries. The broker must respond within
+    /// Sends a request to any reachable broker, and does not retry after an error.
+    ///
+    /// Several brokers may still receive the request: if one does not respond within two seconds, the client
+    /// sends the request to another. The last responsive candidate must respond within
     /// [`ClientOptions::request_max`].
     pub async fn send_once<R: Request + Sync>(&self, request: &R) -> Result<R::Response, ClientError> {
         Ok(self.brokers.send_to_any(request).await?.1)
@@ -219,8 +223,9 @@ impl<D: Dial> Cluster<D> {
         self.brokers.controller().await?.send(request).await
     }
 
-    /// Returns a connection to any reachable broker. Tries connected brokers first, then known brokers, then
-    /// the bootstrap addresses.
+    /// Returns a connection to any reachable broker. It generally tries connected brokers first, then known
+    /// brokers, then the bootstrap addresses. Brokers that were unresponsive or had outdated metadata come
+    /// last.
     pub async fn any(&self) -> Result<Connection, ClientError> {
         self.brokers.any().await
     }

@@ -29,7 +29,8 @@ use tokio::time::{Instant, timeout};
 pub struct ClientOptions {
     /// The client id sent in every request.
     pub client_id: String,
-    /// The timeout for establishing a connection (`socket.connection.setup.timeout.ms`).
+    /// The timeout for establishing a connection, including API version negotiation and authentication
+    /// (`socket.connection.setup.timeout.ms`).
     pub connect_max: Duration,
     /// The timeout for a response (`request.timeout.ms`).
     pub request_max: Duration,
@@ -77,8 +78,9 @@ struct RequestQueue {
     /// arrive in that order.
     in_flight: VecDeque<InFlightRequest>,
     close_reason: Option<ClientError>,
-    /// Requests that are deferred until SASL authentication completes, because the broker accepts no other
-    /// requests during authentication. `None` outside authentication.
+    /// The request frames that are deferred until SASL authentication completes, because the broker accepts no
+    /// other requests during authentication. Each frame has an `InFlightRequest` if it expects a response. The
+    /// field is `None` outside authentication.
     deferred: Option<Vec<(Bytes, Option<InFlightRequest>)>>,
 }
 
@@ -190,8 +192,9 @@ impl Connection {
         });
     }
 
-    /// Queues a frame for sending, or defers it during authentication. The caller holds the lock on the request
-    /// queue, so that frames and in-flight requests have the same order.
+    /// Queues a frame for sending. During authentication, it defers all frames except SASL requests. `request`
+    /// is `None` if the broker sends no response (`acks=0`). The caller holds the lock on the request queue, so
+    /// that frames and in-flight requests have the same order.
     fn enqueue(
         &self,
         queue: &mut RequestQueue,
@@ -208,8 +211,9 @@ impl Connection {
         self.frames.send(frame).map_err(|_| ClientError::Closed)
     }
 
-    /// Fetches the broker's API version ranges. Sends the newest ApiVersions version first, and falls back to
-    /// the broker's newest if the broker is older (KIP-511).
+    /// Fetches the API versions that the broker supports, as a map from API key to the minimum and maximum
+    /// version. Sends the newest ApiVersions version first, and falls back to the broker's newest if the broker
+    /// is older (KIP-511).
     async fn negotiate(&self) -> Result<BTreeMap<i16, (i16, i16)>, ClientError> {
         let request = ApiVersionsRequest {
             client_software_name: SchemaRegistryRequest::SOFTWARE.into(),

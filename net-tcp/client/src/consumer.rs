@@ -36,8 +36,8 @@ pub struct ConsumerOptions {
     /// The interval at which a group's consumer commits automatically (`auto.commit.interval.ms`). With `None`,
     /// the application calls [`Consumer::commit`].
     pub auto_commit: Option<Duration>,
-    /// Whether to skip records that are damaged on the broker's disk; [`Consumer::take_lost`] reports them.
-    /// Otherwise they cause a [`ClientError::Lost`].
+    /// Whether to skip records that are damaged on the broker's disk or in its object store;
+    /// [`Consumer::take_lost`] reports them. Otherwise they cause a [`ClientError::Lost`].
     pub skips_lost: bool,
 }
 

@@ -13,7 +13,8 @@ use std::io;
 pub enum ClientError {
     /// The broker cannot be reached, or the connection broke.
     Io(io::ErrorKind),
-    /// No response arrived within the timeout. The request may or may not have taken effect.
+    /// A connection attempt, a request or a call with retries exceeded its timeout. The request may or may not
+    /// have taken effect.
     TimedOut,
     /// The connection is closed.
     Closed,
@@ -28,9 +29,11 @@ pub enum ClientError {
     Correlation,
     /// The response frame declares this length, which is negative or exceeds the size limit.
     FrameLength(i32),
-    /// The broker rejected the request with this error code and optional message.
+    /// A Kafka error code with an optional message. It usually comes from a broker's response, but the client
+    /// also uses it for failures that it detects itself, such as an unknown partition.
     Kafka(ErrorCode, Option<String>),
-    /// Records are damaged on the broker's disk, and no other replica has a copy.
+    /// The broker reports that the requested records are lost, because they are damaged on its disk or in its
+    /// object store.
     Lost(LostRecords),
     /// This address is not of the form `host:port`.
     Address(String),

@@ -72,7 +72,8 @@ pub trait Dial: Send + Sync + 'static {
     /// The byte stream type of the connections that this dialer opens.
     type Stream: Stream;
 
-    /// Connects to the host and port that a broker advertises.
+    /// Opens a byte stream to the broker at `host` and `port`, which is a bootstrap address or an advertised
+    /// address.
     fn dial(&self, host: &str, port: u16) -> impl Future<Output = io::Result<Self::Stream>> + Send;
 
     /// Returns the SASL credentials for each new connection, or `None` if connections do not use SASL.

@@ -23,9 +23,11 @@ pub const EARLIEST: Timestamp = Timestamp(-2);
 pub struct FoundOffset {
     /// The offset that was found, or −1 if no record has the requested timestamp or a later one.
     pub offset: Offset,
-    /// The timestamp of the record that was found, if the lookup was by timestamp.
+    /// The timestamp of the record that was found. It is meaningful only if the lookup was by timestamp and
+    /// found a record.
     pub timestamp: Timestamp,
-    /// The leader epoch in which the record was written.
+    /// The leader epoch that the broker reports for `offset`. After a lookup by timestamp, it is the epoch in
+    /// which the record was written.
     pub leader_epoch: LeaderEpoch,
 }
 
@@ -55,7 +57,8 @@ pub async fn list<D: Dial>(
 }
 
 /// Looks up the offset for `timestamp` in many partitions, like [`list`], with one ListOffsets request to each
-/// leader. Failed lookups are not retried: the result omits those partitions and holds the first error.
+/// leader. Failed lookups are not retried: the result omits those partitions and holds the first error. The
+/// whole call fails only if a topic's metadata cannot be fetched.
 pub async fn list_all<'a, D: Dial>(
     cluster: &Cluster<D>,
     partitions: impl IntoIterator<Item = &'a Lane>,

@@ -137,8 +137,9 @@ impl InFlight {
 /// Why a record was not sent or not delivered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SendError {
-    /// The producer did not accept the record: the topic or partition does not exist, or the cluster is
-    /// unreachable.
+    /// The producer did not accept the record, for example because the topic or partition does not exist or the
+    /// cluster is unreachable. This variant also reports a transaction's failed requests, and a producer whose
+    /// background task has stopped.
     Client(ClientError),
     /// The producer accepted the record, but its delivery failed permanently.
     Delivery(DeliveryError),
@@ -446,7 +447,8 @@ impl ProducerDriver {
         }
     }
 
-    /// Sends the batches that are ready, grouped into requests by partition leader.
+    /// Sends the batches that are ready, grouped into requests by partition leader. Batches do not linger while
+    /// a flush is pending, or if `is_closing` is set because all producer handles have been dropped.
     fn send_ready(&mut self, is_closing: bool) {
         let should_flush = is_closing || !self.flushes.is_empty();
         let mut requests: SortedMap<BrokerId, RequestBatches> = SortedMap::new();

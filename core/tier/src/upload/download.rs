@@ -23,7 +23,9 @@ pub(super) struct DownloadJob {
     /// The manifest entries that remain to be downloaded, in offset order; `None` until the manifest has been
     /// read.
     entries: Option<VecDeque<ManifestEntry>>,
-    /// The manifest's leader epochs, until the local log has been checked against them for divergence.
+    /// The leader epochs of the backed-up records, against which the job checks the local log for divergence.
+    /// `None` before the manifest is read, after the check, and during a restore, when the log cannot have
+    /// diverged.
     epochs: Option<LeaderEpochIndex>,
     /// The blocks of the current chunk (the first of `entries`) that remain to be downloaded; `None` until the
     /// chunk's footer has been read.

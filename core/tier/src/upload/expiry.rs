@@ -10,7 +10,8 @@ use highwater_core::retention::RetentionLimits;
 use highwater_core::tier::{ManifestPointer, OldestChunk};
 use highwater_core::time::{Now, Timestamp};
 
-/// The start offset and retention limits that determine which chunks expire.
+/// The log start offset and retention limits that determine which of a partition's chunks (uploaded objects of
+/// record batches) have expired.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ExpiryLimits {
     start: Offset,
@@ -22,7 +23,8 @@ pub(super) struct ExpiryLimits {
 }
 
 impl ExpiryLimits {
-    /// Returns the partition's current limits, or `None` if the store has no records of the partition.
+    /// Returns the log start offset and retention limits that currently apply to the partition's uploaded
+    /// records, or `None` if the store has no records of the partition.
     pub(super) fn from_context(context: &UploaderContext<'_>) -> Option<Self> {
         let pointer = context.replica.pointer();
         if !pointer.has_records() {
@@ -35,8 +37,9 @@ impl ExpiryLimits {
         Some(Self { start: pointer.start, retention, now: context.ageing_time, pending_bytes })
     }
 
-    /// Returns whether the partition's oldest stored chunk has expired. `pointer` includes a summary of that
-    /// chunk, so no store request is needed.
+    /// Returns whether the partition's oldest chunk (an uploaded object of record batches) has expired.
+    /// `pointer`, the partition's tiering entry in the metadata, summarises that chunk, so no store request is
+    /// needed.
     pub(super) fn is_oldest_expired(&self, pointer: &ManifestPointer) -> bool {
         self.is_expired(pointer.oldest, pointer.bytes)
     }
@@ -53,7 +56,9 @@ impl ExpiryLimits {
     }
 }
 
-/// A job that removes expired chunks from the start of a manifest.
+/// A job that applies retention to a partition's records in the object store. It removes the expired chunks
+/// (objects of record batches) from the manifest, the index of the partition's chunks. Garbage collection
+/// deletes them later.
 #[derive(Debug)]
 pub(super) struct ExpiryJob {
     writer: VersionWriter,
@@ -67,8 +72,8 @@ pub(super) struct ExpiryJob {
 #[derive(Debug)]
 enum ExpiryStage {
     Loading,
-    /// The manifest starts with a page that has not expired entirely. The job reads the page to expire its
-    /// entries individually.
+    /// The manifest's first entry is a page, a separate object that lists further entries, and that page has
+    /// not expired entirely. The job reads the page to expire its entries individually.
     ExpandingPage(Manifest),
     Writing(Option<UploaderTask>, ManifestPointer),
     Written(ManifestPointer),

@@ -41,12 +41,14 @@ pub struct UploaderContext<'a> {
     /// This cluster's generation: its sequence number among the clusters that have owned the object store. It
     /// is part of each new object's name. If `None`, the uploader writes nothing to the store.
     pub generation: Option<u32>,
-    /// An offset of the metadata log at which the replica's topic exists. It is part of each new object's name,
-    /// so that garbage collection can recognise objects that are newer than a backup.
+    /// The offset up to which this broker has applied the metadata log. The replica's topic must exist at that
+    /// offset. It is part of each new object's name, so that garbage collection can recognise objects that are
+    /// newer than a metadata backup.
     pub metadata_offset: Offset,
     /// The time against which the age of records is measured ([`highwater_core::ageing`]).
     pub ageing_time: Timestamp,
-    /// Whether the disk is nearly full, in which case closed segments are deleted as soon as they are uploaded.
+    /// Whether the local disk is nearly full. The uploader then ignores `remote.copy.lag.*`, and deletes a
+    /// tiered topic's closed segments as soon as they are uploaded.
     pub is_disk_nearly_full: bool,
 }
 
@@ -59,7 +61,8 @@ pub enum UploaderTask {
         name: ObjectName,
         /// The byte range to read; `None` for the entire object.
         range: Option<Range<u64>>,
-        /// The log offsets that depend on the requested data, for [`UploaderError::from_get_error`].
+        /// The log offsets that cannot be read if the object is missing. The caller passes them to
+        /// [`UploaderError::from_get_error`] if the read fails.
         offsets: Range<Offset>,
     },
     /// Write an object to the store.

@@ -72,8 +72,8 @@ enum JobStep {
     /// Replace this job with another one that continues from its result.
     ContinueWith(Box<dyn UploaderJob>),
     Done,
-    /// Abandon the job, because it is no longer needed or its work is invalid. The next job of the same kind
-    /// starts after a backoff.
+    /// Abandon the job without reporting an error, for example because its work is invalid or the replica
+    /// ignored its input. The next job of the same kind starts after a backoff.
     Abandon,
     /// Abandon the job as with `Abandon`, and report this failure to the operator.
     Fail(UploaderError),
@@ -122,7 +122,8 @@ pub struct Uploader {
 /// State that makes an uploader deviate from its settings: explicit upload requests and detected damage.
 #[derive(Clone, Copy, Debug, Default)]
 struct UploadOverrides {
-    /// Records before this offset are uploaded immediately, without waiting for a chunk to fill.
+    /// The highest end offset of the explicit upload requests so far. The uploader uploads the records before
+    /// it without waiting for more data, for the upload interval or for `remote.copy.lag.*`.
     flush_until: Offset,
     /// The id of a manifest that references a missing or damaged object, and the number of times that this was
     /// detected.

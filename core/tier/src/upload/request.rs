@@ -15,7 +15,8 @@ pub struct UploadRequest {
     pub until: Offset,
     /// Whether an open transaction starts at `until` and prevents the upload of later replicated records.
     pub is_blocked_by_transaction: bool,
-    /// The id of a manifest that must be replaced by an upload of the entire log.
+    /// If set, the id of a manifest (the index of a partition's uploaded objects) that the leader must replace
+    /// by uploading the entire log again.
     pub manifest_to_replace: Option<ObjectId>,
     /// Whether to replace that manifest (`manifest_to_replace`) even if this loses records that are not on the
     /// local disk.
@@ -55,8 +56,9 @@ impl UploadRequest {
         from >= self.until || log.bytes_from(from) <= log.bytes_from(self.until)
     }
 
-    /// Returns the reason why a satisfied request was fulfilled only partially, or `None` if it was fulfilled
-    /// completely.
+    /// Returns the reason why a satisfied request was fulfilled only partially, or `None` if no such reason is
+    /// known. Only a leader reports a manifest that was not replaced, so on another replica `None` does not
+    /// prove success.
     pub fn shortfall(&self, replica: &Replica) -> Option<UploadShortfall> {
         if self.is_replacement_pending(replica) && replica.leader_epoch().is_some() {
             Some(UploadShortfall::DiskLacksRecords)

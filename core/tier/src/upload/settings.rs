@@ -19,10 +19,11 @@ pub struct UploaderSettings {
     pub retention: RetentionLimits,
     /// The `local.retention.*` limits; `None` if uploaded segments are not deleted from the local disk.
     pub local_retention: Option<RetentionLimits>,
-    /// The `remote.copy.lag.*` limits: a closed segment is uploaded only once it exceeds them. `None` if
-    /// uploads are not delayed.
+    /// The `remote.copy.lag.*` limits, which delay uploads: a segment becomes due for upload once it exceeds
+    /// either the age limit or the size limit. `None` if uploads are not delayed.
     pub copy_lag: Option<RetentionLimits>,
-    /// The longest time for which records wait for a chunk to fill (`highwater.tiering.interval.ms`).
+    /// The time after a partition's last upload at which new records are uploaded even if they are too few to
+    /// fill an object of `chunk_bytes` (`highwater.tiering.interval.ms`).
     pub interval: Duration,
     /// The target size of a chunk, the object in which a run of record batches is uploaded
     /// (`highwater.tiering.piece.bytes`).
@@ -30,7 +31,9 @@ pub struct UploaderSettings {
     /// The target size of a block, the checksummed part of an uploaded object that one request reads
     /// (`highwater.tiering.block.bytes`).
     pub block_bytes: usize,
-    /// The number of entries in a manifest page (`highwater.tiering.page.entries`).
+    /// The number of entries in a manifest page (`highwater.tiering.page.entries`). A manifest indexes a
+    /// partition's uploaded objects, and stays small by moving runs of entries into separate objects, its
+    /// pages.
     pub page_entries: usize,
     /// The backoff after the first failure of a job. It doubles with each consecutive failure.
     pub backoff: Duration,
