@@ -34,8 +34,9 @@ impl Default for AdmissionControl {
     }
 }
 
-/// When the server is at `max.connections`, a new connection may evict an unauthenticated one only if the
-/// unauthenticated connections number more than the total divided by this value.
+/// Sets the fraction of all open connections that may be unauthenticated without being evicted: 4 means a
+/// quarter. Above that fraction, a server at `max.connections` accepts a new connection by evicting an
+/// unauthenticated one.
 const UNAUTHENTICATED_SHARE_DIVISOR: usize = 4;
 
 /// A server's open connections, counted in total, per IP address and per listener, and its connection rate
@@ -102,8 +103,8 @@ impl AdmissionControl {
     /// - More than one connection, and more than a quarter of all connections, are unauthenticated.
     /// - Every connection that was evicted earlier has closed.
     ///
-    /// A few unauthenticated connections are never evicted. Otherwise, with too many legitimate clients, each
-    /// new connection would abort the handshake of the previous one.
+    /// The second condition protects clients that are in the middle of a normal handshake. Without it, with too
+    /// many legitimate clients, each new connection would abort the handshake of the previous one.
     fn should_evict(&self, listener: &str, limits: &ServerLimits) -> bool {
         let Some(unauthenticated) = self.unauthenticated.occupancy() else { return false };
         let counts = self.counts();

@@ -34,8 +34,8 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use tokio::time::{Instant, Sleep, sleep_until};
 
-/// How long a closing connection may take to send its completed or nearly completed responses, for example
-/// after a protocol violation.
+/// The longest time for which a connection that `start_closing` is closing stays open to send its remaining
+/// responses, for example after a protocol violation.
 const LINGER: Duration = Duration::from_secs(1);
 /// The number of bytes that a connection may receive in one poll of its task before it yields to other tasks;
 /// the limit for sending is four times as much. Without a limit, a client that sends as fast as it is served
@@ -132,11 +132,12 @@ pub(crate) struct ServerConnection<T, S: Service> {
     lockstep: LockstepDetector,
     /// The number of bytes received during the current poll of this task.
     poll_bytes: usize,
-    /// Present while this connection is polled because a reply woke it. Another connection, whose request
-    /// caused that reply, may be waiting so that this one writes its response first. Dropping the guard at the
-    /// end of the poll resumes such connections.
+    /// A guard that lets this connection write its response before the connection that caused it continues,
+    /// such as a fetch response that a produce request completed. The other connection's task pauses until the
+    /// guard is dropped at the end of this task's poll. `None` unless a completed reply woke this task.
     wake_guard: Option<WokenConnection>,
-    /// Registers the connection as unauthenticated and evictable. `None` once the client has authenticated.
+    /// Registers the connection as unauthenticated, so that the server may evict it to admit a newer one.
+    /// `None` once the client has authenticated, or if it does not have to.
     pending_permit: Option<PendingConnectionPermit>,
     closing: Option<PendingClose>,
     muted_until: Option<Instant>,
@@ -458,10 +459,13 @@ impl<T: Stream, S: Service> ServerConnection<T, S> {
         }
     }
 
-    /// Parses the header of a request frame that exceeds `UNRESERVED_BYTES_MAX`, before the rest has arrived.
-    /// Fails for an unsupported API, TLS or HTTP, so that the connection closes without reading the rest.
-    /// Otherwise the service may supply a `RequestFilter` that discards unneeded parts of the body. Does
-    /// nothing unless such a frame is at the start of the read buffer.
+    /// Checks the header of a large request before its body has arrived, and starts the timeout for receiving
+    /// that body. The request handler (`Service`) may supply a `RequestFilter`, which discards unneeded parts
+    /// of the body as they arrive.
+    ///
+    /// Fails if the request's API is unsupported, or if the client is sending TLS or HTTP instead of Kafka's
+    /// protocol. The connection then closes without reading the body. Does nothing unless the read buffer
+    /// starts with an incomplete frame larger than `UNRESERVED_BYTES_MAX`.
     fn inspect_long_frame(&mut self) -> Result<(), CloseReason> {
         let Some(head) = self.frames.uninspected_head()? else { return Ok(()) };
         let head_bytes = head.len();
@@ -520,9 +524,10 @@ impl<T: Stream, S: Service> ServerConnection<T, S> {
         if self.login_phase().is_some() { 1 } else { self.limits.requests_in_flight_max.max(1) }
     }
 
-    /// Returns whether this connection was evicted, while unauthenticated, to admit a newer one. If not,
-    /// records whether the client has sent data, which makes its eviction less likely, or exempts the
-    /// connection from eviction once the client has authenticated.
+    /// Returns whether the server has evicted this unauthenticated connection to admit a newer one.
+    ///
+    /// Otherwise updates the connection's eviction priority. An authenticated connection becomes exempt. A
+    /// connection whose client has sent data is evicted after the silent connections from the same address.
     fn check_eviction(&mut self, cx: &Context<'_>) -> bool {
         let Some(pending_permit) = &self.pending_permit else { return false };
         if pending_permit.poll_evicted(cx).is_ready() {
@@ -540,9 +545,10 @@ impl<T: Stream, S: Service> ServerConnection<T, S> {
         self.shared.service.login_phase(&self.ctx.state)
     }
 
-    /// If the connection's earliest deadline has passed, carries out its action; `Err` means that the
-    /// connection must close. Otherwise arms the timer for that deadline, and returns `Pending` until the timer
-    /// fires.
+    /// Enforces the connection's timeouts, and runs its scheduled actions, such as resuming reads after a
+    /// throttle or freeing idle buffers. Handles only the earliest deadline, and returns `Pending` if none is
+    /// due yet. `Ready(Err)` means that the connection must close. `Ready(Ok)` means that an action ran or the
+    /// timer fired, so the caller must poll again.
     fn poll_deadline(&mut self, cx: &mut Context<'_>, now: Instant) -> Poll<Result<(), CloseReason>> {
         let Some((deadline, kind)) = self.next_deadline() else { return Poll::Pending };
         if deadline <= now {
@@ -551,8 +557,9 @@ impl<T: Stream, S: Service> ServerConnection<T, S> {
         self.timer.poll_until(cx, deadline).map(Ok)
     }
 
-    /// Returns the connection's earliest deadline and its kind. Returns `None` if the connection is waiting
-    /// only for the service.
+    /// Returns the time and kind of the connection's earliest timeout or scheduled action. Returns `None` if
+    /// there is none, for example while the connection has no buffers to free and waits only for the request
+    /// handler (`Service`).
     fn next_deadline(&self) -> Option<(Instant, DeadlineKind)> {
         let active_at = self.last_read_at.max(self.last_write_at);
         let after = |since: Instant, time: Duration, kind| Some((since.checked_add(time)?, kind));

@@ -199,8 +199,9 @@ impl ShareConsumer {
         let _ = self.send_command(ShareCommand::Acknowledge(record.delivery, kind));
     }
 
-    /// Like [`ShareConsumer::acknowledge`], with the reason why processing the record failed. If the group now
-    /// gives the record up, its dead letter includes the reason. Apache Kafka ignores the reason.
+    /// Like [`ShareConsumer::acknowledge`], but also sends the reason why processing the record failed. If the
+    /// broker then stops redelivering the record and writes it to a dead-letter topic, that copy includes the
+    /// reason. Apache Kafka ignores the reason.
     pub fn acknowledge_failed(
         &mut self,
         record: &SharedRecord,
@@ -212,8 +213,8 @@ impl ShareConsumer {
         let _ = self.send_command(ShareCommand::Fail(record.delivery, kind, reason));
     }
 
-    /// Releases a record that the application has not processed, so that another member can acquire it. This
-    /// delivery does not count as an attempt, except on Apache Kafka.
+    /// Releases a record that the application has not processed, so that another member can acquire it.
+    /// Highwater does not count this delivery towards the record's delivery limit; Apache Kafka does.
     pub fn give_back(&mut self, record: &SharedRecord) {
         self.unacknowledged.remove(&record.delivery.number());
         // If the driver has failed, the next poll reports the error.

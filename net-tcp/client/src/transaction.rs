@@ -52,8 +52,9 @@ pub struct GroupOffsets {
 }
 
 impl GroupOffsets {
-    /// Creates offsets for a consumer that is not a member of the group. Only the transactional id fences such
-    /// a consumer.
+    /// Creates the offsets to commit in a transaction for a consumer that is not a member of the group
+    /// `group_id`. `positions` maps each topic partition to the consumer's offset and leader epoch. The commit
+    /// has no member id or generation, so only the transactional id fences such a consumer.
     pub fn without_member(group_id: impl Into<String>, positions: BTreeMap<Lane, Position>) -> Self {
         Self {
             group_id: group_id.into(),
@@ -274,8 +275,9 @@ impl<D: Dial> Transaction<'_, D> {
         sent.inspect_err(|error| self.record_failure(error.clone()))
     }
 
-    /// Adds a group's offsets to this transaction. The coordinator rejects them if the group has rebalanced
-    /// since they were read.
+    /// Adds a consumer group's offsets to this transaction, so that they are committed together with its
+    /// records. If the offsets come from a group member, the coordinator rejects them if the group has
+    /// rebalanced since they were read.
     pub async fn send_offsets(&mut self, offsets: &GroupOffsets) -> Result<(), ClientError> {
         if offsets.positions.is_empty() {
             return Ok(());

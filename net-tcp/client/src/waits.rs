@@ -16,11 +16,12 @@ use tokio::time::Instant;
 /// starts within this time after the last attempt ended.
 const WAIT_EXPIRY: Duration = Duration::from_secs(3);
 
-/// Half of the smallest entry count at which `WaitTracker` prunes expired entries. It prunes when it has twice
-/// as many entries as remained after the last pruning, but at least twice this number.
+/// The lower bound on the entry count that `WaitTracker` doubles to get its pruning threshold. The tracker
+/// removes expired entries when it holds `2 * max(len_after_prune, PRUNE_BASE_MIN)` entries, so that a small
+/// map is not scanned on every attempt.
 const PRUNE_BASE_MIN: usize = 64;
 
-/// A resource that a client call is waiting for.
+/// The connection, coordinator, partition leader or response that a blocked client call is waiting for.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Awaited {
     /// A connection to any reachable broker.
@@ -29,7 +30,7 @@ pub enum Awaited {
     Broker(BrokerAddress),
     /// The coordinator of the group with this id.
     Coordinator(String),
-    /// A leader for this topic and partition.
+    /// The client is waiting for the partition with this topic name and index to have a leader.
     Leader(String, PartitionIndex),
     /// The response to an in-flight request, identified by broker address and API key.
     Answer(BrokerAddress, ApiKey),
@@ -37,21 +38,25 @@ pub enum Awaited {
     TransactionCoordinator(String),
 }
 
-/// A report on one resource that the client is waiting for.
+/// Describes one reason why the client is blocked, so that an application can show it to its user: the
+/// connection, coordinator, partition leader or response that the client is waiting for, and for how long.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Wait {
-    /// The awaited resource.
+    /// The connection, coordinator, partition leader or response that the client is waiting for.
     pub what: Awaited,
     /// How long the client has been waiting.
     pub time: Duration,
-    /// The error of the last attempt, or [`ClientError::TimedOut`] while the first attempt is in progress.
+    /// The error of the last failed attempt to reach the broker, coordinator or leader. It is
+    /// [`ClientError::TimedOut`] if no attempt has failed yet, and always for a request that awaits its
+    /// response.
     pub why: ClientError,
 }
 
 #[derive(Debug)]
 struct WaitEntry {
     since: Instant,
-    /// The time at which the last attempt failed, or the deadline of the attempt in progress.
+    /// The end of the latest attempt to reach the awaited broker, coordinator or leader: the time at which it
+    /// failed, or its deadline while it is in progress. The entry expires `WAIT_EXPIRY` later.
     until: Instant,
     error: ClientError,
 }
@@ -67,7 +72,8 @@ pub(super) struct WaitTracker {
 }
 
 impl WaitTracker {
-    /// Records the start of an attempt to obtain `awaited`, which will finish within `timeout`.
+    /// Records that the client starts an attempt to reach the broker, coordinator or leader `awaited`, so that
+    /// `snapshot` reports it as a reason why the client is blocked. The attempt lasts at most `timeout`.
     pub(super) fn start_attempt(&mut self, awaited: Awaited, timeout: Duration) {
         let now = Instant::now();
         // Prune here too, because the application may never request a snapshot.
@@ -85,7 +91,8 @@ impl WaitTracker {
         entry.until = now + timeout;
     }
 
-    /// Records that an attempt to obtain `awaited` failed with `error`.
+    /// Records that an attempt to reach the broker, coordinator or leader `awaited` failed, so that `snapshot`
+    /// reports it with `error` as a reason why the client is blocked.
     pub(super) fn record_failure(&mut self, awaited: Awaited, error: &ClientError) {
         self.start_attempt(awaited.clone(), Duration::ZERO);
         if let Some(entry) = self.entries.get_mut(&awaited) {
@@ -93,8 +100,9 @@ impl WaitTracker {
         }
     }
 
-    /// Records the outcome of an attempt to obtain `awaited`: success ends the wait, and a failure stores its
-    /// error.
+    /// Records the outcome of an attempt to reach the broker, coordinator or leader `awaited`. After a success,
+    /// `snapshot` no longer reports that the client is waiting for it. After a failure, `snapshot` reports it
+    /// with the error.
     pub(super) fn finish_attempt<T>(&mut self, awaited: Awaited, outcome: &Result<T, ClientError>) {
         match outcome {
             Ok(_) => self.record_success(&awaited),
@@ -102,13 +110,15 @@ impl WaitTracker {
         }
     }
 
-    /// Removes the wait for `awaited`, which is now available.
+    /// Records that the client has reached the broker, coordinator or leader `awaited`, so that `snapshot` no
+    /// longer reports that the client is waiting for it.
     pub(super) fn record_success(&mut self, awaited: &Awaited) {
         self.entries.remove(awaited);
     }
 
-    /// Removes expired entries, and returns what the client is still waiting for. The duration of a wait that
-    /// was not retried counts only up to the end of its last attempt.
+    /// Returns the brokers, coordinators and leaders that the client is still waiting for. First removes those
+    /// whose last attempt ended more than `WAIT_EXPIRY` ago. Each reported duration runs from the first attempt
+    /// to the end of the latest one, or to now if an attempt is in progress.
     pub(super) fn snapshot(&mut self) -> Vec<Wait> {
         let now = Instant::now();
         self.prune_expired(now);

@@ -8,7 +8,8 @@ use rcgen::{
 use std::ops::Range;
 use std::time::SystemTime;
 
-/// A certificate authority with its private key. All keys are ECDSA P-256, which every Kafka client supports.
+/// A certificate authority with its private key. All keys that it generates are ECDSA P-256, which every Kafka
+/// client supports.
 #[derive(Debug)]
 pub struct CertificateAuthority(Issuer<'static, KeyPair>);
 

@@ -32,7 +32,8 @@ pub struct HttpClient {
 }
 
 impl HttpClient {
-    /// Creates a client for the server at `base`, a URL without credentials and without a trailing slash.
+    /// Creates a client for the HTTP server at `base`, a URL without credentials and without a trailing slash.
+    /// For HTTPS, the `ssl.*` entries in `settings` specify the trust store; the default is the system's.
     pub fn new(base: &str, settings: &ConfigMap) -> Result<Self, String> {
         let uri: Uri = base.parse().map_err(|error| format!("it is no address: {error}"))?;
         let mut config = ureq::Agent::config_builder().http_status_as_error(false).max_redirects(0);

@@ -17,8 +17,9 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
-/// The minimum time between a download of the identity provider's keys and an early repeat, which a failed
-/// download or a token that matches no key triggers. A shorter configured refresh interval takes precedence.
+/// The minimum time between two downloads of the identity provider's keys when the broker refreshes them ahead
+/// of schedule. It does so after a download has failed, or after no key has verified a token's signature. A
+/// shorter configured refresh interval takes precedence.
 const DOWNLOAD_INTERVAL_MIN: Duration = Duration::from_secs(10);
 /// The interval between attempts to download the identity provider's keys while none are loaded. It is short
 /// because no OAUTHBEARER client can authenticate until then.
@@ -32,8 +33,9 @@ enum ProviderEndpoint {
 }
 
 impl ProviderEndpoint {
-    /// Parses a `file:`, `http://` or `https://` URL. As in Kafka, `options`, the options of
-    /// `sasl.jaas.config`, specify the trust store for the provider.
+    /// Parses the `file:`, `http://` or `https://` URL of an OAuth identity provider's key set or token
+    /// endpoint. `options` holds the options of `sasl.jaas.config`. As in Kafka, they specify the trust store
+    /// for HTTPS connections to the provider.
     fn from_url(url: &str, options: &ConfigMap) -> Result<Self, String> {
         if let Some(path) = url.strip_prefix("file:") {
             return Ok(Self::File(path.strip_prefix("//").unwrap_or(path).to_owned()));
@@ -154,7 +156,8 @@ impl JwksValidator {
         Ok(())
     }
 
-    /// Verifies a token's signature, issuer and audience, and returns its claims. Does not check the expiry.
+    /// Verifies a token's signature and audience, and its issuer if an expected issuer is configured. Returns
+    /// the token's claims. Does not check the expiry.
     fn validated_claims(&self, token: &str) -> Result<Value, String> {
         let claims = jwt::verified_claims(token, &self.keys.read()).map_err(|error| {
             // The provider may have rotated its keys. For a token without a key id, a wrong signature is the
@@ -206,8 +209,8 @@ impl BearerValidator for JwksValidator {
     }
 }
 
-/// Returns the record key to which an OAuth token restricts its holder, taken from the claim named `KEY_CLAIM`,
-/// or `None` if the claim is absent.
+/// Returns the value of an OAuth token's `highwater_key` claim (`KEY_CLAIM`), the only Kafka record key that
+/// the token's holder may write and subscribe to. Returns `None` if the claim is absent.
 ///
 /// Fails unless the claim is a non-empty string or an integer. Providers emit `null` or an empty string for
 /// accounts that lack the attribute, and such a token must not be treated as unrestricted.

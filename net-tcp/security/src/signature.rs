@@ -92,8 +92,9 @@ pub(crate) fn unsupported_key(certificate: &X509Certificate<'_>) -> Option<Strin
 }
 
 fn lookup_oid_name(names: &[(&str, &'static str)], oid: &Oid<'_>) -> Option<&'static str> {
-    /// The maximum length of an OID to look up; all OIDs in the tables are shorter. An unauthenticated peer
-    /// controls the length, and the cost of formatting grows with it.
+    /// The maximum encoded length of an OID that `lookup_oid_name` looks up; the OIDs of all algorithms and
+    /// curves that it can name are shorter. An unauthenticated peer controls the length, and the cost of
+    /// formatting an OID grows with it.
     const OID_BYTES_MAX: usize = 32;
     if oid.as_bytes().len() > OID_BYTES_MAX {
         return None;

@@ -46,17 +46,19 @@ pub struct NodeTrustPolicy {
 pub enum TlsRole {
     /// A TLS client, with or without a client certificate.
     Client,
-    /// A listener for Kafka clients, or the admin port.
+    /// A TLS server that uses its own trust settings: a listener for Kafka clients, the admin port, or an HTTP
+    /// port that does not borrow a listener's trust settings.
     Listener,
-    /// An HTTP port that requests client certificates, and verifies them with the trust settings of the named
-    /// listener.
+    /// An HTTP port that verifies client certificates with the trust settings of the named listener. It
+    /// requests a client certificate unless it has its own `ssl.client.auth` setting.
     TrustingAs(String),
     /// A node on connections to and from other nodes, where it acts as both client and server.
     Node(NodeTrustPolicy),
 }
 
 impl TlsRole {
-    /// Returns the listener settings from which this role reads its trust store.
+    /// Returns the settings that configure this endpoint's trust store: those of the named listener for
+    /// `TlsRole::TrustingAs`, and otherwise the endpoint's own `settings`.
     fn trust_settings<'a>(&'a self, settings: ListenerSettings<'a>) -> ListenerSettings<'a> {
         match self {
             Self::TrustingAs(listener) => settings.for_listener(listener),
@@ -338,7 +340,8 @@ fn provider(
 }
 
 /// Holds a [`TlsContext`] that can be reloaded when its files or settings change. Existing connections continue
-/// with the context that they started with.
+/// with the context that they started with. The vector holds the setting values and file contents from which
+/// the context was loaded, to detect changes.
 #[derive(Debug)]
 pub struct ReloadableTls(Mutex<(Arc<TlsContext>, Vec<Option<Secret>>)>);
 

@@ -24,7 +24,7 @@ use std::sync::Arc;
 /// messages (`jdk.tls.maxHandshakeMessageSize`).
 const CHAIN_BYTES_MAX: usize = 32 << 10;
 
-/// Whether a certificate is verified as a TLS server certificate or as a TLS client certificate.
+/// The purpose for which a certificate is verified: to authenticate a TLS server or a TLS client.
 #[derive(Clone, Copy, Debug)]
 enum CertificateUsage {
     Server,

@@ -20,7 +20,9 @@ pub(crate) fn is_version1(der: &[u8]) -> bool {
     parse(der).is_ok_and(|parsed| parsed.version() == X509Version::V1)
 }
 
-/// Verifies that one of `authorities` issued the certificate `der`, directly or through `intermediates`.
+/// Verifies that one of the trusted CA certificates `authorities` issued the X.509 version 1 certificate `der`,
+/// directly or through `intermediates`. Also fails if `der` or an intermediate certificate on the path is
+/// outside its validity period.
 pub(crate) fn verify(
     der: &CertificateDer<'_>,
     intermediates: &[CertificateDer<'_>],

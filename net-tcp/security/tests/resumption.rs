@@ -13,8 +13,8 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsConnector;
 
-/// Builds a TLS client that caches sessions for resumption, as Java clients do. `identity` holds its key and
-/// certificate as PEM.
+/// Builds a TLS client that caches sessions for resumption, as Java clients do. `authority` is the CA
+/// certificate that it trusts, and `identity` holds its own key and certificate. Both are PEM text.
 #[allow(deprecated, reason = "the product uses ring, too")]
 fn client(authority: &str, identity: &str, version: &'static SupportedProtocolVersion) -> TlsConnector {
     let certificate = |pem: &str| CertificateDer::from_pem_slice(pem.as_bytes()).unwrap();

@@ -428,9 +428,12 @@ impl ClusterClient {
         }
     }
 
-    /// Tests one advertised broker address if only bootstrap addresses have worked so far. Fails with
-    /// [`ClientError::WrongAddress`] if no broker is reachable at its advertised address, and ignores all other
-    /// errors. The producer calls this before it queues records that would otherwise wait for a long timeout.
+    /// Detects early that the brokers advertise addresses which this client cannot reach. The producer calls
+    /// this before it queues records that would otherwise wait for a long timeout.
+    ///
+    /// Connects to one advertised address if shared connections are open, but none to an advertised address.
+    /// Fails with [`ClientError::WrongAddress`] if no broker is reachable at its advertised address, and
+    /// ignores all other errors.
     pub(crate) fn check_addresses(&self) -> ClientFuture<'_, ()> {
         Box::pin(async move {
             let unverified = self.state().unverified_address();

@@ -21,10 +21,12 @@ pub(super) struct ClusterState {
     pub(super) names: BTreeMap<Uuid, String>,
     /// For each partition, the metadata with the highest leader epoch that any broker has reported. A broker
     /// that is isolated from the cluster still responds with stale metadata, which must not replace newer
-    /// metadata (KIP-320).
+    /// metadata (KIP-320). Metadata without a topic id or leader epoch cannot be ordered, so it always replaces
+    /// the entry.
     pub(super) newest_partitions: BTreeMap<(Uuid, PartitionIndex), Partition>,
-    /// Counts how often cached metadata turned out to be stale. Each increment rotates the order in which the
-    /// client tries brokers, so that the next Metadata request goes to another broker.
+    /// Counts how often the client has dropped a topic's cached metadata as possibly stale. Each increment
+    /// rotates the order in which the client tries brokers, so that the next Metadata request goes to another
+    /// broker.
     pub(super) stale_count: usize,
     pub(super) connections: BTreeMap<BrokerAddress, Connection>,
     /// The time and error of the first failed connection attempt since the last successful one. `None` if no
@@ -32,12 +34,14 @@ pub(super) struct ClusterState {
     pub(super) unreachable_since: Option<(Instant, ClientError)>,
     /// Brokers that were too slow to connect or to respond. The client tries them last.
     pub(super) unresponsive: BTreeSet<BrokerAddress>,
-    /// Brokers whose last response had metadata older than `METADATA_AGE_MS_MAX`, with the most recently added last.
-    /// They may be isolated from the cluster, so the client tries other brokers first.
+    /// Brokers that the client tries after the others, because they may be isolated from the cluster or still
+    /// starting. Their last Metadata response was older than `METADATA_AGE_MS_MAX`, or listed no brokers. The
+    /// most recently added broker is last.
     pub(super) outdated: Vec<BrokerAddress>,
     pub(super) waits: WaitTracker,
-    /// Weak handles to all connections, including dedicated ones, for reporting which responses the client is
-    /// waiting for.
+    /// Weak handles to the client's broker connections, for reporting which responses the client is waiting
+    /// for. Unlike `connections`, this list includes the connections that a single caller opened for its
+    /// exclusive use.
     pub(super) connection_monitors: Vec<(BrokerAddress, ConnectionMonitor)>,
 }
 
@@ -115,8 +119,9 @@ impl ClusterState {
         }
     }
 
-    /// Returns the address of an open connection if only bootstrap addresses have worked so far. Returns `None`
-    /// if no connection is open, or if any open connection uses an address that a broker advertises.
+    /// Returns a broker address that works although no broker advertises it, typically a bootstrap address. It
+    /// is the address of an open connection in `connections`. Returns `None` if none of these is open, or if
+    /// any open one uses an advertised address.
     fn reachable_unadvertised_address(&self) -> Option<&BrokerAddress> {
         let is_advertised =
             |address: &BrokerAddress| self.brokers.values().any(|advertised| advertised == address);
@@ -131,9 +136,12 @@ impl ClusterState {
         self.reachable_unadvertised_address().and_then(|_| self.brokers.values().next().cloned())
     }
 
-    /// Checks whether `advertised` may be misconfigured: it is a broker's advertised address, and the only open
-    /// connections use unadvertised addresses. If so, returns one such working address and all other advertised
-    /// addresses.
+    /// Gathers the addresses needed to diagnose whether `advertised`, to which a connection has failed, is a
+    /// misconfigured advertised listener. Returns the unadvertised address of an open connection, typically a
+    /// bootstrap address, and the advertised addresses other than `advertised`.
+    ///
+    /// Returns `None` if no broker advertises `advertised`, if no shared connection is open, or if an open one
+    /// uses an advertised address.
     pub(super) fn suspect_address(
         &self,
         advertised: &BrokerAddress,
@@ -144,8 +152,8 @@ impl ClusterState {
         (!same.is_empty()).then_some((reachable, others))
     }
 
-    /// Stores the `reported` metadata of a partition unless a higher leader epoch is already known. Returns the
-    /// metadata that now applies.
+    /// Stores the `reported` metadata of a partition unless a higher leader epoch is already known. Metadata
+    /// without a topic id or leader epoch is always stored. Returns the metadata that now applies.
     fn merge_partition(&mut self, topic: Uuid, partition: PartitionIndex, reported: Partition) -> Partition {
         let known = self.newest_partitions.entry((topic, partition)).or_insert(reported);
         // Old brokers send no topic id or no leader epoch. Their metadata cannot be ordered, so accept it.
