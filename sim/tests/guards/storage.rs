@@ -149,9 +149,10 @@ fn truncation_invalidates_batches_queued_for_a_follower() {
     assert!(received().is_err() && sendfile_region(&*part).is_none());
 }
 
-/// Checks that a fetch reply may be sent directly from a file exactly when the follower would reject the
-/// batches of another leader. The leader of epoch 3 may hand file pages to the socket, and then truncate and
-/// overwrite them with such batches before they are sent.
+/// Checks that sending a fetch reply directly from a file cannot give a follower another leader's batches. The
+/// leader may hand file pages to the socket, and then truncate and overwrite them with such batches before they
+/// are sent. So `can_send_from_file` must be true exactly in the tested cases in which the follower rejects
+/// those batches.
 fn follower_served_from_a_file_rejects_batches_rewritten_after_truncation() {
     let (leader, leader_epoch) = (BrokerId(2), LeaderEpoch(3));
     let now = Now { mono: Instant::ZERO, wall: NOW };
@@ -190,9 +191,9 @@ fn follower_served_from_a_file_rejects_batches_rewritten_after_truncation() {
     assert_eq!(files_sent, 2);
 }
 
-/// Checks that a node that hides its power loss causes data loss that the oracles detect (PR-06, KIP-966). All
-/// nodes go down, and node 1 loses power. Node 1 restarts before node 3 and must not count as a complete
-/// replica.
+/// Checks that the oracles detect the data loss that follows if a restarted broker does not report its power
+/// loss to the controller (PR-06, KIP-966). All nodes go down, and node 1 loses power. Node 1 restarts before
+/// node 3, and must not count as a replica that has all committed records.
 #[test]
 fn detects_node_that_hides_its_power_loss() {
     const SEEDS_MAX: u64 = 30;

@@ -524,7 +524,8 @@ fn detects_setting_that_does_not_reach_its_machine() {
     found_by("MinIsrAsSet", &scenario(FaultProfile::FastElections), &["O14"], 20);
 }
 
-/// Returns a scenario with the schema registry's clients, without the other clients that would slow it down.
+/// Returns a scenario with the schema registry's clients. For speed, it has no idempotent producers, groups or
+/// transactions.
 fn registry_scenario(profile: FaultProfile) -> Scenario {
     let workload = Workload { idempotent_producers: 0, groups: 0, ..Workload::default() };
     Scenario { has_schemas: true, workload: Some(workload), ..scenario(profile) }
@@ -552,8 +553,8 @@ fn detects_two_versions_checked_against_the_same_predecessor() {
     found_by("SchemaPlanCurrent", &registry_scenario(FaultProfile::None), &["O69"], 50);
 }
 
-/// Returns a scenario in which every seed has a fault-free object store, without the clients that are
-/// irrelevant to tiering.
+/// Returns a scenario in which every seed has a fault-free object store and leaders move often. It has no
+/// groups or transactions, which the tiering tests that use it do not need.
 fn tiering_scenario(profile: FaultProfile) -> Scenario {
     let workload =
         Workload { groups: 0, churn_permille: 0, leader_moves_permille: 100, ..Workload::default() };

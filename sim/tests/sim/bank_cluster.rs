@@ -111,8 +111,9 @@ fn detects_metadata_acknowledged_before_flush() {
     found_by("QuorumFetchFlushed", &base, &["O39"]);
 }
 
-/// Returns rounds of faults for five nodes. Two nodes are killed, so that a third is the only in-sync replica
-/// for a while. Then the third is killed and the first two restart.
+/// Returns `rounds` rounds of faults for five nodes. In each round, two nodes are killed, so that a third is
+/// the only in-sync replica for a while. Then the third is killed and the first two restart. The third restarts
+/// last.
 fn sole_isr_member_faults(rounds: u64) -> Vec<PlannedFault> {
     let round = |round: u64| {
         let [first, second, sole_member] = [0, 1, 2].map(|n| ((round + n) % 5 + 1) as usize);
@@ -211,8 +212,8 @@ fn detects_deposed_leader_taking_ownership_of_share_state() {
 /// Checks that the oracles detect a share group delivery whose lock times out and that does not count towards
 /// the delivery limit (SH-05, KAFKA-19476).
 ///
-/// The related bug SH-04, a redelivery before a release is known to have taken effect, has no test: a record
-/// state that could not be persisted is written again and never rolled back.
+/// The related bug SH-04 redelivers a record before its release is known to have taken effect. It has no test,
+/// because the broker never rolls back a record state that it could not persist, but writes it again.
 #[test]
 fn detects_uncounted_delivery() {
     found_by("ShareTimeoutCounted", &share_group_plan(FaultProfile::Zombie), &["O33"]);
@@ -419,9 +420,9 @@ fn detects_bugs_after_the_first_step_of_a_load_or_read() {
     found_by("ReadEndsWithAbortedList", &fault_free, &["O26", "O27"]);
 }
 
-/// Checks that the oracles detect an acquisition lock that ends early, because the share partition ignores the
-/// configured lock duration or a renewal does not restart it. The direct simulator has the same oracle, but
-/// passes the duration to the share partition without going through a setting.
+/// Checks that the oracles detect a share group's acquisition lock that ends early, because the share partition
+/// ignores the configured lock duration or a renewal does not restart it. The direct simulator, which runs only
+/// the core state machines, has the same oracle but does not read the duration from a setting.
 #[test]
 fn detects_lock_shorter_than_configured() {
     let base = ClusterPlan { has_stragglers: true, nodes: Some(1), ..plan(FaultProfile::None, 0) };
@@ -438,8 +439,9 @@ fn detects_dead_producer_that_never_expires() {
     );
 }
 
-/// Checks that the oracles detect two schema versions that are validated against the same predecessor. Unlike
-/// in the direct simulator, nodes here validate a new version on a worker and forward calls to the leader.
+/// Checks that the oracles detect two schema versions that are validated against the same predecessor. This
+/// test runs full nodes, which validate a new version on a worker and forward calls to the leader. The test of
+/// the same name in `bank.rs` covers neither step.
 #[test]
 fn detects_two_versions_checked_against_the_same_predecessor() {
     found_by(

@@ -107,9 +107,9 @@ fn runs_with_a_store_pass_and_exercise_every_tiering_operation() {
     assert!(counts.all(|count| count.as_u64() > Some(5)), "{sum:?}");
 }
 
-/// Checks that a hanging object store does not slow producers or readers of new records (O76). Time is
-/// simulated, so requests that waited for the store would reduce the numbers of acknowledged records and offset
-/// commits.
+/// Checks that a hanging object store does not block producers or readers of new records (O76). A run with such
+/// a store must reach 95% of the acknowledged records and 90% of the offset commits of a healthy run. Time is
+/// simulated, so requests that waited for the store would reduce both numbers.
 #[test]
 fn hanging_store_blocks_neither_producers_nor_tail_readers() {
     // Group members read at the end of the log. Consumers without a group seek backwards, so they are disabled.

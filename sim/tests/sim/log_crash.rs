@@ -33,8 +33,9 @@ enum LogOperation {
     Roll,
     Flush,
     Checkpoint,
-    /// Truncates up to this many offsets from the end of the log, but not below the log start or into compacted
-    /// data. A new leader epoch starts, as always after a truncation.
+    /// Truncates the log at this many offsets before its end, but not before the log start or the end of the
+    /// compacted data. A batch that spans the chosen offset is removed entirely. A new leader epoch starts, as
+    /// always after a truncation.
     Truncate(u8),
     /// Advances the log start offset by this many offsets, at most to the log end, then writes a checkpoint and
     /// deletes the obsolete segments.
@@ -85,10 +86,12 @@ struct LogModel {
     contents_before_kill: Option<LogContents>,
     end: i64,
     log_start: i64,
-    /// The log start offset that has been persisted to disk.
+    /// The log start offset that is known to be on disk. After a crash, the log must not start below it, unless
+    /// the log also ends below it.
     persisted_log_start: i64,
     flushed_offset: i64,
-    /// The log end offset at the time of the last compaction.
+    /// The log end offset at the time of the last compaction, lowered if a crash has since shortened the log.
+    /// The test chooses no truncation offset below it.
     cleaned_offset: i64,
     epoch: i32,
     records_written: u32,
@@ -274,8 +277,9 @@ impl LogModel {
     }
 }
 
-/// Returns whether `actual` matches `candidate` from offset `start` up to `end`. In a compacted log, only the
-/// newest record of each key is required.
+/// Returns whether `actual`, the records that the log has after recovery, equals `candidate`, a state that the
+/// model allows, from offset `start` on. Only the records of `candidate` below `end`, the recovered log end
+/// offset, count. A compacted log may lack all but the newest record of each key.
 fn is_prefix(
     actual: &LogContents,
     candidate: &LogContents,
@@ -557,7 +561,9 @@ fn index_entry_from_before_a_truncation_does_not_mislead_recovery() {
     assert_eq!(contents(&node.log), model.current);
 }
 
-/// Deletes a topic, creates another with the same name, and returns the disk after a power loss.
+/// Deletes a topic, creates another with the same name, and returns the disk after a power loss. With
+/// `has_unrenamable_dirs`, renaming the old topic's directory fails, as on overlayfs, so the deletion must
+/// empty it instead.
 fn recreate_topic_and_lose_power(seed: u64, has_unrenamable_dirs: bool) -> SimDisk {
     let disk = SimDisk::new(seed);
     let mut node = start(&disk, config(false)).expect("a fresh disk");

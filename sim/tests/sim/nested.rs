@@ -83,7 +83,8 @@ fn echo_and_collect(output: impl Read) -> String {
     collected
 }
 
-/// Parses the number of passed tests from a libtest summary line. Returns `None` for any other line.
+/// Parses the number of passed tests from libtest's summary line of a successful run. Returns `None` for any
+/// other line.
 fn passed_count(line: &str) -> Option<u64> {
     let counts = line.strip_prefix("test result: ok. ")?;
     counts.split_once(" passed")?.0.parse().ok()

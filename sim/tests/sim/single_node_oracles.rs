@@ -6,7 +6,8 @@ use highwater_core::guard::Guard;
 use highwater_sim::whole::run::{SingleNodePlan, run};
 
 /// Runs up to `seeds_max` seeds of a single node with the safety check `guard` disabled, until an oracle in
-/// `expect` reports a violation. Panics if none does.
+/// `expect` reports a violation. Panics if none does. `durable` sets whether acks=all waits for a disk sync;
+/// with `None`, the seed decides.
 fn found_by(guard: Guard, durable: Option<bool>, expect: &[&str], seeds_max: u64) {
     let mut other_violations = Vec::new();
     for seed in 0..seeds_max {

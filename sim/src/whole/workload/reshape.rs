@@ -73,8 +73,9 @@ impl ReconfigurationOperator {
         }
     }
 
-    /// Completes the changes that must not remain unfinished: restores a missing voter, and elects a leader for
-    /// the partition that needs an unclean election.
+    /// Repairs the cluster after the faults have ended, as far as `kinds` includes these changes. Requests an
+    /// unclean election for the `EXPENDABLE` topic, which may have no leader, and takes one step towards making
+    /// every node a voter again.
     async fn complete_pending_changes(&mut self) -> Option<()> {
         if self.kinds.contains(&ReconfigurationKind::Unclean) {
             self.elect_unclean().await;

@@ -36,7 +36,7 @@ pub(super) const GROUP_RESOURCE: i8 = 32;
 
 /// The maximum number of fetch rounds in which the last member must finish all remaining records of the share
 /// group. It allows time for the broker to write the last dead letters, and for the locks of abandoned records
-/// to expire.
+/// to expire. In a run with an object store, a round that finishes a record does not count.
 const DRAIN_STEPS_MAX: u32 = 600;
 
 /// A member's state of its share session with one broker.
@@ -55,7 +55,8 @@ pub struct ShareGroupMember {
     topic: TopicInfo,
     number: usize,
     member_id: String,
-    /// Whether the member uses API versions that support lock renewal (KIP-1222).
+    /// Whether the member sometimes renews the locks of its records (KIP-1222). If so, it uses only API
+    /// versions that support renewal.
     may_renew: bool,
     /// Whether this member consumes the share group's remaining records after the faults have ended. Such a
     /// member never stalls or abandons a record, and accepts most records.
@@ -117,7 +118,8 @@ pub(super) const fn record_position(topic: &TopicInfo, partition: i32, offset: i
 }
 
 impl ShareGroupMember {
-    /// Creates a member that has not joined the share group yet.
+    /// Creates a member that consumes `topic` and has not joined the share group yet. `number` identifies the
+    /// member in the history, and is part of its member id.
     pub fn new(mut client: SimClient, topic: TopicInfo, number: usize) -> Self {
         let may_renew = client.rng.happens(700);
         if may_renew {
@@ -323,8 +325,8 @@ impl ShareGroupMember {
         }
     }
 
-    /// Randomly chooses how the member will acknowledge the record at `position`, or abandons the record so
-    /// that its lock expires.
+    /// Randomly chooses how the member will acknowledge a record that it acquired from `broker`, or abandons
+    /// the record so that its lock expires. `position` is the record's partition index and offset.
     fn choose_acknowledgement(&mut self, broker: i32, position: (i32, i64), acquired_at: Instant) {
         let Some(session) = self.sessions.get_mut(&broker) else { return };
         let kind = match self.client.rng.below(if self.is_draining { 100 } else { 20 }) {
@@ -393,8 +395,11 @@ impl ShareGroupMember {
 
     /// Records the result of each acknowledgement of `acquired` in the history, checks that the member held the
     /// lock of each confirmed record (O32), and chooses the next acknowledgement for each renewed record.
-    /// `codes` has the error code of each partition. Records nothing if a crash may have lost data since the
-    /// request was sent.
+    /// `codes` has the error code of each partition.
+    ///
+    /// Records nothing if a crash may have lost data since the request was sent, which `losses`, the count of
+    /// such crashes at that time, reveals. Does not record or check a record that the broker may already have
+    /// deleted.
     fn handle_ack_results(
         &mut self,
         broker: i32,

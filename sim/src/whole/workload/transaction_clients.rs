@@ -342,7 +342,8 @@ impl TransactionActorClient {
         .unless_error(data.error_code)
     }
 
-    /// Checks that a transaction coordinator can describe every transactional id that it lists (O24).
+    /// Lists the transactional ids of one coordinator and describes them. Reports a violation (O24) if the
+    /// coordinator then returns `TransactionalIdNotFound` for one of them.
     async fn check_listed_transactions(&mut self) {
         let to = RequestTarget::Transaction("copier");
         let Some(listed) = self.client.send(to, &wire::ListTransactionsRequest::default()).await else {

@@ -29,8 +29,9 @@ pub struct MixedTopicHistory {
     /// For each value sent, whether a `read_committed` reader may see it. True if the value is
     /// non-transactional, or if a commit of its transaction was sent.
     may_be_visible: SortedMap<Bytes, bool>,
-    /// The values that every `read_committed` reader must see, keyed by partition and offset: acknowledged
-    /// non-transactional writes, and the writes of transactions whose commit was acknowledged.
+    /// The values that a `read_committed` consumer must see when it reads their offsets, keyed by partition and
+    /// offset: acknowledged non-transactional writes, and the writes of transactions whose commit was
+    /// acknowledged.
     committed: SortedMap<(i32, i64), Bytes>,
     /// For each partition, the offset of the most recently acknowledged transactional write. The
     /// `topic_operator` client deletes records up to an offset close to it, so that a deletion can split a

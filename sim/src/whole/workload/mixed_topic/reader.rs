@@ -13,7 +13,8 @@ use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_protocol::messages as wire;
 
 /// The number of attempts, 100 ms apart, to read a partition to its end, after which `read_to_end` reports a
-/// violation. An attempt fails if a request fails or a transaction is still open.
+/// violation. An attempt fails if a request fails, a transaction is still open, or a committed record is not
+/// readable yet.
 const ATTEMPTS_MAX: usize = 300;
 
 /// Repeatedly reads a random partition of `MIXED_TOPIC` from its start with `read_committed` and checks the

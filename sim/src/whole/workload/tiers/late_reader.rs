@@ -20,8 +20,8 @@ use std::sync::Arc;
 const SPECIAL_TIMESTAMPS: [(i64, i16); 5] =
     [(EARLIEST, 4), (MAX_TIMESTAMP, 7), (EARLIEST_LOCAL, 8), (LATEST_TIERED, 9), (EARLIEST_PENDING, 11)];
 
-/// The number of consecutive fetches without records after which reading from a healthy cluster counts as a
-/// violation.
+/// The number of consecutive attempts without progress after which reading a partition of a healthy cluster
+/// counts as a violation. An attempt makes no progress if it finds no leader, fails, or returns no records.
 const EMPTY_FETCHES_MAX: usize = 100;
 
 /// The partition, broker and isolation level of a read.
@@ -248,9 +248,9 @@ impl LateReader {
         Some((partition, bounds))
     }
 
-    /// Sends a request to the broker of `target`. Returns the response with the replica's start and end offsets
-    /// from before and after the request. Returns `None` if no response arrives, or if the replica is missing
-    /// or was replaced during the request.
+    /// Sends a request to the broker that holds the replica to read, `target`. Returns the response, and that
+    /// replica's start and end offsets from before and after the request. Returns `None` if no response
+    /// arrives, or if the replica is missing or was replaced during the request.
     async fn send_request<R: Request<Response: Send> + Sync>(
         &mut self,
         target: &ReadTarget,

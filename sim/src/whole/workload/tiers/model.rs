@@ -145,8 +145,9 @@ impl LogModel<'_> {
                 && !self.log.records(self.readable()).any(is_later))
     }
 
-    /// Checks that an OffsetForLeaderEpoch response for `leader_epoch`, the epoch of the batch at `offset`,
-    /// returns that epoch and the offset at which it ends in the committed log. Accepts any response if
+    /// Checks an OffsetForLeaderEpoch response for `leader_epoch`, the epoch of the batch at `offset`. The
+    /// response must return that epoch, and as its end the first offset of the next epoch in the committed log.
+    /// If no later epoch is readable, any end at or beyond the readable end passes. Accepts any response if
     /// `offset` was not readable throughout the request.
     pub(super) fn check_epoch_end(
         &self,

@@ -303,8 +303,9 @@ impl RestoreOperator {
 
 impl RestoredRecords {
     /// Checks that the restored partition has exactly the records that were visible to `read_committed` readers
-    /// of `lost`, the original log, from the restored start offset up to `end`, where the backup ends. For a
-    /// compacted log, the newest record of each key is sufficient.
+    /// of `lost`, the original log, from the restored start offset up to `end`, where the backup ends. Skips
+    /// batches whose transaction has no known outcome. For a compacted log, the newest record of each key is
+    /// sufficient.
     pub(crate) fn check_is_prefix_of(
         &self,
         lost: &CommittedLog,

@@ -122,8 +122,10 @@ async fn expect_offsets(
     Some(())
 }
 
-/// Checks that a new replica copies no faster than the leader's or the follower's replication throttle allows,
-/// and not much slower (O64). Also checks that a consumer in the new replica's rack is redirected to it.
+/// Checks that a replication throttle, set at random on the leader or the follower, delays a reassignment. A
+/// copy that the throttle should delay by two seconds must take between one and ten seconds (O64). Also checks
+/// that the leader redirects a consumer in the new replica's rack to that replica, unless the leader is in the
+/// same rack.
 pub(super) async fn throttled_reassignment(tool: &mut AdminTool) -> Option<()> {
     let topic = create(tool, "moved", 2).await?;
     let target = tool.broker % tool.node_count() + 1;
@@ -191,8 +193,8 @@ async fn expect_nearest_replica(tool: &mut AdminTool, topic: &TopicInfo, followe
     tool.expect("the nearest replica", data.preferred_read_replica, expected)
 }
 
-/// Creates a topic whose only replicas are on `tool.broker`, and pauses so that the broker can open its
-/// partitions.
+/// Creates a topic with `partitions` partitions whose only replicas are on `tool.broker`, and pauses so that
+/// the broker can open them. The topic's name is `tool.name`, a hyphen and `suffix`.
 async fn create(tool: &mut AdminTool, suffix: &str, partitions: i32) -> Option<TopicInfo> {
     let name = format!("{}-{suffix}", tool.name);
     let brokers = [tool.broker];

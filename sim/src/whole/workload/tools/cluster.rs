@@ -15,8 +15,8 @@ use highwater_protocol::{Uuid, messages as wire};
 pub(super) const UPGRADE: i8 = 1;
 pub(super) const SAFE_DOWNGRADE: i8 = 2;
 
-/// Describes brokers, topics and groups, and checks the properties that hold however far the broker's metadata
-/// lags.
+/// Sends describe and list requests for brokers, topics and groups, and checks the broker list, error codes,
+/// paging and filters of the responses. These checks must pass even if the broker's metadata lags.
 pub(super) async fn describe(tool: &mut AdminTool) -> Option<()> {
     let mut request = wire::DescribeClusterRequest {
         include_cluster_authorized_operations: true,

@@ -70,8 +70,9 @@ pub(super) async fn alter(
     tool.expect_codes(&format!("{changes:?}"), response.responses.iter().map(|entry| entry.error_code), &[OK])
 }
 
-/// Checks with DescribeConfigs that the resource's configs whose `ConfigSource` code is `source`, sorted by
-/// name, equal `expected`.
+/// Checks with DescribeConfigs that the resource's configs whose `ConfigSource` code is `source` equal
+/// `expected`, which holds names and values, sorted by name. At random, the request names only the expected
+/// configs, and may then miss an additional one.
 pub(super) async fn expect_settings(
     tool: &mut AdminTool,
     resource: ConfigResource<'_>,
@@ -241,8 +242,8 @@ fn invalid_changes(tool: &AdminTool) -> Vec<(wire::IncrementalAlterConfigsReques
     ]
 }
 
-/// Checks that the controller rejects invalid config changes, and the broker invalid config queries, each with
-/// the expected error.
+/// Checks that the controller rejects ten invalid config changes, chosen at random from a table, and that the
+/// broker rejects invalid config queries. Each must fail with its expected error.
 pub(super) async fn check_invalid_changes(tool: &mut AdminTool) -> Option<()> {
     // A request may name each resource once.
     let duplicate = incremental_resource((GROUP, "twice"), &[]);

@@ -75,8 +75,9 @@ async fn change_feature(tool: &mut AdminTool) -> Option<()> {
     Some(())
 }
 
-/// Drains `tool.broker`, checks that it leads no partition with another in-sync replica and receives no new
-/// replicas, and then ends the drain.
+/// Checks the draining of a broker, which moves leaderships away from it for maintenance. Sets
+/// `highwater.broker.drained` on `tool.broker`, checks that this broker leads no partition with another in-sync
+/// replica and receives no new replicas, and then removes the setting.
 async fn drain(tool: &mut AdminTool) -> Option<()> {
     let (drained, name) = (tool.broker, tool.broker.to_string());
     configs::alter(tool, (BROKER, &name), &[(SET, DRAINED, Some("true"))]).await?;

@@ -82,7 +82,8 @@ const FORWARD_RETRY_DELAY: Duration = Duration::from_millis(50);
 const APPLY_TIME_MAX: Duration = Duration::from_secs(2);
 
 /// A round of an `AdminTool`: a series of admin requests to one broker, with checks of the responses. The
-/// function returns `None` if it ends early, after a missing response, a retriable error or a violation.
+/// function returns `None` if it ends early, after a violation or when it cannot check a response, for example
+/// one that is missing, late or has a retriable error.
 type RoundFn = for<'a> fn(&'a mut AdminTool) -> Pin<Box<dyn Future<Output = Option<()>> + Send + 'a>>;
 
 const ROUNDS: [RoundFn; 13] = [
@@ -143,13 +144,15 @@ pub struct AdminTool {
     /// Whether an earlier change of the broker configs was not confirmed as successful. Such a change may still
     /// take effect at any time, so later changes cannot be verified by reading them back.
     has_unanswered_change: bool,
-    /// Whether the broker may have forwarded the last request to the controller twice, so that the response may
-    /// be that of the second execution.
+    /// Whether the response to the last request may be that of a second execution. Set if executing the request
+    /// twice changes its response, and the request took long enough for the broker to forward it to the
+    /// controller again.
     may_have_executed_twice: bool,
 }
 
 impl AdminTool {
-    /// Creates a tool. `topic` must be a topic that is never deleted.
+    /// Creates a client that checks the admin APIs. Checks that need an existing topic use `topic`, which must
+    /// have at least two partitions and must never be deleted.
     pub fn new(client: SimClient, topic: TopicInfo) -> Self {
         let name = client.name.clone();
         Self { name, client, topic, broker: 1, has_unanswered_change: false, may_have_executed_twice: false }
@@ -237,7 +240,8 @@ impl AdminTool {
         None
     }
 
-    /// Checks that the error codes of a response equal `expected`, and returns `None` if they do not. If one of
+    /// Checks that the error codes of a response equal `expected`, and returns `None` if they do not. A
+    /// difference is a violation (O63), unless the controller may have executed the request twice. If one of
     /// the codes is retriable, returns `None` without reporting a violation.
     fn expect_codes(
         &self,

@@ -357,8 +357,9 @@ async fn check_replication_factor_change(tool: &mut AdminTool, name: &str, broke
     tool.expect_codes("fewer replicas, allowed", error_codes(response.error_code, actual), &expected)
 }
 
-/// Checks that a Metadata request auto-creates a topic with a valid name, and returns errors for entries
-/// without a usable name.
+/// Checks a Metadata request that allows automatic topic creation. Entries without a usable name must fail with
+/// their expected errors. If the broker reports the entry with a valid name as created, that topic must have
+/// the default partitions and replicas, and the tool deletes it again.
 pub(super) async fn check_auto_creation(tool: &mut AdminTool) -> Option<()> {
     let request_topic =
         |name: Option<&str>, topic_id| wire::MetadataRequestTopic { name: name.map(str::to_owned), topic_id };
