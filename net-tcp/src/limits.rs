@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// The resource limits and timeouts of a server and its connections. All durations and sizes are upper bounds.
+/// The resource limits and timeouts of a server and its connections. Some memory limits are soft: their fields
+/// say when they may be exceeded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ServerLimits {
     /// The maximum size of a request frame (`socket.request.max.bytes`). Bytes that the service's

@@ -85,8 +85,11 @@ impl MetadataImage {
         }
     }
 
-    /// Returns the records that transform a broker's registration in `before` into `current`. They include
-    /// intermediate states, because only those convey the last epoch in which the broker was unfenced.
+    /// Returns the records that transform a broker's registration in `before` into `current`.
+    ///
+    /// The image also tracks the last epoch in which the broker was unfenced, and only a record with the state
+    /// `Active` sets that epoch. So if the broker was unfenced after `before`, but is no longer active, an
+    /// extra record first makes it `Active` in that epoch.
     pub(super) fn registration_since(
         &self,
         before: &Self,

@@ -370,7 +370,8 @@ impl BrokerRegistration {
         self.endpoints.iter().find(|endpoint| endpoint.listener.eq_ignore_ascii_case(listener))
     }
 
-    /// Whether the broker is active, and so may lead partitions and be in an ISR.
+    /// Whether the broker is neither fenced nor in controlled shutdown, and so may lead partitions and be in an
+    /// ISR.
     pub fn is_active(&self) -> bool {
         self.state == BrokerState::Active
     }

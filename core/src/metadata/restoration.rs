@@ -96,14 +96,18 @@ pub struct RestorePayload {
     pub records: Vec<Record>,
     /// An upper bound on the lost cluster's producer ids: none of its producers has this id or a higher one.
     pub next_producer_id: ProducerId,
-    /// The inputs for comparing the old cluster's settings with the new cluster's. They are encoded separately
-    /// after the other fields, where earlier releases neither write nor read them.
+    /// The backed-up cluster's broker defaults, the current time and the operator's override, with which the
+    /// controller checks whether this cluster's settings are safe for the restored data. They are encoded
+    /// separately after the other fields, where earlier releases neither write nor read them.
     #[serde(skip)]
     pub conditions: RestoreConditions,
 }
 
-/// The inputs that the controller needs to compare the settings of the backed-up cluster with its own during a
-/// restore.
+/// The backed-up cluster's broker defaults, the current time and the operator's override for a restore.
+///
+/// The controller compares those defaults with its own. The comparison decides which old retention defaults
+/// become settings of the restored topics, and whether to reject the restore because committed offsets would
+/// expire sooner.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreConditions {
     /// The broker defaults of the backed-up cluster, as far as the backup records them. See

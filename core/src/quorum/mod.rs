@@ -152,7 +152,8 @@ pub struct Quorum {
     /// process died. Cleared when this replica follows a leader again.
     silent_leader: Option<BrokerId>,
     /// The last time at which this replica was known to have all committed records. Initially the time at which
-    /// the process started.
+    /// the process started. It does not advance while the replica leads: `staleness` then uses the time at
+    /// which a majority last fetched, and this field catches up to that time when the leadership ends.
     up_to_date_at: Instant,
     /// Whether this replica may skip writing its epoch and vote to the vote file while it remains the sole
     /// voter. Set at startup if a voter set that is already on disk makes it the sole voter. No other replica

@@ -572,12 +572,12 @@ impl ReplicaFetcher {
     }
 }
 
-/// Merges a newly reported fetch position into the current one.
+/// Merges a fetch position that the local replica has newly reported into the fetcher's current one.
 ///
 /// While the leader epoch and the log end stay the same, the end of the acknowledged records (`safe_end`) and
 /// the log start only increase, so the merge takes their maxima. Otherwise `reported` replaces `current`.
-/// Reports can arrive out of order: the outcomes of a reply are reported together, and a flush that completes
-/// in the meantime may be reported first.
+/// Reports can arrive out of order: the positions after a fetch response are reported together for all its
+/// partitions, and a flush that completes in the meantime may be reported first.
 fn merge_position(current: FetchPosition, reported: FetchPosition) -> FetchPosition {
     let log_end = |position: &FetchPosition| (position.leader_epoch, position.last_epoch, position.offset);
     if log_end(&current) != log_end(&reported) {

@@ -562,9 +562,9 @@ impl SimWorld {
         self.check_leader_candidates(partition, high_watermark);
     }
 
-    /// Checks O7: every replica that the controller may elect, from the ISR or the ELR, holds all records
-    /// before `high_watermark`. Skips partitions that may lose records, and brokers that are down or not
-    /// registered.
+    /// Checks oracle O7: every replica that the controller may elect, from the ISR or the ELR, holds all
+    /// records before `high_watermark`. Skips the topic that the run deliberately configures to tolerate lost
+    /// records, and brokers that are down or not registered.
     fn check_leader_candidates(&mut self, partition: TopicPartition, high_watermark: Offset) {
         let Some(partition_model) = self.env.oracle_state.partition(partition) else { return };
         let Some(state) = partition_model.state.as_ref().filter(|_| !partition_model.may_lose_records) else {

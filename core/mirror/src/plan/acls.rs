@@ -16,9 +16,12 @@ use highwater_core::security::{
 };
 use highwater_core::sorted::{SortedMap, SortedSet};
 
-/// The operations that remain denied in the target when a source ACL denies all operations on a topic, and may
-/// be meant to force producers to migrate. The mirror copies such an ACL as one ACL per operation in this list,
-/// so that producers can still write in the target.
+/// The operations into which `evaluate_denial` splits a source ACL that denies all operations on a topic, so
+/// that producers can still write in the target.
+///
+/// It splits the ACL only if the ACL may be meant to force producers to migrate, or would block applications in
+/// the target. In the latter case it keeps only the parts that were already copied. It copies any other such
+/// ACL unchanged.
 const NON_WRITE_OPERATIONS: [Operation; 6] = [
     Operation::Read,
     Operation::Create,

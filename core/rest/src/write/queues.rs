@@ -22,7 +22,8 @@ pub const TICK_INTERVAL: Duration = Duration::from_millis(50);
 /// fail before their deadline.
 pub const STALLED_BYTES_MAX: usize = 32 << 20;
 
-/// A partition counts as stalled after it has stored no record for this long.
+/// A partition with pending records counts as stalled after it has stored none for this long. An idle partition
+/// never counts as stalled.
 const STALLED_AFTER: Duration = Duration::from_secs(2);
 
 /// The size at which a Produce request is full, and no further batch is added.

@@ -19,8 +19,9 @@ pub(super) enum ResolutionError {
     Ambiguous(Box<AliasAmbiguity>),
 }
 
-/// A reader's field whose name and aliases match the fields of the writer's record twice. Both matches are the
-/// same field if the reader's field has its own name as an alias.
+/// The error for a reader's field that has no unique counterpart in the writer's record: two of its names (its
+/// own name and its aliases) each name a writer's field. A field that lists its own name as an alias also
+/// causes this error if the writer has that field; `matches` then holds the same name twice.
 #[derive(Debug)]
 pub(super) struct AliasAmbiguity {
     pub record: String,

@@ -58,7 +58,9 @@ pub(super) enum WalkResult {
 
 /// The next action of a lookup after it has examined one cached manifest, manifest page, chunk footer or block.
 enum WalkStep {
-    /// The cache entry contains no match, so the lookup continues at the entry's end offset.
+    /// Continue at the cache entry's end offset, because the rest of the entry has no batch for the requested
+    /// offset or timestamp. A `MaxTimestamp` lookup also continues this way after it has added the entry's
+    /// timestamps to its running maximum.
     Skip,
     Descend(CacheKey, GetTarget),
     Done(Result<ReadOutcome, ColdReadError>),

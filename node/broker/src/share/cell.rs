@@ -313,9 +313,12 @@ impl ShareCell {
         }
     }
 
-    /// Completes the result of a share fetch's read. Adds the scanned batches and `available_bytes` to `base`,
-    /// which holds only the read's start and end offsets so far. Also reports the offset ranges without records
-    /// to the share partition's state machine, so that it never delivers them.
+    /// Builds the result of a share fetch's read from the scanned batches. Also reports the offset ranges
+    /// without records to the share partition's state machine, so that it never delivers them.
+    ///
+    /// `base` supplies the result's other fields: the offset of the read and the partition's readable end. The
+    /// result's byte count is the caller's `available_bytes`, not the size of the batches, or 0 if there are no
+    /// batches.
     fn build_available_batches(
         &self,
         ScannedBatches { batches, missing }: ScannedBatches,

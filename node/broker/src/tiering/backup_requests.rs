@@ -69,7 +69,9 @@ struct UploadCommand {
     is_full_upload: bool,
 }
 
-/// A peer message about an on-demand backup. Each `u64` is the id of the backup or upload.
+/// A message between the active controller and another node about an on-demand backup. For such a backup, the
+/// controller tells brokers to upload their partitions' records to the object store (`Upload`), and polls them
+/// until they finish. Each `u64` is the id of the backup or upload, which matches a reply to its request.
 #[derive(Debug, Serialize, Deserialize)]
 enum BackupMessage {
     Upload(UploadCommand),

@@ -6,9 +6,9 @@
 use std::sync::Arc;
 use tokio::sync::RwLock;
 
-/// A gate that lets fetches from a mirror's source cluster run concurrently, but repeats a starved fetch alone.
-/// A fetch starves if it returns no records because other fetches use up the source's quota. Clones share the
-/// gate.
+/// A lock that prevents starvation among concurrent fetches from a mirror's source cluster. A fetch that
+/// returns no records because of the source's quota is retried once, while the other fetches wait. Clones share
+/// the lock.
 #[derive(Clone, Debug, Default)]
 pub struct FetchGate(Arc<RwLock<()>>);
 

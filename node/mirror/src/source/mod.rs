@@ -91,8 +91,8 @@ impl EndOffsetsError {
 #[derive(Clone, Debug)]
 pub struct SourceClient {
     cluster: Cluster<SourceDial>,
-    /// The gate for readers that send a separate fetch for each partition. If concurrent fetches use up the
-    /// source's quota so that one fetch returns no records, the gate repeats that fetch alone.
+    /// Prevents starvation among readers that send a separate fetch for each partition. A fetch that returns no
+    /// records because of the source's quota is retried once, while the other fetches wait.
     pub fetch_gate: FetchGate,
 }
 

@@ -50,8 +50,8 @@ struct PartitionQueue {
     /// id and pending batches.
     batches_created: u64,
     pending: VecDeque<PendingBatch>,
-    /// The end of the backoff after a failure, or `None` if there is no backoff. While it is set, no batch is
-    /// sent before this time, or before all in-flight requests of the partition have completed.
+    /// The earliest time at which the producer may send to this partition again after a failure. The producer
+    /// also waits until the partition has no request in flight, and then resets this to `None`.
     retry_at: Option<SimTime>,
 }
 

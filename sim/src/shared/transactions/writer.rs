@@ -66,8 +66,9 @@ pub(crate) struct TransactionalWriter {
     /// Whether the request in flight is an artificially delayed one, or one that the producer does not wait
     /// for. The producer does not act on the response to such a request.
     is_delayed: bool,
-    /// Whether a newer producer epoch had already been granted when the request in flight was sent. Always
-    /// `false` for a request that the producer does not wait for.
+    /// Whether the request in flight came from a fenced producer: when it was sent, the coordinator had already
+    /// granted a newer epoch for the same transactional id. Always `false` for a `SendWithoutWaiting` step,
+    /// after which the writer continues without awaiting the response.
     is_fenced: bool,
     /// Whether the producer must send InitProducerId before its next transaction. A client from before KIP-890
     /// needs a new epoch after a request without a response, because that request could still arrive during its

@@ -145,9 +145,11 @@ impl TopicFeed {
     }
 
     /// Caches the newly fetched records in `page`, and advances the partition's fetch offset (its head) past
-    /// them. Caught-up streams whose keys may occur in the page are woken, and get their own position at the
-    /// page's start; the other caught-up streams skip the page. Ignores a page that covers no offsets or does
-    /// not start at the head.
+    /// them. Ignores a page that covers no offsets or does not start at the head.
+    ///
+    /// A caught-up stream stores no position and follows the head. If it has no filter on record keys, or its
+    /// filter may match a record in the page, this method sets its position to the page's start and wakes it.
+    /// The other caught-up streams move with the head, and so skip the page.
     pub(super) fn append(&mut self, index: PartitionIndex, page: RecordPage, context: &mut HubContext) {
         let partition = &mut self.partitions[index.0 as usize];
         if partition.head != Some(page.start) || page.end <= page.start {

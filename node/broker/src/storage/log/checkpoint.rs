@@ -181,9 +181,12 @@ impl RecoveryPoints {
         Ok((content.points, content.is_clean))
     }
 
-    /// Records that every log has been opened and its torn tail truncated, so that later writes of the file
-    /// store the current page cache id. This must not happen earlier: a crash during recovery leaves torn logs,
-    /// which the next start must not mistake for corruption.
+    /// Records that every log has been opened and its torn tail truncated.
+    ///
+    /// Later writes of the `recovery-points` file then store the id of the operating system's current page
+    /// cache. If the next start finds the same id, it concludes that no unsynced write was lost, and treats a
+    /// damaged tail as corruption. So do not call this earlier: a crash during recovery leaves torn tails that
+    /// the next start must still truncate.
     pub(crate) fn mark_logs_recovered(&self) {
         self.content.lock().page_cache_id.clone_from(&self.page_cache_id);
     }
