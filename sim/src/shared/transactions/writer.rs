@@ -67,7 +67,7 @@ pub(crate) struct TransactionalWriter {
     /// for. The producer does not act on the response to such a request.
     is_delayed: bool,
     /// Whether the request in flight came from a fenced producer: when it was sent, the coordinator had already
-    /// granted a newer epoch for the same transactional id. Always `false` for a `SendWithoutWaiting` step,
+    /// granted a newer epoch for the same producer id. Always `false` for a `SendWithoutWaiting` step,
     /// after which the writer continues without awaiting the response.
     is_fenced: bool,
     /// Whether the producer must send InitProducerId before its next transaction. A client from before KIP-890
