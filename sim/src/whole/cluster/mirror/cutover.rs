@@ -199,8 +199,8 @@ impl ClusterPair {
         let now = Instant::now();
         for (_, recovery) in Vec::from_iter(recoveries.extract_if(.., |(due_at, _)| *due_at <= now)) {
             match recovery {
-                FaultRecovery::StartNode(ClusterSide::Target, due_at) => self.target.start(due_at).await,
-                FaultRecovery::StartNode(ClusterSide::Source, due_at) => self.source.start(due_at).await,
+                FaultRecovery::StartNode(ClusterSide::Target, index) => self.target.start(index).await,
+                FaultRecovery::StartNode(ClusterSide::Source, index) => self.source.start(index).await,
                 FaultRecovery::ReconnectLink => {
                     set_link_disconnected(&self.migration, &Vec::from_iter(0..NODES), false);
                 }
