@@ -303,7 +303,7 @@ impl LocalReplicas {
             self.shell.integrity.damaged_ranges.fetch_add(1, Ordering::Relaxed);
         }
         let (topic, partition) = (opened.partition.topic(), opened.partition.id().partition.0);
-        tracing::warn!(%topic, partition, %error, "a corrupt log is served without its lost records: there is no other copy");
+        tracing::warn!(%topic, partition, %error, "serving the intact records of a corrupt log, because no other replica has a copy");
     }
 
     /// Whether no other broker is in the partition's ISR or ELR. In that case this broker serves the intact
