@@ -85,7 +85,7 @@ fn a_node_finds_the_quorum_by_addresses_without_ids() {
     two.says(&format!("no node found at {founder}"));
     let one = found().start();
     two.wait_ready();
-    two.says(&format!("node 1 is found at {founder}"));
+    two.says(&format!("node 1 discovered at {founder}"));
     assert_eq!(one.told("cluster_id"), two.told("cluster_id"));
     let three = joiner(2, "broker").start();
     until(&one, &["cluster", "quorum"], |said| said.matches("observer").count() == 2);
