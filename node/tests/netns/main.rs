@@ -10,5 +10,8 @@
 mod harness;
 mod lab;
 mod nodes;
+#[path = "../node/retry.rs"]
+#[allow(dead_code, reason = "shared with the `node` tests")]
+mod retry;
 mod stories;
 mod writers;

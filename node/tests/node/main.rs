@@ -14,3 +14,4 @@ mod ports;
 mod released;
 mod replication;
 mod restore;
+mod retry;

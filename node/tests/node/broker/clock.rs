@@ -2,6 +2,7 @@
 
 use super::client::{Client, FETCH_VERSION};
 use super::harness::PATIENCE;
+use crate::retry::Retry;
 use highwater::broker::Broker;
 use highwater::clock::{Clock, FastForward, WallClockOffset};
 use highwater::disk::RealDisk;
@@ -15,7 +16,7 @@ use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{FetchPartition, FetchRequest, FetchTopic};
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -57,12 +58,8 @@ async fn start_on(dir: &Path, clock: Clock) -> (Broker, Client) {
     (broker, Client::connect(address).await)
 }
 
-async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !is_so().await {
-        assert!(Instant::now() < deadline, "waited in vain until {what}");
-        tokio::time::sleep(Duration::from_millis(5)).await;
-    }
+async fn until(what: &str, is_so: impl AsyncFnMut() -> bool) {
+    Retry::within(PATIENCE).interval_ms(5).until_async(what, is_so).await;
 }
 
 #[tokio::test]

@@ -3,6 +3,7 @@
 use super::client::{Client, FETCH_VERSION};
 use super::harness::{Broker, PATIENCE, Serve};
 use super::sharing::{ACCEPT, Member, REJECT, RELEASE, configure};
+use crate::retry::Retry;
 use bytes::Bytes;
 use highwater_broker::runtime::clock::Clock;
 use highwater_core::batch::{BatchBuilder, Codec};
@@ -67,11 +68,8 @@ fn at(timestamp: i64) -> ListOffsetsPartition {
 
 /// Waits until the offsets before `end` have left the disk.
 pub(super) async fn until_cold(client: &Client, topic: &str, end: i64) {
-    let deadline = Instant::now() + PATIENCE;
-    while list(client, topic, at(EARLIEST_LOCAL), 0).await.offset < end {
-        assert!(Instant::now() < deadline, "the records stay on the disk");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    let is_cold = async || list(client, topic, at(EARLIEST_LOCAL), 0).await.offset >= end;
+    Retry::within(PATIENCE).interval_ms(20).until_async("the records stay on the disk", is_cold).await;
 }
 
 /// A topic of which most is cold. Its records are a minute apart, two in each batch.
@@ -274,14 +272,11 @@ async fn a_consumer_that_does_not_take_its_answer_gives_its_memory_to_others() {
 }
 
 async fn take_some(member: &mut Member) -> Vec<(i64, i64, i16)> {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
+    let attempt = async || {
         let taken = member.take(10).await;
-        if !taken.is_empty() {
-            return taken;
-        }
-        assert!(Instant::now() < deadline, "the member gets nothing");
-    }
+        if taken.is_empty() { Err("the member gets nothing".to_owned()) } else { Ok(taken) }
+    };
+    Retry::within(PATIENCE).interval_ms(0).run_async(attempt).await
 }
 
 #[tokio::test]

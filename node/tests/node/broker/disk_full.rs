@@ -4,11 +4,12 @@ use super::client::{Client, batch_of};
 use super::dead_letters::highwater;
 use super::harness::{Broker, PATIENCE, Serve};
 use super::mounts::Mounted;
+use crate::retry::Retry;
 use highwater_client::ClientError;
 use highwater_protocol::ErrorCode;
 use std::fs::OpenOptions;
 use std::io::Write;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 const RECORD_BYTES: usize = 100_000;
 
@@ -80,15 +81,13 @@ fn take_what_is_left(disk: &Mounted) {
 /// Appends once there is room: the broker looks for it by itself.
 async fn append_patiently(broker: &Broker, topic: &str) -> i64 {
     let client = Client::connect(broker.address()).await;
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        match client.append(topic, 0, &[b"more"]).await {
-            Ok(offset) => return offset,
-            Err(code) => assert_eq!(code, ErrorCode::KafkaStorageError),
-        }
-        assert!(Instant::now() < deadline, "{}", broker.log());
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    let attempt = async || {
+        client.append(topic, 0, &[b"more"]).await.map_err(|code| {
+            assert_eq!(code, ErrorCode::KafkaStorageError);
+            format!("{code:?}\n{}", broker.log())
+        })
+    };
+    Retry::within(PATIENCE).interval_ms(20).run_async(attempt).await
 }
 
 #[tokio::test]

@@ -1,12 +1,13 @@
 //! Starts and stops brokers. Each is a process of its own on a port of its own, and dies with its guard.
 
+use crate::retry::{Retry, ensure};
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::mpsc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tempfile::NamedTempFile;
 
 /// Long enough for a loaded machine: whoever waits that long has failed.
@@ -151,12 +152,12 @@ impl Broker {
     }
 
     /// Waits for a line in the log: a broker does not wait until it is written.
+    #[track_caller]
     pub(crate) fn says(&self, part: &str) {
-        let deadline = Instant::now() + PATIENCE;
-        while !self.log().contains(part) {
-            assert!(Instant::now() < deadline, "'{part}' is not in the log\n{}", self.log());
-            std::thread::sleep(Duration::from_millis(20));
-        }
+        Retry::within(PATIENCE).interval_ms(20).run(|| {
+            let log = self.log();
+            ensure(log.contains(part), || format!("'{part}' is not in the log\n{log}"))
+        });
     }
 
     pub(crate) fn pid(&self) -> u32 {
@@ -192,14 +193,10 @@ impl Broker {
 
     /// Waits until it has ended by itself.
     pub(crate) fn wait_end(&mut self) -> ExitStatus {
-        let deadline = Instant::now() + PATIENCE;
-        while Instant::now() < deadline {
-            if let Some(status) = self.child.try_wait().expect("it is our child") {
-                return status;
-            }
-            std::thread::sleep(Duration::from_millis(5));
-        }
-        panic!("the broker does not end\n{}", self.log());
+        Retry::within(PATIENCE)
+            .interval_ms(5)
+            .try_run(|| self.child.try_wait().expect("it is our child").ok_or(()))
+            .unwrap_or_else(|()| panic!("the broker does not end\n{}", self.log()))
     }
 
     /// Runs a command against it. Answers what it printed, on both outputs.

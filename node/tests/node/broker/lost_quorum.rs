@@ -3,11 +3,11 @@
 use super::harness::{Broker, PATIENCE, Serve};
 use super::quorum::{done, until, voters};
 use crate::ports::lasting_addresses;
+use crate::retry::{Retry, ensure};
 use std::fs;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 /// The directories and addresses of three voters.
@@ -55,13 +55,14 @@ fn has_records(at: &Broker, topic: &str, lines: &str) {
 }
 
 /// Waits until every node says that another may be stopped.
+#[track_caller]
 fn in_sync(nodes: &[&Broker]) {
-    let deadline = Instant::now() + PATIENCE;
-    while let Some((_, why)) = nodes.iter().map(|node| node.page("/syncz")).find(|(status, _)| *status != 200)
-    {
-        assert!(Instant::now() < deadline, "{why}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    Retry::within(PATIENCE).run(|| {
+        nodes.iter().try_for_each(|node| {
+            let (status, reason) = node.page("/syncz");
+            ensure(status == 200, || reason)
+        })
+    });
 }
 
 /// What `cluster recover-quorum` printed, or why it refused.

@@ -4,6 +4,7 @@ use super::admin::value;
 use super::client::{Client, FETCH_VERSION, batch_of};
 use super::harness::{Broker, PATIENCE, Serve};
 use crate::ports::lasting_addresses;
+use crate::retry::Retry;
 use highwater_protocol::messages::{FetchPartition, FetchRequest, FetchTopic};
 use std::path::Path;
 use std::process::Command;
@@ -43,10 +44,12 @@ fn shown(broker: &Broker, series: &str) -> Option<f64> {
 }
 
 fn until_shown(broker: &Broker, series: &str, wanted: Option<f64>) {
-    let deadline = Instant::now() + PATIENCE;
-    while shown(broker, series) != wanted {
-        assert!(Instant::now() < deadline, "{series} is not {wanted:?}\n{}", broker.page("/metrics").1);
-        std::thread::sleep(Duration::from_millis(50));
+    let result = Retry::within(PATIENCE).try_run(|| {
+        let actual = shown(broker, series);
+        if actual == wanted { Ok(()) } else { Err(actual) }
+    });
+    if let Err(actual) = result {
+        panic!("{series} is {actual:?}, not {wanted:?}\n{}", broker.page("/metrics").1);
     }
 }
 

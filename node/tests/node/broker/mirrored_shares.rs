@@ -4,10 +4,10 @@ use super::client::Client;
 use super::dead_letters::highwater;
 use super::harness::{Broker, PATIENCE, Serve};
 use super::sharing::{ACCEPT, Member};
+use crate::retry::Retry;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::*;
 use serde_json::{Value, json};
-use std::time::{Duration, Instant};
 
 async fn set_start(client: &Client, group: &str, start_offset: i64) {
     let partition = AlterShareGroupOffsetsRequestPartition { start_offset, ..Default::default() };
@@ -34,11 +34,7 @@ async fn start_of(client: &Client, group: &str) -> Option<i64> {
 }
 
 async fn until(what: &str, is_so: impl AsyncFn() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !is_so().await {
-        assert!(Instant::now() < deadline, "waited in vain until {what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+    Retry::within(PATIENCE).interval_ms(20).until_async(what, async || is_so().await).await;
 }
 
 fn run(broker: &Broker, line: &str) -> String {

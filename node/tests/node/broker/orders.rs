@@ -2,11 +2,11 @@
 
 use super::harness::{Broker, PATIENCE};
 use super::quorum::{done, three_nodes, until};
+use crate::retry::{Retry, ensure};
 use std::collections::BTreeSet;
 use std::io::Write;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
 
 /// One order in so many cannot be read.
 const POISON_EVERY: usize = 100;
@@ -34,12 +34,11 @@ fn worked(ledger: &Path) -> BTreeSet<String> {
     std::fs::read_to_string(ledger).unwrap_or_default().lines().map(str::to_owned).collect()
 }
 
+#[track_caller]
 fn wait_for(what: &str, at: &Broker, mut is_there: impl FnMut() -> bool) {
-    let deadline = Instant::now() + 4 * PATIENCE;
-    while !is_there() {
-        assert!(Instant::now() < deadline, "{what}\n{}", at.log());
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    Retry::within(4 * PATIENCE)
+        .interval_ms(100)
+        .run(|| ensure(is_there(), || format!("{what}\n{}", at.log())));
 }
 
 pub(crate) fn produce(at: &Broker, orders: &[String]) {

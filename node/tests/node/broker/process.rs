@@ -2,18 +2,14 @@
 
 use super::client::Client;
 use super::harness::{Broker, PATIENCE, Serve};
+use crate::retry::Retry;
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
 
 #[track_caller]
-fn wait_for(what: &str, mut is_so: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !is_so() {
-        assert!(Instant::now() < deadline, "{what}: it does not come");
-        std::thread::sleep(Duration::from_millis(10));
-    }
+fn wait_for(what: &str, is_so: impl FnMut() -> bool) {
+    Retry::within(PATIENCE).interval_ms(10).until(what, is_so);
 }
 
 fn signal(broker: &Broker, name: &str) {

@@ -2,9 +2,9 @@
 
 use super::client::Client;
 use super::harness::{Broker, PATIENCE, Serve};
+use crate::retry::{Retry, ensure};
 use std::path::Path;
 use std::process::Command;
-use std::time::Instant;
 
 pub(crate) fn cli(at: &Broker, words: &[&str]) -> Result<String, String> {
     let mut command = Command::new(env!("CARGO_BIN_EXE_highwater"));
@@ -22,16 +22,12 @@ pub(crate) fn done(at: &Broker, words: &[&str]) -> String {
 }
 
 /// Asks until the answer is as wanted.
+#[track_caller]
 pub(crate) fn until(at: &Broker, words: &[&str], is_wanted: impl Fn(&str) -> bool) -> String {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        let answer = cli(at, words);
-        match answer {
-            Ok(said) if is_wanted(&said) => return said,
-            other if Instant::now() > deadline => panic!("{other:?}\n{}", at.log()),
-            _ => std::thread::sleep(std::time::Duration::from_millis(50)),
-        }
-    }
+    Retry::within(PATIENCE).run(|| match cli(at, words) {
+        Ok(output) if is_wanted(&output) => Ok(output),
+        other => Err(format!("{other:?}\n{}", at.log())),
+    })
 }
 
 /// A node that founds a cluster alone.
@@ -96,17 +92,16 @@ fn one_node_grows_to_three_and_outlives_the_first() {
 }
 
 /// Waits until a snapshot of the metadata lies on a node's disk.
+#[track_caller]
 fn snapshot_of(dir: &Path, broker: &Broker) {
     let log = dir.join("__cluster_metadata-0");
-    let deadline = Instant::now() + PATIENCE;
     let is_there = || {
         let entries = std::fs::read_dir(&log).expect("the metadata log is there");
         entries.flatten().any(|entry| entry.file_name().to_string_lossy().ends_with(".checkpoint"))
     };
-    while !is_there() {
-        assert!(Instant::now() < deadline, "no snapshot is taken\n{}", broker.log());
-        std::thread::sleep(std::time::Duration::from_millis(20));
-    }
+    Retry::within(PATIENCE)
+        .interval_ms(20)
+        .run(|| ensure(is_there(), || format!("no snapshot is taken\n{}", broker.log())));
 }
 
 #[tokio::test]

@@ -2,6 +2,7 @@
 
 use super::client::Client;
 use super::harness::{Broker, PATIENCE, Serve};
+use crate::retry::Retry;
 use std::time::{Duration, Instant};
 
 const SEGMENTS: usize = 8;
@@ -10,17 +11,14 @@ const SEGMENT_BYTES: usize = 1 << 20;
 const RECORD_BYTES: usize = SEGMENT_BYTES / 16;
 
 /// How many bytes the start read from logs, as it says itself.
+#[track_caller]
 fn bytes_read(broker: &Broker) -> u64 {
     // Log lines are written by a thread of their own, and may come later than the ready line.
-    let deadline = Instant::now() + PATIENCE;
-    let line = loop {
+    let line = Retry::within(PATIENCE).interval_ms(1).run(|| {
         let log = broker.log();
-        if let Some(line) = log.lines().find(|line| line.contains("logs are open")) {
-            break line.to_owned();
-        }
-        assert!(Instant::now() < deadline, "{log}");
-        std::thread::sleep(Duration::from_millis(1));
-    };
+        let line = log.lines().find(|line| line.contains("logs are open")).map(str::to_owned);
+        line.ok_or(log)
+    });
     let word = line.split_whitespace().find_map(|word| word.strip_prefix("bytes_read="));
     word.and_then(|n| n.parse().ok()).unwrap_or_else(|| panic!("{line}"))
 }

@@ -4,6 +4,7 @@ use super::client::{Client, batch_of};
 use super::dead_letters::highwater;
 use super::harness::{Broker, PATIENCE, Serve};
 use super::sharing::configure;
+use crate::retry::Retry;
 use highwater_client::{
     AcknowledgeType, Cluster, ClusterOptions, FailureReason, ShareConsumer, ShareOptions, TcpDial,
 };
@@ -43,16 +44,15 @@ async fn reject(broker: &Broker, topic: &str, records: usize, reason: &FailureRe
 
 /// The letters, once there are so many.
 async fn letters(broker: &Broker, count: usize) -> Vec<Value> {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
+    let attempt = async || {
         let (_, told) = highwater(broker, &["dlq", "show", LETTERS, "--json"]);
         let letters: Vec<Value> = told.lines().filter_map(|line| serde_json::from_str(line).ok()).collect();
         if letters.len() >= count {
-            return letters;
+            return Ok(letters);
         }
-        assert!(Instant::now() < deadline, "{} letters of {count}: {told}\n{}", letters.len(), broker.log());
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+        Err(format!("{} letters of {count}: {told}\n{}", letters.len(), broker.log()))
+    };
+    Retry::within(PATIENCE).run_async(attempt).await
 }
 
 /// How often each value is there.

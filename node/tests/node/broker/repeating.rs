@@ -3,9 +3,10 @@
 use super::client::Client;
 use super::harness::{Broker, PATIENCE, Serve};
 use super::quorum::{cli, done, three_nodes, until, voters};
+use crate::retry::{Retry, ensure};
 use serde_json::{Value, json};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// At this rate the records of [`heavy`] do not arrive while a test runs.
 const CRAWL: &str = "--throttle 1";
@@ -73,17 +74,16 @@ async fn heavy(at: &Broker, topic: &str, partitions: i32) {
 
 /// Waits until the first node's rate and the followers' list of `large` are these.
 async fn is_throttled(at: &Broker, rate: Option<&str>, list: &str) {
-    let (client, deadline) = (Client::connect(at.address()).await, Instant::now() + PATIENCE);
-    loop {
+    let client = Client::connect(at.address()).await;
+    let attempt = async || {
         let its_rate =
             client.broker_config("1", LEADER_RATE).await.filter(|rate| *rate != i64::MAX.to_string());
         let its_list = client.topic_config("large", FOLLOWER_LIST).await.unwrap_or_default();
-        if (its_rate.as_deref(), its_list.as_str()) == (rate, list) {
-            return;
-        }
-        assert!(Instant::now() < deadline, "{its_rate:?} and {its_list:?} are not {rate:?} and {list:?}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+        ensure((its_rate.as_deref(), its_list.as_str()) == (rate, list), || {
+            format!("{its_rate:?} and {its_list:?} are not {rate:?} and {list:?}")
+        })
+    };
+    Retry::within(PATIENCE).interval_ms(20).run_async(attempt).await;
 }
 
 #[tokio::test]

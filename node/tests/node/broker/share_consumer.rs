@@ -4,6 +4,7 @@ use super::client::Client;
 use super::harness::{Broker, PATIENCE, Serve};
 use super::quorum::{cli, done, three_nodes};
 use super::sharing::configure;
+use crate::retry::Retry;
 use highwater_client::{
     AcknowledgeType, Cluster, ClusterOptions, ShareConsumer, ShareOptions, SharedRecord, TcpDial,
 };
@@ -17,14 +18,11 @@ fn consumer(brokers: &[&Broker], options: ShareOptions) -> ShareConsumer {
 }
 
 async fn next(consumer: &mut ShareConsumer) -> Vec<SharedRecord> {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
+    let attempt = async || {
         let records = consumer.poll().await.expect("the group takes the member");
-        if !records.is_empty() {
-            return records;
-        }
-        assert!(Instant::now() < deadline, "no records come");
-    }
+        if records.is_empty() { Err("no records come".to_owned()) } else { Ok(records) }
+    };
+    Retry::within(PATIENCE).interval_ms(0).run_async(attempt).await
 }
 
 fn shown(records: &[SharedRecord]) -> Vec<(i64, u16)> {

@@ -3,10 +3,11 @@
 use super::client::Client;
 use super::dead_letters::highwater;
 use super::harness::{Broker, PATIENCE, Serve};
+use crate::retry::Retry;
 use highwater_protocol::messages::*;
 use highwater_protocol::{ErrorCode, Uuid};
 use serde_json::{Value, json};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 pub(super) const ACCEPT: i8 = 1;
 pub(super) const RELEASE: i8 = 2;
@@ -227,17 +228,13 @@ async fn a_group_that_is_told_where_to_begin_exists_from_then_on() {
 
 /// What `highwater group describe` says of a group, once that is as expected.
 async fn described(broker: &Broker, group: &str, is_it: impl Fn(&Value) -> bool) -> Value {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
+    let attempt = async || {
         let told = super::quorum::until(broker, &["group", "describe", group, "--json"], |_| true);
         let mut described: Value = serde_json::from_str(&told).unwrap_or_else(|_| panic!("no JSON: {told}"));
         let described = described["groups"][0].take();
-        if is_it(&described) {
-            return described;
-        }
-        assert!(Instant::now() < deadline, "{described:#}\n{}", broker.log());
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+        if is_it(&described) { Ok(described) } else { Err(format!("{described:#}\n{}", broker.log())) }
+    };
+    Retry::within(PATIENCE).run_async(attempt).await
 }
 
 #[tokio::test]

@@ -2,10 +2,10 @@
 
 use super::client::Client;
 use super::harness::{Broker, PATIENCE, Serve};
+use crate::retry::Retry;
 use serde_json::Value;
 use std::fs;
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 /// A node with the store `root/store`, and its data in `root/{data}`.
 fn serve(root: &Path, data: &str) -> Serve {
@@ -18,12 +18,9 @@ fn serve(root: &Path, data: &str) -> Serve {
         .set("remote.log.manager.task.retry.backoff.max.ms=500")
 }
 
+#[track_caller]
 fn until(what: &str, holds: impl Fn() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !holds() {
-        assert!(Instant::now() < deadline, "it never happens that {what}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    Retry::within(PATIENCE).until(what, holds);
 }
 
 fn metric(broker: &Broker, series: &str) -> Option<f64> {

@@ -4,6 +4,7 @@ use super::client::Client;
 use super::dead_letters::highwater;
 use super::harness::{Broker, PATIENCE, Serve};
 use super::sharing::configure;
+use crate::retry::Retry;
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::os::unix::fs::PermissionsExt;
@@ -45,15 +46,12 @@ fn write_script(at: &Path, text: &str) {
     fs::rename(&new, at).expect("it has a place");
 }
 
+#[track_caller]
 fn wait_for(file: &Path) -> String {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        match fs::read_to_string(file) {
-            Ok(text) if text.ends_with('\n') => return text.trim().to_owned(),
-            _ => assert!(Instant::now() < deadline, "{} does not appear", file.display()),
-        }
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    Retry::within(PATIENCE).interval_ms(20).run(|| match fs::read_to_string(file) {
+        Ok(text) if text.ends_with('\n') => Ok(text.trim().to_owned()),
+        other => Err(format!("{} has no complete line: {other:?}", file.display())),
+    })
 }
 
 #[tokio::test]

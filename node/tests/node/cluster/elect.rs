@@ -1,30 +1,27 @@
 //! A partition whose only complete replica is gone, and an operator who accepts the loss.
 
 use super::harness::{DevCluster, PATIENCE};
+use crate::retry::Retry;
 use serde_json::Value;
-use std::time::{Duration, Instant};
 
 fn json(cluster: &DevCluster, line: &str) -> Value {
     let words: Vec<&str> = line.split(' ').chain(["--json"]).collect();
     serde_json::from_str(&cluster.cli(&words)).expect("one JSON document")
 }
 
+#[track_caller]
 fn until(cluster: &DevCluster, line: &str, is_so: impl Fn(&Value) -> bool) -> Value {
-    let begun = Instant::now();
     let words: Vec<&str> = line.split(' ').chain(["--json"]).collect();
-    loop {
+    Retry::within(PATIENCE).interval_ms(200).run(|| {
         // The command can fail while the cluster elects a controller.
-        let last = match cluster
-            .try_cli(&words)
-            .map(|out| serde_json::from_str::<Value>(&out).expect("one JSON document"))
-        {
-            Ok(told) if is_so(&told) => return told,
-            Ok(told) => told.to_string(),
+        let output = cluster.try_cli(&words);
+        let reason = match output.map(|out| serde_json::from_str::<Value>(&out).expect("one JSON document")) {
+            Ok(document) if is_so(&document) => return Ok(document),
+            Ok(document) => document.to_string(),
             Err(error) => error,
         };
-        assert!(begun.elapsed() < PATIENCE, "{line}: {last}\n{}", cluster.said());
-        std::thread::sleep(Duration::from_millis(200));
-    }
+        Err(format!("{line}: {reason}\n{}", cluster.said()))
+    })
 }
 
 /// Leaves the cluster as it was, with a topic more.

@@ -3,8 +3,9 @@
 use super::harness::Broker;
 use super::schema_import::{export, lived_in};
 use super::schemas::{ITEM, TIP, broker, order, register, url};
+use crate::retry::Retry;
 use serde_json::{Value, json};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 fn mirror(source: &Broker, ours: &Broker, interval: &str) {
     let (from, registry) = (&source.address, url(source));
@@ -13,25 +14,20 @@ fn mirror(source: &Broker, ours: &Broker, interval: &str) {
 
 #[track_caller]
 fn until(what: &str, is_so: impl Fn() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while !is_so() {
-        assert!(Instant::now() < deadline, "waited in vain until {what}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    Retry::within(Duration::from_secs(60)).until(what, is_so);
 }
 
 /// Retries a read-only command until it succeeds, and returns its output. An export can fail while the mirror
 /// changes the registry, and a status while the controller is busy.
 #[track_caller]
 fn query(broker: &Broker, line: &str) -> String {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    loop {
+    Retry::within(Duration::from_secs(60)).run(|| {
         let ran = broker.run(line);
-        if ran.code == Some(0) || Instant::now() >= deadline {
-            return ran.ok().to_owned();
+        match ran.code {
+            Some(0) => Ok(ran.out),
+            code => Err(format!("`{line}` exited with {code:?}\n{}{}", ran.out, ran.err)),
         }
-        std::thread::sleep(Duration::from_millis(50));
-    }
+    })
 }
 
 #[track_caller]

@@ -1,11 +1,12 @@
 //! The settings of the object store, right and wrong, at a node's start and while it runs.
 
 use super::harness::{Broker, command, ran, run_words};
+use crate::retry::Retry;
 use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tempfile::tempdir;
 
 const URL: &str = "highwater.tiering.url";
@@ -28,12 +29,9 @@ fn broker_with(settings: &[&str]) -> Broker {
     Broker::with(&flags, &[])
 }
 
+#[track_caller]
 fn wait_until(what: &str, is_so: impl Fn() -> bool) {
-    let deadline = Instant::now() + Duration::from_secs(60);
-    while !is_so() {
-        assert!(Instant::now() < deadline, "waited in vain until {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    Retry::within(Duration::from_secs(60)).interval_ms(20).until(what, is_so);
 }
 
 fn copy(from: &Path, to: &Path) {

@@ -2,6 +2,7 @@
 
 use crate::broker::harness::{Broker, PATIENCE, Serve, http_page_at};
 use crate::cluster::harness::plain;
+use crate::retry::Retry;
 use bytes::Bytes;
 use highwater_client::messages::{FetchPartition, FetchRequest, FetchTopic};
 use highwater_client::{
@@ -13,7 +14,7 @@ use serde_json::Value;
 use std::io::Write;
 use std::ops::Range;
 use std::process::Stdio;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::SystemTime;
 
 /// A node whose internal topics are small, and so quick to create.
 pub(super) fn quick(serve: Serve) -> Serve {
@@ -206,13 +207,8 @@ fn block_on<T>(work: impl Future<Output = T>) -> T {
 /// Looks again until the text has `part`.
 #[track_caller]
 pub(super) fn eventually(part: &str, look: impl Fn() -> String) -> String {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
+    Retry::within(PATIENCE).run(|| {
         let text = look();
-        if text.contains(part) {
-            return text;
-        }
-        assert!(Instant::now() < deadline, "{part:?} does not appear in\n{text}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+        if text.contains(part) { Ok(text) } else { Err(format!("{part:?} does not appear in\n{text}")) }
+    })
 }

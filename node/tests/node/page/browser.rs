@@ -1,11 +1,12 @@
 //! Chromium without a window, spoken to over the DevTools protocol: one JSON message after another on two pipes, each ended
 //! by a zero byte.
 
+use crate::retry::Retry;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
 use std::process::{Child, ChildStdin, ChildStdout, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use tempfile::TempDir;
 
 /// Long enough for a loaded machine.
@@ -115,18 +116,16 @@ impl Browser {
 
     /// Waits until an expression is true on the page. One that fails is not true yet.
     pub(crate) fn until(&mut self, expression: &str) {
-        let deadline = Instant::now() + PATIENCE;
         let tried =
             format!("(() => {{ try {{ return Boolean({expression}); }} catch {{ return false; }} }})()");
-        while self.value(&tried) != true {
-            if Instant::now() >= deadline {
-                let text = self.value("document.body.innerText");
-                panic!(
-                    "it never becomes true: {expression}\nThe page says:\n{}",
-                    text.as_str().unwrap_or("nothing")
-                );
-            }
-            std::thread::sleep(Duration::from_millis(50));
+        let result =
+            Retry::within(PATIENCE).try_run(|| if self.value(&tried) == true { Ok(()) } else { Err(()) });
+        if result.is_err() {
+            let text = self.value("document.body.innerText");
+            panic!(
+                "it never becomes true: {expression}\nThe page says:\n{}",
+                text.as_str().unwrap_or("nothing")
+            );
         }
     }
 

@@ -2,8 +2,8 @@
 
 use super::Cluster;
 use crate::broker::harness::PATIENCE;
+use crate::retry::{Retry, ensure};
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 impl Cluster {
     fn stop(&mut self, node: usize) {
@@ -16,18 +16,14 @@ impl Cluster {
     }
 
     /// Waits until a node has this `min.insync.replicas` for the topic `t`.
+    #[track_caller]
     fn wait_minimum(&self, node: usize, wanted: &str) {
-        let deadline = Instant::now() + PATIENCE;
         let broker = self.nodes[node - 1].as_ref().expect("it is up");
-        loop {
+        Retry::within(PATIENCE).run(|| {
             let settings = broker.command("config get --topic t --all");
             let is_wanted = |line: &str| line.split_whitespace().take(2).eq(["min.insync.replicas", wanted]);
-            if settings.lines().any(is_wanted) {
-                return;
-            }
-            assert!(Instant::now() < deadline, "{settings}");
-            std::thread::sleep(Duration::from_millis(50));
-        }
+            if settings.lines().any(is_wanted) { Ok(()) } else { Err(settings) }
+        });
     }
 
     /// A topic `t` that node 1 leads, with node 2 as its other replica.
@@ -41,12 +37,12 @@ impl Cluster {
         self.wait_leader(1);
     }
 
+    #[track_caller]
     fn wait_leader(&self, wanted: usize) {
-        let deadline = Instant::now() + PATIENCE;
-        while self.leader("t").0 != wanted {
-            assert!(Instant::now() < deadline, "{:?} leads instead of {wanted}", self.leader("t"));
-            std::thread::sleep(Duration::from_millis(50));
-        }
+        Retry::within(PATIENCE).run(|| {
+            let leader = self.leader("t");
+            ensure(leader.0 == wanted, || format!("{leader:?} leads instead of {wanted}"))
+        });
     }
 }
 

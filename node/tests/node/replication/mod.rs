@@ -4,6 +4,7 @@ mod differing;
 
 use crate::broker::harness::{Broker, PATIENCE, Serve};
 use crate::ports::cluster_ports;
+use crate::retry::{Retry, ensure};
 use highwater_client::{Cluster as Client, ClusterOptions, Connection, TcpDial};
 use highwater_core::ids::BrokerId;
 use highwater_protocol::ErrorCode;
@@ -79,15 +80,9 @@ impl Cluster {
 
     /// Returns the output of `topic describe --json`. Retries a failure, because the node that responds may not
     /// know the topic or the controller yet.
+    #[track_caller]
     fn describe(&self, topic: &str) -> String {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
-            match self.try_run(&["topic", "describe", topic, "--json"], "") {
-                Ok(text) => return text,
-                Err(error) => assert!(Instant::now() < deadline, "{error}"),
-            }
-            std::thread::sleep(Duration::from_millis(50));
-        }
+        Retry::within(PATIENCE).run(|| self.try_run(&["topic", "describe", topic, "--json"], ""))
     }
 
     fn try_run(&self, args: &[&str], input: &str) -> Result<String, String> {
@@ -131,20 +126,16 @@ impl Cluster {
     }
 
     /// Waits until every partition of a topic has three replicas in sync.
+    #[track_caller]
     fn wait_in_sync(&self, topic: &str) {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
+        Retry::within(PATIENCE).run(|| {
             let text = self.describe(topic);
             let described: serde_json::Value = serde_json::from_str(&text).expect("JSON");
             let partitions = described.pointer("/topics/0/partitions").and_then(|p| p.as_array());
             let partitions = partitions.unwrap_or_else(|| panic!("no partitions in {text}"));
             let is_whole = |p: &serde_json::Value| p["isr"].as_array().map(Vec::len) == Some(3);
-            if partitions.iter().all(is_whole) {
-                return;
-            }
-            assert!(Instant::now() < deadline, "replicas stay out of sync: {text}");
-            std::thread::sleep(Duration::from_millis(50));
-        }
+            ensure(partitions.iter().all(is_whole), || format!("replicas stay out of sync: {text}"))
+        });
     }
 
     /// The nodes that have a replica of a topic's first partition, or are about to.
@@ -166,16 +157,13 @@ impl Cluster {
     }
 
     /// Waits until a node has logged this; the line.
+    #[track_caller]
     fn wait_logged(&self, node: usize, what: &str) -> String {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
+        Retry::within(PATIENCE).run(|| {
             let log = self.log_of(node);
-            if let Some(line) = log.lines().find(|line| line.contains(what)) {
-                return line.to_owned();
-            }
-            assert!(Instant::now() < deadline, "node {node} does not say {what:?}:\n{log}");
-            std::thread::sleep(Duration::from_millis(50));
-        }
+            let line = log.lines().find(|line| line.contains(what)).map(str::to_owned);
+            line.ok_or_else(|| format!("node {node} does not say {what:?}:\n{log}"))
+        })
     }
 
     /// Which of the nodes that are up has logged this.
@@ -195,19 +183,16 @@ impl Cluster {
     }
 
     /// Waits until a node has nothing of `gone` and `moved` on its disk, under whatever name.
+    #[track_caller]
     fn wait_gone(&self, node: usize) {
-        let deadline = Instant::now() + PATIENCE;
-        let left = || {
+        Retry::within(PATIENCE).run(|| {
             let names = std::fs::read_dir(self.dir.path().join(node.to_string())).expect("a directory");
             let names = names.map(|entry| entry.expect("an entry").file_name().into_string().expect("text"));
-            names
+            let left = names
                 .filter(|name| name.contains("gone") || name.contains("moved") || name.contains("-delete"))
-                .collect::<Vec<_>>()
-        };
-        while !left().is_empty() {
-            assert!(Instant::now() < deadline, "these stay: {:?}\n{}", left(), self.log_of(node));
-            std::thread::sleep(Duration::from_millis(50));
-        }
+                .collect::<Vec<_>>();
+            ensure(left.is_empty(), || format!("these stay: {left:?}\n{}", self.log_of(node)))
+        });
     }
 
     fn topic_dir(&self, node: usize, partition: &str) -> std::path::PathBuf {

@@ -2,9 +2,9 @@
 
 use super::{Site, address, numbers};
 use crate::broker::harness::{Broker, PATIENCE, Serve};
+use crate::retry::{Retry, ensure};
 use std::path::Path;
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 impl Site {
     /// A node that uploads nothing by itself while a test runs.
@@ -21,15 +21,12 @@ impl Site {
     /// Runs a command until it prints this.
     #[track_caller]
     fn until(&self, at: &str, words: &str, wanted: &str) {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
+        Retry::within(PATIENCE).interval_ms(100).run(|| {
             let (_, out, errors) = self.run(at, words);
-            if out.contains(wanted) || errors.contains(wanted) {
-                return;
-            }
-            assert!(Instant::now() < deadline, "{words} does not say {wanted}\n{out}{errors}");
-            std::thread::sleep(Duration::from_millis(100));
-        }
+            ensure(out.contains(wanted) || errors.contains(wanted), || {
+                format!("{words} does not say {wanted}\n{out}{errors}")
+            })
+        });
     }
 }
 

@@ -4,9 +4,9 @@ mod backups;
 
 use crate::broker::harness::{Broker, PATIENCE, Serve};
 use crate::cluster::harness::{DevCluster, plain};
+use crate::retry::Retry;
 use serde_json::Value;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 /// A store, and a place for the files of commands.
@@ -78,8 +78,7 @@ impl Site {
     /// Waits until a rehearsal shows these sums of the partitions' ends.
     #[track_caller]
     fn saved(&self, ends: &[(&str, i64)]) -> Value {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
+        Retry::within(PATIENCE).interval_ms(100).run(|| {
             let (_, out, errors) = self.run("127.0.0.1:1", "restore URL --dry-run --json");
             let report: Value = serde_json::from_str(&out).unwrap_or_default();
             let end_of = |topic: &str| -> i64 {
@@ -90,11 +89,10 @@ impl Site {
                     .sum()
             };
             if report.is_object() && ends.iter().all(|(topic, end)| end_of(topic) >= *end) {
-                return report;
+                return Ok(report);
             }
-            assert!(Instant::now() < deadline, "{ends:?} is not saved\n{out}{errors}");
-            std::thread::sleep(Duration::from_millis(100));
-        }
+            Err(format!("{ends:?} is not saved\n{out}{errors}"))
+        })
     }
 
     /// The names of all files of the store.

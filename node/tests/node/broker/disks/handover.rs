@@ -4,9 +4,9 @@ use super::super::client::Client;
 use super::super::harness::PATIENCE;
 use super::super::mounts::Mounted;
 use super::*;
+use crate::retry::{Retry, ensure};
 use std::io::Write;
 use std::process::Command;
-use std::time::{Duration, Instant};
 
 const SMALL_DISK: &str = "mount -t tmpfs -o size=48m none \"$1\"";
 
@@ -91,12 +91,14 @@ fn a_full_disk_hands_over_keeps_its_only_copies_readable_and_catches_up_with_roo
 /// Appends to a topic whose only replica is on this broker until its log has failed.
 async fn starve(broker: &Broker, topic: &str) {
     let client = Client::connect(broker.address()).await;
-    let deadline = Instant::now() + PATIENCE;
-    while !has_failed(broker, topic) {
+    let attempt = async || {
+        if has_failed(broker, topic) {
+            return Ok(());
+        }
         assert!(client.append(topic, 0, &[b"no room"]).await.is_err());
-        assert!(Instant::now() < deadline, "{}", broker.log());
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+        Err(format!("the log of {topic} has not failed\n{}", broker.log()))
+    };
+    Retry::within(PATIENCE).run_async(attempt).await;
 }
 
 fn has_failed(broker: &Broker, topic: &str) -> bool {
@@ -104,11 +106,9 @@ fn has_failed(broker: &Broker, topic: &str) -> bool {
 }
 
 /// Produces one record, once the broker has found that there is room.
+#[track_caller]
 fn produce_patiently(at: &Broker, topic: &str) {
-    let deadline = Instant::now() + PATIENCE;
-    while !produce(at, topic, 1) {
-        assert!(Instant::now() < deadline, "{}", at.log());
-    }
+    Retry::within(PATIENCE).interval_ms(0).run(|| ensure(produce(at, topic, 1), || at.log()));
 }
 
 #[tokio::test]

@@ -5,6 +5,7 @@ mod nodes;
 mod one_node;
 
 use super::harness::{Broker, PATIENCE};
+use crate::retry::Retry;
 use highwater_client::{ClientError, Connection, Dial, TcpDial};
 use highwater_protocol::messages::SchemaRegistryRequest;
 use serde_json::{Value, json};
@@ -65,14 +66,13 @@ impl<D: Dial> Http<D> {
 
     /// Returns the id. Like real clients, it asks again while there is no leader.
     async fn register(&self, subject: &str, fields: usize) -> i64 {
-        let deadline = std::time::Instant::now() + PATIENCE;
-        loop {
+        let attempt = async || {
             let (status, answer) =
                 self.send(&format!("POST /subjects/{subject}/versions"), &schema(fields)).await;
-            if status != 500 || std::time::Instant::now() > deadline {
-                return answer["id"].as_i64().unwrap_or_else(|| panic!("{answer}"));
-            }
-        }
+            if status == 500 { Err(answer.to_string()) } else { Ok(answer) }
+        };
+        let answer = Retry::within(PATIENCE).interval_ms(0).run_async(attempt).await;
+        answer["id"].as_i64().unwrap_or_else(|| panic!("{answer}"))
     }
 }
 

@@ -10,6 +10,7 @@ mod shown;
 
 use super::client::{Client, accept, patiently, produce_request};
 use super::harness::{Broker, PATIENCE, Serve};
+use crate::retry::Retry;
 use highwater_broker::runtime::clock::Clock;
 use highwater_core::batch::{BatchBuilder, Codec};
 use highwater_core::ids::{ProducerEpoch, ProducerId, Sequence};
@@ -18,7 +19,6 @@ use highwater_protocol::messages::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnTopic, EndTxnRequest, FindCoordinatorRequest,
     InitProducerIdRequest, ProduceRequest,
 };
-use std::time::{Duration, Instant};
 
 const TOPIC: &str = "words";
 const OK: ErrorCode = ErrorCode::None;
@@ -42,12 +42,8 @@ fn committed(broker: &Broker) -> String {
     broker.command("consume words --isolation-level read_committed").trim().replace('\n', " ")
 }
 
-async fn until(what: &str, mut holds: impl AsyncFnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !holds().await {
-        assert!(Instant::now() < deadline, "{what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+async fn until(what: &str, holds: impl AsyncFnMut() -> bool) {
+    Retry::within(PATIENCE).interval_ms(20).until_async(what, holds).await;
 }
 
 /// A producer that sends each request by hand. A clone goes on in the epoch in which it was made.

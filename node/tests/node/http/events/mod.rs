@@ -9,6 +9,7 @@ mod reading;
 use super::client::{Event, Events, Http, JSON};
 use crate::broker::client::Client;
 use crate::broker::harness::{Broker, PATIENCE, Serve};
+use crate::retry::Retry;
 use serde_json::{Value, json};
 use std::time::{Duration, Instant};
 
@@ -62,12 +63,9 @@ impl Node {
     }
 }
 
-fn until(what: &str, mut is_there: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !is_there() {
-        assert!(Instant::now() < deadline, "gave up waiting for {what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+#[track_caller]
+fn until(what: &str, is_there: impl FnMut() -> bool) {
+    Retry::within(PATIENCE).interval_ms(20).until(what, is_there);
 }
 
 /// The next event of this name. Only those that depend on the machine's speed may come before it.

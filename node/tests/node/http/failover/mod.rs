@@ -4,12 +4,13 @@ mod browser;
 
 use super::client::{Http, JSON};
 use crate::cluster::harness::{DevCluster, PATIENCE};
+use crate::retry::Retry;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
 use std::thread::{JoinHandle, sleep, spawn};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const KILLS: i32 = 10;
 const PARTITIONS: i32 = 3;
@@ -73,12 +74,9 @@ fn post(address: &str, key: &str, value: &str) -> Option<Vec<Record>> {
     Some(records.iter().enumerate().map(|(at, record)| Record::new(&answer["offsets"][at], record)).collect())
 }
 
-fn until(what: &str, mut is_there: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !is_there() {
-        assert!(Instant::now() < deadline, "gave up waiting for {what}");
-        sleep(PAUSE);
-    }
+#[track_caller]
+fn until(what: &str, is_there: impl FnMut() -> bool) {
+    Retry::within(PATIENCE).interval_ms(40).until(what, is_there);
 }
 
 /// Creates `riders`, and waits until all nodes know it.

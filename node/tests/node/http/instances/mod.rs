@@ -7,9 +7,9 @@ mod reading;
 
 use super::client::{Http, JSON, Reply, V2};
 use crate::broker::harness::{Broker, PATIENCE, Serve};
+use crate::retry::Retry;
 use serde_json::{Value, json};
 use std::ops::Range;
-use std::time::{Duration, Instant};
 
 fn serve() -> Serve {
     Serve::ephemeral().args(["--http", "127.0.0.1:0"]).set("offsets.topic.num.partitions=1")
@@ -24,24 +24,17 @@ fn start(serve: &Serve) -> (Broker, Http) {
 }
 
 #[track_caller]
-fn until(what: &str, mut is_there: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !is_there() {
-        assert!(Instant::now() < deadline, "gave up waiting for {what}");
-        std::thread::sleep(Duration::from_millis(50));
-    }
+fn until(what: &str, is_there: impl FnMut() -> bool) {
+    Retry::within(PATIENCE).until(what, is_there);
 }
 
 /// Repeats a request while the status is 503. After the deadline it returns that reply, so the caller reports it.
 fn retry_unavailable(request: impl Fn() -> Reply) -> Reply {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
+    let result = Retry::within(PATIENCE).try_run(|| {
         let reply = request();
-        if reply.status != 503 || Instant::now() >= deadline {
-            return reply;
-        }
-        std::thread::sleep(Duration::from_millis(50));
-    }
+        if reply.status == 503 { Err(reply) } else { Ok(reply) }
+    });
+    result.unwrap_or_else(|unavailable| unavailable)
 }
 
 #[track_caller]

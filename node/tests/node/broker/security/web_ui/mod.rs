@@ -7,13 +7,14 @@ mod sessions;
 use super::super::client::{Client, accept, patiently};
 use super::super::harness::{Broker, PATIENCE, Serve};
 use super::has;
+use crate::retry::Retry;
 use highwater_client::Login;
 use highwater_protocol::Request;
 use highwater_protocol::messages::*;
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 /// `root` is a super user, and `ada` has no permissions yet.
 fn serve() -> Serve {
@@ -61,12 +62,8 @@ async fn reset(client: &Client, group: &str, topic: &str) -> Result<(), highwate
 }
 
 #[track_caller]
-fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !holds() {
-        assert!(Instant::now() < deadline, "{what}");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+fn until(what: &str, holds: impl FnMut() -> bool) {
+    Retry::within(PATIENCE).interval_ms(20).until(what, holds);
 }
 
 /// A client of the UI's routes.
