@@ -82,11 +82,29 @@ pub fn json(document: &impl Serialize) -> Response {
     secured(([(header::CONTENT_TYPE, "application/json")], text(document)).into_response())
 }
 
-/// As [`refused`], but a missing permission is 403. The code that the UI shares with the commands reports failures in words.
+/// Like [`refused`], but responds with 404 for a missing resource and with 403 for a missing permission. It
+/// classifies the message, because the code that the web UI shares with the commands reports errors as text.
+///
+/// The status reveals no more than the message does. Handlers check permissions before they look a resource up,
+/// so an unauthorized user gets 403 whether or not the resource exists.
 pub(super) fn failed(otherwise: StatusCode, why: &str) -> Response {
+    if is_not_found(why) {
+        return refused(StatusCode::NOT_FOUND, why);
+    }
     let is_denial = why.contains("_AUTHORIZATION_FAILED")
         || (why.contains(" lacks the ") && why.contains(" permission on "));
     refused(if is_denial { StatusCode::FORBIDDEN } else { otherwise }, why)
+}
+
+/// Whether an error message reports that the requested topic, group, subject or schema version does not exist.
+fn is_not_found(message: &str) -> bool {
+    const PREFIXES: [&str; 2] = ["there is no topic ", "there is no group "];
+    // The schema registry's error codes for an unknown subject and an unknown version.
+    const SUFFIXES: [&str; 2] = ["(error 40401)", "(error 40402)"];
+    // Any further lines contain advice.
+    let summary = message.lines().next().unwrap_or_default();
+    PREFIXES.iter().any(|prefix| summary.starts_with(prefix))
+        || SUFFIXES.iter().any(|suffix| summary.ends_with(suffix))
 }
 
 /// Why there is none.

@@ -318,6 +318,28 @@ async fn a_user_sees_its_transactions_and_no_forbidden_topic_of_a_group() {
 }
 
 #[tokio::test]
+async fn a_missing_resource_is_404_only_for_a_user_who_may_describe_it() {
+    let broker = serve().start();
+    fill(&connect(&broker, "root").await).await;
+    let (root, ada) = (Tab::of(&broker, "root"), Tab::of(&broker, "ada"));
+    for route in ["topic?name", "settings?name", "records?topic", "group?name", "subject?name"] {
+        let (existing, missing) = (format!("{route}=a1"), format!("{route}=missing"));
+        until(&existing, || root.get(&existing).0 == 200);
+        let (status, body) = root.get(&missing);
+        assert_eq!(status, 404, "{missing}: {body}");
+        has(body["error"].as_str().unwrap(), &["missing"]);
+
+        let (status, denial) = ada.get(&existing);
+        assert_eq!(status, 403, "{existing}: {denial}");
+        let (status, body) = ada.get(&missing);
+        assert_eq!((status, body.to_string()), (403, denial.to_string().replace("a1", "missing")));
+    }
+    assert_eq!(root.get("subject?name=a1&version=99").0, 404);
+    // The web UI's script reads the message from the event stream.
+    assert!(root.follow("topic%3Fname%3Dmissing").any(|line| line.contains("there is no topic missing")));
+}
+
+#[tokio::test]
 async fn for_random_acls_the_ui_shows_and_allows_what_the_protocol_does() {
     let broker = serve().start();
     let root = connect(&broker, "root").await;
