@@ -13,6 +13,10 @@ use highwater_report::CliError;
 use highwater_report::access::{document, rules};
 use selection::Selection;
 use serde_json::json;
+use std::time::Duration;
+
+/// How long `allow` and `deny` wait for the list of existing ACLs, which affects only the text that they print.
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What to do with rules.
 #[derive(Debug, Subcommand)]
@@ -78,8 +82,8 @@ fn print(output: Output, rules: &[Acl], human: String) -> Result<(), CliError> {
 
 fn add(args: &AclArgs, permission: Permission, output: Output) -> Result<(), CliError> {
     const WHAT: &str = "a rule cannot be added";
-    let rules = args.selection.rules(permission)?;
-    if let Some((acl, doubt)) = rules.iter().find_map(|acl| Some((acl, acl.warning()?))) {
+    let acls = args.selection.rules(permission)?;
+    if let Some((acl, doubt)) = acls.iter().find_map(|acl| Some((acl, acl.warning()?))) {
         let advice = if doubt.starts_with('*') {
             "; for beginnings of names, leave it out and use --prefix"
         } else {
@@ -87,15 +91,25 @@ fn add(args: &AclArgs, permission: Permission, output: Output) -> Result<(), Cli
         };
         return Err(CliError::usage(format!("this rule would not apply: {acl}\n  {doubt}{advice}")));
     }
-    let request = CreateAclsRequest { creations: rules.iter().map(Acl::to_creation).collect() };
-    let answer = args.connect.run(|cluster| async move {
-        cluster.send_to_controller(&request).await.map_err(|error| CliError::call(WHAT, &error))
+    let request = CreateAclsRequest { creations: acls.iter().map(Acl::to_creation).collect() };
+    let (existing, answer) = args.connect.run(|cluster| async move {
+        // CreateAcls does not report whether an ACL is new, so list the ACLs first. A failure is not fatal,
+        // because a user may have permission to create ACLs but not to describe them.
+        let existing =
+            tokio::time::timeout(DESCRIBE_TIMEOUT, rules(&cluster)).await.ok().and_then(Result::ok);
+        let answer = cluster.send_to_controller(&request).await;
+        Ok((existing, answer.map_err(|error| CliError::call(WHAT, &error))?))
     })?;
     answer
         .results
         .into_iter()
         .try_for_each(|result| CliError::unless_ok(WHAT, result.error_code, result.error_message))?;
-    print(output, &rules, rules.iter().map(|acl| format!("added: {acl}\n")).collect())
+    let outcome = |acl: &Acl| match &existing {
+        Some(existing) if existing.contains(acl) => "already present",
+        Some(_) => "added",
+        None => "added or already present",
+    };
+    print(output, &acls, acls.iter().map(|acl| format!("{}: {acl}\n", outcome(acl))).collect())
 }
 
 fn list(args: &AclArgs, output: Output) -> Result<(), CliError> {

@@ -50,6 +50,29 @@ impl Closed {
 }
 
 #[test]
+fn acl_allow_and_deny_report_which_rules_already_exist() {
+    let closed = Closed::start(|serve| serve);
+    closed.run("admin", "user add ada --save .", &[]);
+    closed.run("admin", "acl allow -u bob -o read -t orders", &["added: allow read"]);
+    closed.run(
+        "admin",
+        "acl allow -u bob -o read,write -t orders",
+        &["already present: allow read", "added: allow write"],
+    );
+    let deny = "acl deny -u bob -o read -t orders";
+    let first_json = closed.run("admin", &format!("{deny} --json"), &["\"rules\""]);
+    assert_eq!(closed.run("admin", &format!("{deny} --json"), &[]), first_json);
+    assert!(closed.run("admin", deny, &[]).starts_with("already present: deny read"));
+
+    // Alter implies Describe, so only a deny rule keeps this user from listing the ACLs.
+    closed.run("admin", "acl allow -u ada -o alter --cluster", &["added"]);
+    closed.run("admin", "acl deny -u ada -o describe --cluster", &["added"]);
+    closed.run("ada", "acl list", &["CLUSTER_AUTHORIZATION_FAILED"]);
+    closed.run("ada", "acl allow -u bob -o read -t payroll", &["added or already present: allow read"]);
+    closed.run("admin", "acl list", &["payroll"]);
+}
+
+#[test]
 fn users_get_what_their_rules_allow_also_after_a_kill() {
     let closed = Closed::start(|serve| serve);
     closed.run("admin", "topic create orders payroll --config retention.ms=900000", &["payroll"]);
