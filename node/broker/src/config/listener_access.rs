@@ -15,7 +15,8 @@ use serde::Serialize;
 use std::fmt;
 use std::net::Ipv4Addr;
 
-/// The service that one of the node's ports provides.
+/// The service that one of the node's ports provides. Its serialized names identify the rows in JSON, and are
+/// stable across releases.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PortKind {
     /// The client listener with this name.
@@ -37,7 +38,7 @@ impl fmt::Display for PortKind {
         match self {
             Self::Clients(name) => write!(f, "listener {name}"),
             Self::Nodes => f.write_str("the listener for nodes"),
-            Self::WebUi => f.write_str("the page"),
+            Self::WebUi => f.write_str("the web UI"),
             Self::Metrics => f.write_str("metrics and health"),
             Self::Schemas => f.write_str("the schema registry"),
             Self::Http => f.write_str("the HTTP port"),
@@ -47,7 +48,11 @@ impl fmt::Display for PortKind {
 
 impl Serialize for PortKind {
     fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
+        match self {
+            // Programs select a row by this value, so it must stay as released.
+            Self::WebUi => serializer.serialize_str("the page"),
+            _ => serializer.collect_str(self),
+        }
     }
 }
 
@@ -186,16 +191,13 @@ impl ListenerAccessTable {
         if self.has_client_restrictions && self.nodes.controller_protocol == Some(SecurityProtocol::default())
         {
             open.push(format!(
-                "the controllers, if they speak plain text (set {TLS}=required or {LOGIN}=required on all nodes)"
+                "the controllers, if they use plaintext (set {TLS}=required or {LOGIN}=required on all nodes)"
             ));
         }
         if open.is_empty() {
             return None;
         }
-        Some(format!(
-            "a stranger needs no password and no certificate to get in at {}",
-            open.join(", and at ")
-        ))
+        Some(format!("unauthenticated clients can access {}", open.join(", and ")))
     }
 }
 
@@ -203,15 +205,15 @@ fn securing_advice(port: &PortKind) -> String {
     match port {
         PortKind::Clients(_) => {
             format!(
-                "give it SASL or ssl.client.auth=required, or use ACLs that leave {ANONYMOUS} no permissions"
+                "enable SASL, set ssl.client.auth=required, or use ACLs that give {ANONYMOUS} no permissions"
             )
         }
         PortKind::Nodes => {
-            format!("whoever reaches it may do everything: set {TLS}=required or {LOGIN}=required")
+            format!("every connection has full access: set {TLS}=required or {LOGIN}=required")
         }
         PortKind::WebUi | PortKind::Metrics => "set highwater.admin.password".to_owned(),
         PortKind::Schemas | PortKind::Http => {
-            format!("give a listener SASL, or use ACLs that leave {ANONYMOUS} no permissions")
+            format!("enable SASL on a client listener, or use ACLs that give {ANONYMOUS} no permissions")
         }
     }
 }
@@ -265,11 +267,11 @@ fn http_row(
     } else if methods.is_empty() {
         Some(access.locked_out_description())
     } else if has_tls {
-        Some(format!("the users of the listeners, with {}", methods.description()))
+        Some(format!("broker users with {}", methods.description()))
     } else if methods.credentials.is_empty() {
-        Some(format!("nobody, until {tls_setting}=true lets clients show their certificates"))
+        Some(format!("nobody, until {tls_setting}=true enables client certificates"))
     } else {
-        Some("the users of the listeners, with a password or a token".to_owned())
+        Some("broker users with a password or a token".to_owned())
     };
     acl_governed_row(fixed, port, address.to_string(), has_tls, required_credentials)
 }
@@ -293,15 +295,18 @@ fn acl_governed_row(
         Some(authorizer) if required_credentials.is_none() && authorizer.is_super_user(ANONYMOUS) => {
             EVERYTHING
         }
-        Some(authorizer) if authorizer.allow_if_no_acl() => "by ACLs, and all on resources without ACLs",
-        Some(_) => "by ACLs",
+        Some(authorizer) if authorizer.allow_if_no_acl() => {
+            "set by ACLs, with full access to resources without ACLs"
+        }
+        Some(_) => "set by ACLs",
     };
     PortAccess {
         port,
         address,
         has_tls,
         is_open: required_credentials.is_none() && can_anonymous_read,
-        allowed_callers: required_credentials.unwrap_or_else(|| format!("anybody, as {ANONYMOUS}")),
+        allowed_callers: required_credentials
+            .unwrap_or_else(|| format!("any unauthenticated client, as {ANONYMOUS}")),
         permissions,
     }
 }
@@ -321,7 +326,7 @@ fn peer_row(config: &NodeConfig, nodes: &PeerAccess) -> PortAccess {
             "nodes whose certificate has this node's subject, names a super user or lists a controller's host"
                 .to_owned()
         }
-        _ => "anybody".to_owned(),
+        _ => "any unauthenticated client".to_owned(),
     };
     PortAccess {
         port: PortKind::Nodes,
@@ -360,8 +365,8 @@ fn admin_rows(config: &NodeConfig, ui_needs_password: bool, users: Option<&HttpA
     let has_password = config.admin_password.is_some();
     let is_open = !has_password && !ui_needs_password && is_local;
     let allowed_callers = match (has_password, is_open) {
-        (true, _) => "whoever knows highwater.admin.password",
-        (false, true) => "people on this machine",
+        (true, _) => "clients with highwater.admin.password",
+        (false, true) => "unauthenticated clients on this machine",
         (false, false) => "nobody, until highwater.admin.password is set",
     };
     let (allowed_callers, permissions) = match (users, config.admin_may_write) {
@@ -370,15 +375,15 @@ fn admin_rows(config: &NodeConfig, ui_needs_password: bool, users: Option<&HttpA
             (allowed_callers.to_owned(), "read and send records, and change topics, groups and schemas")
         }
         (Some(_), _) if !has_password && !is_open => {
-            ("the users of the listeners".to_owned(), "as at the listeners")
+            ("broker users".to_owned(), "the same as on the client listeners")
         }
         (Some(_), false) => (
-            format!("{allowed_callers}, and the users of the listeners"),
-            "read every record; users as at the listeners",
+            format!("{allowed_callers}, and broker users"),
+            "read every record; broker users have their own permissions",
         ),
         (Some(_), true) => (
-            format!("{allowed_callers}, and the users of the listeners"),
-            "read and send records, and change topics, groups and schemas; users as at the listeners",
+            format!("{allowed_callers}, and broker users"),
+            "read and send records, and change topics, groups and schemas; broker users have their own permissions",
         ),
     };
     let web_ui = PortAccess {
@@ -391,8 +396,8 @@ fn admin_rows(config: &NodeConfig, ui_needs_password: bool, users: Option<&HttpA
     };
     let metrics = PortAccess {
         port: PortKind::Metrics,
-        allowed_callers: "anybody".to_owned(),
-        permissions: "see figures, with the names of topics and groups",
+        allowed_callers: "any unauthenticated client".to_owned(),
+        permissions: "read metrics, including topic and group names",
         is_open: false,
         ..web_ui.clone()
     };

@@ -96,11 +96,11 @@ proptest! {
         }
         let is_ui_open = !drawn.has_ui_password && !ui_needs_password;
         if is_ui_open {
-            open.push("the page (".to_owned());
+            open.push("the web UI (".to_owned());
         }
         prop_assert_eq!(config.access.rows.iter().filter(|row| row.is_open).count(), open.len());
 
-        let warnings = Vec::from_iter(config.warnings.iter().filter(|line| line.contains("a stranger")));
+        let warnings = Vec::from_iter(config.warnings.iter().filter(|line| line.contains("unauthenticated clients can access")));
         prop_assert!(warnings.len() <= 1);
         let clients_are_limited = !drawn.acls.is_empty() || listeners.iter().any(|(_, protocol)| drawn.requires_authentication(protocol));
         if clients_are_limited {

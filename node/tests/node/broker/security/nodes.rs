@@ -58,6 +58,10 @@ fn nodes_log_in_with_the_same_account_or_as_super_users() {
     let page = |path| http_page_at(admin.parse().unwrap(), admin, path).1;
     has(&page("/api/records?topic=orders"), &["[lints]"]);
     has(&page("/api/doors"), &["the listener for nodes", "nodes that authenticate as node"]);
+    first.says("port: the web UI at 127.0.0.1:");
+    first.says("any unauthenticated client; permissions: read metrics, including topic and group names");
+    // The name that identifies the row in JSON is stable, unlike the log's wording.
+    has(&page("/api/doors"), &[r#""port":"the page""#]);
     first.says("authentication failed for user \"node\": the password is wrong");
     first.says("authentication failed for user \"ada\"");
     guesser.says("it refuses our authentication as \"node\"");
