@@ -77,7 +77,8 @@ pub(crate) struct LockstepDetector {
 enum LockstepPhase {
     /// The client is not sending single small requests, so busy-polling does not apply.
     Inactive,
-    /// The server is handling a single small request.
+    /// The server is handling one request that was not pipelined and whose body has at most `SMALL_BYTES`. Only
+    /// after such a request may the connection busy-poll for the next one.
     RequestReceived,
     /// The response was sent at this instant, and the server is waiting for the client's next request.
     ResponseSent(Instant),

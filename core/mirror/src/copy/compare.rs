@@ -25,7 +25,8 @@ pub(super) struct BatchProbe {
 /// The result of one step in comparing a copied log with the source's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum LogComparison {
-    /// The source's log contains all copied batches.
+    /// The target's last batch matches the source's, so the source's log is taken to contain all copied
+    /// batches.
     Matches,
     /// The copied log and the source's log differ, starting at this offset.
     Diverged(Offset),

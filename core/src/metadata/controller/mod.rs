@@ -122,8 +122,8 @@ struct PendingMetadataBatch {
     image: MetadataImage,
 }
 
-/// The controller's metadata state: the committed image, and the appended batches that still await their
-/// commit.
+/// The controller's metadata state: the committed image, the appended batches that still await their commit,
+/// and the latest image, which includes those batches and on which plans are based.
 #[derive(Clone, Debug, Default)]
 pub struct Controller {
     /// The image of all appended records, including uncommitted ones. Plans are based on this image.
