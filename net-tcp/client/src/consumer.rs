@@ -15,6 +15,7 @@ use highwater_core::time::Timestamp;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionData};
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Display;
 use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
@@ -114,6 +115,9 @@ struct ConsumerCore {
     /// The partitions whose latest fetch returned `KAFKA_STORAGE_ERROR`, each with the time at which these
     /// errors started.
     unreadable: BTreeMap<Lane, Instant>,
+    /// The partitions whose latest fetch failed with `CORRUPT_MESSAGE`, each with the time at which these
+    /// failures started.
+    corrupt: BTreeMap<Lane, Instant>,
     isolation: Isolation,
 }
 
@@ -239,7 +243,8 @@ impl<D: Dial> Consumer<D> {
     }
 
     /// Fetches the next records. The result may be empty; after a retriable error, it backs off and returns no
-    /// records, and the caller polls again.
+    /// records, and the caller polls again. If a partition returns corrupt batches for longer than the request
+    /// timeout, and no other partition has records, it fails with `CORRUPT_MESSAGE`.
     ///
     /// A group's consumer joins on the first poll, and rejoins after each rebalance. Not cancel-safe: positions
     /// may have advanced past records that a dropped call would have returned.
@@ -278,6 +283,7 @@ impl ConsumerCore {
             last_leader_lookup: None,
             lost: Vec::new(),
             unreadable: BTreeMap::new(),
+            corrupt: BTreeMap::new(),
             isolation: Isolation::default(),
         }
     }
@@ -285,7 +291,7 @@ impl ConsumerCore {
     fn poll(&mut self) -> ClientFuture<'_, Vec<ConsumedRecord>> {
         Box::pin(async move {
             match self.try_poll().await {
-                Err(error) if error.is_retriable() => {
+                Err(error) if error.is_retriable() && !self.is_persistent_corruption(&error) => {
                     tracing::debug!(%error, "poll failed");
                     for topic_partition in self.positions.keys() {
                         self.cluster.forget(&topic_partition.topic);
@@ -296,6 +302,19 @@ impl ConsumerCore {
                 result => result,
             }
         })
+    }
+
+    /// Whether `error` reports corrupt batches, and a partition that is still being fetched has returned only
+    /// such batches for the request timeout. Until then, its broker may find the damage and hand the partition
+    /// to another replica, or report the lost offsets.
+    fn is_persistent_corruption(&self, error: &ClientError) -> bool {
+        let timeout = self.cluster.options().client.request_max;
+        is_corruption(error)
+            && self.corrupt.iter().any(|(topic_partition, since)| {
+                let is_fetched =
+                    self.positions.contains_key(topic_partition) && !self.paused.contains(topic_partition);
+                is_fetched && since.elapsed() >= timeout
+            })
     }
 
     fn commit(&mut self) -> ClientFuture<'_, ()> {
@@ -511,7 +530,13 @@ impl ConsumerCore {
             for partition in topic.partitions {
                 let topic_partition =
                     Lane { topic: name.clone(), partition: PartitionIndex(partition.partition_index) };
-                failure = self.handle_partition_data(topic_partition, partition, records).err().or(failure);
+                let error = self.handle_partition_data(topic_partition.clone(), partition, records).err();
+                if error.as_ref().is_some_and(is_corruption) {
+                    self.corrupt.entry(topic_partition).or_insert_with(Instant::now);
+                } else {
+                    self.corrupt.remove(&topic_partition);
+                }
+                failure = error.or(failure);
             }
         }
         failure.map_or(Ok(()), Err)
@@ -552,6 +577,9 @@ impl ConsumerCore {
                 self.lost.push(lost);
                 return Ok(());
             }
+            ErrorCode::CorruptMessage => {
+                return Err(corruption_error(&topic_partition, position, &"the broker cannot read it"));
+            }
             code => {
                 self.cluster.forget(&topic_partition.topic);
                 return Err(ClientError::kafka(code));
@@ -570,7 +598,7 @@ impl ConsumerCore {
             .flatten()
             .map(|aborted| (Offset(aborted.first_offset), ProducerId(aborted.producer_id)));
         let fetched = consumer::read_committed(data.records.unwrap_or_default(), position, aborted.collect())
-            .map_err(|error| ClientError::Kafka(ErrorCode::CorruptMessage, Some(error.to_string())))?;
+            .map_err(|error| corruption_error(&topic_partition, position, &error))?;
         *current = Some(fetched.position);
         records.extend(fetched.records.into_iter().map(|record| ConsumedRecord {
             lane: topic_partition.clone(),
@@ -582,6 +610,21 @@ impl ConsumerCore {
         }));
         Ok(())
     }
+}
+
+/// Creates the error for a fetch from `position` that has encountered a corrupt batch.
+fn corruption_error(topic_partition: &Lane, position: Position, cause: &dyn Display) -> ClientError {
+    let Lane { topic, partition } = topic_partition;
+    let message = format!(
+        "partition {partition} of topic {topic} has a corrupt batch at or after offset {}: {cause}. \
+         Repair the log of the partition's leader, or read from a later offset",
+        position.offset
+    );
+    ClientError::Kafka(ErrorCode::CorruptMessage, Some(message))
+}
+
+const fn is_corruption(error: &ClientError) -> bool {
+    matches!(error, ClientError::Kafka(ErrorCode::CorruptMessage, _))
 }
 
 fn fetch_request(options: &ConsumerOptions, isolation: Isolation) -> FetchRequest {

@@ -433,6 +433,37 @@ async fn out_of_range_offset_is_reset_or_returns_an_error() {
 }
 
 #[tokio::test]
+async fn a_batch_that_stays_corrupt_fails_the_poll_after_the_request_timeout() {
+    let (model, cluster) = start_cluster();
+    let producer = Producer::new(cluster.clone(), producer_options()).await.unwrap();
+    producer.send("t", Some(PartitionIndex(0)), numbered_record(0)).await.unwrap();
+    producer.flush().await;
+    let intact = with_model(&model, |model| model.logs[0].batches[0].1.clone());
+    let mut corrupt = intact.to_vec();
+    *corrupt.last_mut().unwrap() ^= 1;
+    with_model(&model, |model| model.logs[0].batches[0].1 = corrupt.into());
+
+    let timeout = cluster.options().client.request_max;
+    let topic_partition = Lane { topic: "t".into(), partition: PartitionIndex(0) };
+    let mut consumer =
+        Consumer::assign(cluster, ConsumerOptions::default(), [(topic_partition, Some(Offset::ZERO))]);
+    let started = tokio::time::Instant::now();
+    let error = loop {
+        assert!(started.elapsed() < Duration::from_secs(120), "the consumer retries for ever");
+        match consumer.poll().await {
+            Ok(records) => assert!(records.is_empty()),
+            Err(error) => break error,
+        }
+    };
+    assert!(started.elapsed() >= timeout);
+    assert!(matches!(error, ClientError::Kafka(ErrorCode::CorruptMessage, _)), "{error}");
+    assert!(error.to_string().contains("partition 0 of topic t has a corrupt batch at or after offset 0"));
+
+    with_model(&model, |model| model.logs[0].batches[0].1 = intact);
+    assert_eq!(consumer.poll().await.unwrap().len(), 1, "the consumer resumes after a repair");
+}
+
+#[tokio::test]
 async fn a_group_member_joins_commits_and_rejoins() {
     let (model, cluster) = start_cluster();
     let producer = Producer::new(cluster.clone(), producer_options()).await.unwrap();
