@@ -20,6 +20,7 @@
 //! the log.
 
 mod budget;
+mod repeats;
 mod session;
 mod set;
 mod slot_watches;
@@ -27,6 +28,7 @@ mod wait;
 mod watch;
 
 pub use budget::{FetchBudget, ReadLimit};
+pub use repeats::RepeatedFetches;
 pub use session::{
     FetchSessionCache, FetchSessionLimits, ReleasedWatch, SessionChanges, SessionId, SessionRequest,
     SessionSet, StartedFetch,

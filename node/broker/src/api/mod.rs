@@ -93,6 +93,8 @@ pub struct ConnState {
     produces: produce::ProduceQueue,
     /// The connection's waiting fetch requests, which are cancelled when the connection closes.
     fetches: Vec<Arc<fetch::PendingFetch>>,
+    /// The offsets from which the connection last received batches. `None` until its first fetch.
+    repeated_fetches: Option<fetch::SharedRepeatedFetches>,
     /// The connection's waiting ShareFetch requests, which are cancelled when the connection closes.
     share_fetches: Vec<Arc<share::PendingShareFetch>>,
     /// The share sessions that end when this connection closes.
@@ -112,6 +114,7 @@ impl Default for ConnState {
             pacer: ProducerPacer::default(),
             produces: produce::ProduceQueue::default(),
             fetches: Vec::new(),
+            repeated_fetches: None,
             share_fetches: Vec::new(),
             share_sessions: Vec::new(),
         }

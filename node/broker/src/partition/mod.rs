@@ -10,6 +10,7 @@ mod damage;
 mod grown;
 mod open;
 mod read;
+mod recheck;
 mod replicate;
 mod rolled;
 pub mod settings;
@@ -165,6 +166,8 @@ pub struct Partition {
     /// Set once a panic under the partition's lock has been reported, so that it is reported only once.
     /// `remove` also sets it, to suppress the report.
     is_panic_reported: AtomicBool,
+    /// Whether a worker has yet to finish a [`Partition::recheck`] of repeatedly fetched batches.
+    is_recheck_pending: AtomicBool,
     /// The topic's traffic counters, shared with its other replicas on this node.
     traffic: Arc<TopicTraffic>,
 }
@@ -581,7 +584,7 @@ impl Partition {
         let (mut offset, end) = self.with_log(|log| (log.log_start(), log.end()))?;
         while offset < end {
             let Some(plan) = self.plan_load(&mut offset, end)? else { continue };
-            let (records, next) = decode_log_entries(&plan.read()?, offset)?;
+            let (records, next) = decode_log_entries(&self.read_verified(&plan.regions)?, offset)?;
             if next <= offset {
                 // A coordinator that served from a partly loaded log would report to consumers that they have
                 // no committed offsets (OF-04).

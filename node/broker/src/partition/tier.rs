@@ -288,7 +288,7 @@ impl Partition {
             UploaderError::Disk(format!("the log cannot be read at offset {from}: {reason}"))
         };
         let plan = plan.map_err(|code| read_error(code.name().to_owned()))?;
-        let bytes = plan.read().map_err(|error| read_error(error.to_string()))?;
+        let bytes = self.read_verified(&plan.regions).map_err(|error| read_error(error.to_string()))?;
         if plan.is_invalidated() {
             return Err(read_error("it was cut meanwhile".to_owned()));
         }

@@ -19,7 +19,7 @@ use highwater_core::cell::{
 };
 use highwater_core::config::BrokerConfig;
 use highwater_core::error_code::ErrorCode;
-use highwater_core::fetch::{FetchSlot, WatchNumber};
+use highwater_core::fetch::{FetchSlot, RepeatedFetches, WatchNumber};
 use highwater_core::ids::{BrokerEpoch, BrokerId, Token, TopicPartition};
 use highwater_core::replica::{
     PartitionFetchReply, REPLICATION_VERSION, ReplicaFetch, ReplicaFetchBody, ReplicaFetchReply,
@@ -60,6 +60,7 @@ enum SessionWakeup {
 struct FollowerSessionState {
     cell: cell::ReplicaSessionCell<FollowerWatch>,
     cold: ColdReads,
+    repeats: RepeatedFetches<TopicPartition>,
 }
 
 /// Identifies a watch, a fetch session's one-shot registration for updates of a partition, by that partition
@@ -95,7 +96,8 @@ struct PlannedBatches {
 impl FollowerSession {
     pub(super) fn new(replication: Weak<Replication>, follower: BrokerId, view: &NodeView) -> Arc<Self> {
         let cell = cell::ReplicaSessionCell::new(follower, session_config(&view.broker_config()));
-        let state = FollowerSessionState { cell, cold: ColdReads::default() };
+        let state =
+            FollowerSessionState { cell, cold: ColdReads::default(), repeats: RepeatedFetches::default() };
         Arc::new_cyclic(|weak_self| Self {
             replication,
             follower,
@@ -188,12 +190,13 @@ impl FollowerSession {
     /// state machine decides that a reply is due.
     fn advance(&self, replication: &Replication, state: &mut FollowerSessionState) {
         let Some(view) = replication.view() else { return };
-        let FollowerSessionState { cell, cold } = state;
+        let FollowerSessionState { cell, cold, repeats } = state;
         let mut partitions = LocalSessionHost {
             session: self,
             replication,
             view: &view,
             cold,
+            repeats,
             is_throttled: false,
             throttled_bytes: 0,
             part_count: 0,
@@ -261,6 +264,7 @@ struct LocalSessionHost<'a> {
     replication: &'a Replication,
     view: &'a Arc<NodeView>,
     cold: &'a mut ColdReads,
+    repeats: &'a mut RepeatedFetches<TopicPartition>,
     /// Whether the partition that is currently being served counts against the leader throttle.
     is_throttled: bool,
     /// The bytes planned for throttled partitions in the current pass over the follower's partitions. They have
@@ -330,6 +334,7 @@ impl ReplicaSessionHost for LocalSessionHost<'_> {
             Ok(Some(part)) => {
                 self.part_count += 1;
                 let bytes = part.size();
+                self.recheck_if_repeated(reply, bytes as usize);
                 self.replication.counters.bytes_out.fetch_add(bytes, Relaxed);
                 if batches.is_throttled {
                     self.replication.throttles.leader.record(self.replication.clock.mono(), bytes as usize);
@@ -351,6 +356,16 @@ impl ReplicaSessionHost for LocalSessionHost<'_> {
 }
 
 impl LocalSessionHost<'_> {
+    /// Has the partition verify the `bytes` bytes of batches in `reply` if the follower has already fetched
+    /// them several times, because it may have found them corrupt.
+    fn recheck_if_repeated(&mut self, reply: &PartitionFetchReply, bytes: usize) {
+        if self.repeats.record_response(reply.partition, reply.offset)
+            && let Some(partition) = self.view.partition_table().get(reply.partition)
+        {
+            partition.recheck(reply.offset, bytes);
+        }
+    }
+
     /// Returns the batches of `plan` as a file range that can be sent without copying, if possible, or else as
     /// bytes from [`LocalSessionHost::read`]. Returns `None` if they are not available until a background disk
     /// read completes.

@@ -394,7 +394,9 @@ fn read(
             Err(code) => return Err(read_error(&code.name())),
         };
         let bytes = match &fetched.cold {
-            None => fetched.plan.read().map_err(|error| read_error(&error))?,
+            None => {
+                source.partition.read_verified(&fetched.plan.regions).map_err(|error| read_error(&error))?
+            }
             Some(log) => {
                 let range = ColdReadRange {
                     offset: next,

@@ -1,6 +1,7 @@
 //! Three brokers, each a process of its own: what acks=all promised outlives `kill -9`, and who comes back catches up.
 
 mod differing;
+mod live_damage;
 
 use crate::broker::harness::{Broker, PATIENCE, Serve};
 use crate::ports::cluster_ports;

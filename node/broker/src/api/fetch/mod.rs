@@ -12,7 +12,7 @@ mod pending;
 mod response;
 mod unchecked;
 
-pub(super) use pending::PendingFetch;
+pub(super) use pending::{PendingFetch, SharedRepeatedFetches};
 pub(super) use response::{FetchResponsePart, send_parts};
 
 use super::RequestCall;
@@ -23,7 +23,7 @@ use highwater_core::replica::Isolation;
 use highwater_protocol::fetch::FetchView;
 use highwater_protocol::topics::TopicRef;
 use highwater_protocol::{ErrorCode, messages};
-use pending::PendingFetchStatus;
+use pending::{FetchClient, PendingFetchStatus};
 use std::sync::Arc;
 
 /// The first Fetch version that identifies topics by id (KIP-516).
@@ -68,9 +68,13 @@ pub(super) fn handle(call: RequestCall<'_>, request: &FetchView) {
         deadline: call.deadline(request.max_wait_ms),
         store_deadline: now + config.tiering.fetch_wait_max,
     };
-    let reader = highwater_tier::cold::ReaderId::Client(call.conn.info.id.0);
-    let pending =
-        PendingFetch::new(call.broker.clone(), scope, params, rack, call.responder, call.caller, reader);
+    let client = FetchClient {
+        caller: call.caller,
+        rack,
+        reader: highwater_tier::cold::ReaderId::Client(call.conn.info.id.0),
+        repeats: call.conn.state.repeated_fetches.get_or_insert_default().clone(),
+    };
+    let pending = PendingFetch::new(call.broker.clone(), scope, params, client, call.responder);
     if pending.advance() == PendingFetchStatus::Waiting {
         pending.arm_deadline(params.deadline);
         call.conn.state.track_fetch(pending);

@@ -16,8 +16,8 @@ use highwater_core::cell::{
     ClientFetchReply, FetchCell, FetchHost, FetchParams, FetchScope, FetchStepOutput, PartitionRead,
     SessionLock, WatchRequest,
 };
-use highwater_core::fetch::{FetchPartition, FetchSlot, ReadLimit, WatchNumber};
-use highwater_core::ids::{BrokerId, Offset};
+use highwater_core::fetch::{FetchPartition, FetchSlot, ReadLimit, RepeatedFetches, TopicKey, WatchNumber};
+use highwater_core::ids::{BrokerId, Offset, PartitionIndex};
 use highwater_core::replica::{ConsumerFetchParams, FetchBounds};
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
@@ -30,16 +30,27 @@ use std::sync::{Arc, Weak};
 /// divided by this number. The client might never read the response, which would pin that memory.
 const COLD_MEMORY_DIVISOR: usize = 4;
 
+/// Counts a connection's repeated fetches of each partition. The connection shares it with its pending fetches.
+pub(crate) type SharedRepeatedFetches = Arc<Mutex<RepeatedFetches<(TopicKey, PartitionIndex)>>>;
+
+/// The client that has sent a fetch request.
+#[derive(Debug)]
+pub(super) struct FetchClient {
+    pub(super) caller: Caller,
+    /// The consumer's rack, if the request names one.
+    pub(super) rack: Option<Arc<str>>,
+    /// Identifies the client's connection to the cache of reads from the object store.
+    pub(super) reader: ReaderId,
+    pub(super) repeats: SharedRepeatedFetches,
+}
+
 /// A fetch request whose response has not been sent yet. Its connection keeps it alive; partitions and timers
 /// hold only weak references.
 #[derive(Debug)]
 pub(crate) struct PendingFetch {
     broker: BrokerAccess,
     params: FetchParams,
-    /// The consumer's rack, if the request names one.
-    rack: Option<Arc<str>>,
-    caller: Caller,
-    reader: ReaderId,
+    client: FetchClient,
     session: Option<SharedFetchSession>,
     weak_self: Weak<PendingFetch>,
     /// The total size in bytes of the object store blocks that this fetch has read for its response. A
@@ -72,10 +83,8 @@ impl PendingFetch {
         broker: BrokerAccess,
         scope: FetchScope<SharedFetchSession>,
         params: FetchParams,
-        rack: Option<Arc<str>>,
+        client: FetchClient,
         responder: Responder,
-        caller: Caller,
-        reader: ReaderId,
     ) -> Arc<Self> {
         let session = scope.session().cloned();
         let state = Mutex::new(PendingFetchState {
@@ -86,9 +95,7 @@ impl PendingFetch {
         Arc::new_cyclic(|weak_self| Self {
             broker,
             params,
-            rack,
-            caller,
-            reader,
+            client,
             session,
             weak_self: weak_self.clone(),
             cold_bytes: AtomicUsize::new(0),
@@ -169,14 +176,19 @@ impl PendingFetch {
 
     fn send(&self, responder: Responder, mut reply: ClientFetchReply<FetchedBatches>) {
         let bytes = reply.results.iter().flat_map(|(_, outcome)| outcome).map(|read| read.bytes).sum();
-        let throttle =
-            self.caller.charge_fetch(bytes, responder.handler_throttle(), self.broker.counters(), || {
+        let throttle = self.client.caller.charge_fetch(
+            bytes,
+            responder.handler_throttle(),
+            self.broker.counters(),
+            || {
                 reply
                     .results
                     .iter_mut()
                     .flat_map(|(_, outcome)| outcome)
                     .for_each(|read| read.records = FetchedBatches::default());
-            });
+            },
+        );
+        self.recheck_repeated_reads(&reply);
         if self.cold_bytes.load(Relaxed) > 0 {
             let reads = reply.results.iter_mut().flat_map(|(_, outcome)| outcome);
             self.broker.cold_reader().track_response(&responder, reads.map(|read| &mut read.records.cold));
@@ -197,6 +209,22 @@ impl PendingFetch {
         }
     }
 
+    /// Has the partitions verify the batches in `reply` that this connection has already fetched several times,
+    /// because the client may have found them corrupt.
+    fn recheck_repeated_reads(&self, reply: &ClientFetchReply<FetchedBatches>) {
+        for (requested, outcome) in &reply.results {
+            let Ok(read) = outcome else { continue };
+            if read.records.regions.is_empty() {
+                continue;
+            }
+            let key = (requested.topic.clone(), requested.partition);
+            let should_recheck = self.client.repeats.lock().record_response(key, requested.fetch_offset);
+            if should_recheck && let Ok(partition) = FetchHost::find(&self, requested) {
+                partition.recheck(requested.fetch_offset, read.bytes);
+            }
+        }
+    }
+
     fn read_cold(
         &self,
         partition: &Partition,
@@ -210,7 +238,7 @@ impl PendingFetch {
             // The store read starts anyway, so that these records come first in the next fetch.
             limit = ReadLimit { bytes_max: 0, at_least_one_batch: false };
         }
-        let read = partition.fetch_cold(self.reader, log, request, limit)?;
+        let read = partition.fetch_cold(self.client.reader, log, request, limit)?;
         self.cold_bytes.fetch_add(read.records.block_bytes, Relaxed);
         Ok(response::cold_read(partition, read))
     }
@@ -248,7 +276,7 @@ impl FetchHost for &PendingFetch {
     /// is disabled, the consumer has no rack, this broker is in its rack, or no replica there can serve
     /// `offset`.
     fn preferred_replica(&self, partition: &Arc<Partition>, offset: Offset) -> Option<BrokerId> {
-        let rack = self.rack.as_deref()?;
+        let rack = self.client.rack.as_deref()?;
         if !self.broker.broker_config().is_selector_rack_aware {
             return None;
         }

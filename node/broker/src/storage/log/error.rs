@@ -56,7 +56,7 @@ pub struct Corruption {
     pub path: PathBuf,
     /// The byte position in the file at which the damaged range starts, or 0 if the entire file is affected.
     pub position: u64,
-    /// The offset that was expected at `position`, or -1 for a file that contains no batches.
+    /// The offset that was expected at `position`, or -1 if it is unknown or the file contains no batches.
     pub offset: Offset,
     /// A description of the corruption.
     pub cause: String,

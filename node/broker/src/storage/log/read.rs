@@ -3,9 +3,10 @@
 use super::Log;
 use super::error::LogError;
 use super::file::FileRegion;
+use super::regions::read_regions;
 use super::scan::{HeaderIter, LocatedBatch};
 use super::segment::Segment;
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use highwater_core::batch::{BatchContent, BatchHeader};
 use highwater_core::guard;
 use highwater_core::ids::{LeaderEpoch, Offset};
@@ -61,13 +62,7 @@ impl ReadPlan {
     /// # Errors
     /// Fails if a segment file cannot be read.
     pub fn read(&self) -> io::Result<Bytes> {
-        let mut bytes = BytesMut::zeroed(self.bytes);
-        let mut filled = 0;
-        for region in &self.regions {
-            region.read_into(&mut bytes[filled..filled + region.len])?;
-            filled += region.len;
-        }
-        Ok(bytes.freeze())
+        read_regions(&self.regions)
     }
 }
 

@@ -3,7 +3,8 @@
 //! A process verifies each batch once, before it first serves the batch. It verifies the checksum and, with the
 //! help of the index, the offset, epoch and partition, which the checksum does not cover. Bytes that this
 //! process wrote need no verification. So a segment that this process created costs its readers one load of a
-//! flag, and a segment that existed at startup costs its first reader one extra pass over the bytes.
+//! flag, and a segment that existed at startup costs its first reader one extra pass over the bytes. The
+//! scrubber and `partition::recheck` find damage that occurs later.
 //!
 //! ```text
 //!  existed at startup          scanned by recovery, or appended since

@@ -1,0 +1,121 @@
+//! Damage that occurs while the node runs, in batches that the node has written itself and therefore trusts.
+
+use super::client::Client;
+use super::dead_letters::highwater;
+use super::harness::{Broker, PATIENCE, Serve};
+use super::sharing::{Member, REJECT, configure};
+use crate::retry::Retry;
+use highwater_protocol::ErrorCode;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+const DAMAGE: &[u8] = b"!!!!!!";
+const LOSS_REPORT: &str = "offsets 1 to 1 cannot be read";
+
+/// Overwrites the first occurrence of `value` in the first segment of the log in `partition_dir`.
+pub(crate) fn overwrite_value(partition_dir: &Path, value: &[u8]) {
+    let segment = partition_dir.join("00000000000000000000.log");
+    let position = find(&std::fs::read(&segment).unwrap(), value).expect("the segment contains the value");
+    let file = std::fs::OpenOptions::new().write(true).open(&segment).unwrap();
+    file.write_all_at(&DAMAGE[..value.len().min(DAMAGE.len())], position as u64).unwrap();
+}
+
+fn find(bytes: &[u8], part: &[u8]) -> Option<usize> {
+    bytes.windows(part.len()).position(|window| window == part)
+}
+
+fn any_file_contains(dir: &Path, part: &[u8]) -> bool {
+    std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).any(|path| match path.is_dir() {
+        true => any_file_contains(&path, part),
+        // The node may replace a temporary file during the search.
+        false => std::fs::read(&path).is_ok_and(|bytes| find(&bytes, part).is_some()),
+    })
+}
+
+/// Creates the topic `orders` with three batches of one record each.
+async fn create_orders(broker: &Broker) -> Client {
+    let client = Client::connect(broker.address()).await;
+    client.create_topic("orders", 1, &[]).await;
+    for value in ["first", "second", "third"] {
+        client.append("orders", 0, &[value.as_bytes()]).await.unwrap();
+    }
+    client
+}
+
+#[tokio::test]
+async fn consume_reports_the_loss_and_can_skip_it() {
+    let data = tempfile::tempdir().unwrap();
+    let broker = Serve::at(data.path()).start();
+    create_orders(&broker).await;
+    overwrite_value(&data.path().join("orders-0"), b"second");
+
+    let (code, output) = highwater(&broker, &["consume", "orders", "--from", "earliest"]);
+    assert!(code == Some(1) && output.contains("--skip-lost continues at offset 2"), "{code:?}: {output}");
+    broker.says(LOSS_REPORT);
+    let (code, output) = highwater(&broker, &["consume", "orders", "--from", "earliest", "--skip-lost"]);
+    assert!(code == Some(0) && output.starts_with("first\nthird\n"), "{code:?}: {output}");
+    assert!(output.contains("offsets 1 to 1 of partition 0 of topic orders are lost"), "{output}");
+}
+
+#[tokio::test]
+async fn repeated_fetches_of_intact_batches_report_no_damage() {
+    let broker = Serve::ephemeral().start();
+    let client = create_orders(&broker).await;
+    let first_response = client.fetch("orders", 0, 0).await;
+    for _ in 0..40 {
+        assert_eq!(client.fetch("orders", 0, 0).await, first_response);
+    }
+    let log = broker.stop_cleanly();
+    assert!(!log.contains("damaged"), "{log}");
+}
+
+#[tokio::test]
+async fn a_backup_does_not_store_a_damaged_batch() {
+    let (data, store) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let broker = Serve::at(data.path())
+        .set(&format!("highwater.tiering.url=file://{}", store.path().display()))
+        .set("highwater.tiering.backup=true")
+        .set("highwater.tiering.interval.ms=3600000")
+        .start();
+    let back_up = |value: &str| {
+        Retry::within(PATIENCE).until("an intact record is not uploaded", || {
+            // The command may fail, because the backup lacks the lost record.
+            highwater(&broker, &["backup", "now"]);
+            any_file_contains(store.path(), value.as_bytes())
+        });
+    };
+    let client = Client::connect(broker.address()).await;
+    client.create_topic("orders", 1, &[]).await;
+    client.append("orders", 0, &[b"first"]).await.unwrap();
+    // A partition's first upload does not wait for the interval, so it must be over before the damage.
+    back_up("first");
+    for value in ["second", "third"] {
+        client.append("orders", 0, &[value.as_bytes()]).await.unwrap();
+    }
+    overwrite_value(&data.path().join("orders-0"), b"second");
+
+    back_up("third");
+    broker.says(LOSS_REPORT);
+    assert!(!any_file_contains(store.path(), DAMAGE));
+}
+
+#[tokio::test]
+async fn a_dead_letter_does_not_copy_a_damaged_record() {
+    let data = tempfile::tempdir().unwrap();
+    let broker = Serve::at(data.path()).start();
+    let client = create_orders(&broker).await;
+    let settings =
+        [("errors.deadletterqueue.topic.name", "dlq.billing"), ("share.auto.offset.reset", "earliest")];
+    configure(&client, "billing", &settings).await;
+    let mut member = Member::join(&broker, "billing", "member", "orders").await;
+    assert_eq!(member.take(3).await.len(), 3);
+    overwrite_value(&data.path().join("orders-0"), b"second");
+
+    assert_eq!(member.acknowledge(0, 2, REJECT).await, ErrorCode::None);
+    let dead_letters = data.path().join("dlq.billing-0");
+    Retry::within(PATIENCE).until("the intact records get no dead letters", || {
+        dead_letters.is_dir() && any_file_contains(&dead_letters, b"third")
+    });
+    broker.says(LOSS_REPORT);
+    assert!(!any_file_contains(&dead_letters, DAMAGE));
+}
