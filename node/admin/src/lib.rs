@@ -198,8 +198,11 @@ impl Admin {
             true => Router::new().fallback(async || (StatusCode::FORBIDDEN, NEEDS_PASSWORD)),
             false => page::routes(self.clone(), page, listener.local_addr()?),
         };
-        let router =
-            self.probes().merge(page).layer(middleware::from_fn_with_state(self.clone(), on_node_runtime));
+        let router = self
+            .probes()
+            .merge(page)
+            .layer(middleware::from_fn(page::errors_as_json))
+            .layer(middleware::from_fn_with_state(self.clone(), on_node_runtime));
         port::serve(TlsListen(listener, self.keys.admin.clone()), router, connections_max).await
     }
 

@@ -1,7 +1,10 @@
 //! Answers that go on: a view as one JSON document, or as server-sent events for whoever asks for those.
 
 use super::assets::secured;
+use axum::body::to_bytes;
+use axum::extract::Request;
 use axum::http::{HeaderMap, StatusCode, header};
+use axum::middleware::Next;
 use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
 use futures_util::stream;
@@ -14,6 +17,8 @@ use tokio::sync::mpsc;
 
 /// So often a reader without news hears that the node is still there.
 const STILL_THERE_INTERVAL: Duration = Duration::from_secs(10);
+/// [`errors_as_json`] replaces a longer plain-text error with the route and the status.
+const ERROR_BYTES_MAX: usize = 64 << 10;
 
 /// Something to look at that changes.
 pub trait View: Send + 'static {
@@ -99,8 +104,8 @@ pub(super) fn failed(otherwise: StatusCode, why: &str) -> Response {
 /// Whether an error message reports that the requested topic, group, subject or schema version does not exist.
 fn is_not_found(message: &str) -> bool {
     const PREFIXES: [&str; 2] = ["there is no topic ", "there is no group "];
-    // The schema registry's error codes for an unknown subject and an unknown version.
-    const SUFFIXES: [&str; 2] = ["(error 40401)", "(error 40402)"];
+    // The schema registry's error codes for an unknown subject, version and schema.
+    const SUFFIXES: [&str; 3] = ["(error 40401)", "(error 40402)", "(error 40403)"];
     // Any further lines contain advice.
     let summary = message.lines().next().unwrap_or_default();
     PREFIXES.iter().any(|prefix| summary.starts_with(prefix))
@@ -111,6 +116,33 @@ fn is_not_found(message: &str) -> bool {
 pub fn refused(status: StatusCode, why: &str) -> Response {
     let body = text(&serde_json::json!({ "error": why }));
     secured((status, [(header::CONTENT_TYPE, "application/json")], body).into_response())
+}
+
+/// Converts an error response of the API to JSON. Keeps its status and headers such as `WWW-Authenticate`.
+///
+/// Handlers already respond with `{"error": "..."}`, but axum's extractors, its router and the password check respond
+/// with plain text or an empty body.
+pub(crate) async fn errors_as_json(request: Request, next: Next) -> Response {
+    let method = request.method().clone();
+    let uri = request.uri().clone();
+    let response = next.run(request).await;
+    let status = response.status();
+    let is_error = status.is_client_error() || status.is_server_error();
+    let is_json = response.headers().get(header::CONTENT_TYPE).is_some_and(|kind| kind == "application/json");
+    if !uri.path().starts_with("/api/") || !is_error || is_json {
+        return response;
+    }
+    let (mut parts, body) = response.into_parts();
+    let body = to_bytes(body, ERROR_BYTES_MAX).await.unwrap_or_default();
+    let message = match String::from_utf8_lossy(&body).trim() {
+        "" => format!("{method} {}: {status}", uri.path()),
+        text => text.to_owned(),
+    };
+    let (json_parts, json_body) = refused(status, &message).into_parts();
+    parts.headers.remove(header::CONTENT_LENGTH);
+    // `extend` replaces the values of a header that both maps contain.
+    parts.headers.extend(json_parts.headers);
+    Response::from_parts(parts, json_body)
 }
 
 fn text(document: &impl Serialize) -> String {

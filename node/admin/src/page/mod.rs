@@ -35,6 +35,7 @@ mod visitor;
 
 pub use account::Caller;
 pub use assets::{asset, secured};
+pub(super) use live::errors_as_json;
 pub use live::{View, json, refused, show};
 pub(super) use viewer::{Entrance, Viewer};
 
@@ -242,11 +243,14 @@ async fn record(Looking(viewer): Looking, Query(at): Query<At>) -> Response {
 /// Dead letters, the newest first.
 async fn letter_list(
     Looking(viewer): Looking,
-    Query(asked): Query<records::Asked>,
+    asked: Result<Query<records::Asked>, QueryRejection>,
     Query(of): Query<letters::OfGroup>,
     headers: HeaderMap,
 ) -> Response {
-    live::show(&headers, letters::Letters::new(&viewer, asked, of)).await
+    match records::Asked::of_query(asked) {
+        Ok(asked) => live::show(&headers, letters::Letters::new(&viewer, asked, of)).await,
+        Err(error) => live::failed(StatusCode::BAD_REQUEST, &error.to_string()),
+    }
 }
 
 async fn subject_list(Looking(viewer): Looking, Query(window): Query<topics::Window>) -> Response {

@@ -10,13 +10,13 @@ use highwater_client::{ConsumedRecord, Consumer, ConsumerOptions, Reset};
 use highwater_core::client::producer::Lane;
 use highwater_core::ids::{Offset, PartitionIndex};
 use highwater_core::replica::Isolation;
-use highwater_core::security::{Operation, Resource};
+use highwater_core::security::Operation;
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
 use highwater_core::time::Timestamp;
 use highwater_registry_client::DecodedRecord;
 use highwater_report::CliError;
-use highwater_report::client::{Client, Route, named_topic};
+use highwater_report::client::{Client, Route};
 use highwater_report::offsets::{self, Place};
 use highwater_report::record::RecordJson;
 use highwater_report::search::{Order, Source};
@@ -63,12 +63,16 @@ pub(super) struct Asked {
 impl Asked {
     /// People type the filter, so they get what is wrong with it without the parser's preamble.
     pub(super) fn of_query(query: Result<Query<Self>, QueryRejection>) -> Result<Self, CliError> {
-        query.map(|Query(asked)| asked).map_err(|rejection| {
+        let Query(asked) = query.map_err(|rejection| {
             CliError::usage(
                 std::error::Error::source(&rejection)
                     .map_or_else(|| rejection.body_text(), ToString::to_string),
             )
-        })
+        })?;
+        if asked.topic.is_empty() {
+            return Err(CliError::usage("the query parameter `topic` is required"));
+        }
+        Ok(asked)
     }
 
     /// How many records are shown at most.
@@ -270,14 +274,7 @@ type Offsets = SortedMap<Lane, Offset>;
 /// The partitions that are asked for and have a leader, and a sentence about the others.
 async fn places(viewer: &Viewer, asked: &Asked) -> Result<(Vec<Place>, Option<String>), CliError> {
     // The broker would refuse a fetch, but an empty topic needs none, and a search's answer has begun by then.
-    viewer.require(Operation::Read, Resource::topic(&asked.topic)).map_err(CliError::new)?;
-    let client = &viewer.client().map_err(CliError::new)?;
-    let topic = match named_topic(client, &asked.topic).await {
-        Ok(topic) => topic,
-        Err(error) => {
-            return Err(CliError::of_topic(&asked.topic, &error).with_nearest_topic(client).await);
-        }
-    };
+    let topic = viewer.require_topic(Operation::Read, &asked.topic).await?;
     let wanted = topic.partitions.keys().filter(|index| asked.partition.is_none_or(|one| one == index.0));
     let places: Vec<Place> = wanted.map(|index| Place::new(&asked.topic, index.0)).collect();
     if places.is_empty() {
@@ -393,6 +390,7 @@ pub(super) async fn read_one(
     partition: i32,
     offset: i64,
 ) -> Result<ConsumedRecord, CliError> {
+    viewer.require_topic(Operation::Read, topic).await?;
     let lane = lane(topic, PartitionIndex(partition));
     let mut consumer =
         consumer(viewer.client().map_err(CliError::new)?, &SortedMap::from([(lane, Offset(offset))]));

@@ -6,7 +6,7 @@
 use super::records::{self, Asked};
 use super::topics::Window;
 use super::viewer::Viewer;
-use highwater_core::security::{Operation, Resource};
+use highwater_core::security::Operation;
 use highwater_core::sorted::SortedMap;
 use highwater_registry_client::detail::{Detail, Wanted};
 use highwater_registry_client::summary::{Summary, summaries};
@@ -85,7 +85,7 @@ pub(super) async fn subject(viewer: &Viewer, chosen: &Chosen) -> Result<Detail, 
 }
 
 pub(super) async fn sample(viewer: &Viewer, topic: &str) -> Result<Sample, String> {
-    viewer.require(Operation::Read, Resource::topic(topic))?;
+    let metadata = viewer.require_topic(Operation::Read, topic).await.map_err(|error| error.to_string())?;
     let schemas = viewer.schemas()?;
     match schemas.registry.has_subjects().await {
         Ok(true) => {}
@@ -93,7 +93,7 @@ pub(super) async fn sample(viewer: &Viewer, topic: &str) -> Result<Sample, Strin
         Ok(false) | Err(RegistryError::Refused { status: 422, .. }) => return Ok(Sample::default()),
         Err(error) => return Err(text(error)),
     }
-    let partitions = viewer.node()?.image().topic(topic).map_or(1, |topic| topic.partitions.len());
+    let partitions = metadata.partitions.len();
     // A topic of a thousand partitions must not cost a thousand times as much.
     let per_partition = (10 * SAMPLE_RECORDS / partitions.max(1)).clamp(1, SAMPLE_RECORDS);
     let asked = Asked::newest(topic, per_partition, SAMPLE_RECORDS);

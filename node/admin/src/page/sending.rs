@@ -78,6 +78,7 @@ pub(super) async fn send(viewer: &Viewer, sent: Sent) -> Result<Receipt, CliErro
              `highwater produce --from-json` loads the lines of an export"
         )));
     }
+    viewer.require_topic(Operation::Write, &sent.topic).await?;
     let mut notes: Vec<_> =
         sent.unknown.keys().map(|name| format!("The unknown field {name} was ignored.")).collect();
     let encoders = Encoders {

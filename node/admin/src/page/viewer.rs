@@ -12,13 +12,14 @@ use super::{mirrors, transactions};
 use highwater_broker::audit;
 use highwater_broker::node::Node;
 use highwater_broker::security::{UiUser, UserPermissions};
-use highwater_client::{ClientOptions, Cluster, ClusterOptions};
+use highwater_client::{ClientOptions, Cluster, ClusterOptions, Topic};
 use highwater_core::coordinator::schemas::Subject;
 use highwater_core::security::{Acls, Operation, Resource};
 use highwater_core::sync::{Mutex, MutexGuard};
 use highwater_platform::{InternalDial, NodeCredentials};
 use highwater_registry_client::{Registry, Remote};
-use highwater_report::client::{Client, Route};
+use highwater_report::CliError;
+use highwater_report::client::{Client, Route, named_topic};
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -166,6 +167,23 @@ impl Viewer {
         let person = self.person.as_ref().expect("the node's own viewer may do everything");
         let lacks = format!("the {} permission on {resource}", operation.name());
         Err(format!("{} lacks {lacks}; `highwater acl allow` grants it", person.user().unwrap_or_default()))
+    }
+
+    /// Checks a permission on a topic, then fetches the topic's metadata. Fails if the topic does not exist.
+    ///
+    /// The lookup uses this user's client, so a user who may not describe the topic gets the same authorization
+    /// error whether or not it exists.
+    pub(super) async fn require_topic(
+        &self,
+        operation: Operation,
+        name: &str,
+    ) -> Result<Arc<Topic>, CliError> {
+        self.require(operation, Resource::topic(name)).map_err(CliError::new)?;
+        let client = self.client().map_err(CliError::new)?;
+        match named_topic(&client, name).await {
+            Ok(topic) => Ok(topic),
+            Err(error) => Err(CliError::of_topic(name, &error).with_nearest_topic(&client).await),
+        }
     }
 
     /// Writes the audit line of a change that [`Self::require`] has stopped before any broker heard of it.

@@ -109,7 +109,7 @@ async function read(names, signal) {
     const address = new URL(`../api/live?${new URLSearchParams(query)}`, import.meta.url);
     const answer = await fetch(address, { signal, headers: { Accept: "text/event-stream", "Highwater-Page": "1" } });
     if (!answer.ok || !answer.body) {
-      const why = JSON.stringify((await answer.text()).trim());
+      const why = JSON.stringify(errorMessage(await answer.text()));
       names.forEach((view) => tell({ view, kind: "problem", data: why }));
     } else {
       const reader = answer.body.pipeThrough(new TextDecoderStream()).getReader();
@@ -148,4 +148,16 @@ function hear(event, names) {
   if (view.last && "view" in view.last && view.last.data === news.data) return;
   view.last = news;
   tell(news);
+}
+
+/**
+ * Extracts the message from the body of a failed response. The node sends JSON, but a proxy may send any text.
+ * @param {string} body
+ */
+function errorMessage(body) {
+  try {
+    return JSON.parse(body).error ?? body.trim();
+  } catch {
+    return body.trim();
+  }
 }

@@ -322,7 +322,17 @@ async fn a_missing_resource_is_404_only_for_a_user_who_may_describe_it() {
     let broker = serve().start();
     fill(&connect(&broker, "root").await).await;
     let (root, ada) = (Tab::of(&broker, "root"), Tab::of(&broker, "ada"));
-    for route in ["topic?name", "settings?name", "records?topic", "group?name", "subject?name"] {
+    let routes = [
+        "topic?name",
+        "settings?name",
+        "records?topic",
+        "record?partition=0&offset=0&topic",
+        "search?topic",
+        "carried?name",
+        "group?name",
+        "subject?name",
+    ];
+    for route in routes {
         let (existing, missing) = (format!("{route}=a1"), format!("{route}=missing"));
         until(&existing, || root.get(&existing).0 == 200);
         let (status, body) = root.get(&missing);
@@ -335,8 +345,55 @@ async fn a_missing_resource_is_404_only_for_a_user_who_may_describe_it() {
         assert_eq!((status, body.to_string()), (403, denial.to_string().replace("a1", "missing")));
     }
     assert_eq!(root.get("subject?name=a1&version=99").0, 404);
+    assert_eq!(root.get("subject-of?id=999&usual=a1").0, 404);
+    for (tab, status) in [(&root, 404), (&ada, 403)] {
+        assert_eq!(tab.send("POST /api/records", &json!({ "topic": "missing", "value": "v" })).0, status);
+        let resend = "POST /api/send-again?topic=missing&partition=0&offset=0";
+        assert_eq!(tab.send(resend, &json!({})).0, status);
+    }
     // The web UI's script reads the message from the event stream.
     assert!(root.follow("topic%3Fname%3Dmissing").any(|line| line.contains("there is no topic missing")));
+}
+
+#[tokio::test]
+async fn carried_reports_a_missing_topic_when_the_registry_is_empty() {
+    let broker = serve().start();
+    connect(&broker, "root").await.create_topic("a1", 1, &[]).await;
+    let root = Tab::of(&broker, "root");
+    until("the existing topic", || root.get("carried?name=a1").0 == 200);
+    assert_eq!(root.get("carried?name=missing").0, 404);
+
+    // This user passes the check for Read, but must not learn which topics exist.
+    has(&run(&broker, "root", "acl allow -u ada -o read -t a1,missing"), &["added"]);
+    has(&run(&broker, "root", "acl deny -u ada -o describe -t a1,missing"), &["added"]);
+    let ada = Tab::of(&broker, "ada");
+    for route in ["carried?name=a1", "carried?name=missing"] {
+        until(route, || {
+            let (status, body) = ada.get(route);
+            status == 403 && body.to_string().contains("TOPIC_AUTHORIZATION_FAILED")
+        });
+    }
+}
+
+#[test]
+fn a_malformed_api_request_gets_a_json_error() {
+    let broker = serve().start();
+    let root = Tab::of(&broker, "root");
+    for (request, expected_status, expected_text) in [
+        ("GET /api/topic", 400, "`name`"),
+        ("GET /api/records", 400, "`topic`"),
+        ("GET /api/letters", 400, "`topic`"),
+        ("GET /api/search", 400, "`topic`"),
+        ("GET /api/record?topic=t&partition=x&offset=0", 400, "invalid digit"),
+        ("GET /api/nothing", 404, "/api/nothing"),
+        ("GET /api/redrive", 405, "Method Not Allowed"),
+        ("POST /api/redrive", 422, "`topic`"),
+    ] {
+        let (status, body) = root.send(request, &json!({}));
+        assert_eq!(status, expected_status, "{request}: {body}");
+        has(body["error"].as_str().expect(request), &[expected_text]);
+    }
+    assert_eq!(root.send("GET /page/nothing", &Value::Null), (404, json!("there is no such page\n")));
 }
 
 #[tokio::test]
