@@ -15,7 +15,7 @@ use selection::Selection;
 use serde_json::json;
 use std::time::Duration;
 
-/// How long `allow` and `deny` wait for the list of existing ACLs, which affects only the text that they print.
+/// How long `allow` and `deny` wait for the list of existing ACLs, which affects only their output.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// What to do with rules.
@@ -104,12 +104,21 @@ fn add(args: &AclArgs, permission: Permission, output: Output) -> Result<(), Cli
         .results
         .into_iter()
         .try_for_each(|result| CliError::unless_ok(WHAT, result.error_code, result.error_message))?;
-    let outcome = |acl: &Acl| match &existing {
-        Some(existing) if existing.contains(acl) => "already present",
-        Some(_) => "added",
-        None => "added or already present",
-    };
-    print(output, &acls, acls.iter().map(|acl| format!("{}: {acl}\n", outcome(acl))).collect())
+    let mut documents = Vec::new();
+    let mut human = String::new();
+    for acl in &acls {
+        let is_added = existing.as_ref().map(|existing| !existing.contains(acl));
+        let outcome = match is_added {
+            Some(true) => "added",
+            Some(false) => "already present",
+            None => "added or already present",
+        };
+        human += &format!("{outcome}: {acl}\n");
+        let mut rule = document(acl);
+        rule["added"] = json!(is_added);
+        documents.push(rule);
+    }
+    output.print(&json!({ "rules": documents }), |_| human)
 }
 
 fn list(args: &AclArgs, output: Output) -> Result<(), CliError> {

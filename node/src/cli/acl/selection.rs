@@ -4,6 +4,7 @@ use clap::Args;
 use highwater_core::security::{
     Acl, CLUSTER_NAME, Operation, PatternType, Permission, Resource, ResourceType, WILDCARD,
 };
+use highwater_core::sorted::SortedSet;
 use highwater_report::CliError;
 
 /// Users, operations and resources. Each flag may be repeated.
@@ -105,7 +106,7 @@ impl Selection {
         }
     }
 
-    /// The rules that it describes.
+    /// The rules that the flags describe, in the order of the flags and without duplicates.
     pub(super) fn rules(&self, permission: Permission) -> Result<Vec<Acl>, CliError> {
         let hosts = if self.hosts.is_empty() { &[WILDCARD.to_owned()][..] } else { &self.hosts };
         let mut rules = Vec::new();
@@ -124,6 +125,8 @@ impl Selection {
                 });
             }
         }
+        let mut seen = SortedSet::new();
+        rules.retain(|acl| seen.insert(acl.clone()));
         Ok(rules)
     }
 

@@ -2,6 +2,7 @@
 
 use super::super::harness::{Broker, PATIENCE, Serve};
 use super::has;
+use serde_json::Value;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
@@ -60,9 +61,18 @@ fn acl_allow_and_deny_report_which_rules_already_exist() {
         &["already present: allow read", "added: allow write"],
     );
     let deny = "acl deny -u bob -o read -t orders";
-    let first_json = closed.run("admin", &format!("{deny} --json"), &["\"rules\""]);
-    assert_eq!(closed.run("admin", &format!("{deny} --json"), &[]), first_json);
+    let json_rules = |user: &str, command: &str| {
+        let output = closed.run(user, &format!("{command} --json"), &[]);
+        serde_json::from_str::<Value>(&output).expect(&output)["rules"].take()
+    };
+    let mut expected = json_rules("admin", deny);
+    assert_eq!(expected[0]["added"], true);
+    expected[0]["added"] = Value::Bool(false);
+    assert_eq!(json_rules("admin", deny), expected);
     assert!(closed.run("admin", deny, &[]).starts_with("already present: deny read"));
+
+    let output = closed.run("admin", "acl allow -u bob -u User:bob -o read,read -t audit,audit", &[]);
+    assert_eq!(output.matches("added: ").count(), 1, "{output}");
 
     // Alter implies Describe, so only a deny rule keeps this user from listing the ACLs.
     closed.run("admin", "acl allow -u ada -o alter --cluster", &["added"]);
@@ -70,6 +80,8 @@ fn acl_allow_and_deny_report_which_rules_already_exist() {
     closed.run("ada", "acl list", &["CLUSTER_AUTHORIZATION_FAILED"]);
     closed.run("ada", "acl allow -u bob -o read -t payroll", &["added or already present: allow read"]);
     closed.run("admin", "acl list", &["payroll"]);
+    let rules = json_rules("ada", "acl allow -u bob -o read -t payroll");
+    assert_eq!(rules[0].get("added"), Some(&Value::Null));
 }
 
 #[test]
