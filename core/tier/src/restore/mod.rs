@@ -57,6 +57,7 @@ use highwater_core::sorted::SortedMap;
 use highwater_core::tier::{ManifestPointer, PointerKind};
 use highwater_core::time::Timestamp;
 use partition::{ExaminationResult, PartitionRestoreJob};
+use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// The amount that a restore adds to leader epochs, once for each generation (change of the store's owning
@@ -136,6 +137,9 @@ pub struct PartitionEnd {
     /// including those that the restore appends. `None` if nothing of the partition was saved.
     /// `RestorePlan::copy` does not update it to reference the copies.
     pub restored: Option<ManifestPointer>,
+    /// The offset ranges whose records the cluster had already lost when it wrote the backup. Complete only if
+    /// the restore reads all objects of the partition; see [`RestoreOptions::verify_all`].
+    pub gaps: Vec<Range<Offset>>,
 }
 
 /// The objects that a restore must still write to the store, by name. Each value holds the object's bytes in
@@ -206,7 +210,7 @@ pub async fn plan(
     let mut torn_detector = torn::TornTransactionDetector::default();
     let mut partitions: SortedMap<TopicId, Vec<RestoredPartition>> = SortedMap::new();
     for (job, examined) in jobs.iter().zip(examined) {
-        let ExaminationResult { pointer, repairs, damage, lowered, producer_activity, transactions } =
+        let ExaminationResult { pointer, repairs, damage, gaps, lowered, producer_activity, transactions } =
             examined;
         plan.damage.extend(damage);
         torn_detector.add(job, transactions, producer_activity);
@@ -221,6 +225,7 @@ pub async fn plan(
             partition: job.partition,
             saved: image.pointer(job.partition).copied(),
             restored: pointer,
+            gaps,
         });
         let restored = RestoredPartition { leader_epoch: first_epoch(job), pointer };
         partitions.entry(job.topic.id).or_default().push(restored);

@@ -20,6 +20,7 @@ use highwater_core::metadata::{MetadataImage, Topic};
 use highwater_core::replica::{AbortedTxn, Producers};
 use highwater_core::tier::{ManifestPointer, ObjectId, PointerKind, ProducerSnapshot};
 use highwater_core::time::Timestamp;
+use std::ops::Range;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// The target size of the batches of coordinator records that a restore appends. Readers accept any batch,
@@ -52,6 +53,8 @@ pub(super) struct ExaminationResult {
     pub(super) pointer: Option<ManifestPointer>,
     pub(super) repairs: Vec<(ObjectName, Vec<Bytes>)>,
     pub(super) damage: Vec<DamagedObject>,
+    /// The offset ranges that the backup marks as lost, in ascending order.
+    pub(super) gaps: Vec<Range<Offset>>,
     pub(super) lowered: Vec<LoweredOffset>,
     pub(super) producer_activity: Vec<ProducerActivity>,
     /// The replayed transaction log, if the partition belongs to `__transaction_state`; otherwise empty.
@@ -134,6 +137,8 @@ impl PartitionExamination<'_> {
         let should_read_all = kind == PointerKind::Restoring || options.verify_all;
         if should_read_all || has_lost_object(self.reader.store, self.job.partition, self.saved).await? {
             self.read_all(&mut manifest).await?;
+        } else {
+            stored.iter().for_each(|entry| self.record_gap(entry));
         }
         let open = self.open_transactions(&manifest.producer_snapshot.producers, &stored).await?;
         for (id, producer) in manifest.producer_snapshot.producers.iter() {
@@ -181,6 +186,7 @@ impl PartitionExamination<'_> {
             if entry.end <= self.saved.start {
                 continue;
             }
+            self.record_gap(&entry);
             let chunk = if entry.is_chunk() {
                 self.reader.chunk(&entry).await?
             } else if let Some(page) = self.reader.page(&entry).await? {
@@ -212,6 +218,14 @@ impl PartitionExamination<'_> {
             manifest.producer_snapshot = producer_snapshot;
         }
         Ok(())
+    }
+
+    /// Records the offsets of `entry` after the partition's start if it is a placeholder for lost records.
+    fn record_gap(&mut self, entry: &ManifestEntry) {
+        let is_placeholder = entry.is_chunk() && entry.bytes == 0;
+        if is_placeholder && entry.end > self.saved.start {
+            self.result.gaps.push(entry.start.max(self.saved.start)..entry.end);
+        }
     }
 
     /// Returns the transactions that are open in `producers`, each with its outcome according to the chunk

@@ -48,6 +48,7 @@ pub(super) struct Report {
     lowered_offsets: Vec<LoweredRow>,
     torn_transactions: Vec<TornRow>,
     damage: Vec<DamageRow>,
+    lost_before_backup: Vec<GapRow>,
     unreadable_backups: Vec<String>,
     notes: Vec<String>,
 }
@@ -96,6 +97,26 @@ struct DamageRow {
     last_offset: i64,
     object: String,
     why: String,
+}
+
+/// A range of offsets whose records the cluster had already lost when it wrote the backup.
+#[derive(Serialize)]
+struct GapRow {
+    topic: String,
+    partition: i32,
+    first_offset: i64,
+    last_offset: i64,
+}
+
+impl GapRow {
+    fn all_of(end: &PartitionEnd) -> impl Iterator<Item = Self> {
+        end.gaps.iter().map(|gap| Self {
+            topic: end.topic.clone(),
+            partition: end.partition.partition.0,
+            first_offset: gap.start.0,
+            last_offset: gap.end.0 - 1,
+        })
+    }
 }
 
 /// Says that an earlier run has done the work.
@@ -194,6 +215,7 @@ impl Report {
             lowered_offsets: lowered.collect(),
             torn_transactions: torn.collect(),
             damage: damage.collect(),
+            lost_before_backup: plan.partitions.iter().flat_map(GapRow::all_of).collect(),
             unreadable_backups: chosen.unreadable.clone(),
             notes: notes_of(plan, outcome).into_iter().chain(notes).collect(),
         }
@@ -230,6 +252,12 @@ impl Report {
                 out,
                 "{topic}-{partition}, offsets {first_offset} to {last_offset}: {object}: {why}"
             );
+        }
+        if !self.lost_before_backup.is_empty() {
+            out.push_str("\nThe backup lacks these records, because the cluster had already lost them:\n");
+        }
+        for GapRow { topic, partition, first_offset, last_offset } in &self.lost_before_backup {
+            let _ = writeln!(out, "{topic}-{partition}, offsets {first_offset} to {last_offset}");
         }
         out.push('\n');
         for note in &self.notes {
