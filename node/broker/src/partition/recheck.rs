@@ -3,7 +3,7 @@
 //!
 //! - The broker's own readers have the batches in memory, so they verify every read
 //!   ([`Partition::read_verified`]). Otherwise an upload or a dead letter would store damaged records under a
-//!   new, valid checksum.
+//!   new, valid checksum. The batches for a share group are verified in the same way.
 //! - Consumers and followers receive the batches straight from the file, and verify them themselves. If one
 //!   of them repeats a fetch ([`RepeatedFetches`](highwater_core::fetch::RepeatedFetches)), a worker verifies
 //!   the batches that it was sent ([`Partition::recheck`]).

@@ -1,6 +1,6 @@
 //! Finds the batches from which a share group can acquire records, with their offsets and storage locations.
 
-use crate::partition::PlannedFetch;
+use crate::partition::{Partition, PlannedFetch};
 use crate::storage::log::FileRegion;
 use bytes::Bytes;
 use highwater_core::batch::{BatchHeader, HEADER_BYTES, complete_batches};
@@ -58,24 +58,24 @@ pub(super) struct ScannedBatches {
 }
 
 /// Splits a planned read of the local log into deliverable batches and offset ranges without records. Starts at
-/// offset `from`, and stops once the deliverable batches cover at least `offsets_max` offsets. Reads only the
-/// batch headers.
+/// offset `from`, and stops once the deliverable batches cover at least `offsets_max` offsets.
+///
+/// Verifies the batches that it has scanned. A share consumer rejects a corrupt batch instead of fetching it
+/// again, so the group would skip records that another replica still has.
 pub(super) fn scan_local_batches(
+    partition: &Partition,
     fetched: &PlannedFetch,
     from: Offset,
     offsets_max: usize,
 ) -> io::Result<ScannedBatches> {
+    let regions = &fetched.plan.regions;
     let mut classifier = BatchClassifier::new(from, &fetched.aborted);
-    for region in &fetched.plan.regions {
-        let mut headers = BatchHeaderReader::new(region);
-        while let Some((header, batch)) = headers.next()? {
-            if classifier.offset_count >= offsets_max {
-                return Ok(classifier.scanned);
-            }
-            classifier.classify(&header, BatchLocation::File(batch));
-        }
-    }
-    Ok(classifier.scanned)
+    let scanned_regions = classifier.classify_regions(regions, offsets_max);
+    // A damaged header ends the scan with an error, or makes the first batch look incomplete.
+    let regions_to_verify =
+        scanned_regions.as_ref().ok().filter(|scanned| !scanned.is_empty()).unwrap_or(regions);
+    partition.read_verified(regions_to_verify)?;
+    scanned_regions.map(|_| classifier.scanned)
 }
 
 /// Splits the batches that were read from the object store into deliverable batches and offset ranges without
@@ -109,6 +109,35 @@ impl BatchClassifier {
             offset_count: 0,
             scanned: ScannedBatches::default(),
         }
+    }
+
+    /// Classifies the batches in `regions` by their headers, until the deliverable ones cover `offsets_max`
+    /// offsets. Returns the regions that the classified batches occupy.
+    fn classify_regions(
+        &mut self,
+        regions: &[FileRegion],
+        offsets_max: usize,
+    ) -> io::Result<Vec<FileRegion>> {
+        let mut classified = Vec::new();
+        for region in regions {
+            let mut headers = BatchHeaderReader::new(region);
+            let mut len = 0;
+            while self.offset_count < offsets_max
+                && let Some((header, batch)) = headers.next()?
+            {
+                len += batch.len;
+                self.classify(&header, BatchLocation::File(batch));
+            }
+            if len > 0 {
+                classified.push(FileRegion { len, ..region.clone() });
+            }
+            // If a damaged length hid the rest of this region, the next region's batches would make the hidden
+            // ones look like a gap left by compaction.
+            if len < region.len {
+                break;
+            }
+        }
+        Ok(classified)
     }
 
     fn classify(&mut self, header: &BatchHeader, location: BatchLocation) {

@@ -266,7 +266,7 @@ impl ShareCell {
             };
             return Ok(self.peek_cold(log, &range, base));
         }
-        let scanned = scan_local_batches(&fetched, offset, records_max).map_err(|error| {
+        let scanned = scan_local_batches(&self.partition, &fetched, offset, records_max).map_err(|error| {
             tracing::error!(topic = %self.partition.topic(), partition = self.key.partition.partition.0, %error, "reading for a share group failed");
             ErrorCode::KafkaStorageError
         })?;

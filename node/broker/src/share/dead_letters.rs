@@ -384,7 +384,13 @@ fn read(
             // Records that are damaged on disk get no dead letter, because there is nothing left to copy.
             Err(code @ ErrorCode::CorruptMessage) => {
                 let readable = source.partition.readable_from(next);
-                next = readable.ok_or_else(|| read_error(&code.name()))?;
+                let readable = readable.ok_or_else(|| read_error(&code.name()))?;
+                tracing::error!(
+                    topic = %source.partition.topic(), partition = source.key.partition.partition.0,
+                    group = %source.key.group_id, first = next.0, last = last.0.min(readable.0 - 1),
+                    "records leave a share group without dead letters, because they are damaged on their only replica"
+                );
+                next = readable;
                 continue;
             }
             // The partition may also have been removed from this broker.

@@ -13,7 +13,7 @@ const DAMAGE: &[u8] = b"!!!!!!";
 const LOSS_REPORT: &str = "offsets 1 to 1 cannot be read";
 
 /// Overwrites the first occurrence of `value` in the first segment of the log in `partition_dir`.
-pub(crate) fn overwrite_value(partition_dir: &Path, value: &[u8]) {
+fn overwrite_value(partition_dir: &Path, value: &[u8]) {
     let segment = partition_dir.join("00000000000000000000.log");
     let position = find(&std::fs::read(&segment).unwrap(), value).expect("the segment contains the value");
     let file = std::fs::OpenOptions::new().write(true).open(&segment).unwrap();
@@ -79,7 +79,6 @@ async fn a_backup_does_not_store_a_damaged_batch() {
         .start();
     let back_up = |value: &str| {
         Retry::within(PATIENCE).until("an intact record is not uploaded", || {
-            // The command may fail, because the backup lacks the lost record.
             highwater(&broker, &["backup", "now"]);
             any_file_contains(store.path(), value.as_bytes())
         });
@@ -97,6 +96,14 @@ async fn a_backup_does_not_store_a_damaged_batch() {
     back_up("third");
     broker.says(LOSS_REPORT);
     assert!(!any_file_contains(store.path(), DAMAGE));
+
+    let url = format!("file://{}", store.path().display());
+    let gap = "the cluster had already lost them:\norders-0, offsets 1 to 1\n";
+    assert_eq!(highwater(&broker, &["backup", "now"]).0, Some(0));
+    let (code, output) = highwater(&broker, &["restore", &url, "--dry-run"]);
+    assert!(code == Some(0) && output.contains(gap), "{code:?}: {output}");
+    let (code, output) = highwater(&broker, &["restore", &url, "--topic", "orders", "--as", "copy"]);
+    assert!(code == Some(0) && output.contains("copy-0, offsets 1 to 1"), "{code:?}: {output}");
 }
 
 #[tokio::test]
@@ -117,5 +124,6 @@ async fn a_dead_letter_does_not_copy_a_damaged_record() {
         dead_letters.is_dir() && any_file_contains(&dead_letters, b"third")
     });
     broker.says(LOSS_REPORT);
+    broker.says("records leave a share group without dead letters");
     assert!(!any_file_contains(&dead_letters, DAMAGE));
 }

@@ -21,7 +21,7 @@ mod groups;
 mod growth;
 pub(crate) mod harness;
 mod image;
-pub(crate) mod live_damage;
+mod live_damage;
 mod lost_quorum;
 #[cfg(target_os = "linux")]
 mod measuring;
