@@ -17,7 +17,7 @@ impl FilePart for RegionPart {
     }
 
     fn read_at(&self, pos: u64, buf: &mut [u8]) -> io::Result<usize> {
-        read_at(&self.0, pos, buf)
+        read_at(&self.0, pos, buf).inspect_err(|error| self.0.report_read_error(error))
     }
 }
 
@@ -49,6 +49,7 @@ impl FilePart for FollowerPart {
         match read {
             Ok(read @ 1..) if !is_invalidated => return Ok(read),
             Err(error) if !is_invalidated => {
+                self.0.regions[0].report_read_error(&error);
                 tracing::error!(%error, "a segment cannot be read for a follower");
             }
             _ => {}
@@ -77,8 +78,14 @@ fn readable_len(region: &FileRegion, pos: u64, buf: &[u8]) -> usize {
     buf.len().min(usize::try_from(remaining).unwrap_or(0))
 }
 
+/// Reads from `pos` within the region. Fails if the file ends inside the region.
 fn read_at(region: &FileRegion, pos: u64, buf: &mut [u8]) -> io::Result<usize> {
     let len = readable_len(region, pos, buf);
-    let read = region.file.handle()?.read_at(&mut buf[..len], region.from + pos);
-    read.inspect_err(|error| region.report_read_error(error))
+    match region.file.handle()?.read_at(&mut buf[..len], region.from + pos)? {
+        0 if len > 0 => Err(io::Error::new(
+            io::ErrorKind::UnexpectedEof,
+            format!("{} ends before byte {}", region.file.path().display(), region.from + pos + 1),
+        )),
+        read => Ok(read),
+    }
 }

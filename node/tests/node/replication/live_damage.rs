@@ -1,40 +1,109 @@
-//! Damage that occurs in the leader's active segment while the leader runs.
+//! Damage that occurs in the leader's active segment while the leader runs. Every kind of reader must get all
+//! records, because the other replicas are intact.
 
 use super::Cluster;
 use crate::broker::harness::PATIENCE;
-use crate::broker::live_damage::overwrite_value;
 use crate::retry::Retry;
+use highwater_core::batch::complete_batches;
+use std::os::unix::fs::FileExt;
 
-const RECORDS: u32 = 2000;
+const BATCHES: u32 = 4;
+const BATCH_RECORDS: u32 = 5;
 
-/// Creates the topic `worn`, fills it, and damages one record on its leader. Returns the leader.
-fn damage_leader(cluster: &Cluster, replication_factor: &str) -> usize {
-    cluster.run(&["topic", "create", "worn", "--replication-factor", replication_factor], "");
-    cluster.produce("worn", 0..RECORDS);
-    let (leader, _) = cluster.leader("worn");
-    overwrite_value(&cluster.topic_dir(leader, "worn-0"), b"1234");
-    leader
+/// The ways in which a test damages the third batch of a log.
+#[derive(Clone, Copy, Debug)]
+enum Damage {
+    LastRecord,
+    /// The batch claims to be longer than the file.
+    Length,
+    Magic,
+    /// The file ends in the middle of the batch.
+    Truncation,
+}
+
+const ALL_DAMAGE: [Damage; 4] = [Damage::LastRecord, Damage::Length, Damage::Magic, Damage::Truncation];
+
+/// A topic whose only partition is damaged on its leader.
+struct DamagedTopic {
+    name: String,
+    leader: usize,
+}
+
+impl DamagedTopic {
+    fn create(cluster: &Cluster, damage: Damage, replication_factor: &str) -> Self {
+        let name = format!("{damage:?}");
+        cluster.run(&["topic", "create", &name, "--replication-factor", replication_factor], "");
+        for batch in 0..BATCHES {
+            cluster.produce(&name, batch * BATCH_RECORDS..(batch + 1) * BATCH_RECORDS);
+        }
+        let (leader, _) = cluster.leader(&name);
+        let segment = cluster.topic_dir(leader, &format!("{name}-0")).join("00000000000000000000.log");
+        let batches = complete_batches(std::fs::read(&segment).unwrap().into());
+        let sizes = Vec::from_iter(batches.map(|(_, batch)| batch.len() as u64));
+        let start = sizes[0] + sizes[1];
+        let file = std::fs::OpenOptions::new().write(true).open(&segment).unwrap();
+        match damage {
+            Damage::LastRecord => file.write_all_at(b"!", start + sizes[2] - 2),
+            Damage::Length => file.write_all_at(&[1], start + 9),
+            Damage::Magic => file.write_all_at(&[9], start + 16),
+            Damage::Truncation => file.set_len(start + sizes[2] / 2),
+        }
+        .unwrap();
+        Self { name, leader }
+    }
+
+    /// Waits until the damaged log has been set aside for a new copy.
+    fn wait_for_repair(&self, cluster: &Cluster) {
+        cluster.wait_logged(self.leader, &format!("then remove the directory topic={} ", self.name));
+    }
+}
+
+fn all_records() -> Vec<u32> {
+    Vec::from_iter(0..BATCHES * BATCH_RECORDS)
 }
 
 #[test]
-fn a_consumer_that_receives_a_damaged_batch_continues_with_another_replica() {
+fn a_consumer_continues_with_another_replica() {
     let cluster = Cluster::start();
-    let leader = damage_leader(&cluster, "3");
-    assert_eq!(cluster.consume("worn"), Vec::from_iter(0..RECORDS));
-    cluster.wait_logged(leader, "records are damaged on this disk");
-    cluster.wait_in_sync("worn");
+    for damage in ALL_DAMAGE {
+        let topic = DamagedTopic::create(&cluster, damage, "3");
+        assert_eq!(cluster.consume(&topic.name), all_records(), "{damage:?}");
+        topic.wait_for_repair(&cluster);
+        cluster.wait_in_sync(&topic.name);
+    }
 }
 
 #[test]
-fn a_new_follower_that_receives_a_damaged_batch_continues_with_another_replica() {
+fn a_share_group_continues_with_another_replica() {
     let cluster = Cluster::start();
-    let leader = damage_leader(&cluster, "2");
-    let replicas = cluster.replicas("worn");
-    let new_follower = (1..=3).find(|node| !replicas.contains(node)).expect("one node has no replica");
-    cluster
-        .run(&["cluster", "reassign", "worn", "--to", &format!("{leader},{new_follower}"), "--no-wait"], "");
-    cluster.wait_logged(leader, "records are damaged on this disk");
-    Retry::within(PATIENCE)
-        .until("the reassignment does not complete", || cluster.replicas("worn").len() == 2);
-    assert_eq!(cluster.consume("worn"), Vec::from_iter(0..RECORDS));
+    for damage in ALL_DAMAGE {
+        let topic = DamagedTopic::create(&cluster, damage, "3");
+        let output = cluster.dir.path().join(format!("{damage:?}.txt"));
+        let script = format!("echo $(cat) >> {}", output.display());
+        let name = topic.name.as_str();
+        let work =
+            ["work", name, "--group", name, "--from-beginning", "--idle", "1", "--", "sh", "-c", &script];
+        Retry::within(PATIENCE).until(&format!("{damage:?}: the group lacks records"), || {
+            cluster.run(&work, "");
+            let processed = std::fs::read_to_string(&output).unwrap_or_default();
+            all_records().iter().all(|number| processed.lines().any(|line| line == number.to_string()))
+        });
+        topic.wait_for_repair(&cluster);
+    }
+}
+
+#[test]
+fn a_new_follower_continues_with_another_replica() {
+    let cluster = Cluster::start();
+    for damage in ALL_DAMAGE {
+        let topic = DamagedTopic::create(&cluster, damage, "2");
+        let replicas = cluster.replicas(&topic.name);
+        let new_follower = (1..=3).find(|node| !replicas.contains(node)).expect("one node has no replica");
+        let target = format!("{},{new_follower}", topic.leader);
+        cluster.run(&["cluster", "reassign", &topic.name, "--to", &target, "--no-wait"], "");
+        topic.wait_for_repair(&cluster);
+        let is_reassigned = || cluster.replicas(&topic.name).len() == 2;
+        Retry::within(PATIENCE).until(&format!("{damage:?}: the reassignment does not end"), is_reassigned);
+        assert_eq!(cluster.consume(&topic.name), all_records(), "{damage:?}");
+    }
 }

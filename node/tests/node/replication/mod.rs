@@ -91,7 +91,7 @@ impl Cluster {
         let bootstrap: Vec<_> = up.map(|(_, (listen, _))| listen.as_str()).collect();
         let mut child = Command::new(env!("CARGO_BIN_EXE_highwater"))
             .args(args)
-            .args(["--bootstrap", &bootstrap.join(",")])
+            .env("HIGHWATER_BOOTSTRAP", bootstrap.join(","))
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())

@@ -62,7 +62,11 @@ impl Segment {
             base: self.base,
             holes: self.file.verification().holes(),
         };
-        match check.run(&self.file).1 {
+        let (verified, result) = check.run(&self.file);
+        // After a read error, the unverified range may end inside a batch, which then looks truncated to every
+        // reader. Only this check knows the segment's real size.
+        self.file.verification().mark_verified(verified);
+        match result {
             Err(LogError::Corrupt(corruption)) => Some(corruption),
             _ => None,
         }

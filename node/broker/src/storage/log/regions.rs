@@ -8,12 +8,15 @@ use highwater_core::batch::{BatchHeader, HEADER_BYTES, is_crc_valid};
 use highwater_core::ids::Offset;
 use std::io;
 
-/// Reads `regions` into one buffer, without verifying them. May block on disk I/O.
+/// Reads `regions` into one buffer, without verifying them. May block on disk I/O. A region whose data is lost
+/// becomes unverified, so that its next reader reports the damage.
 pub(crate) fn read_regions(regions: &[FileRegion]) -> io::Result<Bytes> {
     let mut bytes = BytesMut::zeroed(regions.iter().map(|region| region.len).sum());
     let mut filled = 0;
     for region in regions {
-        region.read_into(&mut bytes[filled..filled + region.len])?;
+        region
+            .read_into(&mut bytes[filled..filled + region.len])
+            .inspect_err(|error| region.report_read_error(error))?;
         filled += region.len;
     }
     Ok(bytes.freeze())
