@@ -75,7 +75,9 @@ fn partitions_whose_nodes_are_gone_for_good_begin_anew_elsewhere() {
 #[test]
 fn a_log_that_is_removed_or_shortened_after_a_kill_of_all_nodes_does_not_lead() {
     let (root, nodes) = (tempfile::tempdir().unwrap(), Nodes::new());
-    let start = || start_together([1, 2, 3].map(|id| nodes.in_dir(id, root.path())));
+    // With `min.insync.replicas=1`, only the last node to return counts as complete, and that may be node 1.
+    let serve = |id| nodes.in_dir(id, root.path()).set("min.insync.replicas=2");
+    let start = || start_together([1, 2, 3].map(serve));
     let brokers = start();
     for topic in ["removed", "shortened"] {
         topic_on(&brokers[0], topic, &[1, 2, 3]);
