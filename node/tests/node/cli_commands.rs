@@ -391,7 +391,8 @@ fn damage_and_loss_on_the_disk_are_found() {
     let broker = Broker::at(&data);
     broker.run("topic create t").ok();
     broker.run_with("produce t --key k", b"one\n").ok();
-    broker.run_with("produce t --key k --compression gzip", b"two\nthree\n").ok();
+    // The end of the input sends the batch. The default linger time can split it on a busy machine.
+    broker.run_with("produce t --key k --compression gzip --linger-ms 20000", b"two\nthree\n").ok();
     run(&format!("log verify {path}")).fails(2, &["a broker is running", "--live"]);
     assert_eq!(run(&format!("log verify {path} --live --json")).json()["verdict"], "whole");
     broker.stop();
