@@ -142,11 +142,16 @@ impl ShareGroupMember {
                     .locks
                     .release((*partition, acquired.first, acquired.last), self.context.endpoint as usize);
             }
-            for acquired in acquired.iter().filter(|acquired| acquired.final_outcome().is_some()) {
+            for acquired in acquired {
+                let Some(outcome) = acquired.final_outcome() else { continue };
                 for offset in acquired.first.0..=acquired.last.0 {
                     let acknowledged_by =
                         (self.context.endpoint as usize, i32::from(broker) + 1, env.clock().mono);
-                    env.oracle_state.shares.record_ack_sent((*partition, Offset(offset)), acknowledged_by);
+                    env.oracle_state.shares.record_ack_sent(
+                        (*partition, Offset(offset)),
+                        acknowledged_by,
+                        outcome,
+                    );
                 }
             }
         }

@@ -90,6 +90,8 @@ struct RecordHistory {
     /// The requests that accept or reject the record and have an unknown outcome, because the response is
     /// pending or was lost.
     pending_acks: SortedSet<AcknowledgementKey>,
+    /// The requests that accept the record and have not failed: they are confirmed or have an unknown outcome.
+    possible_accepts: SortedSet<AcknowledgementKey>,
     /// How often a member returned the record without an attempt to process it. Such deliveries do not raise
     /// the delivery count.
     return_count: i16,
@@ -168,8 +170,17 @@ impl ShareHistory {
     }
 
     /// Records that a member is about to send an acknowledgement that accepts or rejects the record.
-    pub fn record_ack_sent(&mut self, position: RecordPosition, ack: AcknowledgementKey) {
-        self.records.entry(position).or_default().pending_acks.insert(ack);
+    pub fn record_ack_sent(
+        &mut self,
+        position: RecordPosition,
+        ack: AcknowledgementKey,
+        outcome: AcknowledgementOutcome,
+    ) {
+        let record = self.records.entry(position).or_default();
+        record.pending_acks.insert(ack);
+        if outcome == AcknowledgementOutcome::Accepted {
+            record.possible_accepts.insert(ack);
+        }
     }
 
     /// Records that a share group member is about to hand an acquired record back to the broker without having
@@ -180,7 +191,9 @@ impl ShareHistory {
 
     /// Records that a broker rejected a member's acknowledgement of the record.
     pub fn record_ack_rejected(&mut self, position: RecordPosition, exchange: &ShareExchange) {
-        self.records.entry(position).or_default().pending_acks.remove(&exchange.acknowledgement_key());
+        let record = self.records.entry(position).or_default();
+        record.pending_acks.remove(&exchange.acknowledgement_key());
+        record.possible_accepts.remove(&exchange.acknowledgement_key());
     }
 
     /// Records that a broker confirmed a member's acknowledgement of a record. `outcome` is `None` if the
@@ -222,6 +235,9 @@ impl ShareHistory {
     /// if it is in `dead_letters`, the records found in the dead-letter queue, or if a member's acceptance was
     /// confirmed. Without a confirmed outcome, an acceptance or rejection that received no response also
     /// counts.
+    ///
+    /// A confirmed rejection requires a dead letter, unless an acceptance may have preceded it. As in Apache
+    /// Kafka, a broker confirms and ignores the acknowledgement of a record that the group has moved past.
     pub fn first_unfinished(
         &self,
         partition: TopicPartition,
@@ -231,7 +247,10 @@ impl ShareHistory {
         let is_unfinished = |offset: &Offset| {
             let record = self.records.get(&(partition, *offset));
             let is_done = record.is_some_and(|record| match record.finished {
-                Some((outcome, _)) => outcome == AcknowledgementOutcome::Accepted,
+                Some((AcknowledgementOutcome::Accepted, _)) => true,
+                Some((AcknowledgementOutcome::Rejected, confirmed_at)) => {
+                    record.possible_accepts.iter().any(|(_, _, sent)| *sent <= confirmed_at)
+                }
                 None => !record.pending_acks.is_empty(),
             });
             !is_done && !dead_letters.contains(&(partition, *offset))
@@ -413,6 +432,29 @@ mod tests {
     }
 
     #[test]
+    fn only_an_earlier_acceptance_that_has_not_failed_excuses_a_missing_dead_letter() {
+        let start = Instant::ZERO;
+        let rejection = exchange(1, start, 5, 3);
+        for (accept_second, has_failed, is_excused) in [(4, false, true), (4, true, false), (6, false, false)]
+        {
+            let mut history = ShareHistory::default();
+            let acceptance = exchange(2, start, accept_second, 3);
+            history.record_ack_sent(
+                POSITION,
+                acceptance.acknowledgement_key(),
+                AcknowledgementOutcome::Accepted,
+            );
+            if has_failed {
+                history.record_ack_rejected(POSITION, &acceptance);
+            }
+            let rejected = Some(AcknowledgementOutcome::Rejected);
+            assert_eq!(history.record_ack_confirmed(POSITION, start, rejection, rejected), Ok(()));
+            let unfinished = history.first_unfinished(POSITION.0, [POSITION.1], &SortedSet::new());
+            assert_eq!(unfinished.is_none(), is_excused, "sent at {accept_second} s, failed: {has_failed}");
+        }
+    }
+
+    #[test]
     fn rejected_record_must_be_dead_lettered() {
         let (start, mut history) = (Instant::ZERO, ShareHistory::default());
         let ack = exchange(1, start, 1, 3);
@@ -422,7 +464,7 @@ mod tests {
         );
         // A broker's rejection of one acknowledgement does not cancel an acknowledgement pending at another
         // broker.
-        history.record_ack_sent((POSITION.0, Offset(8)), (1, 2, start));
+        history.record_ack_sent((POSITION.0, Offset(8)), (1, 2, start), AcknowledgementOutcome::Rejected);
         history.record_ack_rejected((POSITION.0, Offset(8)), &ack);
         let (dead_letters, both) = (SortedSet::new(), [Offset(7), Offset(8)]);
         assert_eq!(history.first_unfinished(POSITION.0, both, &dead_letters), Some(Offset(7)));

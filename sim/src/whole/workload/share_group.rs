@@ -385,8 +385,8 @@ impl ShareGroupMember {
         let mut history = self.client.world.history();
         for ((partition, offset), acquired) in acquired {
             let position = record_position(&self.topic, *partition, *offset);
-            if acquired.verdict().is_some() {
-                history.shares.record_ack_sent(position, (self.number, broker, sent_at));
+            if let Some(outcome) = acquired.verdict() {
+                history.shares.record_ack_sent(position, (self.number, broker, sent_at), outcome);
             } else if acquired.kind == AcknowledgementKind::Return {
                 history.shares.record_return(position);
             }
