@@ -47,29 +47,33 @@ impl Sub<Duration> for Instant {
     }
 }
 
-/// The deadline of a state machine's pending timer, if it has one. The state machine uses it to avoid
-/// requesting redundant timers from its host, the code that owns the clock.
+/// The deadlines of a state machine's pending timers. The state machine uses them to avoid requesting redundant
+/// timers from its host, the code that owns the clock.
 ///
-/// Hosts cannot cancel timers. So the state machine requests another timer only for an earlier deadline, and
-/// recomputes its next deadline when the pending timer fires.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct ArmedDeadline(Option<Instant>);
+/// Hosts cannot cancel timers. So the state machine requests another timer only for a deadline before all
+/// pending ones, and recomputes its next deadline whenever a timer fires. It must remember the later timers too.
+/// Otherwise it would request a distant deadline again after each near one, and the timers would accumulate.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ArmedDeadline {
+    /// In descending order, so that the last one fires first.
+    pending: Vec<Instant>,
+}
 
 impl ArmedDeadline {
-    /// Decides whether a state machine needs a new timer for `next`, its next deadline. If no timer is pending
-    /// or `next` is earlier than the pending one, stores and returns `next`, and the caller must start a timer
-    /// for it. Otherwise, or if `next` is `None`, returns `None`.
+    /// Decides whether a state machine needs a new timer for `next`, its next deadline. If `next` is earlier
+    /// than all pending timers, stores and returns `next`, and the caller must start a timer for it. Otherwise,
+    /// or if `next` is `None`, returns `None`.
     #[must_use]
     pub fn arm(&mut self, next: Option<Instant>) -> Option<Instant> {
-        let next = next.filter(|next| self.0.is_none_or(|armed| *next < armed))?;
-        self.0 = Some(next);
+        let next = next.filter(|next| self.pending.last().is_none_or(|earliest| next < earliest))?;
+        self.pending.push(next);
         Some(next)
     }
 
-    /// Records that the timer for `deadline` has fired, so that [`Self::arm`] can request a new timer. Does
-    /// nothing if the most recently requested timer has a later deadline, because that timer is still pending.
+    /// Records that the timer for `deadline` has fired, so that [`Self::arm`] can request a new timer. Timers
+    /// with later deadlines remain pending.
     pub fn on_fired(&mut self, deadline: Instant) {
-        self.0.take_if(|armed| *armed <= deadline);
+        while self.pending.pop_if(|earliest| *earliest <= deadline).is_some() {}
     }
 }
 
@@ -131,8 +135,21 @@ mod tests {
             [at(5), None, None, None, at(3)]
         );
         armed_deadline.on_fired(Instant(3));
+        assert_eq!(armed_deadline.arm(at(9)), None, "the timer for 5 is still pending");
+        armed_deadline.on_fired(Instant(5));
         assert_eq!(armed_deadline.arm(at(9)), at(9));
         armed_deadline.on_fired(Instant(5));
         assert_eq!(armed_deadline.arm(at(9)), None, "a stale deadline does not disarm it");
+    }
+
+    #[test]
+    fn near_deadlines_do_not_multiply_the_timer_for_a_distant_one() {
+        let (mut armed_deadline, distant) = (ArmedDeadline::default(), Some(Instant(1000)));
+        assert_eq!(armed_deadline.arm(distant), distant);
+        for near in (1..100).map(Instant) {
+            assert_eq!(armed_deadline.arm(Some(near)), Some(near));
+            armed_deadline.on_fired(near);
+            assert_eq!(armed_deadline.arm(distant), None);
+        }
     }
 }

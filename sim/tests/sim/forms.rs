@@ -16,10 +16,6 @@ const NO_REASON: &str = "? |";
 /// field that `forms.md` does not list as unsent.
 const SEEDS_MAX: u64 = 150;
 
-/// A seed that shows an open fault: an idle node retains more timers than O43 allows. Delete this constant when
-/// the seed passes.
-const EXCESS_TIMERS_SEED: u64 = 47;
-
 /// When `forms.md` is regenerated, the test stops after this many consecutive seeds that send no new request
 /// version or field.
 const UNCHANGED_SEEDS_MAX: usize = 8;
@@ -69,12 +65,7 @@ fn unsent_request_forms_are_listed_with_a_reason() {
     let (mut coverage, mut tables) = (RequestCoverage::default(), Vec::new());
     for seed in 0..SEEDS_MAX {
         let outcome = run(&plan(seed));
-        if seed == EXCESS_TIMERS_SEED {
-            let violation = format!("{:?}", outcome.violation);
-            assert!(violation.contains("timers are armed"), "the known failure has changed: {violation}");
-        } else {
-            assert_eq!(outcome.violation, None, "{}", outcome.report());
-        }
+        assert_eq!(outcome.violation, None, "{}", outcome.report());
         coverage.merge(&outcome.request_coverage);
         let new = table(&coverage, old);
         let is_done = if should_update {

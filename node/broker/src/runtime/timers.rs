@@ -16,6 +16,9 @@ use tokio::sync::Notify;
 /// The maximum number of expired deadlines that the timer task fires before it yields to other tasks.
 const FIRED_BEFORE_YIELD_MAX: usize = 256;
 
+/// The minimum number of entries at which the heap is purged of dropped owners.
+const PURGE_ENTRIES_MIN: usize = 1024;
+
 /// A component that [`Timers`] calls back when a deadline that it armed has passed, such as a partition or a
 /// waiting fetch.
 pub(crate) trait DeadlineHandler: Send + Sync {
@@ -56,6 +59,20 @@ impl Ord for TimerEntry {
 struct TimerHeap {
     entries: BinaryHeap<Reverse<TimerEntry>>,
     sequence: u64,
+    /// The number of entries that the last purge retained.
+    retained: usize,
+}
+
+impl TimerHeap {
+    /// Removes the entries of dropped owners whenever the heap has doubled, at a constant cost per entry. Most
+    /// requests complete long before their deadline, which the client chooses, and each entry retains the
+    /// allocation of its request.
+    fn purge_if_grown(&mut self) {
+        if self.entries.len() >= PURGE_ENTRIES_MIN.max(2 * self.retained) {
+            self.entries.retain(|Reverse(entry)| entry.owner.strong_count() > 0);
+            self.retained = self.entries.len();
+        }
+    }
 }
 
 /// The node's timer service. It stores all armed deadlines, and calls the `DeadlineHandler` of each when it
@@ -86,6 +103,7 @@ impl Timers {
     /// Arms a deadline: calls `owner.on_deadline(at)` once `at` has passed, unless the owner has been dropped.
     pub(crate) fn arm(&self, at: Instant, owner: Weak<dyn DeadlineHandler>) {
         let mut heap = self.heap.lock();
+        heap.purge_if_grown();
         let first = heap.entries.peek().map(|Reverse(e)| e.at);
         heap.sequence += 1;
         let sequence = heap.sequence;
@@ -173,5 +191,20 @@ mod tests {
         assert_eq!(timers.armed_count(), 1);
         drop(waiting);
         assert_eq!(timers.next_deadline(), None);
+    }
+
+    #[test]
+    fn distant_deadlines_of_dropped_owners_do_not_accumulate() {
+        let clock = Clock::start();
+        let timers = Timers::new(clock.clone());
+        let waiting: Arc<dyn DeadlineHandler> = Arc::new(StubFetch);
+        let live = clock.mono() + Duration::from_secs(1);
+        timers.arm(live, Arc::downgrade(&waiting));
+        for _ in 0..10 * PURGE_ENTRIES_MIN {
+            let completed: Arc<dyn DeadlineHandler> = Arc::new(StubFetch);
+            timers.arm(live + Duration::from_secs(86_400), Arc::downgrade(&completed));
+        }
+        assert!(timers.armed_count() <= PURGE_ENTRIES_MIN, "{timers:?}");
+        assert_eq!(timers.next_deadline(), Some(live));
     }
 }
