@@ -10,6 +10,8 @@ use std::fmt;
 /// batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReplicatedBatchError {
+    /// The index of the invalid batch's first byte.
+    pub position: usize,
     /// The base offset in the invalid batch's header, or `None` if the header cannot be parsed.
     pub base_offset: Option<Offset>,
     /// A description of the defect in the batch.
@@ -38,27 +40,32 @@ pub fn parse_replicated_batches(bytes: &Bytes) -> Result<Vec<StampedBatch>, Repl
     let mut rest = bytes.clone();
     while !rest.is_empty() {
         let is_first = batches.is_empty();
+        let position = bytes.len() - rest.len();
         let header = match BatchHeader::parse(&rest) {
             Ok(header) => header,
             Err(_) if !is_first && rest.len() < HEADER_BYTES => break,
             Err(_) => {
-                return Err(ReplicatedBatchError { base_offset: None, reason: "no batch header is there" });
+                return Err(ReplicatedBatchError {
+                    position,
+                    base_offset: None,
+                    reason: "the batch header is invalid",
+                });
             }
         };
         let size = header.size_bytes();
-        let error = |reason| ReplicatedBatchError { base_offset: Some(header.base_offset), reason };
+        let error = |reason| ReplicatedBatchError { position, base_offset: Some(header.base_offset), reason };
         if size > rest.len() {
             if is_first {
-                return Err(error("it is cut off"));
+                return Err(error("the batch is truncated"));
             }
             break;
         }
         let batch = rest.split_to(size);
         if !is_crc_valid(&batch) {
-            return Err(error("its checksum does not hold"));
+            return Err(error("the batch does not match its checksum"));
         }
         if header.last_offset_delta < 0 || header.base_offset < Offset::ZERO {
-            return Err(error("its offsets make no sense"));
+            return Err(error("the batch has invalid offsets"));
         }
         batches.push(StampedBatch::from_stored(header, batch));
     }
@@ -107,5 +114,17 @@ mod tests {
         *bytes.last_mut().unwrap() ^= 1;
         let error = parse_replicated_batches(&Bytes::from(bytes)).unwrap_err();
         assert_eq!(error.base_offset, Some(Offset(5)));
+    }
+
+    #[test]
+    fn the_error_locates_the_first_damaged_record_or_header() {
+        const MAGIC_INDEX: usize = 16;
+        let size = stored_batch(5, 1).len();
+        let mut bytes = stored_batch(5, 1).repeat(3);
+        let position = |bytes: &[u8]| parse_replicated_batches(&bytes.to_vec().into()).unwrap_err().position;
+        bytes[3 * size - 1] ^= 1;
+        assert_eq!(position(&bytes), 2 * size);
+        bytes[size + MAGIC_INDEX] ^= 1;
+        assert_eq!(position(&bytes), size);
     }
 }

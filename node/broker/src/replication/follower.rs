@@ -323,7 +323,7 @@ fn validate_batches(
         }
         Some(_) => {
             let reason = "the batches that the reply announces are missing";
-            Err(batch::ReplicatedBatchError { base_offset: None, reason })
+            Err(batch::ReplicatedBatchError { position: 0, base_offset: None, reason })
         }
     }
 }
