@@ -20,7 +20,7 @@
 //! the log.
 
 mod budget;
-mod repeats;
+mod progress;
 mod session;
 mod set;
 mod slot_watches;
@@ -28,7 +28,7 @@ mod wait;
 mod watch;
 
 pub use budget::{FetchBudget, ReadLimit};
-pub use repeats::RepeatedFetches;
+pub use progress::{ReaderProgress, STALL_SWEEP_INTERVAL, SentBatches};
 pub use session::{
     FetchSessionCache, FetchSessionLimits, ReleasedWatch, SessionChanges, SessionId, SessionRequest,
     SessionSet, StartedFetch,

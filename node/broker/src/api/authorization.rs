@@ -10,7 +10,7 @@ use super::{RequestCall, Responder};
 use crate::audit;
 use crate::controller::ControllerCell;
 use crate::node::Node;
-use crate::partition::Partition;
+use crate::partition::{Partition, RecheckCause};
 use crate::requests::backlog::query_backlogs;
 use crate::requests::creation::CreationRequester;
 use crate::requests::fetches::FetchSessionRegistry;
@@ -30,6 +30,7 @@ use highwater_core::config::{AssignedGroupConfig, ConfigLayers, ConfigMap};
 use highwater_core::config::{BrokerConfig, ShareGroupConfig};
 use highwater_core::coordinator::group::assigned::GroupEnvironment;
 use highwater_core::coordinator::internal_topics::{CoordinatorTopic, InternalTopicSettings, key_type};
+use highwater_core::fetch::SentBatches;
 use highwater_core::ids::{BrokerId, ProducerId, TopicId, TopicPartition};
 use highwater_core::metadata::ConfigResource;
 use highwater_core::metadata::{Controller, DescribeContext, Endpoint, MetadataImage, Plan, PlanContext};
@@ -146,6 +147,20 @@ impl BrokerAccess {
     ) -> Result<Arc<Partition>, ErrorCode> {
         self.check_topic(operation, topic)?;
         self.node.partition_table().find(topic, index)
+    }
+
+    /// Has a local partition verify batches that the client was sent earlier. Does nothing if the partition has
+    /// been deleted or moved since. Checks no ACL, because the fetch was authorized and the client learns nothing.
+    pub(super) fn recheck_batches(
+        &self,
+        topic: TopicRef<'_>,
+        index: i32,
+        batches: SentBatches,
+        cause: RecheckCause,
+    ) {
+        if let Ok(partition) = self.node.partition_table().find(topic, index) {
+            partition.recheck(batches, cause);
+        }
     }
 
     /// Returns access to the cluster metadata without checking any ACL. The handler must authorize each topic

@@ -93,8 +93,8 @@ pub struct ConnState {
     produces: produce::ProduceQueue,
     /// The connection's waiting fetch requests, which are cancelled when the connection closes.
     fetches: Vec<Arc<fetch::PendingFetch>>,
-    /// The offsets from which the connection last received batches. `None` until its first fetch.
-    repeated_fetches: Option<fetch::SharedRepeatedFetches>,
+    /// Notices when the connection's consumer does not advance. `None` until its first fetch.
+    fetch_progress: Option<Arc<fetch::FetchProgressMonitor>>,
     /// The connection's waiting ShareFetch requests, which are cancelled when the connection closes.
     share_fetches: Vec<Arc<share::PendingShareFetch>>,
     /// The share sessions that end when this connection closes.
@@ -114,7 +114,7 @@ impl Default for ConnState {
             pacer: ProducerPacer::default(),
             produces: produce::ProduceQueue::default(),
             fetches: Vec::new(),
-            repeated_fetches: None,
+            fetch_progress: None,
             share_fetches: Vec::new(),
             share_sessions: Vec::new(),
         }
@@ -438,6 +438,9 @@ impl Service for NodeService {
         self.node.counters().connections.fetch_sub(1, Relaxed);
         for fetch in conn.state.fetches {
             fetch.cancel();
+        }
+        if let Some(progress) = conn.state.fetch_progress {
+            progress.handle_disconnect();
         }
         for fetch in conn.state.share_fetches {
             fetch.cancel();

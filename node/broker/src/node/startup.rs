@@ -9,7 +9,7 @@ use crate::maintenance::disk_monitor::DiskMonitor;
 use crate::maintenance::scrubbing::Scrubber;
 use crate::maintenance::worker::{MaintenanceContext, MaintenanceWorker};
 use crate::mirrors::{self, NodeMirrors};
-use crate::partition::{GrownPartitions, PartitionShell, RolledPartitions, TransactionRouter};
+use crate::partition::{GrownPartitions, PartitionShell, RecheckWorker, RolledPartitions, TransactionRouter};
 use crate::peers::calls::PeerCalls;
 use crate::registration::{BrokerMembership, BrokerRegistrar};
 use crate::replicas::LocalReplicas;
@@ -150,6 +150,7 @@ impl Node {
             upload_queue: UploadQueue::default(),
             traffic: TrafficByTopic::default(),
             integrity: IntegrityStats::default(),
+            rechecks: Arc::new(RecheckWorker::new(clock.clone())),
             log_limiter: Mutex::default(),
         });
         let broker_config = view.broker_config();
@@ -334,6 +335,7 @@ impl Node {
             start("hw-cold-reads", cold_reads.clone(), cold_reads.notifier()),
             start("hw-store-checks", shell.cold.verify_jobs().clone(), shell.cold.verify_jobs().notifier()),
             start("hw-scrubber", scrubber.clone(), scrubber.notifier()),
+            start("hw-rechecks", shell.rechecks.clone(), shell.rechecks.notifier()),
         ];
         let quorum = self.controller.start(&self.config.initial_controllers);
         let quorum_notifier = quorum.notifier().clone();

@@ -28,6 +28,8 @@ pub use open::{BatchFingerprint, ReplicaCheckpoint};
 pub(crate) use open::{OpenedPartition, PartitionOpenError, PartitionOpener};
 pub(crate) use read::ListOffsetError;
 pub use read::{ListOffsetResult, PlannedFetch};
+pub(crate) use recheck::RecheckCause;
+pub use recheck::RecheckWorker;
 pub use replicate::ReplicationStats;
 pub use rolled::RolledPartitions;
 pub use tier::UploadBacklog;
@@ -132,6 +134,8 @@ pub struct PartitionShell {
     pub traffic: TrafficByTopic,
     /// The node's record of damaged and lost records.
     pub integrity: IntegrityStats,
+    /// Verifies the batches that readers do not advance past.
+    pub rechecks: Arc<RecheckWorker>,
     /// Limits the rate of log messages about client requests that fail repeatedly.
     pub log_limiter: Mutex<LogRateLimiter<String>>,
 }
@@ -166,8 +170,6 @@ pub struct Partition {
     /// Set once a panic under the partition's lock has been reported, so that it is reported only once.
     /// `remove` also sets it, to suppress the report.
     is_panic_reported: AtomicBool,
-    /// Whether a worker has yet to finish a [`Partition::recheck`] of repeatedly fetched batches.
-    is_recheck_pending: AtomicBool,
     /// The topic's traffic counters, shared with its other replicas on this node.
     traffic: Arc<TopicTraffic>,
 }

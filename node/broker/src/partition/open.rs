@@ -245,7 +245,6 @@ impl PartitionOpener<'_> {
             config: RwLock::new(self.config),
             cell: CellLock::nonessential(state),
             is_panic_reported: AtomicBool::new(false),
-            is_recheck_pending: AtomicBool::new(false),
         });
         Ok(OpenedPartition { partition, report, replayed_bytes })
     }

@@ -1,21 +1,44 @@
 //! Finds damage that has occurred after this process wrote or verified a batch. The log trusts such batches,
 //! and does not verify them before a read.
 //!
-//! - The broker's own readers have the batches in memory, so they verify every read
+//! - Uploads, dead letters and coordinator loads have the batches in memory, so they verify every read
 //!   ([`Partition::read_verified`]). Otherwise an upload or a dead letter would store damaged records under a
 //!   new, valid checksum. The batches for a share group are verified in the same way.
 //! - Consumers and followers receive the batches straight from the file, and verify them themselves. If one
-//!   of them repeats a fetch ([`RepeatedFetches`](highwater_core::fetch::RepeatedFetches)), a worker verifies
-//!   the batches that it was sent ([`Partition::recheck`]).
+//!   of them does not advance ([`ReaderProgress`](highwater_core::fetch::ReaderProgress)), the
+//!   [`RecheckWorker`] verifies the batches that it was sent ([`Partition::recheck`]).
 
 use super::Partition;
-use crate::runtime::time_slicing::{TaskAborted, TimeSlicedTask};
+use crate::runtime::background::{BackgroundWorker, WorkerNotifier};
+use crate::runtime::clock::Clock;
 use crate::storage::log::{FileRegion, find_corruption, read_regions};
 use bytes::Bytes;
-use highwater_core::ids::Offset;
+use highwater_core::fetch::SentBatches;
+use highwater_core::sync::Mutex;
+use highwater_core::time::Instant;
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Weak;
-use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+/// The rate at which a node rechecks batches. Most suspects are intact, because every consumer that pauses or
+/// exits causes some, so rechecks must not compete with clients for the disk or the CPU.
+const RECHECK_BYTES_PER_SECOND: u64 = 16 * 1024 * 1024;
+
+/// The minimum size that a recheck counts as, because even a small read may cost a seek.
+const RECHECK_BYTES_MIN: u64 = 64 * 1024;
+
+/// The maximum number of waiting rechecks for each [`RecheckCause`].
+const QUEUED_RECHECKS_MAX: usize = 16_384;
+
+/// The behaviour of a reader that makes the batches which it was sent suspect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum RecheckCause {
+    /// The reader has fetched the batches several times. It is waiting for a repair, so this cause has priority.
+    RepeatedFetch,
+    /// The reader has stopped fetching the partition, or has disconnected.
+    StalledReader,
+}
 
 impl Partition {
     /// Reads `regions`, which the log has planned for one read, and verifies the checksum of each complete
@@ -31,16 +54,12 @@ impl Partition {
         Err(io::Error::new(io::ErrorKind::InvalidData, suspect.cause))
     }
 
-    /// Has a worker verify `bytes` bytes of batches from `offset`, because a reader has fetched them repeatedly.
-    /// Does nothing if such a check of this partition is already pending, so that readers cannot fill the
-    /// worker's queue.
-    pub(crate) fn recheck(&self, offset: Offset, bytes: usize) {
-        if !self.is_recheck_pending.swap(true, Relaxed) {
-            self.shell.read_pool.submit(RecheckTask { partition: self.me.clone(), offset, bytes });
-        }
+    /// Has the node's [`RecheckWorker`] verify `batches`, which a reader may have found corrupt.
+    pub(crate) fn recheck(&self, batches: SentBatches, cause: RecheckCause) {
+        self.shell.rechecks.enqueue(Recheck { partition: self.me.clone(), batches }, cause);
     }
 
-    fn verify_batches(&self, offset: Offset, bytes: usize) -> io::Result<()> {
+    fn verify_batches(&self, SentBatches { offset, bytes }: SentBatches) -> io::Result<()> {
         let plan =
             self.read_with_retry(|| Ok(self.with_log(|log| log.read(offset, bytes, log.end(), true))?));
         let plan = plan.map_err(|code| io::Error::other(code.name()))?;
@@ -48,31 +67,76 @@ impl Partition {
     }
 }
 
-/// The worker's part of [`Partition::recheck`].
-struct RecheckTask {
-    partition: Weak<Partition>,
-    offset: Offset,
-    bytes: usize,
+/// The background worker that verifies suspect batches, at most [`RECHECK_BYTES_PER_SECOND`].
+#[derive(Debug)]
+pub struct RecheckWorker {
+    clock: Clock,
+    notifier: WorkerNotifier,
+    queues: Mutex<RecheckQueues>,
 }
 
-impl TimeSlicedTask for RecheckTask {
-    fn step(&mut self) -> bool {
-        if let Some(partition) = self.partition.upgrade()
-            && let Err(error) = partition.verify_batches(self.offset, self.bytes)
+#[derive(Debug, Default)]
+struct RecheckQueues {
+    repeated: VecDeque<Recheck>,
+    stalled: VecDeque<Recheck>,
+    /// The end of the pause that the last recheck requires.
+    paused_until: Option<Instant>,
+}
+
+#[derive(Debug)]
+struct Recheck {
+    partition: Weak<Partition>,
+    batches: SentBatches,
+}
+
+impl RecheckWorker {
+    pub(crate) fn new(clock: Clock) -> Self {
+        Self { clock, notifier: WorkerNotifier::new(), queues: Mutex::default() }
+    }
+
+    /// Returns the notifier that wakes the worker.
+    pub(crate) const fn notifier(&self) -> &WorkerNotifier {
+        &self.notifier
+    }
+
+    /// Queues a recheck, unless its queue is full. The damage is then found when a reader next fails to advance,
+    /// or by the scrubber.
+    fn enqueue(&self, recheck: Recheck, cause: RecheckCause) {
+        let mut queues = self.queues.lock();
+        let was_idle = queues.repeated.is_empty() && queues.stalled.is_empty();
+        let queue = match cause {
+            RecheckCause::RepeatedFetch => &mut queues.repeated,
+            RecheckCause::StalledReader => &mut queues.stalled,
+        };
+        if queue.len() < QUEUED_RECHECKS_MAX {
+            queue.push_back(recheck);
+        }
+        drop(queues);
+        if was_idle {
+            self.notifier.notify();
+        }
+    }
+}
+
+impl BackgroundWorker for RecheckWorker {
+    fn run_once(&self) -> Option<Duration> {
+        let now = self.clock.mono();
+        let mut queues = self.queues.lock();
+        if let Some(until) = queues.paused_until.filter(|until| now < *until) {
+            return Some(until.since(now));
+        }
+        let Recheck { partition, batches } =
+            queues.repeated.pop_front().or_else(|| queues.stalled.pop_front())?;
+        let charged_bytes = (batches.bytes as u64).max(RECHECK_BYTES_MIN);
+        let pause = Duration::from_micros(charged_bytes * 1_000_000 / RECHECK_BYTES_PER_SECOND);
+        queues.paused_until = Some(now + pause);
+        drop(queues);
+        if let Some(partition) = partition.upgrade()
+            && let Err(error) = partition.verify_batches(batches)
         {
             // The partition has already logged any confirmed damage as an error.
-            tracing::debug!(topic = %partition.topic, %error, "repeatedly fetched batches failed verification");
+            tracing::debug!(topic = %partition.topic, %error, "suspect batches failed verification");
         }
-        false
-    }
-
-    fn is_awaited(&self) -> bool {
-        self.partition.strong_count() > 0
-    }
-
-    fn finish(self, _outcome: Result<(), TaskAborted>) {
-        if let Some(partition) = self.partition.upgrade() {
-            partition.is_recheck_pending.store(false, Relaxed);
-        }
+        Some(pause)
     }
 }

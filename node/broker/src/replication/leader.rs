@@ -9,7 +9,7 @@
 use super::Replication;
 use super::cold::{self, ColdReads};
 use super::throttle;
-use crate::partition::{Partition, PartitionWaiter, WakeTarget};
+use crate::partition::{Partition, PartitionWaiter, RecheckCause, WakeTarget};
 use crate::storage::log::ReadPlan;
 use crate::storage::region::FollowerPart;
 use crate::view::NodeView;
@@ -19,7 +19,7 @@ use highwater_core::cell::{
 };
 use highwater_core::config::BrokerConfig;
 use highwater_core::error_code::ErrorCode;
-use highwater_core::fetch::{FetchSlot, RepeatedFetches, WatchNumber};
+use highwater_core::fetch::{FetchSlot, ReaderProgress, SentBatches, WatchNumber};
 use highwater_core::ids::{BrokerEpoch, BrokerId, Token, TopicPartition};
 use highwater_core::replica::{
     PartitionFetchReply, REPLICATION_VERSION, ReplicaFetch, ReplicaFetchBody, ReplicaFetchReply,
@@ -60,7 +60,7 @@ enum SessionWakeup {
 struct FollowerSessionState {
     cell: cell::ReplicaSessionCell<FollowerWatch>,
     cold: ColdReads,
-    repeats: RepeatedFetches<TopicPartition>,
+    progress: ReaderProgress<TopicPartition>,
 }
 
 /// Identifies a watch, a fetch session's one-shot registration for updates of a partition, by that partition
@@ -97,7 +97,7 @@ impl FollowerSession {
     pub(super) fn new(replication: Weak<Replication>, follower: BrokerId, view: &NodeView) -> Arc<Self> {
         let cell = cell::ReplicaSessionCell::new(follower, session_config(&view.broker_config()));
         let state =
-            FollowerSessionState { cell, cold: ColdReads::default(), repeats: RepeatedFetches::default() };
+            FollowerSessionState { cell, cold: ColdReads::default(), progress: ReaderProgress::default() };
         Arc::new_cyclic(|weak_self| Self {
             replication,
             follower,
@@ -190,13 +190,13 @@ impl FollowerSession {
     /// state machine decides that a reply is due.
     fn advance(&self, replication: &Replication, state: &mut FollowerSessionState) {
         let Some(view) = replication.view() else { return };
-        let FollowerSessionState { cell, cold, repeats } = state;
+        let FollowerSessionState { cell, cold, progress } = state;
         let mut partitions = LocalSessionHost {
             session: self,
             replication,
             view: &view,
             cold,
-            repeats,
+            progress,
             is_throttled: false,
             throttled_bytes: 0,
             part_count: 0,
@@ -264,7 +264,7 @@ struct LocalSessionHost<'a> {
     replication: &'a Replication,
     view: &'a Arc<NodeView>,
     cold: &'a mut ColdReads,
-    repeats: &'a mut RepeatedFetches<TopicPartition>,
+    progress: &'a mut ReaderProgress<TopicPartition>,
     /// Whether the partition that is currently being served counts against the leader throttle.
     is_throttled: bool,
     /// The bytes planned for throttled partitions in the current pass over the follower's partitions. They have
@@ -359,10 +359,11 @@ impl LocalSessionHost<'_> {
     /// Has the partition verify the `bytes` bytes of batches in `reply` if the follower has already fetched
     /// them several times, because it may have found them corrupt.
     fn recheck_if_repeated(&mut self, reply: &PartitionFetchReply, bytes: usize) {
-        if self.repeats.record_response(reply.partition, reply.offset)
+        let batches = SentBatches { offset: reply.offset, bytes };
+        if self.progress.record_response(reply.partition, batches)
             && let Some(partition) = self.view.partition_table().get(reply.partition)
         {
-            partition.recheck(reply.offset, bytes);
+            partition.recheck(batches, RecheckCause::RepeatedFetch);
         }
     }
 

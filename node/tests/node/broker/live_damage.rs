@@ -57,6 +57,23 @@ async fn consume_reports_the_loss_and_can_skip_it() {
     assert!(output.contains("offsets 1 to 1 of partition 0 of topic orders are lost"), "{output}");
 }
 
+/// The Java consumer does not fetch a corrupt batch again. It stays connected, or its application exits.
+#[tokio::test]
+async fn a_single_fetch_reveals_damage_if_the_consumer_stalls_or_disconnects() {
+    for stays_connected in [true, false] {
+        let data = tempfile::tempdir().unwrap();
+        let broker = Serve::at(data.path()).start();
+        let client = create_orders(&broker).await;
+        overwrite_value(&data.path().join("orders-0"), b"second");
+
+        client.fetch("orders", 0, 0).await;
+        let _client = stays_connected.then_some(client);
+        // The connection closes only while the runtime is free to run its task.
+        let is_reported = async || broker.log().contains(LOSS_REPORT);
+        Retry::within(PATIENCE).until_async("the damage is not reported", is_reported).await;
+    }
+}
+
 #[tokio::test]
 async fn repeated_fetches_of_intact_batches_report_no_damage() {
     let broker = Serve::ephemeral().start();

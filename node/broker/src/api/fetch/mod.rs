@@ -9,10 +9,12 @@
 //! cache.
 
 mod pending;
+mod progress;
 mod response;
 mod unchecked;
 
-pub(super) use pending::{PendingFetch, SharedRepeatedFetches};
+pub(super) use pending::PendingFetch;
+pub(super) use progress::FetchProgressMonitor;
 pub(super) use response::{FetchResponsePart, send_parts};
 
 use super::RequestCall;
@@ -42,8 +44,11 @@ pub(super) fn handle(call: RequestCall<'_>, request: &FetchView) {
         _ => return response::send_error(call.responder, ErrorCode::InvalidRequest),
     };
     let mut names = TopicNameCache::default();
-    let partitions =
+    let partitions: Vec<_> =
         request.partitions().map(|p| to_fetch_partition(&mut names, p.topic, &p.partition)).collect();
+    let new_monitor = || FetchProgressMonitor::new(call.broker.clone());
+    let progress = call.conn.state.fetch_progress.get_or_insert_with(new_monitor).clone();
+    progress.record_request(&partitions);
     let forgotten: Vec<_> =
         request.forgotten().map(|p| (names.key(p.topic), PartitionIndex(p.partition))).collect();
     let session = SessionRequest {
@@ -72,7 +77,7 @@ pub(super) fn handle(call: RequestCall<'_>, request: &FetchView) {
         caller: call.caller,
         rack,
         reader: highwater_tier::cold::ReaderId::Client(call.conn.info.id.0),
-        repeats: call.conn.state.repeated_fetches.get_or_insert_default().clone(),
+        progress,
     };
     let pending = PendingFetch::new(call.broker.clone(), scope, params, client, call.responder);
     if pending.advance() == PendingFetchStatus::Waiting {

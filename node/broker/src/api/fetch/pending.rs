@@ -2,6 +2,7 @@
 //! [`PendingFetch`] locks it, reads from the partitions, registers watches (one-time notifications that a
 //! partition has more to read), sets timers, and sends the response.
 
+use super::progress::FetchProgressMonitor;
 use super::response::{self, FetchedBatches, topic_ref};
 use super::unchecked::{FetchCheckJob, UncheckedRead};
 use crate::api::Responder;
@@ -16,8 +17,8 @@ use highwater_core::cell::{
     ClientFetchReply, FetchCell, FetchHost, FetchParams, FetchScope, FetchStepOutput, PartitionRead,
     SessionLock, WatchRequest,
 };
-use highwater_core::fetch::{FetchPartition, FetchSlot, ReadLimit, RepeatedFetches, TopicKey, WatchNumber};
-use highwater_core::ids::{BrokerId, Offset, PartitionIndex};
+use highwater_core::fetch::{FetchPartition, FetchSlot, ReadLimit, WatchNumber};
+use highwater_core::ids::{BrokerId, Offset};
 use highwater_core::replica::{ConsumerFetchParams, FetchBounds};
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
@@ -30,9 +31,6 @@ use std::sync::{Arc, Weak};
 /// divided by this number. The client might never read the response, which would pin that memory.
 const COLD_MEMORY_DIVISOR: usize = 4;
 
-/// Counts a connection's repeated fetches of each partition. The connection shares it with its pending fetches.
-pub(crate) type SharedRepeatedFetches = Arc<Mutex<RepeatedFetches<(TopicKey, PartitionIndex)>>>;
-
 /// The client that has sent a fetch request.
 #[derive(Debug)]
 pub(super) struct FetchClient {
@@ -41,7 +39,7 @@ pub(super) struct FetchClient {
     pub(super) rack: Option<Arc<str>>,
     /// Identifies the client's connection to the cache of reads from the object store.
     pub(super) reader: ReaderId,
-    pub(super) repeats: SharedRepeatedFetches,
+    pub(super) progress: Arc<FetchProgressMonitor>,
 }
 
 /// A fetch request whose response has not been sent yet. Its connection keeps it alive; partitions and timers
@@ -188,7 +186,7 @@ impl PendingFetch {
                     .for_each(|read| read.records = FetchedBatches::default());
             },
         );
-        self.recheck_repeated_reads(&reply);
+        self.client.progress.record_response(&reply);
         if self.cold_bytes.load(Relaxed) > 0 {
             let reads = reply.results.iter_mut().flat_map(|(_, outcome)| outcome);
             self.broker.cold_reader().track_response(&responder, reads.map(|read| &mut read.records.cold));
@@ -206,22 +204,6 @@ impl PendingFetch {
             });
         } else {
             response::send(broker, responder, reply, isolation, throttle);
-        }
-    }
-
-    /// Has the partitions verify the batches in `reply` that this connection has already fetched several times,
-    /// because the client may have found them corrupt.
-    fn recheck_repeated_reads(&self, reply: &ClientFetchReply<FetchedBatches>) {
-        for (requested, outcome) in &reply.results {
-            let Ok(read) = outcome else { continue };
-            if read.records.regions.is_empty() {
-                continue;
-            }
-            let key = (requested.topic.clone(), requested.partition);
-            let should_recheck = self.client.repeats.lock().record_response(key, requested.fetch_offset);
-            if should_recheck && let Ok(partition) = FetchHost::find(&self, requested) {
-                partition.recheck(requested.fetch_offset, read.bytes);
-            }
         }
     }
 

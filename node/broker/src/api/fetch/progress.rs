@@ -1,0 +1,104 @@
+//! Has the partitions verify the batches that a connection's consumer does not advance past, because the
+//! consumer may have found them corrupt. [`ReaderProgress`] decides which batches those are.
+
+use super::response::{FetchedBatches, topic_ref};
+use crate::api::authorization::BrokerAccess;
+use crate::partition::RecheckCause;
+use crate::runtime::timers::DeadlineHandler;
+use highwater_core::cell::ClientFetchReply;
+use highwater_core::fetch::{FetchPartition, ReaderProgress, STALL_SWEEP_INTERVAL, SentBatches, TopicKey};
+use highwater_core::ids::PartitionIndex;
+use highwater_core::sync::Mutex;
+use highwater_core::time::Instant;
+use std::sync::{Arc, Weak};
+
+/// Identifies a partition as the consumer's requests do.
+type PartitionKey = (TopicKey, PartitionIndex);
+
+/// Monitors the fetches of one connection. The connection shares it with its pending fetches.
+#[derive(Debug)]
+pub(crate) struct FetchProgressMonitor {
+    broker: BrokerAccess,
+    weak_self: Weak<Self>,
+    state: Mutex<MonitorState>,
+}
+
+#[derive(Debug, Default)]
+struct MonitorState {
+    progress: ReaderProgress<PartitionKey>,
+    is_sweep_scheduled: bool,
+}
+
+impl FetchProgressMonitor {
+    pub(super) fn new(broker: BrokerAccess) -> Arc<Self> {
+        Arc::new_cyclic(|weak_self| Self { broker, weak_self: weak_self.clone(), state: Mutex::default() })
+    }
+
+    /// Records the fetch offsets of a request.
+    pub(super) fn record_request(&self, partitions: &[FetchPartition]) {
+        let mut state = self.state.lock();
+        for requested in partitions {
+            state.progress.record_request(&partition_key(requested), requested.fetch_offset);
+        }
+    }
+
+    /// Records the batches that `reply` sends from local files. The object store's blocks have already been
+    /// verified.
+    pub(super) fn record_response(&self, reply: &ClientFetchReply<FetchedBatches>) {
+        let mut state = self.state.lock();
+        let was_sweep_scheduled = state.is_sweep_scheduled;
+        let mut repeated = Vec::new();
+        for (requested, outcome) in &reply.results {
+            let Ok(read) = outcome else { continue };
+            if read.records.regions.is_empty() {
+                continue;
+            }
+            state.is_sweep_scheduled = true;
+            let batches = SentBatches { offset: requested.fetch_offset, bytes: read.bytes };
+            if state.progress.record_response(partition_key(requested), batches) {
+                repeated.push((partition_key(requested), batches));
+            }
+        }
+        let should_schedule_sweep = state.is_sweep_scheduled && !was_sweep_scheduled;
+        drop(state);
+        if should_schedule_sweep {
+            self.schedule_sweep();
+        }
+        self.recheck(repeated, RecheckCause::RepeatedFetch);
+    }
+
+    /// Called when the connection closes. A consumer that finds a corrupt batch often exits.
+    pub(crate) fn handle_disconnect(&self) {
+        let stalled = self.state.lock().progress.finish();
+        self.recheck(stalled, RecheckCause::StalledReader);
+    }
+
+    fn schedule_sweep(&self) {
+        let handler: Weak<dyn DeadlineHandler> = self.weak_self.clone();
+        self.broker.timers().arm(self.broker.clock().mono() + STALL_SWEEP_INTERVAL, handler);
+    }
+
+    fn recheck(&self, suspects: Vec<(PartitionKey, SentBatches)>, cause: RecheckCause) {
+        for ((topic, index), batches) in suspects {
+            self.broker.recheck_batches(topic_ref(&topic), index.0, batches, cause);
+        }
+    }
+}
+
+impl DeadlineHandler for FetchProgressMonitor {
+    fn on_deadline(&self, _at: Instant) {
+        let mut state = self.state.lock();
+        let stalled = state.progress.sweep();
+        let needs_sweep = state.progress.needs_sweep();
+        state.is_sweep_scheduled = needs_sweep;
+        drop(state);
+        if needs_sweep {
+            self.schedule_sweep();
+        }
+        self.recheck(stalled, RecheckCause::StalledReader);
+    }
+}
+
+fn partition_key(requested: &FetchPartition) -> PartitionKey {
+    (requested.topic.clone(), requested.partition)
+}
