@@ -4,9 +4,10 @@
 use crate::backup::BackupName;
 use crate::upload::UploadShortfall;
 use bytes::Bytes;
-use highwater_core::ids::{BrokerId, Offset};
+use highwater_core::ids::{BrokerId, Offset, PartitionIndex};
 use highwater_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
+use std::ops::Range;
 
 /// The first byte of an encoded `highwater backup` request. It distinguishes the request from the Restore API's
 /// other payload, a `RestorePayload` (metadata to restore), which never starts with this byte. Older releases
@@ -75,6 +76,31 @@ pub struct BackupGaps {
     pub missing: Vec<MissingObject>,
     /// The partitions, as `topic-number`, whose leaders could not complete the upload, each with the reason.
     pub shortfalls: Vec<(String, UploadShortfall)>,
+    /// The records that the backup marks as lost. Encoded after the reply; see [`BackupControlReply::encode`].
+    #[serde(skip)]
+    pub lost_ranges: Vec<LostOffsetRange>,
+}
+
+/// A range of offsets whose records the cluster had already lost when it uploaded them. The field names appear
+/// in the JSON of `highwater backup` and `highwater restore`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LostOffsetRange {
+    pub topic: String,
+    pub partition: i32,
+    pub first_offset: i64,
+    pub last_offset: i64,
+}
+
+impl LostOffsetRange {
+    /// Describes `offsets` of partition `partition` of the topic named `topic`.
+    pub fn new(topic: &str, partition: PartitionIndex, offsets: &Range<Offset>) -> Self {
+        Self {
+            topic: topic.to_owned(),
+            partition: partition.0,
+            first_offset: offsets.start.0,
+            last_offset: offsets.end.0 - 1,
+        }
+    }
 }
 
 /// An object that the cluster's metadata reference, but that is missing from the store.
@@ -113,6 +139,10 @@ pub struct BackupOverview {
     pub missing: Vec<MissingObject>,
     /// The backup status of each topic that currently exists in the cluster.
     pub topics: Vec<TopicBackupStatus>,
+    /// The records that the store marked as lost at its last check. Encoded after the reply; see
+    /// [`BackupControlReply::encode`].
+    #[serde(skip)]
+    pub lost_ranges: Vec<LostOffsetRange>,
 }
 
 /// The backup and upload progress of one topic, as part of a [`BackupOverview`].
@@ -155,9 +185,10 @@ pub struct OwnershipReport {
 }
 
 impl BackupOverview {
-    /// Removes the entries and missing objects of all topics for which `is_selected` returns false.
+    /// Removes the entries, missing objects and lost ranges of all topics for which `is_selected` returns false.
     pub fn retain_topics(&mut self, is_selected: impl Fn(&str) -> bool) {
         self.topics.retain(|topic| is_selected(&topic.name));
+        self.lost_ranges.retain(|lost| is_selected(&lost.topic));
         self.missing
             .retain(|missing| missing.partition.rsplit_once('-').is_none_or(|(topic, _)| is_selected(topic)));
     }
@@ -177,13 +208,56 @@ impl BackupControlRequest {
 }
 
 impl BackupControlReply {
-    /// Encodes the reply as the payload of a Restore response.
+    /// Encodes the reply as the payload of a Restore response. Any lost ranges follow the reply, where the commands
+    /// of older releases ignore them.
     pub fn encode(&self) -> Bytes {
-        postcard::to_allocvec(self).expect("postcard can serialize every field").into()
+        let lost_ranges = match self {
+            Self::Status(BackupOverview { lost_ranges, .. })
+            | Self::BackedUp(BackupGaps { lost_ranges, .. }) => &lost_ranges[..],
+            Self::InProgress(_) | Self::Owner(_) => &[],
+        };
+        let bytes = if lost_ranges.is_empty() {
+            postcard::to_allocvec(self)
+        } else {
+            postcard::to_allocvec(&(self, lost_ranges))
+        };
+        bytes.expect("postcard can serialize every field").into()
     }
 
     /// Decodes the output of [`BackupControlReply::encode`]. Returns `None` if the bytes are malformed.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        postcard::from_bytes(bytes).ok()
+        let (mut reply, rest) = postcard::take_from_bytes(bytes).ok()?;
+        if let Self::Status(BackupOverview { lost_ranges, .. })
+        | Self::BackedUp(BackupGaps { lost_ranges, .. }) = &mut reply
+            && !rest.is_empty()
+        {
+            *lost_ranges = postcard::from_bytes(rest).ok()?;
+        }
+        Some(reply)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn replies_with(lost_ranges: Vec<LostOffsetRange>) -> [BackupControlReply; 2] {
+        [
+            BackupControlReply::BackedUp(BackupGaps {
+                lost_ranges: lost_ranges.clone(),
+                ..Default::default()
+            }),
+            BackupControlReply::Status(BackupOverview { lost_ranges, ..Default::default() }),
+        ]
+    }
+
+    #[test]
+    fn lost_ranges_extend_a_reply_that_older_releases_still_decode() {
+        let lost = LostOffsetRange::new("orders", PartitionIndex(2), &(Offset(5)..Offset(8)));
+        for (extended, plain) in replies_with(vec![lost]).into_iter().zip(replies_with(Vec::new())) {
+            assert_eq!(BackupControlReply::decode(&extended.encode()), Some(extended.clone()));
+            assert_eq!(postcard::from_bytes::<BackupControlReply>(&extended.encode()).as_ref(), Ok(&plain));
+            assert_eq!(BackupControlReply::decode(&postcard::to_allocvec(&plain).unwrap()), Some(plain));
+        }
     }
 }

@@ -33,6 +33,7 @@ pub mod manifest;
 pub mod memory;
 pub mod names;
 pub mod ownership;
+mod parallel;
 pub mod probe;
 pub mod restore;
 pub mod sealed;

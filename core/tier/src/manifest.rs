@@ -58,6 +58,13 @@ impl ManifestEntry {
         self.height == 0
     }
 
+    /// Returns the entry's offsets from `log_start` on, if it references a placeholder for lost records (see
+    /// [`ChunkFooter::is_lost`](crate::chunk::ChunkFooter::is_lost)). Returns `None` if no such offsets exist.
+    pub fn lost_offsets(&self, log_start: Offset) -> Option<Range<Offset>> {
+        let is_placeholder = self.is_chunk() && self.bytes == 0;
+        (is_placeholder && self.end > log_start).then(|| self.start.max(log_start)..self.end)
+    }
+
     /// Returns the name of the object that the manifest entry references: a chunk of record batches, or a page
     /// of further entries.
     pub const fn name(&self, partition: TopicPartition) -> ObjectName {

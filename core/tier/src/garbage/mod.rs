@@ -37,11 +37,13 @@
 //! Highwater would not have written.
 
 mod audit;
+mod gaps;
 mod hold;
 mod referenced;
 
 pub(crate) use audit::has_lost_object;
 pub use audit::{BrokenPointer, audit};
+pub use gaps::{StoredGap, find_gaps};
 pub use hold::RestoreHold;
 
 use crate::backup::{self, BackupError, BackupName, MetadataBackup};

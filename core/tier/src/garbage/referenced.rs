@@ -1,20 +1,25 @@
 //! Collects the objects that a partition's pointers reference: manifests, manifest pages and chunks. Garbage
-//! collection and the audit use the set.
+//! collection, the audit and the search for gaps use the set.
 
 use crate::manifest::{Manifest, ManifestPage};
 use crate::names::{ObjectKind, ObjectName};
 use crate::sealed::FormatError;
 use crate::store::{Store, StoreError};
 use bytes::Bytes;
-use highwater_core::ids::TopicPartition;
+use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::sorted::SortedSet;
 use highwater_core::tier::{ManifestPointer, ObjectId};
 use std::fmt;
+use std::ops::Range;
 
 /// The set of stored objects (manifests, manifest pages and chunks of records) that are reachable from a
 /// partition's metadata. It uses about 50 bytes for each chunk.
 #[derive(Debug)]
-pub(super) struct ReferencedObjects(SortedSet<(ObjectId, ObjectKind)>);
+pub(super) struct ReferencedObjects {
+    objects: SortedSet<(ObjectId, ObjectKind)>,
+    /// The offsets that the referenced placeholders mark as lost, in no particular order.
+    pub(super) gaps: Vec<Range<Offset>>,
+}
 
 /// The reason why a manifest or manifest page cannot be read.
 #[derive(Debug)]
@@ -41,7 +46,7 @@ impl ReferencedObjects {
         partition: TopicPartition,
         pointers: [Option<&ManifestPointer>; 2],
     ) -> Result<Self, ManifestLoadError> {
-        let mut referenced = Self(SortedSet::new());
+        let mut referenced = Self { objects: SortedSet::new(), gaps: Vec::new() };
         for pointer in pointers {
             if let Some(pointer) = pointer
                 && let Some(id) = pointer.manifest
@@ -53,15 +58,15 @@ impl ReferencedObjects {
     }
 
     pub(super) fn contains(&self, object: &ObjectName) -> bool {
-        self.0.contains(&(object.id, object.kind))
+        self.objects.contains(&(object.id, object.kind))
     }
 
     /// Returns the referenced objects that are not in `objects`.
     pub(super) fn without(mut self, partition: TopicPartition, objects: &[ObjectName]) -> Vec<ObjectName> {
         for object in objects {
-            self.0.remove(&(object.id, object.kind));
+            self.objects.remove(&(object.id, object.kind));
         }
-        self.0.iter().map(|&(id, kind)| ObjectName { partition, id, kind }).collect()
+        self.objects.iter().map(|&(id, kind)| ObjectName { partition, id, kind }).collect()
     }
 
     async fn add_manifest(
@@ -70,14 +75,15 @@ impl ReferencedObjects {
         root: ObjectName,
         pointer: &ManifestPointer,
     ) -> Result<(), ManifestLoadError> {
-        if !self.0.insert((root.id, root.kind)) {
+        if !self.objects.insert((root.id, root.kind)) {
             return Ok(());
         }
         let manifest = Manifest::decode(&get(store, root).await?, pointer);
         let mut entries = manifest.map_err(|error| ManifestLoadError::Format(root, error))?.entries;
         while let Some(entry) = entries.pop() {
             let name = entry.name(root.partition);
-            let is_new = self.0.insert((name.id, name.kind));
+            let is_new = self.objects.insert((name.id, name.kind));
+            self.gaps.extend(entry.lost_offsets(pointer.start));
             if is_new && !entry.is_chunk() {
                 let page = ManifestPage::decode(&get(store, name).await?, &entry);
                 entries.extend(page.map_err(|error| ManifestLoadError::Format(name, error))?.entries);

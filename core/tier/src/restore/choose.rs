@@ -60,7 +60,7 @@ pub async fn topics_with_name(
         })
     });
     let mut topics: Vec<(TopicId, BackupName)> = Vec::new();
-    for (id, backup) in super::parallel::try_join_all(reads).await?.into_iter().flatten() {
+    for (id, backup) in crate::parallel::try_join_all(reads).await?.into_iter().flatten() {
         if topics.iter().all(|(seen_id, _)| *seen_id != id) {
             topics.push((id, backup));
         }

@@ -5,10 +5,11 @@
 
 use super::partition::PAGE_ENTRIES;
 use super::reader::PartitionObjectReader;
-use super::{DamagedObject, RestoreOptions, RestorePlan, RestoreProgress, parallel};
+use super::{DamagedObject, RestoreOptions, RestorePlan, RestoreProgress};
 use crate::chunk::Chunk;
 use crate::manifest::{Manifest, ManifestEntry};
 use crate::names::ObjectName;
+use crate::parallel;
 use crate::store::{Store, StoreError};
 use highwater_core::ids::{LeaderEpoch, TopicId, TopicPartition};
 use highwater_core::tier::{ManifestPointer, ObjectId};

@@ -26,7 +26,6 @@
 mod choose;
 mod coordinators;
 mod copy;
-mod parallel;
 mod partition;
 mod reader;
 mod receipt;
@@ -43,6 +42,7 @@ pub use torn::TornTransaction;
 
 use crate::backup::MetadataBackup;
 use crate::names::ObjectName;
+use crate::parallel;
 use crate::store::{Store, StoreError};
 use bytes::Bytes;
 use highwater_core::config::{ConfigMap, split_list};

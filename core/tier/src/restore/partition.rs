@@ -138,7 +138,7 @@ impl PartitionExamination<'_> {
         if should_read_all || has_lost_object(self.reader.store, self.job.partition, self.saved).await? {
             self.read_all(&mut manifest).await?;
         } else {
-            stored.iter().for_each(|entry| self.record_gap(entry));
+            self.result.gaps.extend(stored.iter().filter_map(|entry| entry.lost_offsets(self.saved.start)));
         }
         let open = self.open_transactions(&manifest.producer_snapshot.producers, &stored).await?;
         for (id, producer) in manifest.producer_snapshot.producers.iter() {
@@ -186,7 +186,7 @@ impl PartitionExamination<'_> {
             if entry.end <= self.saved.start {
                 continue;
             }
-            self.record_gap(&entry);
+            self.result.gaps.extend(entry.lost_offsets(self.saved.start));
             let chunk = if entry.is_chunk() {
                 self.reader.chunk(&entry).await?
             } else if let Some(page) = self.reader.page(&entry).await? {
@@ -218,14 +218,6 @@ impl PartitionExamination<'_> {
             manifest.producer_snapshot = producer_snapshot;
         }
         Ok(())
-    }
-
-    /// Records the offsets of `entry` after the partition's start if it is a placeholder for lost records.
-    fn record_gap(&mut self, entry: &ManifestEntry) {
-        let is_placeholder = entry.is_chunk() && entry.bytes == 0;
-        if is_placeholder && entry.end > self.saved.start {
-            self.result.gaps.push(entry.start.max(self.saved.start)..entry.end);
-        }
     }
 
     /// Returns the transactions that are open in `producers`, each with its outcome according to the chunk

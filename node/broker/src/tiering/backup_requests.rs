@@ -19,7 +19,9 @@ use highwater_core::sync::Mutex;
 use highwater_core::tier::ObjectId;
 use highwater_core::time::Instant;
 use highwater_core::transport::{Frame, FrameKind, PeerIdentity, TrafficClass};
-use highwater_tier::control::{BackupControlReply, BackupGaps, BackupRequest, MissingObject};
+use highwater_tier::control::{
+    BackupControlReply, BackupGaps, BackupRequest, LostOffsetRange, MissingObject,
+};
 use highwater_tier::garbage;
 use highwater_tier::names::ObjectKind;
 use highwater_tier::upload::{UploadRequest, UploadShortfall, UploaderSettings};
@@ -126,6 +128,8 @@ pub(crate) struct BackupRequests {
     /// The result of the last audit of the object store: the partitions' manifest pointers (their entries in
     /// the metadata) that refer to missing or damaged objects.
     broken_pointers: Mutex<Vec<garbage::BrokenPointer>>,
+    /// The offsets that the store marked as lost when each topic was last checked.
+    stored_gaps: Mutex<Vec<garbage::StoredGap>>,
     pub(super) status_lock: tokio::sync::Mutex<()>,
 }
 
@@ -155,6 +159,7 @@ impl BackupRequests {
             uploads: Mutex::default(),
             last_completed: Mutex::default(),
             broken_pointers: Mutex::default(),
+            stored_gaps: Mutex::default(),
             status_lock: tokio::sync::Mutex::default(),
         });
         requests.peers.register_handler(FrameKind::Backup, Arc::<Self>::downgrade(&requests));
@@ -295,9 +300,8 @@ impl BackupRequests {
     }
 
     /// Runs one backup: audits the store for lost objects if requested, commands all brokers to upload, and
-    /// writes the metadata. Returns the missing objects and incompletely uploaded partitions. Returns `None` if
-    /// this cluster may not write to the store, the store fails, the uploads time out, or this node is no
-    /// longer the active controller.
+    /// writes the metadata. Returns what the backup lacks. Returns `None` if this cluster may not write to the
+    /// store, the store fails, the uploads time out, or this node is no longer the active controller.
     async fn back_up(&self, request: &BackupRequest) -> Option<BackupGaps> {
         let deadline = self.maintenance.clock().steady().mono() + BACKUP_TIME_MAX;
         let image = self.maintenance.view.image();
@@ -312,7 +316,7 @@ impl BackupRequests {
         });
         let upload = UploadCommand {
             id: request.id,
-            topics,
+            topics: topics.clone(),
             broken_manifests: broken.collect(),
             is_full_upload: request.reupload_all,
         };
@@ -324,7 +328,34 @@ impl BackupRequests {
         let named = shortfalls
             .into_iter()
             .filter_map(|(id, shortfall_reason)| Some((partition_name(&image, id)?, shortfall_reason)));
-        Some(BackupGaps { missing: still_missing(&image, &lost), shortfalls: named.collect() })
+        // The uploads may have found damage, so this search must follow them.
+        let gaps = if request.audit { self.find_gaps(&image, is_selected).await? } else { Vec::new() };
+        Some(BackupGaps {
+            missing: still_missing(&image, &lost),
+            shortfalls: named.collect(),
+            lost_ranges: retained_ranges(&image, &gaps),
+        })
+    }
+
+    /// Reads which offsets of the selected topics the store marks as lost, and remembers them for
+    /// [`Self::lost_ranges`]. Returns `None` if the store fails.
+    async fn find_gaps(
+        &self,
+        image: &MetadataImage,
+        is_selected: impl Fn(TopicId) -> bool,
+    ) -> Option<Vec<garbage::StoredGap>> {
+        let selected = image.pointers().filter(|(partition, _)| is_selected(partition.topic_id));
+        let pointers = Vec::from_iter(selected.map(|(partition, pointer)| (partition, *pointer)));
+        let gaps = garbage::find_gaps(&*self.maintenance.bucket.store()?, &pointers).await.ok()?;
+        let mut known = self.stored_gaps.lock();
+        known.retain(|gap| !is_selected(gap.partition.topic_id));
+        known.extend(gaps.iter().cloned());
+        Some(gaps)
+    }
+
+    /// Returns the offsets that the store is known to mark as lost.
+    pub(super) fn lost_ranges(&self, image: &MetadataImage) -> Vec<LostOffsetRange> {
+        retained_ranges(image, &self.stored_gaps.lock())
     }
 
     /// Returns the objects that the last audit found missing and that no upload has replaced since.
@@ -351,7 +382,9 @@ impl BackupRequests {
     }
 
     /// Audits the store for lost objects, and has the partition leaders upload the affected records again.
+    /// Also updates the known gaps.
     pub(super) async fn repair(&self) {
+        self.find_gaps(&self.maintenance.view.image(), |_| true).await;
         let Some(lost) = self.audit(&self.maintenance.view.image()).await.filter(|lost| !lost.is_empty())
         else {
             return;
@@ -504,6 +537,16 @@ impl BackupRequests {
 
 fn partition_name(image: &MetadataImage, id: TopicPartition) -> Option<String> {
     Some(format!("{}-{}", image.topic_by_id(id.topic_id)?.name, id.partition))
+}
+
+/// Describes those `gaps` that neither retention nor the deletion of their topic has removed.
+fn retained_ranges(image: &MetadataImage, gaps: &[garbage::StoredGap]) -> Vec<LostOffsetRange> {
+    let ranges = gaps.iter().filter_map(|garbage::StoredGap { partition, offsets }| {
+        let topic = image.topic_by_id(partition.topic_id)?;
+        let retained = offsets.start.max(image.pointer(*partition)?.start)..offsets.end;
+        (!retained.is_empty()).then(|| LostOffsetRange::new(&topic.name, partition.partition, &retained))
+    });
+    ranges.collect()
 }
 
 fn still_missing(image: &MetadataImage, lost: &[garbage::BrokenPointer]) -> Vec<MissingObject> {

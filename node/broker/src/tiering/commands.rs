@@ -44,6 +44,7 @@ impl BackupRequests {
                 let status = status(&self.maintenance, &image).await?;
                 Ok(BackupControlReply::Status(BackupOverview {
                     missing: self.missing_objects(&image),
+                    lost_ranges: self.lost_ranges(&image),
                     ..status
                 }))
             }
@@ -99,6 +100,7 @@ async fn status(
         fault: bucket.fault_message(),
         may_write: bucket.generation().is_some(),
         missing: Vec::new(),
+        lost_ranges: Vec::new(),
         topics: image.topics().map(|topic| topic_status(topic)).collect(),
     })
 }

@@ -37,6 +37,9 @@ pub(in crate::cli) struct NowArgs {
     /// Give up the tiered records of partitions whose manifest the store has lost
     #[arg(long)]
     force: bool,
+    /// Succeed although the backup lacks records that were damaged before their upload
+    #[arg(long)]
+    skip_lost: bool,
     /// Fail after this time; the uploads go on
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = parse_time)]
     timeout: Duration,
@@ -57,6 +60,9 @@ pub(super) fn run(args: &NowArgs, output: Output) -> Result<(), CliError> {
         let (report, kept) = done?;
         output.print(&report, Report::text)?;
         report.check_all_are_uploaded()?;
+        if !args.skip_lost {
+            check_nothing_is_lost(&report)?;
+        }
         check_uploaded_anew(&kept)
     })
 }
@@ -83,6 +89,8 @@ async fn back_up(
         kept.extend(partitions_with(&gaps, UploadShortfall::DiskLacksRecords));
         let mut after = status(client, &args.topics).await?;
         after.topics.retain(|topic| before.topics.iter().any(|known| known.name == topic.name));
+        // Another controller may have sent the status, and would not know of the gaps yet.
+        after.lost_ranges.clone_from(&gaps.lost_ranges);
         let report = Report::of(&after, &wanted);
         let short = report.topics.iter().filter(|row| row.is_uploaded && row.unsaved_records != Some(0));
         let lacking = Vec::from_iter(short.map(|row| row.topic.clone()));
@@ -110,6 +118,20 @@ async fn back_up(
 
 fn partitions_with(gaps: &BackupGaps, shortfall: UploadShortfall) -> Vec<String> {
     gaps.shortfalls.iter().filter(|(_, why)| *why == shortfall).map(|(name, _)| name.clone()).collect()
+}
+
+fn check_nothing_is_lost(report: &Report) -> Result<(), CliError> {
+    let ranges = report.lost_before_backup.iter();
+    let mut partitions = Vec::from_iter(ranges.map(|lost| format!("{}-{}", lost.topic, lost.partition)));
+    partitions.dedup();
+    if partitions.is_empty() {
+        return Ok(());
+    }
+    Err(CliError::new(format!(
+        "the backup lacks records of {}, which were damaged before their upload; it has all other records\n  \
+         --skip-lost accepts the loss; it is reported until retention or a DeleteRecords request removes those offsets",
+        format_name_list(&partitions)
+    )))
 }
 
 fn check_uploaded_anew(kept: &[String]) -> Result<(), CliError> {

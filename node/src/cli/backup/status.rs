@@ -2,7 +2,7 @@
 
 use super::{ask, unreadable};
 use crate::cli::mirror::values::parse_time;
-use crate::cli::restore::now;
+use crate::cli::restore::{format_lost_ranges, now};
 use clap::Args;
 use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
@@ -14,7 +14,9 @@ use highwater_report::client::Client;
 use highwater_report::groups::lag::duration;
 use highwater_report::offsets::{self, EARLIEST, Place};
 use highwater_report::{CliError, datetime};
-use highwater_tier::control::{BackupControlReply, BackupControlRequest, BackupOverview, TopicBackupStatus};
+use highwater_tier::control::{
+    BackupControlReply, BackupControlRequest, BackupOverview, LostOffsetRange, TopicBackupStatus,
+};
 use serde::Serialize;
 use std::ops::Range;
 use std::time::Duration;
@@ -56,6 +58,8 @@ pub(super) struct Report {
     fault: Option<String>,
     /// The objects that the store is known to have lost.
     missing_objects: Vec<String>,
+    /// The offsets that the store is known to mark as lost.
+    pub(super) lost_before_backup: Vec<LostOffsetRange>,
     pub(super) topics: Vec<TopicRow>,
 }
 
@@ -171,6 +175,7 @@ impl Report {
             metadata_behind_ms: status.lag_ms,
             fault: status.fault.clone(),
             missing_objects: status.missing.iter().map(|it| it.object.clone()).collect(),
+            lost_before_backup: status.lost_ranges.clone(),
             topics: status.topics.iter().map(|topic| TopicRow::of(topic, status, logs, now)).collect(),
         }
     }
@@ -200,7 +205,7 @@ impl Report {
             rows.add_row([row.topic.clone(), uploaded.to_owned(), lost, waited]);
         }
         align_right(&mut rows, &[2, 3]);
-        format!("{head}\n\n{}", text(&rows))
+        format!("{head}\n\n{}{}", text(&rows), format_lost_ranges(&self.lost_before_backup))
     }
 
     /// Fails if some topics have records, and are not uploaded at all.

@@ -23,6 +23,7 @@ use highwater_core::time::Timestamp;
 use highwater_report::random::random;
 use highwater_report::{CliError, datetime};
 use highwater_tier::restore::{RestoreOptions, RestorePlan, RestoreScope};
+pub(super) use report::format_lost_ranges;
 use report::{Outcome, Report};
 use source::{Source, StoreArgs};
 use std::path::PathBuf;

@@ -11,6 +11,7 @@ use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::time::Timestamp;
 use highwater_report::groups::lag::duration;
 use highwater_report::{CliError, datetime};
+use highwater_tier::control::LostOffsetRange;
 use highwater_tier::restore::{PartitionEnd, RestorePlan, SelectedBackup};
 use serde::Serialize;
 use std::fmt::Write;
@@ -48,7 +49,7 @@ pub(super) struct Report {
     lowered_offsets: Vec<LoweredRow>,
     torn_transactions: Vec<TornRow>,
     damage: Vec<DamageRow>,
-    lost_before_backup: Vec<GapRow>,
+    lost_before_backup: Vec<LostOffsetRange>,
     unreadable_backups: Vec<String>,
     notes: Vec<String>,
 }
@@ -99,24 +100,20 @@ struct DamageRow {
     why: String,
 }
 
-/// A range of offsets whose records the cluster had already lost when it wrote the backup.
-#[derive(Serialize)]
-struct GapRow {
-    topic: String,
-    partition: i32,
-    first_offset: i64,
-    last_offset: i64,
+fn lost_ranges_of(end: &PartitionEnd) -> impl Iterator<Item = LostOffsetRange> {
+    end.gaps.iter().map(|gap| LostOffsetRange::new(&end.topic, end.partition.partition, gap))
 }
 
-impl GapRow {
-    fn all_of(end: &PartitionEnd) -> impl Iterator<Item = Self> {
-        end.gaps.iter().map(|gap| Self {
-            topic: end.topic.clone(),
-            partition: end.partition.partition.0,
-            first_offset: gap.start.0,
-            last_offset: gap.end.0 - 1,
-        })
+/// Formats a paragraph that lists `ranges`, preceded by an empty line. Returns an empty string if there are none.
+pub(in crate::cli) fn format_lost_ranges(ranges: &[LostOffsetRange]) -> String {
+    let mut out = String::new();
+    if !ranges.is_empty() {
+        out.push_str("\nThe backup lacks these records, because the cluster had already lost them:\n");
     }
+    for LostOffsetRange { topic, partition, first_offset, last_offset } in ranges {
+        let _ = writeln!(out, "{topic}-{partition}, offsets {first_offset} to {last_offset}");
+    }
+    out
 }
 
 /// Says that an earlier run has done the work.
@@ -215,7 +212,7 @@ impl Report {
             lowered_offsets: lowered.collect(),
             torn_transactions: torn.collect(),
             damage: damage.collect(),
-            lost_before_backup: plan.partitions.iter().flat_map(GapRow::all_of).collect(),
+            lost_before_backup: plan.partitions.iter().flat_map(lost_ranges_of).collect(),
             unreadable_backups: chosen.unreadable.clone(),
             notes: notes_of(plan, outcome).into_iter().chain(notes).collect(),
         }
@@ -253,12 +250,7 @@ impl Report {
                 "{topic}-{partition}, offsets {first_offset} to {last_offset}: {object}: {why}"
             );
         }
-        if !self.lost_before_backup.is_empty() {
-            out.push_str("\nThe backup lacks these records, because the cluster had already lost them:\n");
-        }
-        for GapRow { topic, partition, first_offset, last_offset } in &self.lost_before_backup {
-            let _ = writeln!(out, "{topic}-{partition}, offsets {first_offset} to {last_offset}");
-        }
+        out.push_str(&format_lost_ranges(&self.lost_before_backup));
         out.push('\n');
         for note in &self.notes {
             let _ = writeln!(out, "{note}");

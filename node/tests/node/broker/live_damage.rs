@@ -116,7 +116,15 @@ async fn a_backup_does_not_store_a_damaged_batch() {
 
     let url = format!("file://{}", store.path().display());
     let gap = "the cluster had already lost them:\norders-0, offsets 1 to 1\n";
-    assert_eq!(highwater(&broker, &["backup", "now"]).0, Some(0));
+    let (code, output) = highwater(&broker, &["backup", "now"]);
+    assert!(code == Some(1) && output.contains(gap) && output.contains("--skip-lost"), "{code:?}: {output}");
+    for command in [&["backup", "now", "--skip-lost"][..], &["backup", "status"]] {
+        let (code, output) = highwater(&broker, command);
+        assert!(code == Some(0) && output.contains(gap), "{command:?}: {code:?}: {output}");
+    }
+    client.create_topic("intact", 1, &[]).await;
+    let (code, output) = highwater(&broker, &["backup", "now", "intact"]);
+    assert!(code == Some(0) && !output.contains("orders"), "{code:?}: {output}");
     let (code, output) = highwater(&broker, &["restore", &url, "--dry-run"]);
     assert!(code == Some(0) && output.contains(gap), "{code:?}: {output}");
     let (code, output) = highwater(&broker, &["restore", &url, "--topic", "orders", "--as", "copy"]);

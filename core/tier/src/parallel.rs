@@ -9,7 +9,7 @@ use std::task::Poll;
 const RUNNING_MAX: usize = 8;
 
 /// Runs `futures`, at most `RUNNING_MAX` at a time. Returns their results in input order, or the first error.
-pub(super) async fn try_join_all<T, F>(futures: impl Iterator<Item = F>) -> Result<Vec<T>, StoreError>
+pub(crate) async fn try_join_all<T, F>(futures: impl Iterator<Item = F>) -> Result<Vec<T>, StoreError>
 where
     F: Future<Output = Result<T, StoreError>> + Unpin,
 {
