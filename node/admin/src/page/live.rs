@@ -101,9 +101,10 @@ pub(super) fn failed(otherwise: StatusCode, why: &str) -> Response {
     refused(if is_denial { StatusCode::FORBIDDEN } else { otherwise }, why)
 }
 
-/// Whether an error message reports that the requested topic, group, subject or schema version does not exist.
+/// Whether an error message reports that the requested topic, partition, group, subject or schema version does not
+/// exist.
 fn is_not_found(message: &str) -> bool {
-    const PREFIXES: [&str; 2] = ["there is no topic ", "there is no group "];
+    const PREFIXES: [&str; 3] = ["there is no topic ", "there is no partition ", "there is no group "];
     // The schema registry's error codes for an unknown subject, version and schema.
     const SUFFIXES: [&str; 3] = ["(error 40401)", "(error 40402)", "(error 40403)"];
     // Any further lines contain advice.

@@ -6,7 +6,7 @@ use super::viewer::Viewer;
 use axum::extract::Query;
 use axum::extract::rejection::QueryRejection;
 use bytes::Bytes;
-use highwater_client::{ConsumedRecord, Consumer, ConsumerOptions, Reset};
+use highwater_client::{ConsumedRecord, Consumer, ConsumerOptions, Reset, Topic};
 use highwater_core::client::producer::Lane;
 use highwater_core::ids::{Offset, PartitionIndex};
 use highwater_core::replica::Isolation;
@@ -271,15 +271,26 @@ fn positions(consumer: &Consumer<Route>) -> String {
 
 type Offsets = SortedMap<Lane, Offset>;
 
+/// Fails if the topic called `name`, whose metadata is `topic`, does not have `partition`.
+fn require_partition(topic: &Topic, name: &str, partition: i32) -> Result<(), CliError> {
+    if topic.partitions.contains_key(&PartitionIndex(partition)) {
+        return Ok(());
+    }
+    let last = topic.partitions.len().saturating_sub(1);
+    Err(CliError::new(format!(
+        "there is no partition {partition} in topic {name}; choose one from 0 to {last}"
+    )))
+}
+
 /// The partitions that are asked for and have a leader, and a sentence about the others.
 async fn places(viewer: &Viewer, asked: &Asked) -> Result<(Vec<Place>, Option<String>), CliError> {
     // The broker would refuse a fetch, but an empty topic needs none, and a search's answer has begun by then.
     let topic = viewer.require_topic(Operation::Read, &asked.topic).await?;
+    if let Some(partition) = asked.partition {
+        require_partition(&topic, &asked.topic, partition)?;
+    }
     let wanted = topic.partitions.keys().filter(|index| asked.partition.is_none_or(|one| one == index.0));
     let places: Vec<Place> = wanted.map(|index| Place::new(&asked.topic, index.0)).collect();
-    if places.is_empty() {
-        return Err(CliError::new(format!("topic {} has no such partition", asked.topic)));
-    }
     let (led, offline): (Vec<_>, Vec<_>) =
         places.into_iter().partition(|place| topic.leader(place.partition).is_ok());
     if offline.is_empty() {
@@ -390,7 +401,8 @@ pub(super) async fn read_one(
     partition: i32,
     offset: i64,
 ) -> Result<ConsumedRecord, CliError> {
-    viewer.require_topic(Operation::Read, topic).await?;
+    let metadata = viewer.require_topic(Operation::Read, topic).await?;
+    require_partition(&metadata, topic, partition)?;
     let lane = lane(topic, PartitionIndex(partition));
     let mut consumer =
         consumer(viewer.client().map_err(CliError::new)?, &SortedMap::from([(lane, Offset(offset))]));

@@ -344,6 +344,11 @@ async fn a_missing_resource_is_404_only_for_a_user_who_may_describe_it() {
         let (status, body) = ada.get(&missing);
         assert_eq!((status, body.to_string()), (403, denial.to_string().replace("a1", "missing")));
     }
+    for route in ["record", "records"] {
+        let (status, body) = root.get(&format!("{route}?topic=a1&partition=9&offset=0"));
+        assert_eq!(status, 404, "{route}: {body}");
+        has(body["error"].as_str().unwrap(), &["there is no partition 9 in topic a1"]);
+    }
     assert_eq!(root.get("subject?name=a1&version=99").0, 404);
     assert_eq!(root.get("subject-of?id=999&usual=a1").0, 404);
     for (tab, status) in [(&root, 404), (&ada, 403)] {
