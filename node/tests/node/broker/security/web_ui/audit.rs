@@ -35,6 +35,8 @@ async fn each_change_has_one_line_on_the_node_that_was_asked() {
     }
     run(&second, "root", "acl allow -u ada -o write --topic orders");
     let tab = Tab::of(&second, "ada");
+    // The command talks to the controller, and the second node applies the ACL a little later.
+    until("the second node lacks the ACL", || tab.get("topics").1.to_string().contains("orders"));
     assert_eq!(tab.send("POST /api/records", &json!({ "topic": "orders", "value": "s3cret" })).0, 200);
     assert_eq!(tab.send("POST /api/send-again?topic=orders&partition=0&offset=0", &json!({})).0, 403);
     let deletion = json!({ "topic": "orders", "confirm": "orders" });
