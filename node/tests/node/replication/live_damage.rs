@@ -107,3 +107,31 @@ fn a_new_follower_continues_with_another_replica() {
         assert_eq!(cluster.consume(&topic.name), all_records(), "{damage:?}");
     }
 }
+
+#[test]
+fn a_group_keeps_its_offsets_if_the_next_coordinator_has_a_damaged_log() {
+    const OFFSETS_TOPIC: &str = "__consumer_offsets";
+    // The hash of this name selects the first partition of the offsets topic.
+    const GROUP: &str = "d";
+    let cluster = Cluster::start();
+    let consume = || cluster.run(&["consume", "orders", "--group", GROUP], "");
+    cluster.run(&["topic", "create", "orders", "--replication-factor", "3"], "");
+    cluster.produce("orders", 0..2);
+    assert_eq!(consume(), "0\n1\n");
+    cluster.wait_in_sync(OFFSETS_TOPIC);
+
+    let (coordinator, _) = cluster.leader(OFFSETS_TOPIC);
+    let mut replicas = cluster.replicas(OFFSETS_TOPIC).into_iter().map(|node| node as usize);
+    let successor = replicas.find(|node| *node != coordinator).expect("there are three replicas");
+    let segment = cluster.topic_dir(successor, "__consumer_offsets-0").join("00000000000000000000.log");
+    let bytes = std::fs::read(&segment).unwrap();
+    let (_, first_batch) = complete_batches(bytes.into()).next().expect("the group has committed");
+    let last = first_batch.len() - 1;
+    let file = std::fs::OpenOptions::new().write(true).open(&segment).unwrap();
+    file.write_all_at(&[!first_batch[last]], last as u64).unwrap();
+
+    cluster.run(&["cluster", "drain", &coordinator.to_string()], "");
+    cluster.wait_logged(successor, &format!("then remove the directory topic={OFFSETS_TOPIC} "));
+    cluster.produce("orders", 2..4);
+    assert_eq!(consume(), "2\n3\n");
+}
