@@ -7,7 +7,7 @@ use crate::chunk::{ChunkBlock, ChunkFooter};
 use crate::manifest::{ManifestEntry, ManifestPage};
 use crate::sealed::FormatError;
 use bytes::Bytes;
-use highwater_core::batch::{StampedBatch, parse_replicated_batches};
+use highwater_core::batch::{BatchBuilder, Codec, StampedBatch, parse_replicated_batches, stamp};
 use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::replica::{LeaderEpochIndex, Replica, ReplicaInput, RequiredDownload};
 use highwater_core::tier::{ManifestPointer, PointerKind};
@@ -85,6 +85,25 @@ impl DownloadJob {
         }
     }
 
+    /// Returns the input that ends the download, after the store has returned all its batches.
+    ///
+    /// If the backup ends with lost records, the log is still too short, and new records would reuse offsets
+    /// that consumers have committed. An empty batch at the last offset, as compaction leaves one, first
+    /// extends the log to the backup's end.
+    fn final_input(&mut self, replica: &Replica, from: Offset) -> ReplicaInput {
+        if from >= self.pointer.end {
+            self.has_sent_final_input = true;
+            return ReplicaInput::Downloaded { batches: Vec::new(), is_last: true };
+        }
+        let mut original = BatchBuilder::new(Codec::None);
+        original.push(self.pointer.max_timestamp, None, None, &[]);
+        let empty = BatchBuilder::retaining(original.build().header()).build();
+        let epoch = self.pointer.last_epoch.max(replica.epochs().latest());
+        self.expected_end = self.pointer.end;
+        let batches = vec![stamp(&empty, self.pointer.end.plus(-1), epoch, None)];
+        ReplicaInput::Downloaded { batches, is_last: false }
+    }
+
     fn handle_response(&mut self, entry: &ManifestEntry, bytes: &Bytes) -> Result<(), FormatError> {
         let entries = self.entries.as_mut().expect("the manifest is read first");
         if !entry.is_chunk() {
@@ -128,10 +147,8 @@ impl UploaderJob for DownloadJob {
         if was_ignored {
             return JobStep::Abandon;
         }
-        JobStep::Execute(self.next_request(from).unwrap_or_else(|| {
-            self.has_sent_final_input = true;
-            UploaderTask::Input(ReplicaInput::Downloaded { batches: Vec::new(), is_last: true })
-        }))
+        let request = self.next_request(from);
+        JobStep::Execute(request.unwrap_or_else(|| UploaderTask::Input(self.final_input(replica, from))))
     }
 
     fn complete_task(&mut self, bytes: Bytes) -> Result<(), UploaderError> {

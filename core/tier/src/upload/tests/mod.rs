@@ -562,6 +562,28 @@ fn a_restored_backup_is_downloaded_before_its_replica_leads() {
 }
 
 #[test]
+fn a_download_reaches_the_end_of_a_backup_whose_last_records_are_lost() {
+    for first_lost in [0, 7] {
+        let mut harness = UploadHarness::leader(backup_settings());
+        harness.produce_records(10);
+        harness.input(ReplicaInput::Damaged(LostRange { first: Offset(first_lost), next: Offset(10) }));
+        harness.run();
+        let pointer = harness.pointer();
+        assert_eq!(pointer.end, Offset(10));
+        let mut restored = harness.sibling(MemoryLog::default());
+        let restoring =
+            ManifestPointer { version: pointer.version + 1, kind: PointerKind::Restoring, ..pointer };
+        restored.input(ReplicaInput::Pointer(restoring));
+        restored.elect(100);
+        restored.run();
+        assert_eq!(restored.replica.leader_epoch(), Some(LeaderEpoch(100)));
+        assert_eq!(restored.replica.log_end(), Offset(10));
+        let records: i32 = restored.log.batches.iter().map(|batch| batch.header.record_count).sum();
+        assert_eq!(i64::from(records), first_lost);
+    }
+}
+
+#[test]
 fn an_empty_restored_log_stays_restoring_until_its_followers_have_its_start() {
     let mut harness = UploadHarness::leader(backup_settings()).sibling(MemoryLog::default());
     harness.input(ReplicaInput::Pointer(ManifestPointer::empty(1, PointerKind::Restoring, Offset(29))));
