@@ -77,8 +77,8 @@ pub struct FetchedRecords {
 /// Decodes the records in a fetch response's batches, from `position` on.
 ///
 /// A leader sends complete batches, so records of the first batch that precede `position` are skipped. A last
-/// batch that the size limit has cut off is left for the next fetch. A CRC mismatch is an error. The call then
-/// returns no records, and the next fetch reads the earlier ones again.
+/// batch that the size limit has cut off is left for the next fetch. So is a batch whose CRC does not match,
+/// if intact batches precede it. A CRC mismatch is therefore an error only for the batch at `position`.
 pub fn read(data: Bytes, position: Position) -> Result<FetchedRecords, BatchError> {
     read_committed(data, position, SortedSet::new())
 }
@@ -118,7 +118,8 @@ pub fn read_committed_within(
         let last = header.base_offset.plus(i64::from(header.last_offset_delta));
         if last >= fetched.position.offset {
             if !batch::is_crc_valid(&batch) {
-                return Err(BatchError::Crc { stated: header.crc });
+                let has_advanced = fetched.position.offset > position.offset;
+                return if has_advanced { Ok(fetched) } else { Err(BatchError::Crc { stated: header.crc }) };
             }
             if !header.attributes.is_control() && !is_aborted {
                 for record in batch::records(&batch)? {
@@ -234,6 +235,8 @@ mod tests {
         assert_eq!((fetched.records.len(), fetched.position.offset), (0, Offset(14)), "markers are skipped");
         assert_eq!(read(Bytes::new(), position_at(5)).unwrap().position, position_at(5));
         data[complete_len - 1] ^= 1;
-        assert!(matches!(read(data.into(), position_at(11)), Err(BatchError::Crc { .. })));
+        let intact = read(data.clone().into(), position_at(11)).unwrap();
+        assert_eq!((values(&intact), intact.position.offset), (expected[..2].to_vec(), Offset(14)));
+        assert!(matches!(read(data.into(), intact.position), Err(BatchError::Crc { .. })));
     }
 }
