@@ -285,7 +285,7 @@ impl Partition {
             Ok(plan.and_then(|plan| plan.check().map(|()| plan)))
         });
         let read_error = |reason: String| {
-            UploaderError::Disk(format!("the log cannot be read at offset {from}: {reason}"))
+            UploaderError::Disk(format!("reading the log from offset {from} on has failed: {reason}"))
         };
         let plan = plan.map_err(|code| read_error(code.name().to_owned()))?;
         let bytes = self.read_verified(&plan.regions).map_err(|error| read_error(error.to_string()))?;
