@@ -353,6 +353,11 @@ impl BackupRequests {
         Some(gaps)
     }
 
+    /// Updates the known gaps of all topics. Returns `false` if the store fails.
+    pub(super) async fn refresh_gaps(&self) -> bool {
+        self.find_gaps(&self.maintenance.view.image(), |_| true).await.is_some()
+    }
+
     /// Returns the offsets that the store is known to mark as lost.
     pub(super) fn lost_ranges(&self, image: &MetadataImage) -> Vec<LostOffsetRange> {
         retained_ranges(image, &self.stored_gaps.lock())
@@ -384,7 +389,7 @@ impl BackupRequests {
     /// Audits the store for lost objects, and has the partition leaders upload the affected records again.
     /// Also updates the known gaps.
     pub(super) async fn repair(&self) {
-        self.find_gaps(&self.maintenance.view.image(), |_| true).await;
+        self.refresh_gaps().await;
         let Some(lost) = self.audit(&self.maintenance.view.image()).await.filter(|lost| !lost.is_empty())
         else {
             return;
