@@ -28,7 +28,7 @@ mod wait;
 mod watch;
 
 pub use budget::{FetchBudget, ReadLimit};
-pub use progress::{ReaderProgress, STALL_SWEEP_INTERVAL, SentBatches};
+pub use progress::{FilePositions, ReaderProgress, RecheckCause, STALL_SWEEP_INTERVAL, SentBatches};
 pub use session::{
     FetchSessionCache, FetchSessionLimits, ReleasedWatch, SessionChanges, SessionId, SessionRequest,
     SessionSet, StartedFetch,

@@ -28,7 +28,6 @@ pub use open::{BatchFingerprint, ReplicaCheckpoint};
 pub(crate) use open::{OpenedPartition, PartitionOpenError, PartitionOpener};
 pub(crate) use read::ListOffsetError;
 pub use read::{ListOffsetResult, PlannedFetch};
-pub(crate) use recheck::RecheckCause;
 pub use recheck::RecheckWorker;
 pub use replicate::ReplicationStats;
 pub use rolled::RolledPartitions;

@@ -13,7 +13,7 @@ use crate::runtime::background::{BackgroundWorker, WorkerNotifier};
 use crate::runtime::clock::Clock;
 use crate::storage::log::{FileRegion, find_corruption, read_regions};
 use bytes::Bytes;
-use highwater_core::fetch::SentBatches;
+use highwater_core::fetch::{RecheckCause, SentBatches};
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use std::collections::VecDeque;
@@ -21,8 +21,8 @@ use std::io;
 use std::sync::Weak;
 use std::time::Duration;
 
-/// The rate at which a node rechecks batches. Most suspects are intact, because every consumer that pauses or
-/// exits causes some, so rechecks must not compete with clients for the disk or the CPU.
+/// The rate at which a node rechecks batches. Most suspects are intact, because every consumer that pauses,
+/// seeks or exits causes some, so rechecks must not compete with clients for the disk or the CPU.
 const RECHECK_BYTES_PER_SECOND: u64 = 16 * 1024 * 1024;
 
 /// The minimum size that a recheck counts as, because even a small read may cost a seek.
@@ -30,15 +30,6 @@ const RECHECK_BYTES_MIN: u64 = 64 * 1024;
 
 /// The maximum number of waiting rechecks for each [`RecheckCause`].
 const QUEUED_RECHECKS_MAX: usize = 16_384;
-
-/// The behaviour of a reader that makes the batches which it was sent suspect.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RecheckCause {
-    /// The reader has fetched the batches several times. It is waiting for a repair, so this cause has priority.
-    RepeatedFetch,
-    /// The reader has stopped fetching the partition, or has disconnected.
-    StalledReader,
-}
 
 impl Partition {
     /// Reads `regions`, which the log has planned for one read, and verifies the checksum of each complete
@@ -59,7 +50,7 @@ impl Partition {
         self.shell.rechecks.enqueue(Recheck { partition: self.me.clone(), batches }, cause);
     }
 
-    fn verify_batches(&self, SentBatches { offset, bytes }: SentBatches) -> io::Result<()> {
+    fn verify_batches(&self, SentBatches { offset, bytes, .. }: SentBatches) -> io::Result<()> {
         let plan =
             self.read_with_retry(|| Ok(self.with_log(|log| log.read(offset, bytes, log.end(), true))?));
         let plan = plan.map_err(|code| io::Error::other(code.name()))?;
@@ -77,8 +68,9 @@ pub struct RecheckWorker {
 
 #[derive(Debug, Default)]
 struct RecheckQueues {
+    /// These have priority, because their readers are waiting for a repair.
     repeated: VecDeque<Recheck>,
-    stalled: VecDeque<Recheck>,
+    abandoned: VecDeque<Recheck>,
     /// The end of the pause that the last recheck requires.
     paused_until: Option<Instant>,
 }
@@ -103,10 +95,10 @@ impl RecheckWorker {
     /// or by the scrubber.
     fn enqueue(&self, recheck: Recheck, cause: RecheckCause) {
         let mut queues = self.queues.lock();
-        let was_idle = queues.repeated.is_empty() && queues.stalled.is_empty();
+        let was_idle = queues.repeated.is_empty() && queues.abandoned.is_empty();
         let queue = match cause {
             RecheckCause::RepeatedFetch => &mut queues.repeated,
-            RecheckCause::StalledReader => &mut queues.stalled,
+            RecheckCause::AbandonedResponse => &mut queues.abandoned,
         };
         if queue.len() < QUEUED_RECHECKS_MAX {
             queue.push_back(recheck);
@@ -126,7 +118,7 @@ impl BackgroundWorker for RecheckWorker {
             return Some(until.since(now));
         }
         let Recheck { partition, batches } =
-            queues.repeated.pop_front().or_else(|| queues.stalled.pop_front())?;
+            queues.repeated.pop_front().or_else(|| queues.abandoned.pop_front())?;
         let charged_bytes = (batches.bytes as u64).max(RECHECK_BYTES_MIN);
         let pause = Duration::from_micros(charged_bytes * 1_000_000 / RECHECK_BYTES_PER_SECOND);
         queues.paused_until = Some(now + pause);

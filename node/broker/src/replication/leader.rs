@@ -9,7 +9,7 @@
 use super::Replication;
 use super::cold::{self, ColdReads};
 use super::throttle;
-use crate::partition::{Partition, PartitionWaiter, RecheckCause, WakeTarget};
+use crate::partition::{Partition, PartitionWaiter, WakeTarget};
 use crate::storage::log::ReadPlan;
 use crate::storage::region::FollowerPart;
 use crate::view::NodeView;
@@ -359,11 +359,11 @@ impl LocalSessionHost<'_> {
     /// Has the partition verify the `bytes` bytes of batches in `reply` if the follower has already fetched
     /// them several times, because it may have found them corrupt.
     fn recheck_if_repeated(&mut self, reply: &PartitionFetchReply, bytes: usize) {
-        let batches = SentBatches { offset: reply.offset, bytes };
-        if self.progress.record_response(reply.partition, batches)
+        let batches = SentBatches { offset: reply.offset, bytes, positions: None };
+        if let Some((suspect, cause)) = self.progress.record_response(reply.partition, batches)
             && let Some(partition) = self.view.partition_table().get(reply.partition)
         {
-            partition.recheck(batches, RecheckCause::RepeatedFetch);
+            partition.recheck(suspect, cause);
         }
     }
 

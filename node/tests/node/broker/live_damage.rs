@@ -74,6 +74,22 @@ async fn a_single_fetch_reveals_damage_if_the_consumer_stalls_or_disconnects() {
     }
 }
 
+/// The Java consumer's exception advises a seek past the record, and librdkafka can jump beyond the log's end.
+#[tokio::test]
+async fn a_consumer_that_jumps_past_a_corrupt_batch_reveals_it() {
+    for next_offset in [2, 1000] {
+        let data = tempfile::tempdir().unwrap();
+        let broker = Serve::at(data.path()).start();
+        let client = create_orders(&broker).await;
+        overwrite_value(&data.path().join("orders-0"), b"second");
+
+        for offset in [0, next_offset, 3] {
+            client.fetch("orders", 0, offset).await;
+        }
+        broker.says(LOSS_REPORT);
+    }
+}
+
 #[tokio::test]
 async fn repeated_fetches_of_intact_batches_report_no_damage() {
     let broker = Serve::ephemeral().start();

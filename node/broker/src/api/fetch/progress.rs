@@ -3,13 +3,15 @@
 
 use super::response::{FetchedBatches, topic_ref};
 use crate::api::authorization::BrokerAccess;
-use crate::partition::RecheckCause;
 use crate::runtime::timers::DeadlineHandler;
 use highwater_core::cell::ClientFetchReply;
-use highwater_core::fetch::{FetchPartition, ReaderProgress, STALL_SWEEP_INTERVAL, SentBatches, TopicKey};
+use highwater_core::fetch::{
+    FetchPartition, ReaderProgress, RecheckCause, STALL_SWEEP_INTERVAL, SentBatches, TopicKey,
+};
 use highwater_core::ids::PartitionIndex;
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
+use highwater_protocol::ErrorCode;
 use std::sync::{Arc, Weak};
 
 /// Identifies a partition as the consumer's requests do.
@@ -47,30 +49,38 @@ impl FetchProgressMonitor {
     pub(super) fn record_response(&self, reply: &ClientFetchReply<FetchedBatches>) {
         let mut state = self.state.lock();
         let was_sweep_scheduled = state.is_sweep_scheduled;
-        let mut repeated = Vec::new();
+        let mut suspects = Vec::new();
         for (requested, outcome) in &reply.results {
-            let Ok(read) = outcome else { continue };
-            if read.records.regions.is_empty() {
-                continue;
-            }
-            state.is_sweep_scheduled = true;
-            let batches = SentBatches { offset: requested.fetch_offset, bytes: read.bytes };
-            if state.progress.record_response(partition_key(requested), batches) {
-                repeated.push((partition_key(requested), batches));
-            }
+            let suspect = match outcome {
+                Ok(read) if !read.records.regions.is_empty() => {
+                    state.is_sweep_scheduled = true;
+                    let positions = read.records.file_positions();
+                    let batches =
+                        SentBatches { offset: requested.fetch_offset, bytes: read.bytes, positions };
+                    state.progress.record_response(partition_key(requested), batches)
+                }
+                Err(ErrorCode::OffsetOutOfRange) => {
+                    let previous = state.progress.record_out_of_range(&partition_key(requested));
+                    previous.map(|batches| (batches, RecheckCause::AbandonedResponse))
+                }
+                Ok(_) | Err(_) => None,
+            };
+            suspects.extend(suspect.map(|suspect| (requested, suspect)));
         }
         let should_schedule_sweep = state.is_sweep_scheduled && !was_sweep_scheduled;
         drop(state);
         if should_schedule_sweep {
             self.schedule_sweep();
         }
-        self.recheck(repeated, RecheckCause::RepeatedFetch);
+        for (requested, (batches, cause)) in suspects {
+            self.broker.recheck_batches(topic_ref(&requested.topic), requested.partition.0, batches, cause);
+        }
     }
 
     /// Called when the connection closes. A consumer that finds a corrupt batch often exits.
     pub(crate) fn handle_disconnect(&self) {
         let stalled = self.state.lock().progress.finish();
-        self.recheck(stalled, RecheckCause::StalledReader);
+        self.recheck_stalled(stalled);
     }
 
     fn schedule_sweep(&self) {
@@ -78,9 +88,9 @@ impl FetchProgressMonitor {
         self.broker.timers().arm(self.broker.clock().mono() + STALL_SWEEP_INTERVAL, handler);
     }
 
-    fn recheck(&self, suspects: Vec<(PartitionKey, SentBatches)>, cause: RecheckCause) {
-        for ((topic, index), batches) in suspects {
-            self.broker.recheck_batches(topic_ref(&topic), index.0, batches, cause);
+    fn recheck_stalled(&self, stalled: Vec<(PartitionKey, SentBatches)>) {
+        for ((topic, index), batches) in stalled {
+            self.broker.recheck_batches(topic_ref(&topic), index.0, batches, RecheckCause::AbandonedResponse);
         }
     }
 }
@@ -95,7 +105,7 @@ impl DeadlineHandler for FetchProgressMonitor {
         if needs_sweep {
             self.schedule_sweep();
         }
-        self.recheck(stalled, RecheckCause::StalledReader);
+        self.recheck_stalled(stalled);
     }
 }
 

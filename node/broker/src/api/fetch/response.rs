@@ -12,7 +12,7 @@ use crate::storage::log::FileRegion;
 use crate::storage::region::RegionPart;
 use bytes::Bytes;
 use highwater_core::cell::{ClientFetchReply, PartitionRead, RecordSource};
-use highwater_core::fetch::{FetchPartition, TopicKey};
+use highwater_core::fetch::{FetchPartition, FilePositions, TopicKey};
 use highwater_core::ids::Offset;
 use highwater_core::replica::{AbortedTxn, Isolation};
 use highwater_net_tcp::ReplyPart;
@@ -28,6 +28,8 @@ use std::time::Duration;
 #[derive(Debug, Default)]
 pub(crate) struct FetchedBatches {
     pub(super) regions: Vec<FileRegion>,
+    /// The size in bytes of the first batch in `regions`.
+    first_batch_bytes: usize,
     /// The batches that were read from the object store. Such a read fills this field instead of `regions`, the
     /// ranges of local segment files.
     pub(super) cold: Bytes,
@@ -40,6 +42,15 @@ pub(crate) struct FetchedBatches {
     traffic: Option<Arc<TopicTraffic>>,
 }
 
+impl FetchedBatches {
+    /// Returns where the batches lie in the segment files, or `None` if none come from the local log.
+    pub(super) fn file_positions(&self) -> Option<FilePositions> {
+        let start = self.regions.first()?.from;
+        let end = self.regions.last().map(|last| last.from + last.len as u64)?;
+        Some(FilePositions { start, first_batch_end: start + self.first_batch_bytes as u64, end })
+    }
+}
+
 /// Converts the result of a read from the local log into a [`PartitionRead`], the form that the fetch state
 /// machine collects for the response.
 pub(super) fn partition_read(
@@ -49,7 +60,14 @@ pub(super) fn partition_read(
 ) -> PartitionRead<FetchedBatches> {
     let PlannedFetch { bounds, plan, aborted, preferred_replica, .. } = fetched;
     let traffic = (plan.bytes > 0).then(|| partition.traffic().clone());
-    let records = FetchedBatches { regions: plan.regions, cold: Bytes::new(), aborted, unchecked, traffic };
+    let records = FetchedBatches {
+        regions: plan.regions,
+        first_batch_bytes: plan.first_batch_bytes,
+        cold: Bytes::new(),
+        aborted,
+        unchecked,
+        traffic,
+    };
     PartitionRead {
         bounds,
         records,

@@ -27,6 +27,8 @@ pub struct ReadPlan {
     pub bytes_available: usize,
     /// The base offset of the first batch that the fetch returns, or `None` if it returns none.
     pub first_offset: Option<Offset>,
+    /// The size in bytes of the first batch that the fetch returns, or 0 if it returns none.
+    pub first_batch_bytes: usize,
     /// The sum of the truncation counters of the segment files to be read, taken when the read was planned. A
     /// different sum later shows that one of the files was truncated.
     truncation_count: u64,
@@ -116,6 +118,7 @@ impl Log {
                         let planned_end =
                             self.extend_plan(&mut plan, segment, i, batch.position, until, bytes_max)?;
                         let first_bytes = batch.header.size_bytes();
+                        plan.first_batch_bytes = first_bytes;
                         if plan.bytes < first_bytes
                             && !extend_to_first_batch(&mut plan, first_bytes, min_one_batch)
                         {
