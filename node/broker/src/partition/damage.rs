@@ -104,7 +104,8 @@ impl Partition {
             tracing::error!(
                 %topic, partition, %file, position, first, last, %cause,
                 "records are damaged, and no other replica in sync has them: offsets {first} to {last} cannot be read. \
-                 All other offsets are readable, and new records are accepted. If no intact record follows the damage when the node next \
+                 All other offsets are readable, and new records are accepted. A follower cannot copy past the damage, so it stays out of \
+                 sync until `highwater topic trim` deletes the records up to there. If no intact record follows the damage when the node next \
                  starts, the partition stays offline. If the records were uploaded to an object store, `highwater restore --topic \
                  TOPIC --as NEW` restores them"
             );
