@@ -7,6 +7,7 @@ use bytes::Bytes;
 use highwater_core::ids::{BrokerId, Offset, PartitionIndex};
 use highwater_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
+use std::fmt;
 use std::ops::Range;
 
 /// The first byte of an encoded `highwater backup` request. It distinguishes the request from the Restore API's
@@ -100,6 +101,13 @@ impl LostOffsetRange {
             first_offset: offsets.start.0,
             last_offset: offsets.end.0 - 1,
         }
+    }
+}
+
+impl fmt::Display for LostOffsetRange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { topic, partition, first_offset, last_offset } = self;
+        write!(f, "{topic}-{partition}, offsets {first_offset} to {last_offset}")
     }
 }
 

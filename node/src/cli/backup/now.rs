@@ -37,7 +37,7 @@ pub(in crate::cli) struct NowArgs {
     /// Give up the tiered records of partitions whose manifest the store has lost
     #[arg(long)]
     force: bool,
-    /// Succeed although the backup lacks records that were damaged before their upload
+    /// Succeed although the backup lacks records that the cluster had already lost
     #[arg(long)]
     skip_lost: bool,
     /// Fail after this time; the uploads go on
@@ -128,7 +128,7 @@ fn check_nothing_is_lost(report: &Report) -> Result<(), CliError> {
         return Ok(());
     }
     Err(CliError::new(format!(
-        "the backup lacks records of {}, which were damaged before their upload; it has all other records\n  \
+        "the backup lacks records of {}, because the cluster had already lost them; it has all other records\n  \
          --skip-lost accepts the loss; it is reported until retention or a DeleteRecords request removes those offsets",
         format_name_list(&partitions)
     )))

@@ -81,7 +81,7 @@ pub(super) struct RestoreArgs {
     /// Copy all records to the brokers' disks, not only those of compacted topics
     #[arg(long)]
     download: bool,
-    /// Restore without the records of damaged or missing objects
+    /// Restore without the records of damaged or missing objects, and download topics that have lost records
     #[arg(long, conflicts_with = "dry_run")]
     skip_damaged: bool,
     /// Go on although the old cluster may still write, or nodes of the new one do not run
@@ -151,7 +151,7 @@ async fn rehearse(args: &RestoreArgs, source: &Source, output: Output) -> Result
         )));
     }
     match plan.damage.len() + chosen.unreadable.len() {
-        0 => Ok(()),
+        0 => check_downloaded_gaps(args, &plan),
         objects => Err(CliError::new(format!(
             "{} damaged or missing",
             count(objects as u64, "object is", "objects are")
@@ -162,13 +162,29 @@ async fn rehearse(args: &RestoreArgs, source: &Source, output: Output) -> Result
 /// Refuses a plan that loses records, unless the operator has allowed that.
 fn check_damage(args: &RestoreArgs, plan: &RestorePlan) -> Result<(), CliError> {
     if plan.damage.is_empty() || args.skip_damaged {
-        return Ok(());
+        return check_downloaded_gaps(args, plan);
     }
     let objects = count(plan.damage.len() as u64, "object is", "objects are");
     let lines: String = plan.damage.iter().map(|damage| format!("\n  {damage}")).collect();
     Err(CliError::new(format!(
         "nothing is restored, because {objects} damaged or missing:{lines}\n  \
          put them back, try an older backup with --at, or go on without their records with --skip-damaged"
+    )))
+}
+
+/// Refuses to download partitions that have lost records, unless the operator has allowed that. A log on disk
+/// cannot mark offsets as lost, so its consumers would pass the gap without an error.
+fn check_downloaded_gaps(args: &RestoreArgs, plan: &RestorePlan) -> Result<(), CliError> {
+    let downloaded =
+        plan.partitions.iter().filter(|end| end.restored.is_some_and(|pointer| !pointer.is_tiered()));
+    let gaps = Vec::from_iter(downloaded.flat_map(report::lost_ranges_of));
+    if gaps.is_empty() || args.skip_damaged {
+        return Ok(());
+    }
+    let lines: String = gaps.iter().map(|gap| format!("\n  {gap}")).collect();
+    Err(CliError::new(format!(
+        "nothing is restored, because the backup lacks records of partitions that the brokers download, and their \
+         consumers would skip the gaps without an error:{lines}\n  --skip-damaged accepts that"
     )))
 }
 

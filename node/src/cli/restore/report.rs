@@ -100,7 +100,7 @@ struct DamageRow {
     why: String,
 }
 
-fn lost_ranges_of(end: &PartitionEnd) -> impl Iterator<Item = LostOffsetRange> {
+pub(super) fn lost_ranges_of(end: &PartitionEnd) -> impl Iterator<Item = LostOffsetRange> {
     end.gaps.iter().map(|gap| LostOffsetRange::new(&end.topic, end.partition.partition, gap))
 }
 
@@ -110,8 +110,8 @@ pub(in crate::cli) fn format_lost_ranges(ranges: &[LostOffsetRange]) -> String {
     if !ranges.is_empty() {
         out.push_str("\nThe backup lacks these records, because the cluster had already lost them:\n");
     }
-    for LostOffsetRange { topic, partition, first_offset, last_offset } in ranges {
-        let _ = writeln!(out, "{topic}-{partition}, offsets {first_offset} to {last_offset}");
+    for range in ranges {
+        let _ = writeln!(out, "{range}");
     }
     out
 }
