@@ -64,6 +64,13 @@ impl BatchBuilder {
         Self { header, compression: codec.into(), records: Vec::new(), original: Some(*original) }
     }
 
+    /// Returns a batch that occupies one offset but has no records, like a single-record batch whose record
+    /// compaction has removed. Appending it moves the end of a log past a gap.
+    pub fn empty_batch(max_timestamp: Timestamp) -> ValidBatch {
+        let original = BatchHeader { last_offset_delta: 0, max_timestamp, ..Self::new(Codec::None).header };
+        Self::retaining(&original).build()
+    }
+
     /// Sets the producer id, epoch and base sequence of an idempotent producer's batch.
     #[must_use]
     pub const fn idempotent(mut self, id: ProducerId, epoch: ProducerEpoch, base_sequence: Sequence) -> Self {

@@ -489,6 +489,14 @@ fn an_emptied_batch_drops_its_codec_and_retains_sequences_and_max_timestamp() {
     }
 }
 
+#[test]
+fn an_empty_batch_equals_a_compacted_batch_of_one_record() {
+    let mut original = BatchBuilder::new(Codec::None);
+    original.push(NOW, None, None, &[]);
+    let compacted = BatchBuilder::retaining(original.build().header()).build();
+    assert_eq!(BatchBuilder::empty_batch(NOW).bytes(), compacted.bytes());
+}
+
 fn nullable_bytes(len_max: usize) -> impl Strategy<Value = Option<Vec<u8>>> {
     proptest::option::of(proptest::collection::vec(any::<u8>(), 0..len_max))
 }

@@ -15,7 +15,7 @@ use super::compare::{self, BatchProbe, LogComparison};
 use super::{BATCH_BYTES_MAX, DesiredCopy, TargetLogs};
 use crate::error::SourceError;
 use crate::status::{CopyState, MirrorStop, OngoingFailure, PartitionReport, SourceLogStatus};
-use highwater_core::batch::{self, BatchBuilder, Codec, ForeignBatches, StampedBatch};
+use highwater_core::batch::{self, BatchBuilder, ForeignBatches, StampedBatch};
 use highwater_core::guard;
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, TopicId};
 use highwater_core::replica::{CopyChange, CopyPosition, CopyRequest};
@@ -382,10 +382,7 @@ impl PartitionCopier {
         if position.end >= self.gap_end || !is_source_empty {
             return Some(position);
         }
-        // The batch looks like a single-record batch whose record was removed by compaction.
-        let mut builder = BatchBuilder::new(Codec::None);
-        builder.push(Timestamp::NONE, None, None, &[]);
-        let empty = BatchBuilder::retaining(builder.build().header()).build();
+        let empty = BatchBuilder::empty_batch(Timestamp::NONE);
         let last = batch::stamp(&empty, self.gap_end.plus(-1), position.leader_epoch, None);
         self.apply_change(logs, position, CopyChange::Append(vec![last]))
     }

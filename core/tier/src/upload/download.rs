@@ -7,7 +7,7 @@ use crate::chunk::{ChunkBlock, ChunkFooter};
 use crate::manifest::{ManifestEntry, ManifestPage};
 use crate::sealed::FormatError;
 use bytes::Bytes;
-use highwater_core::batch::{BatchBuilder, Codec, StampedBatch, parse_replicated_batches, stamp};
+use highwater_core::batch::{BatchBuilder, StampedBatch, parse_replicated_batches, stamp};
 use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::replica::{LeaderEpochIndex, Replica, ReplicaInput, RequiredDownload};
 use highwater_core::tier::{ManifestPointer, PointerKind};
@@ -95,9 +95,7 @@ impl DownloadJob {
             self.has_sent_final_input = true;
             return ReplicaInput::Downloaded { batches: Vec::new(), is_last: true };
         }
-        let mut original = BatchBuilder::new(Codec::None);
-        original.push(self.pointer.max_timestamp, None, None, &[]);
-        let empty = BatchBuilder::retaining(original.build().header()).build();
+        let empty = BatchBuilder::empty_batch(self.pointer.max_timestamp);
         let epoch = self.pointer.last_epoch.max(replica.epochs().latest());
         self.expected_end = self.pointer.end;
         let batches = vec![stamp(&empty, self.pointer.end.plus(-1), epoch, None)];
