@@ -87,13 +87,7 @@ async fn first_lost(
     pointer: &ManifestPointer,
     listed: &[ObjectName],
 ) -> Result<Option<ObjectName>, StoreError> {
-    let load = || ReferencedObjects::load(store, partition, [Some(pointer), None]);
-    let loaded = match load().await {
-        // The bytes may have been corrupted in transit, so retry once.
-        Err(ManifestLoadError::Format(..)) => load().await,
-        loaded => loaded,
-    };
-    match loaded {
+    match ReferencedObjects::load_with_retry(store, partition, pointer).await {
         Ok(referenced) => first_missing(store, referenced.without(partition, listed)).await,
         Err(ManifestLoadError::Store(_, error)) if error.kind != StoreErrorKind::NotFound => Err(error),
         Err(ManifestLoadError::Store(object, _) | ManifestLoadError::Format(object, _)) => Ok(Some(object)),

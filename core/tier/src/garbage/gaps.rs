@@ -30,7 +30,7 @@ async fn gaps_of(
     partition: TopicPartition,
     pointer: &ManifestPointer,
 ) -> Result<Vec<StoredGap>, StoreError> {
-    let mut gaps = match ReferencedObjects::load(store, partition, [Some(pointer), None]).await {
+    let mut gaps = match ReferencedObjects::load_with_retry(store, partition, pointer).await {
         Ok(referenced) => referenced.gaps,
         Err(ManifestLoadError::Store(_, error)) if error.kind != StoreErrorKind::NotFound => {
             return Err(error);

@@ -57,6 +57,20 @@ impl ReferencedObjects {
         Ok(referenced)
     }
 
+    /// Like [`Self::load`] for one pointer, but retries once if a manifest or page cannot be decoded, because its
+    /// bytes may have been corrupted in transit.
+    pub(super) async fn load_with_retry(
+        store: &dyn Store,
+        partition: TopicPartition,
+        pointer: &ManifestPointer,
+    ) -> Result<Self, ManifestLoadError> {
+        let load = || Self::load(store, partition, [Some(pointer), None]);
+        match load().await {
+            Err(ManifestLoadError::Format(..)) => load().await,
+            loaded => loaded,
+        }
+    }
+
     pub(super) fn contains(&self, object: &ObjectName) -> bool {
         self.objects.contains(&(object.id, object.kind))
     }

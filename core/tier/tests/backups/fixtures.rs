@@ -33,6 +33,8 @@ pub(crate) struct StoreFaults {
     pub(crate) undeletable_substring: Option<String>,
     /// The name and body of an object that another client writes just before the store handles the next DELETE.
     pub(crate) concurrent_write: Option<(String, Bytes)>,
+    /// Whether the next GET returns corrupt bytes, although the stored object is intact.
+    pub(crate) corrupt_next_read: bool,
 }
 
 #[derive(Debug, Default)]
@@ -70,6 +72,9 @@ impl Store for FaultyStore {
     }
 
     fn get(&self, name: &str, range: Option<Range<u64>>) -> StoreFuture<Bytes> {
+        if std::mem::take(&mut self.faults.lock().corrupt_next_read) {
+            return Box::pin(ready(Ok(Bytes::from_static(b"corrupted in transit"))));
+        }
         self.objects.get(name, range)
     }
 
@@ -116,6 +121,8 @@ pub(crate) struct ModelCluster {
     pub(crate) image: MetadataImage,
     pub(crate) generation: u32,
     pub(crate) now: Timestamp,
+    /// The size of the record batches in each later upload. Zero makes the chunk a placeholder for lost records.
+    pub(crate) chunk_bytes: u64,
     object_count: u64,
 }
 
@@ -129,7 +136,14 @@ impl ModelCluster {
             Record::Feature { name: FORMAT_FEATURE.to_owned(), level: FORMAT_TIERING },
             Record::StoreMark { mark },
         ]);
-        Self { store: store.clone(), image, generation: 0, now: Timestamp(50 * DELAY_MS), object_count: 0 }
+        Self {
+            store: store.clone(),
+            image,
+            generation: 0,
+            now: Timestamp(50 * DELAY_MS),
+            chunk_bytes: 5,
+            object_count: 0,
+        }
     }
 
     /// Creates an empty object store, and a model cluster that is its first owner (ownership generation 0).
@@ -195,7 +209,7 @@ impl ModelCluster {
             height: 0,
             start: before.end,
             end: before.end.plus(10),
-            bytes: 5,
+            bytes: self.chunk_bytes,
             footer_bytes: 0,
             chunks: 1,
             max_timestamp: Timestamp(1),

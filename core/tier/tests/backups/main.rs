@@ -1,6 +1,7 @@
 //! Tests of ownership markers, metadata backups and garbage collection, on an in-memory object store.
 
 mod fixtures;
+mod gaps;
 mod garbage;
 mod metadata;
 mod ownership;
