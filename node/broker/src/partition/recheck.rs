@@ -73,6 +73,8 @@ struct RecheckQueues {
     abandoned: VecDeque<Recheck>,
     /// The end of the pause that the last recheck requires.
     paused_until: Option<Instant>,
+    /// Whether a recheck has been dropped since both queues were last empty. Limits the log to one warning.
+    has_overflowed: bool,
 }
 
 #[derive(Debug)]
@@ -100,8 +102,17 @@ impl RecheckWorker {
             RecheckCause::RepeatedFetch => &mut queues.repeated,
             RecheckCause::AbandonedResponse => &mut queues.abandoned,
         };
-        if queue.len() < QUEUED_RECHECKS_MAX {
-            queue.push_back(recheck);
+        if queue.len() >= QUEUED_RECHECKS_MAX {
+            if !std::mem::replace(&mut queues.has_overflowed, true) {
+                tracing::warn!(
+                    "too many suspect batches are waiting for verification; further ones are left to their next reader or the scrubber"
+                );
+            }
+            return;
+        }
+        queue.push_back(recheck);
+        if was_idle {
+            queues.has_overflowed = false;
         }
         drop(queues);
         if was_idle {
