@@ -30,8 +30,9 @@ pub const REMOVED_OFFSET: Offset = Offset(-1);
 pub enum CopyOffsetsOutcome {
     /// The coordinator accepted the copied offsets of all topics in the request.
     Accepted,
-    /// The group consumes or has committed to at least one of the topics in the mirror's target cluster, so the
-    /// source's offsets do not overwrite its offsets for that topic.
+    /// The group is active in at least one of the request's topics in the mirror's target cluster. `CopyOffsets`
+    /// skips the topics that the group consumes or has committed to, and stores the rest. `AttachOffsets` returns
+    /// this only if the group is consuming one of the topics, and then stores nothing.
     ActiveInTarget,
 }
 
