@@ -82,7 +82,7 @@ pub(super) struct RestoreArgs {
     #[arg(long)]
     download: bool,
     /// Restore without the records of damaged or missing objects, and download topics that have lost records
-    #[arg(long, conflicts_with = "dry_run")]
+    #[arg(long)]
     skip_damaged: bool,
     /// Go on although the old cluster may still write, or nodes of the new one do not run
     #[arg(long, conflicts_with_all = ["dry_run", "topic"])]
@@ -150,8 +150,11 @@ async fn rehearse(args: &RestoreArgs, source: &Source, output: Output) -> Result
             "the metadata of a restore can have {RESTORATION_BYTES_MAX} bytes, and these have {bytes}"
         )));
     }
+    if args.skip_damaged {
+        return Ok(());
+    }
     match plan.damage.len() + chosen.unreadable.len() {
-        0 => check_downloaded_gaps(args, &plan),
+        0 => check_downloaded_gaps(&plan),
         objects => Err(CliError::new(format!(
             "{} damaged or missing",
             count(objects as u64, "object is", "objects are")
@@ -161,8 +164,11 @@ async fn rehearse(args: &RestoreArgs, source: &Source, output: Output) -> Result
 
 /// Refuses a plan that loses records, unless the operator has allowed that.
 fn check_damage(args: &RestoreArgs, plan: &RestorePlan) -> Result<(), CliError> {
-    if plan.damage.is_empty() || args.skip_damaged {
-        return check_downloaded_gaps(args, plan);
+    if args.skip_damaged {
+        return Ok(());
+    }
+    if plan.damage.is_empty() {
+        return check_downloaded_gaps(plan);
     }
     let objects = count(plan.damage.len() as u64, "object is", "objects are");
     let lines: String = plan.damage.iter().map(|damage| format!("\n  {damage}")).collect();
@@ -172,13 +178,13 @@ fn check_damage(args: &RestoreArgs, plan: &RestorePlan) -> Result<(), CliError> 
     )))
 }
 
-/// Refuses to download partitions that have lost records, unless the operator has allowed that. A log on disk
-/// cannot mark offsets as lost, so its consumers would pass the gap without an error.
-fn check_downloaded_gaps(args: &RestoreArgs, plan: &RestorePlan) -> Result<(), CliError> {
+/// Refuses to download partitions that have lost records. A log on disk cannot mark offsets as lost, so its
+/// consumers would pass the gap without an error.
+fn check_downloaded_gaps(plan: &RestorePlan) -> Result<(), CliError> {
     let downloaded =
         plan.partitions.iter().filter(|end| end.restored.is_some_and(|pointer| !pointer.is_tiered()));
     let gaps = Vec::from_iter(downloaded.flat_map(report::lost_ranges_of));
-    if gaps.is_empty() || args.skip_damaged {
+    if gaps.is_empty() {
         return Ok(());
     }
     let lines: String = gaps.iter().map(|gap| format!("\n  {gap}")).collect();

@@ -147,13 +147,13 @@ async fn a_backup_does_not_store_a_damaged_batch() {
     assert!(code == Some(0) && output.contains("copy-0, offsets 1 to 1"), "{code:?}: {output}");
 
     let download = ["restore", &url, "--topic", "orders", "--as", "local", "--download"];
-    let (code, output) = highwater(&broker, &download);
-    assert!(
-        code == Some(1) && output.contains("local-0, offsets 1 to 1\n  --skip-damaged"),
-        "{code:?}: {output}"
-    );
-    let (code, output) = highwater(&broker, &[&download[..], &["--skip-damaged"]].concat());
-    assert_eq!(code, Some(0), "{output}");
+    for command in [[&download[..], &["--dry-run"]].concat(), download.to_vec()] {
+        let (code, output) = highwater(&broker, &command);
+        let advises_flag = output.contains("local-0, offsets 1 to 1\n  --skip-damaged");
+        assert!(code == Some(1) && advises_flag, "{command:?}: {code:?}: {output}");
+        let (code, output) = highwater(&broker, &[&command[..], &["--skip-damaged"]].concat());
+        assert!(code == Some(0) && output.contains("local-0, offsets 1 to 1"), "{command:?}: {output}");
+    }
     assert_eq!(highwater(&broker, &["consume", "local"]), (Some(0), "first\nthird\n".to_owned()));
 }
 

@@ -99,6 +99,7 @@ fn the_disks_fill_a_store_that_has_lost_their_objects() {
         std::fs::remove_file(piece).unwrap();
     }
     site.refused("", "restore URL --dry-run", "damaged or missing");
+    site.done("", "restore URL --dry-run --skip-damaged");
     site.done(&address(&old), "backup now");
     old.kill();
 
