@@ -69,6 +69,8 @@ pub(super) fn handle(call: RequestCall<'_>) {
         return call.broker.spawn(async move {
             let response = match backups.handle_command(command).await {
                 Ok(mut reply) => {
+                    // The result of a backup is not filtered, because hiding a loss would report a false success.
+                    // Its sender has Alter on the cluster, and so may grant itself any permission.
                     if let BackupControlReply::Status(status) = &mut reply {
                         status.retain_topics(|topic| access.can_describe_topic(topic));
                     }
