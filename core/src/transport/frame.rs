@@ -171,22 +171,22 @@ impl fmt::Debug for Frame {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// The frame ends within its fixed fields or its part lengths.
-    #[error("the frame ends within its lengths")]
+    #[error("the frame is truncated within its length fields")]
     Truncated,
     /// The frame kind is unknown to this build.
     #[error("frame kind {0} is unknown")]
     UnknownKind(u8),
     /// The header is larger than [`FRAME_HEADER_BYTES_MAX`].
-    #[error("a header of {0} bytes is beyond {FRAME_HEADER_BYTES_MAX}")]
+    #[error("a frame header of {0} bytes exceeds the limit of {FRAME_HEADER_BYTES_MAX}")]
     HeaderTooLarge(usize),
     /// The payload has more than [`FRAME_PARTS_MAX`] parts.
-    #[error("{0} payload parts are more than {FRAME_PARTS_MAX}")]
+    #[error("a frame with {0} payload parts exceeds the limit of {FRAME_PARTS_MAX}")]
     TooManyParts(usize),
     /// The frame is larger than [`TrafficClass::frame_bytes_max`].
-    #[error("a frame of {0} bytes is beyond its class's limit")]
+    #[error("a frame of {0} bytes exceeds the limit of its class")]
     TooLarge(u64),
     /// The declared lengths of the header and parts do not add up to the bytes in the frame.
-    #[error("the lengths promise {declared} bytes where {present} are")]
+    #[error("the length fields declare {declared} bytes, but the frame contains {present}")]
     LengthMismatch {
         /// The sum of the declared header and part lengths, in bytes.
         declared: u64,
@@ -194,7 +194,7 @@ pub enum FrameError {
         present: usize,
     },
     /// A link message between the transports cannot be parsed.
-    #[error("a link notice does not parse")]
+    #[error("a link message is malformed")]
     MalformedLinkMessage,
 }
 

@@ -137,10 +137,10 @@ pub enum HelloError {
     #[error("it begins with {0:02x?}, not as a Highwater node does")]
     Magic([u8; 4]),
     /// The message's total size in bytes, according to its length field, exceeds [`HELLO_BYTES_MAX`].
-    #[error("a hello of {0} bytes is beyond {HELLO_BYTES_MAX}")]
+    #[error("a hello message of {0} bytes exceeds the limit of {HELLO_BYTES_MAX}")]
     Length(usize),
     /// The message's fields cannot be parsed.
-    #[error("the hello does not parse")]
+    #[error("the hello message is malformed")]
     Malformed,
 }
 

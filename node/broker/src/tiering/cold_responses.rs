@@ -79,7 +79,7 @@ impl UnsentResponses {
         for response in &stalled {
             response
                 .connection
-                .close("it does not take records from the object store, whose memory others wait for");
+                .close("the client is not reading tiered records, and other fetches need their memory");
         }
         stalled.len()
     }
