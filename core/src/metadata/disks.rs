@@ -15,7 +15,7 @@ use std::fmt;
 /// The reason why a broker's disk cannot accept records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum DiskFault {
-    /// The disk has no free space.
+    /// The disk ran out of space, and the broker has not yet reserved its spare space again.
     Full,
     /// A write or sync has not completed within `highwater.disk.stall.ms`.
     Stalled,

@@ -45,7 +45,9 @@ enum PatternToken {
 }
 
 impl PatternToken {
-    /// Renders the token in `regex` syntax. The result is valid both inside and outside a character class.
+    /// Renders the token in `regex` syntax, in the same form inside and outside a character class. A literal
+    /// becomes a hexadecimal escape, so that it is never a metacharacter. `Other` is returned unchanged, and may
+    /// be invalid.
     fn into_regex_syntax(self) -> String {
         match self {
             Self::Character(character) => format!("\\x{{{:x}}}", u32::from(character)),

@@ -47,8 +47,8 @@ impl SharePartition {
     }
 
     /// Locks acquirable records of `batches` (the first and last offset of each) for member `holder`, within
-    /// `limits` and the group's lock limit, and returns the locked ranges. Stops after a record that is on its
-    /// final delivery attempt.
+    /// `limits` and the group's lock limit, and returns the locked ranges. A record on its final delivery
+    /// attempt is acquired alone.
     pub(super) fn acquire(
         &mut self,
         now: Now,

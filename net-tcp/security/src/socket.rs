@@ -16,8 +16,8 @@ use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);
-/// How long the socket stays open after a failed handshake, so that the client can read the TLS alert. Closing
-/// with unread bytes would reset the connection.
+/// The maximum time that the socket stays open after a failed handshake, so that the client can read the TLS
+/// alert. Closing with unread bytes would reset the connection.
 const LINGER: Duration = Duration::from_millis(200);
 /// The size of the read buffer below TLS, which one system call can fill.
 pub(crate) const READ_BYTES: usize = 120 << 10;

@@ -48,8 +48,8 @@ impl DataDir {
         Ok(())
     }
 
-    /// Like [`DataDir::delete_log`], but for a stray partition directory, which was never opened and whose
-    /// topic no longer exists.
+    /// Like [`DataDir::delete_log`], but for a stray partition directory, which was never opened. A directory
+    /// is stray if its topic was deleted or its replica was reassigned to other brokers.
     pub(crate) fn delete_stray(&self, stray: &LogDirEntry) -> Result<(), LogError> {
         let from = self.path().join(dir_name(&stray.topic, stray.partition));
         let tp = TopicPartition { topic_id: stray.topic_id.unwrap_or_default(), partition: stray.partition };
