@@ -188,7 +188,7 @@ impl PartitionExamination<'_> {
             }
             self.result.gaps.extend(entry.lost_offsets(self.saved.start));
             let chunk = if entry.is_chunk() {
-                self.reader.chunk(&entry).await?
+                self.reader.verified_batches(&entry).await?
             } else if let Some(page) = self.reader.page(&entry).await? {
                 pending_entries.extend(page.entries.iter().rev());
                 continue;
@@ -196,7 +196,7 @@ impl PartitionExamination<'_> {
                 None
             };
             match chunk {
-                Some((batches, _)) => {
+                Some(batches) => {
                     self.replay_chunk(&entry, &batches, &mut producer_snapshot);
                     chunks.push(entry);
                 }

@@ -7,6 +7,7 @@ use crate::names::ObjectName;
 use crate::sealed::FormatError;
 use crate::store::{Store, StoreError, StoreErrorKind};
 use bytes::Bytes;
+use highwater_core::batch::parse_replicated_batches;
 use highwater_core::ids::{Offset, PartitionIndex, TopicPartition};
 use highwater_core::tier::{ManifestPointer, ObjectId};
 use std::fmt;
@@ -90,6 +91,21 @@ impl PartitionObjectReader<'_> {
         // Requesting one extra byte detects an object that is too long without reading all of it.
         let range = 0..entry.footer_range().end.saturating_add(1);
         self.read(entry.name(self.partition), Some(range), entry.start..entry.end, &decode).await
+    }
+
+    /// Like [`Self::chunk`], but returns only the batches, and also verifies them as a downloading broker will.
+    /// Older releases uploaded batches that were already damaged, under a block checksum that is valid.
+    pub(super) async fn verified_batches(
+        &mut self,
+        entry: &ManifestEntry,
+    ) -> Result<Option<Bytes>, StoreError> {
+        let Some((batches, _)) = self.chunk(entry).await? else { return Ok(None) };
+        if let Err(error) = parse_replicated_batches(&batches) {
+            let reason = format!("it was uploaded with damage: {error}");
+            self.record_damage(entry.name(self.partition), entry.start..entry.end, reason);
+            return Ok(None);
+        }
+        Ok(Some(batches))
     }
 
     /// Reads the footer of the chunk that contains `offset`, descending from `entries` through manifest pages.

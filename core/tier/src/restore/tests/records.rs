@@ -331,6 +331,28 @@ fn download_skips_a_missing_chunk_and_replaces_its_markers() {
 }
 
 #[test]
+fn a_batch_that_was_damaged_before_its_upload_counts_as_a_damaged_chunk() {
+    let mut lost = LostCluster::default();
+    let prices = lost.topic("prices", 1, COMPACTED)[0];
+    let log = [batch(b"first", b"", None), batch(b"damaged", b"", None), batch(b"last", b"", None)];
+    let entry = lost.save(prices, &log, log.len())[1];
+    // An older release computed the block's checksum over the damaged batch.
+    let name = entry.name(prices).to_string();
+    let mut damaged = run_ready(lost.store.get(&name, Some(0..entry.bytes))).unwrap().to_vec();
+    *damaged.last_mut().unwrap() ^= 1;
+    let chunk = Chunk::from_batches(entry.start, &damaged.into(), 1 << 20, |_, _| {}).unwrap();
+    let (resealed, parts) = chunk.seal(entry.id, WRITE_TIME);
+    assert_eq!(resealed, entry);
+    run_ready(lost.store.put(&name, parts)).unwrap();
+
+    let plan = lost.plan(OPTIONS);
+    let reason = "it was uploaded with damage: batch at offset 1: the batch does not match its checksum";
+    let damage = Vec::from_iter(plan.damage.iter().map(|damage| (damage.offsets.clone(), &*damage.reason)));
+    assert_eq!(damage, [(Offset(1)..Offset(2), reason)]);
+    assert_eq!(keys(&lost.restored_records(&plan, prices)), [&b"first"[..], b"last"]);
+}
+
+#[test]
 fn partition_with_a_missing_manifest_keeps_its_end_offset() {
     let mut lost = LostCluster::default();
     let orders = lost.topic("orders", 1, &[])[0];
