@@ -1,6 +1,7 @@
 //! Selects the uploader's next job from the manifest pointer, the log and the settings.
 
 use super::chunks::{UploadJob, UploadPlan};
+use super::damage::is_at_damage;
 use super::download::DownloadJob;
 use super::expiry::{self, ExpiryJob};
 use super::producer_snapshot::{ProducerSnapshotJob, ReplicaInputJob};
@@ -317,7 +318,8 @@ impl JobSelector<'_> {
 
     /// Returns whether to upload the `ready_bytes` bytes between `from` and `until` now. There must be some,
     /// and one of the following must hold: they fill a chunk, their segment is closed, the upload interval has
-    /// elapsed, or an explicit request, the copy lag or local retention calls for the upload.
+    /// elapsed, damage has interrupted the previous upload, or an explicit request, the copy lag or local
+    /// retention calls for the upload.
     ///
     /// Otherwise records when the uploader should run again, unless it only waits for the copy lag.
     fn is_upload_due(&mut self, from: Offset, until: Offset, ready_bytes: u64) -> bool {
@@ -341,6 +343,7 @@ impl JobSelector<'_> {
         let has_closed_segment = from < active_segment_start && active_segment_start <= until;
         let is_upload_forced = settings.copy_lag.is_some()
             || from < self.overrides.flush_until
+            || is_at_damage(replica, from)
             || self.is_past_local_retention(from);
         if ready_bytes >= chunk_bytes || has_closed_segment || remaining_wait.is_zero() || is_upload_forced {
             return true;

@@ -4,6 +4,7 @@
 //! of the new records. Otherwise a tombstone may be missing whose key is still in the store. In that case the
 //! job re-uploads the entire log, and changes the pointer once at the end.
 
+use super::damage::may_have_other_copy;
 use super::proposal::{VersionWriter, decode_manifest, manifest_read_task};
 use super::{JobStep, UploaderContext, UploaderError, UploaderJob, UploaderTask};
 use crate::chunk::Chunk;
@@ -11,7 +12,7 @@ use crate::manifest::Manifest;
 use bytes::Bytes;
 use highwater_core::batch::BatchContent;
 use highwater_core::ids::Offset;
-use highwater_core::replica::{LostRange, Replica, ReplicaInput, ReplicaRole};
+use highwater_core::replica::{LostRange, Replica, ReplicaInput};
 use highwater_core::tier::{ManifestPointer, PointerKind};
 use highwater_core::time::{Now, Timestamp};
 use highwater_core::{guard, planted};
@@ -161,8 +162,8 @@ impl UploadJob {
     /// Continues an upload whose next records, `lost`, are damaged on the local disk.
     ///
     /// - Abandons a re-upload that must preserve the store's copy of those records.
-    /// - If no other replica exists and `lost` ends within the offsets to upload, writes a chunk that marks the
-    ///   records as lost.
+    /// - If no other replica has the records and `lost` ends within the offsets to upload, writes a chunk that
+    ///   marks them as lost.
     /// - Otherwise commits the chunks that an incremental upload has already written, or fails so that a later
     ///   job can retry with an intact copy.
     fn handle_lost_range(&mut self, context: &UploaderContext<'_>, lost: LostRange) -> JobStep {
@@ -170,8 +171,7 @@ impl UploadJob {
             return JobStep::Abandon;
         }
         let from = self.manifest.producer_snapshot.end;
-        let is_only_copy =
-            matches!(context.replica.role(), ReplicaRole::Leader(leader) if leader.replicas().len() == 1);
+        let is_only_copy = !may_have_other_copy(context.replica, from);
         if !is_only_copy && self.chunks_uploaded > 0 && !self.plan.is_full_upload {
             return self.write_manifest(context);
         }

@@ -183,8 +183,8 @@ impl fmt::Display for UploaderError {
             }
             Self::Lost(LostRange { first, next }) => write!(
                 f,
-                "offsets {first} to {} are damaged on this disk. Uploads wait until another replica is in sync, or until \
-                 the records before offset {next} are deleted",
+                "offsets {first} to {} are damaged on this disk. Uploads wait for the other replicas, which may have them: \
+                 start those, or remove them with `highwater cluster reassign`",
                 next.plus(-1)
             ),
         }

@@ -21,6 +21,7 @@
 
 mod choose;
 mod chunks;
+mod damage;
 mod download;
 mod expiry;
 mod host;

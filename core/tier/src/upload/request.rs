@@ -1,6 +1,7 @@
 //! Explicit upload requests, such as those of an on-demand backup, and the reasons why a replica may fulfil one
 //! only partially.
 
+use super::damage::is_upload_blocked_by_damage;
 use super::{LocalLog, first_offset_to_upload};
 use highwater_core::ids::Offset;
 use highwater_core::replica::Replica;
@@ -30,6 +31,9 @@ pub enum UploadShortfall {
     OpenTransaction,
     /// The manifest was not replaced, because it references records that are not on the local disk.
     DiskLacksRecords,
+    /// Some records were not uploaded, because they follow damaged records that another replica may have. A
+    /// controller of an older release cannot decode this, and keeps waiting for the upload.
+    DamagedRecords,
 }
 
 impl UploadRequest {
@@ -41,8 +45,8 @@ impl UploadRequest {
     }
 
     /// Returns whether the replica has done all that it can for this request: the requested records are
-    /// uploaded and the manifest to replace is gone, or the replacement is impossible because the local disk
-    /// lacks records. Always `true` if the replica is not the leader.
+    /// uploaded and the manifest to replace is gone, the replacement is impossible because the local disk
+    /// lacks records, or damaged records block the upload. Always `true` if the replica is not the leader.
     pub fn is_satisfied(&self, replica: &Replica, log: &dyn LocalLog) -> bool {
         if replica.leader_epoch().is_none() {
             return true;
@@ -53,7 +57,9 @@ impl UploadRequest {
             return !self.discard_cold_records && !has_all_uploaded_records(replica);
         }
         let from = first_offset_to_upload(replica);
-        from >= self.until || log.bytes_from(from) <= log.bytes_from(self.until)
+        from >= self.until
+            || log.bytes_from(from) <= log.bytes_from(self.until)
+            || self.is_blocked_by_damage(replica)
     }
 
     /// Returns the reason why a satisfied request was fulfilled only partially, or `None` if no such reason is
@@ -62,9 +68,15 @@ impl UploadRequest {
     pub fn shortfall(&self, replica: &Replica) -> Option<UploadShortfall> {
         if self.is_replacement_pending(replica) && replica.leader_epoch().is_some() {
             Some(UploadShortfall::DiskLacksRecords)
+        } else if self.is_blocked_by_damage(replica) {
+            Some(UploadShortfall::DamagedRecords)
         } else {
             self.is_blocked_by_transaction.then_some(UploadShortfall::OpenTransaction)
         }
+    }
+
+    fn is_blocked_by_damage(&self, replica: &Replica) -> bool {
+        first_offset_to_upload(replica) < self.until && is_upload_blocked_by_damage(replica)
     }
 
     /// Returns whether this request must replace a manifest, and that manifest is still the partition's current

@@ -54,7 +54,7 @@ const SHORTFALLS_MAX: usize = 100;
 /// How long a stopping node tries to release its lease on the object store.
 const RELEASE_TIME_MAX: Duration = Duration::from_secs(1);
 
-const OPEN_TRANSACTIONS_WARNING: &str = "the backup lacks the records after open transactions";
+const SHORTFALL_WARNING: &str = "the backup lacks the records after open transactions or damaged records";
 
 /// The active controller's command to all brokers to upload the partitions that they lead.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -201,7 +201,7 @@ impl BackupRequests {
             match written {
                 Some((_, true)) => return tracing::info!("the backup is current"),
                 Some((_, false)) => {
-                    return tracing::warn!("the node is stopping, and {OPEN_TRANSACTIONS_WARNING}");
+                    return tracing::warn!("the node is stopping, and {SHORTFALL_WARNING}");
                 }
                 None => {}
             }
@@ -254,7 +254,7 @@ impl BackupRequests {
         match shortfalls.filter(|_| is_written == Some(true)) {
             None => tracing::warn!("deleting topics whose latest records may not be in the backup"),
             Some(shortfalls) if shortfalls.is_empty() => {}
-            Some(_) => tracing::warn!("deleting topics, although {OPEN_TRANSACTIONS_WARNING}"),
+            Some(_) => tracing::warn!("deleting topics, although {SHORTFALL_WARNING}"),
         }
     }
 

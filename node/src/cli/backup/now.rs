@@ -22,8 +22,8 @@ use std::time::{Duration, Instant};
 /// How many backups the command orders. One falls short if a leader changes meanwhile.
 const ORDERS_MAX: usize = 3;
 
-/// How long the command rests before it looks whether open transactions have ended.
-const TRANSACTION_PAUSE: Duration = Duration::from_secs(2);
+/// How long the command waits before it repeats a backup that open transactions or damaged records have blocked.
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// Flags of `highwater backup now`.
 #[derive(Debug, Args)]
@@ -53,7 +53,7 @@ pub(super) fn run(args: &NowArgs, output: Output) -> Result<(), CliError> {
         let work = telling(|| reason.borrow().clone(), back_up(args, &client, &reason));
         let Ok(done) = tokio::time::timeout(args.timeout, work).await else {
             return Err(CliError::new(format!(
-                "the backup is not complete: {}\n  the uploads go on; `highwater health` shows faults, and --timeout waits longer",
+                "the backup is not complete: {}\n  the uploads go on; the nodes' logs name any faults, and --timeout waits longer",
                 reason.borrow()
             )));
         };
@@ -97,23 +97,38 @@ async fn back_up(
         if lacking.is_empty() {
             return Ok((report, kept));
         }
-        let held_back = partitions_with(&gaps, UploadShortfall::OpenTransaction);
-        if !held_back.is_empty() {
-            let partitions = format_name_list(&held_back);
-            reason.replace(format!(
-                "open transactions hold back {partitions}; `highwater txn list` shows them"
-            ));
-            tokio::time::sleep(TRANSACTION_PAUSE).await;
+        if let Some(obstacle) = describe_obstacle(&gaps) {
+            reason.replace(obstacle);
+            tokio::time::sleep(RETRY_PAUSE).await;
             continue;
         }
         short_orders += 1;
         if short_orders == ORDERS_MAX {
             return Err(CliError::new(format!(
-                "the backup may lack records of {}\n  `highwater health` shows partitions without a leader and faults of the store",
+                "the backup may lack records of {}\n  `highwater topic describe` shows their leaders, and `highwater backup status` shows faults of the store",
                 format_name_list(&lacking)
             )));
         }
     }
+}
+
+/// Describes what has blocked the uploads, if waiting can resolve it.
+fn describe_obstacle(gaps: &BackupGaps) -> Option<String> {
+    let damaged = partitions_with(gaps, UploadShortfall::DamagedRecords);
+    if !damaged.is_empty() {
+        return Some(format!(
+            "records of {} are damaged on the leader, and a replica that is not in sync may have them; start that \
+             replica; if it is gone or cannot catch up, remove it with `highwater cluster reassign`",
+            format_name_list(&damaged)
+        ));
+    }
+    let held_back = partitions_with(gaps, UploadShortfall::OpenTransaction);
+    (!held_back.is_empty()).then(|| {
+        format!(
+            "open transactions hold back {}; `highwater txn list` shows them",
+            format_name_list(&held_back)
+        )
+    })
 }
 
 fn partitions_with(gaps: &BackupGaps, shortfall: UploadShortfall) -> Vec<String> {
@@ -129,7 +144,8 @@ fn check_nothing_is_lost(report: &Report) -> Result<(), CliError> {
     }
     Err(CliError::new(format!(
         "the backup lacks records of {}, because the cluster had already lost them; it has all other records\n  \
-         --skip-lost accepts the loss; it is reported until retention or a DeleteRecords request removes those offsets",
+         --skip-lost accepts the loss; it is reported for as long as the backup has those offsets\n  \
+         if the records are readable again, `highwater backup now TOPIC --anew` uploads them",
         format_name_list(&partitions)
     )))
 }
@@ -154,7 +170,7 @@ async fn carry_out(
     loop {
         match ask(client, &command, "nothing is backed up").await? {
             // Most orders are done at once. Until this one is slow, the reason for repeating it says more.
-            BackupControlReply::InProgress(_) if begun.elapsed() < TRANSACTION_PAUSE => {}
+            BackupControlReply::InProgress(_) if begun.elapsed() < RETRY_PAUSE => {}
             BackupControlReply::InProgress(why) => drop(reason.replace(why)),
             BackupControlReply::BackedUp(gaps) => return Ok(gaps),
             BackupControlReply::Status(_) | BackupControlReply::Owner(_) => return Err(unreadable()),

@@ -1,5 +1,6 @@
 //! Scenario tests of a replica and its uploader. The simulators cover injected faults and multiple replicas.
 
+mod damage;
 mod harness;
 
 use super::{UploaderError, UploaderSettings};
@@ -605,28 +606,4 @@ fn an_empty_restored_log_stays_restoring_until_its_followers_have_its_start() {
     harness.input(ReplicaInput::FollowerFetched(fetch));
     harness.run();
     assert_eq!(harness.pointer().kind, PointerKind::Saved);
-}
-
-#[test]
-fn lost_records_block_the_upload_only_while_another_replica_may_have_them() {
-    let lost = LostRange { first: Offset(3), next: Offset(5) };
-    let mut harness = UploadHarness::leader(tiered_settings());
-    harness.elect_among(1, vec![BrokerId(1), BrokerId(2)]);
-    harness.produce_records(10);
-    harness.input(ReplicaInput::Damaged(lost));
-    harness.run();
-    assert_eq!(
-        (harness.uploaded_offsets(), &harness.failures[..]),
-        (offsets(0..3), &[UploaderError::Lost(lost)][..])
-    );
-
-    harness.elect(2);
-    harness.advance_seconds(2);
-    harness.run();
-    assert_eq!(harness.uploaded_offsets(), [0, 1, 2, 5, 6, 7, 8, 9]);
-    let gaps = harness.chunks().into_iter().filter(|(footer, _)| footer.is_lost());
-    assert_eq!(
-        gaps.map(|(footer, _)| (footer.start, footer.end)).collect::<Vec<_>>(),
-        [(lost.first, lost.next)]
-    );
 }

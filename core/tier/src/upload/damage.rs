@@ -1,0 +1,28 @@
+//! Decides how uploads treat records that are damaged on the leader's disk before their upload.
+//!
+//! The leader uploads the records before the damage, marks the damaged offsets as lost in the store, and
+//! continues after them. It waits at the damage for as long as another replica may have an intact copy.
+
+use super::first_offset_to_upload;
+use highwater_core::ids::Offset;
+use highwater_core::replica::{Replica, ReplicaRole};
+
+/// Returns whether another replica may have the record at `offset`. That is the case unless this replica leads,
+/// and every follower has reported in this leader epoch that its log ends at or before `offset`. A follower
+/// cannot copy a damaged record, so waiting for such a follower would stop the uploads indefinitely.
+pub(super) fn may_have_other_copy(replica: &Replica, offset: Offset) -> bool {
+    let ReplicaRole::Leader(leader) = replica.role() else { return true };
+    leader.followers_without_fetch().next().is_some() || leader.follower_ends().any(|(_, end)| end > offset)
+}
+
+/// Returns whether the next record to upload is damaged, and the upload must wait for another replica's copy.
+pub(super) fn is_upload_blocked_by_damage(replica: &Replica) -> bool {
+    let from = first_offset_to_upload(replica);
+    replica.lost_offsets().range_containing(from).is_some() && may_have_other_copy(replica, from)
+}
+
+/// Returns whether `offset` is within a damaged range or directly after one. An upload that ended there was cut
+/// short by the damage, so the remaining records have already waited for the upload interval.
+pub(super) fn is_at_damage(replica: &Replica, offset: Offset) -> bool {
+    replica.lost_offsets().ranges().iter().any(|lost| (lost.first..=lost.next).contains(&offset))
+}
