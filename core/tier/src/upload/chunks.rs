@@ -187,20 +187,24 @@ impl UploadJob {
     }
 
     /// Builds a chunk from the batches that were read from the log, and advances the manifest's producer
-    /// snapshot. Fails if a batch is out of order. Runs without the partition's lock.
+    /// snapshot. Fails if a batch is out of order or beyond the planned range. Runs without the partition's
+    /// lock.
     fn build_chunk(&mut self, read: &Bytes) -> Result<(), UploaderError> {
         let snapshot = &mut self.manifest.producer_snapshot;
         let (from, mut is_cleaned, mut out_of_order_offset) = (snapshot.end, false, None);
         let chunk = Chunk::from_batches(from, read, self.block_bytes, |header, batch| {
             is_cleaned |=
                 header.base_offset > snapshot.end || header.record_count <= header.last_offset_delta;
-            if !snapshot.observe(header, BatchContent::from_batch(header, batch)) {
+            // No checksum covers a base offset. If a damaged one moved the pointer beyond the log end, the replica
+            // would wait forever to download the records in between.
+            let is_within_plan = header.base_offset < self.plan.until;
+            if !is_within_plan || !snapshot.observe(header, BatchContent::from_batch(header, batch)) {
                 out_of_order_offset.get_or_insert(header.base_offset);
             }
         });
         if let Some(offset) = out_of_order_offset {
             return Err(UploaderError::Disk(format!(
-                "the batch at offset {offset} does not follow what was uploaded"
+                "the batch at offset {offset} does not follow what was uploaded; restart the node to verify its log"
             )));
         }
         self.stage = UploadStage::Read { chunk, is_cleaned };

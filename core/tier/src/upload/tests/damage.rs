@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::upload::{UploadRequest, UploadShortfall};
+use highwater_core::batch::stamp;
 
 const LOST: LostRange = LostRange { first: Offset(3), next: Offset(5) };
 
@@ -77,4 +78,18 @@ fn damage_does_not_make_later_records_wait_for_another_interval() {
     harness.advance_seconds(interval.as_secs());
     harness.run();
     assert_eq!(harness.uploaded_offsets(), [offsets(0..10), vec![11]].concat());
+}
+
+#[test]
+fn a_last_batch_with_a_damaged_base_offset_is_not_uploaded() {
+    let mut harness = UploadHarness::leader(backup_settings());
+    harness.produce_records(3);
+    let last = harness.log.batches.last_mut().unwrap();
+    // The log remembers the true offset, while the batch's bytes have another one.
+    let header = last.header;
+    *last = stamp(&single_record_batch(None), Offset(258), header.leader_epoch, None);
+    last.header = header;
+    harness.run();
+    assert_eq!(harness.pointer().end, Offset(2));
+    assert!(matches!(&harness.failures[..], [UploaderError::Disk(reason)] if reason.contains("offset 258")));
 }
