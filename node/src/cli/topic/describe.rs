@@ -98,10 +98,10 @@ pub(super) fn run(args: &DescribeArgs, output: Output) -> Result<(), CliError> {
 /// Says why not everything that is shown is of this moment.
 async fn tell_trouble(cluster: &Client, stale: Option<Duration>, silent: usize) {
     let trouble = Outlook::of(cluster).await.trouble().map_or_else(String::new, |why| format!("; {why}"));
-    let many = count(silent as u64, "partition does", "partitions do");
+    let many = count(silent as u64, "partition has", "partitions have");
     note(match stale {
         Some(age) => format!("leaders and replicas in sync are those of {} s ago{trouble}", age.as_secs()),
-        None => format!("the leaders of {many} not answer{trouble}"),
+        None => format!("{many} no leader that responds{trouble}"),
     });
 }
 
