@@ -9,20 +9,32 @@ mod cargo;
 mod coverage;
 mod error;
 mod mutants;
+mod parallel;
 mod sweep;
 
 use clap::{Parser, Subcommand};
 use std::path::Path;
 use std::process::{self, ExitCode};
 
-/// The modules of `core/src/` that contain the decision logic which the simulators are meant to test. Mutants
-/// are drawn from them by default, and the coverage table has a combined row for them.
-const DECISION_MODULES: [&str; 9] =
-    ["replica", "quorum", "cell", "coordinator", "share", "security", "metadata", "registration", "tier"];
-
-/// The source directory of the tiered storage crate. The whole crate counts as decision logic, like
-/// [`DECISION_MODULES`].
-const TIER_SOURCES: &str = "core/tier/src";
+/// The directories that contain the decision logic which the simulators are meant to test. Mutants are drawn
+/// from them by default, and the coverage table has a combined row for them.
+const DECISION_MODULES: [&str; 15] = [
+    "core/src/cell",
+    "core/src/coordinator",
+    "core/src/metadata",
+    "core/src/quorum",
+    "core/src/registration",
+    "core/src/replica",
+    "core/src/security",
+    "core/src/share",
+    "core/src/tier",
+    "core/mirror/src",
+    "core/tier/src",
+    "node/broker/src/replicas",
+    "node/broker/src/start",
+    "node/broker/src/storage",
+    "node/broker/src/tiering",
+];
 
 /// Measures what the simulators fail to test.
 #[derive(Debug, Parser)]
@@ -34,7 +46,7 @@ struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum InstrumentCommand {
-    /// List the lines and branches of the core and the broker that no seed of a sweep executes
+    /// List the lines and branches of the core, the broker and the mirror that no seed of a sweep executes
     Coverage(coverage::CoverageOptions),
     /// Inject a random sample of small bugs into a copy of the source tree, and list those that no seed or test
     /// detects

@@ -12,18 +12,23 @@ use std::process::Command;
 
 /// The core crate and the crates that the simulators build on top of it. Each of them instantiates generic code
 /// of the core, so a coverage build must instrument them all.
-pub(crate) const PACKAGES: [&str; 6] = [
+pub(crate) const PACKAGES: [&str; 8] = [
     "highwater-core",
     "highwater-tier",
+    "highwater-mirror",
+    "highwater-mirror-link",
     "highwater-client",
     "highwater-net-tcp",
     "highwater-broker",
     "highwater-sim",
 ];
 
-/// The number of seeds that a sweep runs in each simulator, starting at seed 0.
+/// The test that runs the selected seed, in each test binary of the full-node driver.
+const SWEEP_TEST: &str = "no_oracle_reports_a_violation";
+
+/// The number of seeds that a sweep runs in each simulator, starting at seed 0, and how many run at a time.
 #[derive(Debug, Args)]
-pub(crate) struct SweepSize {
+pub(crate) struct SweepOptions {
     /// Number of seeds for the direct driver, which simulates only the core's state machines
     #[arg(long, default_value_t = 200, value_name = "COUNT")]
     direct: u64,
@@ -33,9 +38,15 @@ pub(crate) struct SweepSize {
     /// Number of seeds for a single full node
     #[arg(long, default_value_t = 40, value_name = "COUNT")]
     single: u64,
+    /// Number of seeds for two clusters of full nodes with a mirror
+    #[arg(long, default_value_t = 20, value_name = "COUNT")]
+    mirror: u64,
     /// Skip the scenario files in scenarios/
     #[arg(long)]
     no_scenarios: bool,
+    /// The number of processes to run in parallel
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=512))]
+    pub(crate) jobs: u16,
 }
 
 /// The description of a process that runs one simulator seed, scenario or test. A non-zero exit code means that
@@ -89,17 +100,18 @@ pub(crate) fn build_command(root: &Path) -> Command {
     // The tests need highwater-test to link, but no sweep executes it, so skip its optimisation.
     cargo.args(["--config", "profile.sim.package.highwater-test.opt-level=0"]);
     cargo.args(["build", "-p", "highwater-sim", "--profile", "sim"]);
-    cargo.args(["--bin", "highwater-sim", "--test", "cluster", "--test", "seeds"]);
+    cargo.args(["--bin", "highwater-sim", "--test", "cluster", "--test", "seeds", "--test", "mirror"]);
     cargo
 }
 
-/// The three simulator executables that [`build_command`] builds. `direct` simulates only the core's state
-/// machines, `cluster` a cluster of full brokers, and `single` one full broker.
+/// The simulator executables that [`build_command`] builds. `direct` simulates only the core's state machines,
+/// `cluster` a cluster of full brokers, `single` one full broker, and `mirror` two clusters with a mirror.
 #[derive(Debug)]
 pub(crate) struct SimulatorBinaries {
     direct: Executable,
     cluster: Executable,
     single: Executable,
+    mirror: Executable,
 }
 
 impl SimulatorBinaries {
@@ -116,6 +128,7 @@ impl SimulatorBinaries {
             direct: executable("highwater-sim", false),
             cluster: executable("cluster", true),
             single: executable("seeds", true),
+            mirror: executable("mirror", true),
         }
     }
 
@@ -123,9 +136,7 @@ impl SimulatorBinaries {
     /// them.
     pub(crate) fn copy_to_work_dir(built: &[Executable], root: &Path, work: &Path) -> Result<Self> {
         let simulators = Self::in_work_dir(root, work);
-        for Executable { name, path, is_test, .. } in
-            [&simulators.direct, &simulators.cluster, &simulators.single]
-        {
+        for Executable { name, path, is_test, .. } in simulators.all() {
             let found = built.iter().find(|found| found.name == *name && found.is_test == *is_test);
             let found =
                 found.ok_or_else(|| Error::malformed("cargo's messages", format!("no {name} was built")))?;
@@ -134,59 +145,70 @@ impl SimulatorBinaries {
         Ok(simulators)
     }
 
-    pub(crate) fn paths(&self) -> [&Path; 3] {
-        [&self.direct.path, &self.cluster.path, &self.single.path]
+    pub(crate) fn all(&self) -> [&Executable; 4] {
+        [&self.direct, &self.cluster, &self.single, &self.mirror]
     }
 
-    /// Returns one job for each seed that `size` selects and, unless `size` excludes them, for the direct and
-    /// cluster scenarios in `root/scenarios`. Writes copies of the direct scenarios to the directory `work`.
+    /// Returns one job for each seed that `options` selects and, unless `options` excludes them, for the
+    /// scenarios in `root/scenarios`. Writes copies of the direct scenarios to the directory `work`.
     ///
     /// The jobs form two labelled groups: first those of the direct driver, which simulates only the core's
     /// state machines and is cheaper, then those that simulate full brokers.
     pub(crate) fn jobs(
         &self,
-        size: &SweepSize,
+        options: &SweepOptions,
         root: &Path,
         work: &Path,
     ) -> Result<[(&'static str, Vec<TestJob>); 2]> {
-        let mut direct = Vec::new();
-        let mut full_node = Vec::new();
-        for seed in 0..size.direct {
-            let arguments = ["run", "--json", "--seed", &seed.to_string()];
-            direct.push(TestJob::new(format!("direct seed {seed}"), &self.direct, &arguments));
-        }
-        for seed in 0..size.single {
-            full_node.push(
-                TestJob::new(format!("single seed {seed}"), &self.single, &[])
-                    .with_env("HIGHWATER_SEED", seed),
-            );
-        }
-        for seed in 0..size.cluster {
-            let job = TestJob::new(format!("cluster seed {seed}"), &self.cluster, &[]);
-            full_node.push(job.with_env("HIGHWATER_CLUSTER_SEED", seed));
-        }
+        let mut direct: Vec<_> = (0..options.direct).map(|seed| self.direct_seed(seed)).collect();
+        let mut full_node: Vec<_> = (0..options.single).map(|seed| self.single_seed(seed)).collect();
+        full_node
+            .extend((0..options.cluster).map(|seed| self.cluster_job(format!("cluster seed {seed}"), seed)));
+        full_node
+            .extend((0..options.mirror).map(|seed| self.mirror_job(format!("mirror seed {seed}"), seed)));
         let files =
-            if size.no_scenarios { Vec::new() } else { files_below(&root.join("scenarios"), "toml")? };
+            if options.no_scenarios { Vec::new() } else { files_below(&root.join("scenarios"), "toml")? };
         for file in files {
             let text = fs::read_to_string(&file).with_path(&file)?;
             let scenario: toml::Table =
                 text.parse().map_err(|cause| Error::malformed(file.display(), cause))?;
             let name = file.file_stem().unwrap_or_default().display().to_string();
+            let seed = scenario.get("seed").and_then(toml::Value::as_integer).unwrap_or(0).cast_unsigned();
             // Skip single-node scenarios: they only specify a seed, and add nothing to the sweep.
             let tiers = scenario.get("tier").and_then(toml::Value::as_array).cloned().unwrap_or_default();
             if tiers.contains(&"cluster".into()) {
-                let seed = scenario.get("seed").and_then(toml::Value::as_integer).unwrap_or(0);
-                let job = TestJob::new(format!("cluster scenario {name}"), &self.cluster, &[]);
-                full_node.push(
-                    job.with_env("HIGHWATER_CLUSTER_SCENARIO", &name)
-                        .with_env("HIGHWATER_CLUSTER_SEED", seed),
-                );
+                let job = self.cluster_job(format!("cluster scenario {name}"), seed);
+                full_node.push(job.with_env("HIGHWATER_CLUSTER_SCENARIO", &name));
+            }
+            if tiers.contains(&"mirror".into()) {
+                full_node.push(self.mirror_job(format!("mirror scenario {name}"), seed));
             }
             if tiers.contains(&"direct".into()) {
                 direct.push(self.direct_scenario(&name, scenario, work)?);
             }
         }
         Ok([("the direct driver", direct), ("the full-node driver", full_node)])
+    }
+
+    fn direct_seed(&self, seed: u64) -> TestJob {
+        TestJob::new(
+            format!("direct seed {seed}"),
+            &self.direct,
+            &["run", "--json", "--seed", &seed.to_string()],
+        )
+    }
+
+    fn single_seed(&self, seed: u64) -> TestJob {
+        TestJob::new(format!("single seed {seed}"), &self.single, &[SWEEP_TEST])
+            .with_env("HIGHWATER_SEED", seed)
+    }
+
+    fn cluster_job(&self, name: String, seed: u64) -> TestJob {
+        TestJob::new(name, &self.cluster, &[SWEEP_TEST]).with_env("HIGHWATER_CLUSTER_SEED", seed)
+    }
+
+    fn mirror_job(&self, name: String, seed: u64) -> TestJob {
+        TestJob::new(name, &self.mirror, &[SWEEP_TEST]).with_env("HIGHWATER_MIRROR_SEED", seed)
     }
 
     /// Returns a job that runs `scenario` in the direct driver, the simulator of the core's state machines. The

@@ -8,19 +8,21 @@ pub(crate) mod wrapper;
 
 use crate::cargo::{BuildOutput, capture_stdout};
 use crate::error::{Error, IoResultExt, Result};
-use crate::sweep::{self, SimulatorBinaries, SweepSize, TestJob, files_below};
+use crate::parallel::in_parallel;
+use crate::sweep::{self, SimulatorBinaries, SweepOptions, TestJob, files_below};
 use clap::Args;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The source directories whose coverage is measured, relative to the workspace root.
-const SOURCES: [&str; 3] = ["core/src", crate::TIER_SOURCES, "node/broker/src"];
+const SOURCES: [&str; 5] =
+    ["core/src", "core/tier/src", "core/mirror/src", "node/mirror/src", "node/broker/src"];
 
 #[derive(Debug, Args)]
 pub(crate) struct CoverageOptions {
     #[command(flatten)]
-    size: SweepSize,
+    sweep: SweepOptions,
 }
 
 pub(crate) fn run(root: &Path, options: &CoverageOptions) -> Result<()> {
@@ -41,8 +43,8 @@ pub(crate) fn run(root: &Path, options: &CoverageOptions) -> Result<()> {
         SimulatorBinaries::copy_to_work_dir(&BuildOutput::run(&mut cargo)?.executables()?, root, &work_dir)?;
 
     let jobs: Vec<_> =
-        simulators.jobs(&options.size, root, &work_dir)?.into_iter().flat_map(|(_, jobs)| jobs).collect();
-    let failed = run_sweep(&jobs, &work_dir)?;
+        simulators.jobs(&options.sweep, root, &work_dir)?.into_iter().flat_map(|(_, jobs)| jobs).collect();
+    let failed = run_sweep(&jobs, options.sweep.jobs.into(), &work_dir)?;
     let profile = work_dir.join("sweep.profdata");
     let raw_profiles = files_below(&work_dir, "profraw")?;
     capture_stdout(Command::new(llvm_profdata).arg("merge").args(raw_profiles).arg("-o").arg(&profile))?;
@@ -51,8 +53,8 @@ pub(crate) fn run(root: &Path, options: &CoverageOptions) -> Result<()> {
         let mut command = Command::new(&llvm_cov);
         command.args(["export", "--skip-functions", "--skip-expansions", "--format", format]);
         command.arg("--instr-profile").arg(&profile);
-        for path in simulators.paths() {
-            command.arg("--object").arg(path);
+        for simulator in simulators.all() {
+            command.arg("--object").arg(&simulator.path);
         }
         capture_stdout(command.arg("--sources").args(SOURCES.map(|folder| root.join(folder))))
     };
@@ -66,21 +68,21 @@ pub(crate) fn run(root: &Path, options: &CoverageOptions) -> Result<()> {
     Err(Error::Failed { program: "a part of the sweep".to_owned(), output: failed.join("\n") })
 }
 
-/// Runs the simulator seeds and scenarios in `jobs` one at a time, and returns the names of those that failed.
-/// Their raw coverage profiles are written to `work_dir`.
-fn run_sweep(jobs: &[TestJob], work_dir: &Path) -> Result<Vec<String>> {
-    let mut failed = Vec::new();
-    for (index, job) in jobs.iter().enumerate() {
+/// Runs the simulator seeds and scenarios in `jobs`, `threads` at a time, and returns the names of those that
+/// failed. Their raw coverage profiles are written to `work_dir`.
+fn run_sweep(jobs: &[TestJob], threads: usize, work_dir: &Path) -> Result<Vec<String>> {
+    let numbered: Vec<_> = jobs.iter().enumerate().collect();
+    let failures = in_parallel(threads, &numbered, |(index, job)| {
         if index % 20 == 0 {
             eprintln!("run {} of {}: {}", index + 1, jobs.len(), job.name);
         }
-        // With `%m` in the file name, all processes of one executable merge their counters into one file.
+        // With `%m` in the file name, all processes of one executable merge their counters into one file. They
+        // lock the file while they do so.
         let output = job.command().env("LLVM_PROFILE_FILE", work_dir.join("%m.profraw")).output();
-        if !output.with_path(&job.program)?.status.success() {
-            failed.push(job.name.clone());
-        }
-    }
-    Ok(failed)
+        let has_passed = output.with_path(&job.program)?.status.success();
+        Ok((!has_passed).then(|| job.name.clone()))
+    })?;
+    Ok(failures.into_iter().flatten().collect())
 }
 
 /// Finds an LLVM tool with the same major version as rustc's LLVM, because the profile format changes between

@@ -1,7 +1,7 @@
 //! Turns the exports of `llvm-cov` into a list of unreached code and a coverage table by module.
 
+use crate::DECISION_MODULES;
 use crate::error::{Error, IoResultExt, Result};
-use crate::{DECISION_MODULES, TIER_SOURCES};
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -144,23 +144,26 @@ impl CoverageTotals {
 }
 
 /// Formats the coverage table: one row per module, and a combined row for the modules that contain decision
-/// logic (`DECISION_MODULES` and the tier crate).
+/// logic (`DECISION_MODULES`), which the table marks with an asterisk.
 pub(super) fn format_table(files: &CoverageByFile) -> String {
     let mut modules: BTreeMap<&str, CoverageTotals> = BTreeMap::new();
     let mut decision_totals = CoverageTotals::default();
     for (path, file) in files {
         modules.entry(module(path)).or_default().add(file);
-        let core_module = module(path).strip_prefix("core/src/");
-        if core_module.is_some_and(|name| DECISION_MODULES.contains(&name)) || path.starts_with(TIER_SOURCES)
-        {
+        if is_decision_module(module(path)) {
             decision_totals.add(file);
         }
     }
     let mut table = format!("\n{:<36}{:>7}{:>9}{:>29}\n", "module", "lines", "reached", "branches not taken");
-    table.extend(modules.iter().map(|(name, sum)| sum.format_row(name)));
-    table
-        + &format!("\ncore/src/{{{}}} and {TIER_SOURCES}\n", DECISION_MODULES.join(","))
-        + &decision_totals.format_row("together")
+    for (name, totals) in &modules {
+        let mark = if is_decision_module(name) { " *" } else { "" };
+        table += &totals.format_row(&format!("{name}{mark}"));
+    }
+    table + "\n* contains decision logic\n" + &decision_totals.format_row("together")
+}
+
+fn is_decision_module(module: &str) -> bool {
+    DECISION_MODULES.iter().any(|directory| Path::new(module).starts_with(directory))
 }
 
 #[cfg(test)]

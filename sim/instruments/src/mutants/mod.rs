@@ -5,6 +5,7 @@
 //! first run with no mutant active, and record which mutants would have changed their behaviour. Each mutant
 //! then runs only with those seeds and tests, until one of them fails.
 
+mod changes;
 mod journal;
 mod sites;
 // Only the mutated copy of the tree uses this module. It is compiled here so that the compiler checks it.
@@ -13,10 +14,11 @@ mod switch;
 mod tree;
 mod trial;
 
+use crate::DECISION_MODULES;
 use crate::cargo::{self, BuildOutput, Executable, capture_stdout};
 use crate::error::{Error, IoResultExt, Result};
-use crate::sweep::{self, SimulatorBinaries, SweepSize, TestJob};
-use crate::{DECISION_MODULES, TIER_SOURCES};
+use crate::sweep::{self, SimulatorBinaries, SweepOptions, TestJob};
+use changes::CommitRange;
 use clap::Args;
 use journal::ResultJournal;
 use sites::Mutant;
@@ -39,15 +41,15 @@ pub(crate) struct MutantsOptions {
     /// Choose mutants from these files and folders instead of the modules with decision logic
     #[arg(long, value_name = "PATH,...", value_delimiter = ',')]
     paths: Vec<String>,
+    /// Choose mutants only from the functions that these commits changed, even if later commits renamed them
+    #[arg(long, value_name = "FROM..TO")]
+    changed_in: Option<CommitRange>,
     /// Try only these mutants, given by the names that a report prints
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     only: Vec<String>,
     /// The time budget of each mutant per simulator and per test binary, in seconds
     #[arg(long, default_value_t = 20)]
     seconds: u64,
-    /// The number of processes to run in parallel
-    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=512))]
-    jobs: u16,
     /// Run only these test binaries, such as `highwater_core,core`, or `none`
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     tests: Option<Vec<String>>,
@@ -61,7 +63,7 @@ pub(crate) struct MutantsOptions {
     #[arg(long)]
     build_only: bool,
     #[command(flatten)]
-    size: SweepSize,
+    sweep: SweepOptions,
 }
 
 /// A copy of the source tree that contains a sample of mutants and has compiled successfully.
@@ -79,12 +81,7 @@ struct MutatedBuild {
 
 impl MutantsOptions {
     fn paths(&self) -> Vec<String> {
-        if self.paths.is_empty() {
-            let core_paths = DECISION_MODULES.iter().map(|module| format!("core/src/{module}"));
-            core_paths.chain([TIER_SOURCES.to_owned()]).collect()
-        } else {
-            self.paths.clone()
-        }
+        if self.paths.is_empty() { DECISION_MODULES.map(str::to_owned).into() } else { self.paths.clone() }
     }
 
     /// Returns the cargo command that builds the `cargo test` binaries in `copy_dir`, the copy of the source
@@ -109,10 +106,10 @@ pub(crate) fn run(root: &Path, options: &MutantsOptions) -> Result<()> {
         journal: ResultJournal::open(&work_dir.join(format!("journal-{:016x}.jsonl", mutated.fingerprint)))?,
         results: selected.map(|(number, _)| (number, MutantResult::default())).collect(),
         budget: Duration::from_secs(options.seconds),
-        threads: options.jobs.into(),
+        threads: options.sweep.jobs.into(),
     };
     if let Some(simulators) = &mutated.simulators {
-        for (name, jobs) in simulators.jobs(&options.size, &mutated.copy_dir, &work_dir)? {
+        for (name, jobs) in simulators.jobs(&options.sweep, &mutated.copy_dir, &work_dir)? {
             trial.run_stage(name, MutantDetector::Simulators, &jobs)?;
         }
     }
@@ -137,6 +134,9 @@ pub(crate) fn run(root: &Path, options: &MutantsOptions) -> Result<()> {
 fn build_mutated_copy(root: &Path, work_dir: &Path, options: &MutantsOptions) -> Result<MutatedBuild> {
     let tree = SourceTree::read(root)?;
     let mut candidates = tree.mutants(&options.paths())?;
+    if let Some(range) = &options.changed_in {
+        range.retain_in_changed_functions(&mut candidates, root, work_dir, options.sweep.jobs.into())?;
+    }
     eprintln!("there are {} mutants to choose from", candidates.len());
     candidates.sort_by_cached_key(|mutant| sites::hash(format!("{} {}", options.seed, mutant.name).bytes()));
     // Uncompilable mutants are saved, so that a resumed command produces the same copy at once and needs no

@@ -3,9 +3,9 @@
 
 use super::journal::{JobResult, ResultJournal};
 use crate::error::{Error, Result};
+use crate::parallel::in_parallel;
 use crate::sweep::TestJob;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 /// The minimum number of runs of a surviving mutant per simulator or test binary, even if they exceed the time
@@ -125,24 +125,6 @@ impl MutationTrial {
         }
         Ok((runs, None))
     }
-}
-
-/// Applies `work` to all items on `threads` threads, and returns the results in the order of the items.
-fn in_parallel<T: Sync, R: Send>(
-    threads: usize,
-    items: &[T],
-    work: impl Fn(&T) -> Result<R> + Sync,
-) -> Result<Vec<R>> {
-    let next = AtomicUsize::new(0);
-    let worker = || {
-        let indices = std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed));
-        indices.map_while(|index| Some((index, work(items.get(index)?)))).collect::<Vec<_>>()
-    };
-    let results: BTreeMap<_, _> = std::thread::scope(|scope| {
-        let workers: Vec<_> = (0..threads).map(|_| scope.spawn(worker)).collect();
-        workers.into_iter().flat_map(|worker| worker.join().expect("no worker panics")).collect()
-    });
-    results.into_values().collect()
 }
 
 #[cfg(test)]
