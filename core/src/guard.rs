@@ -111,6 +111,9 @@ guards! {
     FetchSessionEpoch,
     /// Checks that the log start offset never exceeds the high watermark (known bug ST-11).
     LogStartBelowHighWatermark,
+    /// Checks that a search by timestamp starts at the start of the log's files only if that is not below the
+    /// replica's log start offset (oracle O70: ListOffsets returns no deleted record).
+    SearchFromLogStart,
     /// Ensures that, with `highwater.acks.durable`, the high watermark covers only flushed records.
     HighWatermarkFlushed,
     /// Ensures that the high watermark waits for the maximal ISR: every replica in the committed ISR or in a

@@ -293,6 +293,14 @@ impl Replica {
         }
     }
 
+    /// Returns the first offset that a search by timestamp may return from the log's files, which start at
+    /// `storage_start`. The files can still contain deleted records, because
+    /// [`AdvanceLogStart`](super::ReplicaEffect::AdvanceLogStart) waits behind a pending append.
+    pub fn search_start(&self, storage_start: Offset) -> Offset {
+        let is_storage_current = guard!(SearchFromLogStart, storage_start >= self.log.start);
+        if is_storage_current { storage_start } else { self.log.start }
+    }
+
     /// Returns the end of the readable log, or OFFSET_NOT_AVAILABLE until the high watermark has reached the
     /// start of the leader's epoch (KIP-207).
     fn exact_readable_end(&self, isolation: Isolation) -> Result<Offset, ErrorCode> {

@@ -7,6 +7,7 @@
 #![cfg(madsim)]
 
 mod bank;
+mod list_offsets;
 mod machines;
 mod mirror;
 mod storage;
@@ -30,7 +31,9 @@ const EXEMPTIONS: &[(Guard, &str)] = &[(
 )];
 
 fn proofs() -> impl Iterator<Item = &'static GuardProof> {
-    machines::PROOFS.iter().chain(mirror::PROOFS).chain(storage::PROOFS).chain(tier::PROOFS)
+    [list_offsets::PROOFS, machines::PROOFS, mirror::PROOFS, storage::PROOFS, tier::PROOFS]
+        .into_iter()
+        .flatten()
 }
 
 #[test]

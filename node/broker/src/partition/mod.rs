@@ -635,8 +635,8 @@ impl Partition {
 }
 
 impl LogAccess for Partition {
-    fn inspect_log<R>(&self, inspect: impl FnOnce(&Log) -> R) -> Option<R> {
-        self.inspect(|_, log| inspect(log)).ok()
+    fn inspect_log<R>(&self, inspect: impl FnOnce(&Log, Offset) -> R) -> Option<R> {
+        self.inspect(|replica, log| inspect(log, replica.search_start(log.log_start()))).ok()
     }
 }
 

@@ -17,15 +17,19 @@ use std::sync::Arc;
 /// Access to a log, either directly or through a lock, with searches by timestamp. The searches hold the lock
 /// only to choose a segment.
 pub(crate) trait LogAccess {
-    /// Runs a short closure on the log. Returns `None` if the log is no longer available.
-    fn inspect_log<R>(&self, inspect: impl FnOnce(&Log) -> R) -> Option<R>;
+    /// Runs a short closure on the log and the log start offset that searches must respect. That offset exceeds
+    /// [`Log::log_start`] while the log has yet to apply a deletion. Returns `None` if the log is no longer
+    /// available.
+    fn inspect_log<R>(&self, inspect: impl FnOnce(&Log, Offset) -> R) -> Option<R>;
 
     /// Finds the first record at or above the log start whose timestamp is at least `target`. Decodes the
     /// records of batches, including compressed ones. Returns `None` if there is no such record, or the log is
     /// no longer available.
     fn find_timestamp(&self, target: Timestamp) -> Result<Option<TimestampOffset>, LogError> {
         let mut from = Offset::ZERO;
-        while let Some(range) = self.inspect_log(|log| log.first_range_reaching(target, from)).flatten() {
+        while let Some(range) =
+            self.inspect_log(|log, start| log.first_range_reaching(target, from.max(start))).flatten()
+        {
             if let found @ Some(_) = range.find(target)? {
                 return Ok(found);
             }
@@ -49,8 +53,8 @@ pub(crate) trait LogAccess {
 }
 
 impl LogAccess for Log {
-    fn inspect_log<R>(&self, inspect: impl FnOnce(&Log) -> R) -> Option<R> {
-        Some(inspect(self))
+    fn inspect_log<R>(&self, inspect: impl FnOnce(&Log, Offset) -> R) -> Option<R> {
+        Some(inspect(self, self.log_start))
     }
 }
 
@@ -69,23 +73,19 @@ impl Log {
     /// Returns the first segment that ends after `from` and contains a timestamp of at least `target`. Does no
     /// I/O.
     fn first_range_reaching(&self, target: Timestamp, from: Offset) -> Option<SegmentRange> {
-        let from = from.max(self.log_start);
         let reaches = |segment: &&Segment| segment.end > from && segment.index.max_timestamp() >= target;
         self.segments.iter().find(reaches).map(|segment| SegmentRange::new(segment, from))
     }
 
-    /// Returns the largest timestamp of the segments that start at or above the log start, and the segment that
-    /// straddles the log start, if any. The caller must scan that segment, because its index also covers
-    /// deleted records. Does no I/O.
-    fn max_indexed_timestamp(&self) -> (Timestamp, Option<SegmentRange>) {
-        let live_segments = self.segments.iter().filter(|segment| segment.base >= self.log_start);
+    /// Returns the largest timestamp of the segments that start at or above the log start offset `start`, and
+    /// the segment that straddles `start`, if any. The caller must scan that segment, because its index also
+    /// covers deleted records. Does no I/O.
+    fn max_indexed_timestamp(&self, start: Offset) -> (Timestamp, Option<SegmentRange>) {
+        let live_segments = self.segments.iter().filter(|segment| segment.base >= start);
         let largest =
             live_segments.map(|segment| segment.index.max_timestamp()).max().unwrap_or(Timestamp::NONE);
-        let first = self
-            .segments
-            .iter()
-            .find(|candidate| candidate.base < self.log_start && self.log_start < candidate.end);
-        (largest, first.map(|segment| SegmentRange::new(segment, self.log_start)))
+        let first = self.segments.iter().find(|candidate| candidate.base < start && start < candidate.end);
+        (largest, first.map(|segment| SegmentRange::new(segment, start)))
     }
 }
 
