@@ -37,9 +37,41 @@ pub struct TimedRecord {
 pub struct TimeSearch {
     /// The offset at which the search resumes. No earlier record matches.
     from: Offset,
-    /// The largest timestamp of the records that exist only in the object store, with the start and end offsets
-    /// for which it was computed.
-    cached_max_timestamp: Option<((Offset, Offset), Timestamp)>,
+    /// The start and end offsets for which `cached_max_timestamp` and `first_batch` were computed.
+    bounds: (Offset, Offset),
+    /// The largest timestamp of the records that exist only in the object store.
+    cached_max_timestamp: Option<Timestamp>,
+    /// Set once the search has found that the largest timestamp in the first batch's header belongs to a
+    /// deleted record.
+    first_batch: Option<RetainedBatchPart>,
+}
+
+/// The records at and after the log start offset in a batch that straddles that offset.
+#[derive(Clone, Copy, Debug)]
+struct RetainedBatchPart {
+    /// The offset after the batch.
+    end: Offset,
+    max_timestamp: Timestamp,
+}
+
+impl RetainedBatchPart {
+    /// Decodes the records of `batch`. Returns `None` unless the batch begins before `log_start`.
+    fn decode(batch: &Bytes, log_start: Offset) -> Result<Option<Self>, ColdReadError> {
+        let header = BatchHeader::parse(batch).expect("the headers of a block were checked");
+        if header.base_offset >= log_start {
+            return Ok(None);
+        }
+        let end = header.next_offset();
+        let damaged = ColdReadError::Damaged { next: end };
+        let mut max_timestamp = Timestamp::NONE;
+        for record in records(batch).map_err(|_| damaged)? {
+            let record = record.map_err(|_| damaged)?;
+            if record.offset >= log_start {
+                max_timestamp = max_timestamp.max(record.timestamp);
+            }
+        }
+        Ok(Some(Self { end, max_timestamp }))
+    }
 }
 
 impl TimeSearch {
@@ -81,21 +113,48 @@ impl TimeSearch {
             return Ok(None);
         }
         let bounds = (log.start, log.end);
-        let largest = match self.cached_max_timestamp {
-            Some((cached_bounds, largest)) if cached_bounds == bounds => largest,
-            _ => {
-                let ColdFindResult::Time(largest) = find(ColdReadGoal::MaxTimestamp(log.start, log.end))?
-                else {
-                    unreachable!("a search for the largest timestamp finds a timestamp")
-                };
-                *self = Self { from: log.start, cached_max_timestamp: Some((bounds, largest)) };
-                largest
-            }
-        };
-        if largest < local_max_timestamp || largest == Timestamp::NONE {
-            return Ok(None);
+        if self.bounds != bounds {
+            *self = Self { bounds, ..Self::default() };
         }
-        self.first_at_or_after(log, largest, find)
+        loop {
+            let largest = self.max_timestamp(log, &mut find)?;
+            if largest < local_max_timestamp || largest == Timestamp::NONE {
+                return Ok(None);
+            }
+            let found = self.first_at_or_after(log, largest, &mut find)?;
+            if found.is_some() || largest == local_max_timestamp || self.first_batch.is_some() {
+                return Ok(found);
+            }
+            // Only a deleted record has this timestamp. Search again without the header that reported it.
+            self.first_batch = match find(ColdReadGoal::Time(log.start, largest))? {
+                ColdFindResult::Batch(batch) => RetainedBatchPart::decode(&batch, log.start)?,
+                ColdFindResult::NoMatchBefore(_) | ColdFindResult::Time(_) => None,
+            };
+            if self.first_batch.is_none() {
+                return Ok(None);
+            }
+            self.cached_max_timestamp = None;
+        }
+    }
+
+    /// Returns the largest timestamp from the log start on, and restarts the search whenever it computes that
+    /// timestamp. Until `first_batch` is set, the result can belong to a deleted record of the first batch.
+    fn max_timestamp(
+        &mut self,
+        log: &ColdLog,
+        mut find: impl FnMut(ColdReadGoal) -> Result<ColdFindResult, ColdReadError>,
+    ) -> Result<Timestamp, ColdReadError> {
+        if let Some(largest) = self.cached_max_timestamp {
+            return Ok(largest);
+        }
+        let from = self.first_batch.map_or(log.start, |first| first.end);
+        let ColdFindResult::Time(later) = find(ColdReadGoal::MaxTimestamp(from, log.end))? else {
+            unreachable!("a search for the largest timestamp finds a timestamp")
+        };
+        let largest = self.first_batch.map_or(later, |first| first.max_timestamp.max(later));
+        self.from = log.start;
+        self.cached_max_timestamp = Some(largest);
+        Ok(largest)
     }
 
     fn find_record_in_batch(

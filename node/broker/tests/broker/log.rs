@@ -1,6 +1,7 @@
 //! Tests of the partition log on real files: appends, reads, recovery, truncation and retention.
 
 mod damage;
+mod time_search;
 
 use bytes::Bytes;
 use highwater_broker::storage::disk::{Disk, RealDisk, Submitted};

@@ -1,5 +1,5 @@
-//! Tests of one cold read behaviour each. Every batch has one record, whose timestamp is ten times its offset.
-//! A block has two batches, and a chunk has eight.
+//! Tests of one cold read behaviour each. Unless a test uploads its own, every batch has one record, whose
+//! timestamp is ten times its offset. A block has two batches, and a chunk has eight.
 
 use super::*;
 use crate::names::ObjectKind;
@@ -240,6 +240,39 @@ fn write_time_lookup_requests_no_chunk() {
     assert_eq!(take_requested_kinds(&mut host), [ObjectKind::Manifest, ObjectKind::ManifestPage]);
     assert_eq!(read_to_completion(&mut host, 16), Ok(18));
     assert_eq!(written_at(&mut host, 17), Some(170), "a cached block gives a more precise time");
+}
+
+/// Searches log 0 for its largest timestamp, responding to all store requests. Returns the record's offset.
+fn max_timestamp_offset(host: &mut TestHost, local_max_timestamp: Timestamp) -> Option<i64> {
+    let log = host.logs[0].log();
+    let mut search = TimeSearch::default();
+    for _ in 0..20 {
+        let find = |goal| host.reads.find(host.now, &log, goal);
+        let result = search.max_timestamp_record(&log, local_max_timestamp, find);
+        host.drain_effects();
+        match result {
+            Err(ColdReadError::Pending(_)) => host.respond_to_all(),
+            found => return found.unwrap().map(|record| record.offset.0),
+        }
+    }
+    panic!("the search does not complete");
+}
+
+#[test]
+fn largest_timestamp_ignores_the_deleted_records_of_a_batch() {
+    // With the smaller limit, the cache holds only one entry at a time.
+    for memory_bytes in [100, 1 << 20] {
+        let mut host = host(settings(memory_bytes), 1, 0);
+        for times in [vec![900, 500, 100], vec![200, 300, 300]] {
+            host.upload(0, &[BatchSpec { gap: 0, times, value_bytes: 1000, is_aborted: false }]);
+        }
+        for (start, expected) in [(0, 0), (1, 1), (2, 4), (5, 5)] {
+            host.logs[0].start = Offset(start);
+            assert_eq!(max_timestamp_offset(&mut host, Timestamp(250)), Some(expected), "log start {start}");
+        }
+        host.logs[0].start = Offset(1);
+        assert_eq!(max_timestamp_offset(&mut host, Timestamp(600)), None, "a local record is later");
+    }
 }
 
 /// Simulates one fetch of `client`, which reads one batch at each `(log index, offset)` and advances the

@@ -124,9 +124,8 @@ fn query_and_check(host: &mut TestHost, reader: &mut TestReader) -> Result<(), C
             (search.first_at_or_after(&log, *time, find)?, first_at_or_after(model, *time))
         }
         ReadQuery::MaxTimestamp(search) => {
-            // As in the local log, the entire batch counts if the log start offset is inside it.
-            let retained = model.batches.iter().filter(|(header, _)| header.next_offset() > model.start);
-            let largest = retained.map(|(header, _)| header.max_timestamp).max();
+            let retained = model.records.iter().filter(|(offset, _)| *offset >= model.start);
+            let largest = retained.map(|(_, timestamp)| *timestamp).max();
             (
                 search.max_timestamp_record(&log, Timestamp::NONE, find)?,
                 largest.and_then(|time| first_at_or_after(model, time)),

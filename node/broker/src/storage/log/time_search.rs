@@ -9,7 +9,7 @@ use super::read::TimestampOffset;
 use super::scan::{BatchReadError, HeaderIter, LocatedBatch};
 use super::segment::Segment;
 use bytes::Bytes;
-use highwater_core::batch::records;
+use highwater_core::batch::{BatchError, Record, records};
 use highwater_core::ids::Offset;
 use highwater_core::time::Timestamp;
 use std::sync::Arc;
@@ -45,7 +45,7 @@ pub(crate) trait LogAccess {
         };
         if let Some(first) = first {
             for batch in first.batches(None)? {
-                largest = largest.max(batch?.header.max_timestamp);
+                largest = largest.max(first.max_timestamp_in_batch(&batch?)?);
             }
         }
         if largest == Timestamp::NONE { Ok(None) } else { self.find_timestamp(largest) }
@@ -149,21 +149,44 @@ impl SegmentRange {
         batch: &LocatedBatch,
         target: Timestamp,
     ) -> Result<Option<TimestampOffset>, LogError> {
-        self.file.check(&(batch.position..batch.end()))?;
-        let mut bytes = vec![0; batch.header.size_bytes()];
-        self.file.read_exact_at(&mut bytes, batch.position).map_err(|error| self.read_error(error))?;
-        let bytes = Bytes::from(bytes);
-        let corrupt = |error: &dyn std::fmt::Display| {
-            LogError::corrupt(&self.file.path(), batch.position, batch.header.base_offset, error.to_string())
-        };
-        for record in records(&bytes).map_err(|error| corrupt(&error))? {
-            let record = record.map_err(|error| corrupt(&error))?;
-            if record.offset >= self.from && record.timestamp >= target {
-                let (offset, timestamp) = (record.offset, record.timestamp);
+        for record in self.read_records(batch)? {
+            let Record { offset, timestamp, .. } = record?;
+            if offset >= self.from && timestamp >= target {
                 return Ok(Some(TimestampOffset { offset, timestamp, epoch: batch.header.leader_epoch }));
             }
         }
         Ok(None)
+    }
+
+    /// Returns the largest timestamp of the batch's records at or after `from`. Decodes the batch only if it
+    /// straddles `from`, because the timestamp in its header may then belong to a deleted record.
+    fn max_timestamp_in_batch(&self, batch: &LocatedBatch) -> Result<Timestamp, LogError> {
+        if batch.header.base_offset >= self.from {
+            return Ok(batch.header.max_timestamp);
+        }
+        let mut largest = Timestamp::NONE;
+        for record in self.read_records(batch)? {
+            let record = record?;
+            if record.offset >= self.from {
+                largest = largest.max(record.timestamp);
+            }
+        }
+        Ok(largest)
+    }
+
+    /// Verifies and reads a batch, and iterates over all of its records.
+    fn read_records(
+        &self,
+        batch: &LocatedBatch,
+    ) -> Result<impl Iterator<Item = Result<Record, LogError>>, LogError> {
+        self.file.check(&(batch.position..batch.end()))?;
+        let mut bytes = vec![0; batch.header.size_bytes()];
+        self.file.read_exact_at(&mut bytes, batch.position).map_err(|error| self.read_error(error))?;
+        let corrupt = move |error: BatchError| {
+            LogError::corrupt(&self.file.path(), batch.position, batch.header.base_offset, error.to_string())
+        };
+        let decoded = records(&Bytes::from(bytes)).map_err(corrupt)?;
+        Ok(decoded.map(move |record| record.map_err(corrupt)))
     }
 
     fn read_error(&self, error: impl Into<BatchReadError>) -> LogError {
