@@ -18,7 +18,8 @@ use highwater_protocol::Uuid;
 use std::sync::Arc;
 
 /// Checks that a mirror copies the source's batches exactly, without gaps or unrequested truncations (O77). It
-/// polls the logs of both clusters, and compares the target's committed batches with those seen at the source.
+/// polls the logs of both clusters, and compares the target's committed batches with those that it has seen at
+/// the source or that the source has acknowledged.
 #[derive(Debug, Default)]
 pub(super) struct CopyOracle {
     running_nodes: SortedMap<ClusterSide, Vec<(Arc<Node>, SimDisk)>>,
@@ -170,10 +171,17 @@ impl CopyOracle {
         let start = self.source_starts.entry(topic_partition).or_insert(Offset::ZERO);
         *start = update.start.max(*start);
         for batch in &update.batches {
-            let known = self.source_batches.entry((topic_partition, batch.base_offset)).or_default();
-            if known.iter().all(|other| other.crc != batch.crc) {
-                known.push(*batch);
-            }
+            self.record_source_batch(topic_partition, batch);
+        }
+    }
+
+    /// Records a batch that the source has committed: one that a poll found below a high watermark, or one that
+    /// the source acknowledged with `acks=all`, at the base offset in its response. Polling alone can miss a
+    /// batch, because the source may compact it after the mirror has fetched it and before the next poll.
+    pub(super) fn record_source_batch(&mut self, topic_partition: MirrorPartition, batch: &BatchHeader) {
+        let known = self.source_batches.entry((topic_partition, batch.base_offset)).or_default();
+        if known.iter().all(|other| other.crc != batch.crc) {
+            known.push(*batch);
         }
     }
 
@@ -330,7 +338,69 @@ impl SimCluster {
 
 #[cfg(test)]
 mod tests {
+    use super::super::ORDERS;
     use super::*;
+    use highwater_core::batch::{BatchBuilder, Codec};
+    use highwater_core::ids::{ProducerEpoch, ProducerId, Sequence};
+    use highwater_core::time::Timestamp;
+
+    /// Returns the header of a batch at `offset` in which `producer` wrote one record for each of `values`.
+    fn batch_at(offset: i64, producer: i64, values: &[&str]) -> BatchHeader {
+        let mut builder =
+            BatchBuilder::new(Codec::None).idempotent(ProducerId(producer), ProducerEpoch(0), Sequence(0));
+        for value in values {
+            builder.push(Timestamp(1), Some(b"key"), Some(value.as_bytes()), &[]);
+        }
+        BatchHeader { base_offset: Offset(offset), leader_epoch: LeaderEpoch(0), ..*builder.build().header() }
+    }
+
+    /// Returns the result of a poll that finds `batch` as the only committed batch of a replica.
+    fn poll_finding(batch: BatchHeader) -> ReplicaUpdate {
+        ReplicaUpdate {
+            from: batch.base_offset,
+            batches: vec![batch],
+            start: Offset::ZERO,
+            high_watermark: batch.next_offset(),
+            position: None,
+            replicated_epoch: None,
+        }
+    }
+
+    fn accepts(oracle: &CopyOracle, topic_partition: MirrorPartition, batch: BatchHeader) -> bool {
+        oracle.check_batches(topic_partition, &poll_finding(batch), false).is_ok()
+    }
+
+    #[test]
+    fn copy_may_have_an_acknowledged_batch_that_the_source_compacted_before_a_poll() {
+        let partition = (COMPACTED, 0);
+        let acked = batch_at(5, 7, &["a", "b"]);
+        let emptied = BatchHeader { record_count: 0, crc: !acked.crc, ..acked };
+        // Compaction removes a batch entirely, or retains an empty one for the state of its producer.
+        for remainder in [None, Some(emptied)] {
+            let mut oracle = CopyOracle::default();
+            if let Some(remainder) = remainder {
+                oracle.record_source_update(partition, &poll_finding(remainder));
+            }
+            assert!(!accepts(&oracle, partition, acked), "nothing shows that the source had these records");
+            oracle.record_source_batch(partition, &acked);
+            assert!(accepts(&oracle, partition, acked));
+        }
+    }
+
+    #[test]
+    fn acknowledged_batch_excuses_no_foreign_batch() {
+        let acked = batch_at(5, 7, &["a", "b"]);
+        let mut oracle = CopyOracle::default();
+        for partition in [(ORDERS, 0), (COMPACTED, 0)] {
+            oracle.record_source_batch(partition, &acked);
+            assert!(accepts(&oracle, partition, acked));
+            assert!(!accepts(&oracle, (partition.0, 1), acked), "another partition");
+            assert!(!accepts(&oracle, partition, batch_at(6, 7, &["a", "b"])), "another offset");
+            assert!(!accepts(&oracle, partition, batch_at(5, 8, &["a", "b"])), "another producer");
+            assert!(!accepts(&oracle, partition, batch_at(5, 7, &["a", "b", "c"])), "more records");
+        }
+        assert!(!accepts(&oracle, (ORDERS, 0), batch_at(5, 7, &["a", "c"])), "other records");
+    }
 
     /// Checks that `copy` allows the target's leader in `epoch` to have a log that ends at `end`, and updates
     /// `copy`. The log counts as fully replicated, and its last batch has the leader epoch `batch_epoch`.

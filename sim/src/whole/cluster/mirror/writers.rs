@@ -6,9 +6,9 @@ use crate::whole::client::{RequestTarget, SimClient, TopicInfo};
 use crate::whole::workload::admin;
 use bytes::Bytes;
 use highwater_broker::runtime::clock::Clock;
-use highwater_core::batch::{BatchBuilder, Codec};
+use highwater_core::batch::{BatchBuilder, BatchHeader, Codec};
 use highwater_core::coordinator::ProducerIdAndEpoch;
-use highwater_core::ids::{ProducerEpoch, ProducerId, Sequence};
+use highwater_core::ids::{Offset, ProducerEpoch, ProducerId, Sequence};
 use highwater_core::sorted::SortedMap;
 use highwater_protocol::{ApiKey, ErrorCode, messages as wire};
 use std::sync::Arc;
@@ -194,8 +194,12 @@ impl MirrorWriter {
         let values = Vec::from_iter((0..count).map(|_| self.add_record(&mut builder, name)));
         self.sequences.insert(partition, sequence + count);
 
-        let batch = builder.build().bytes().clone();
-        let base_offset = self.send(&topic, partition, batch, sequence == 0).await?;
+        let batch = builder.build();
+        let base_offset = self.send(&topic, partition, batch.bytes().clone(), sequence == 0).await?;
+        if self.side == ClusterSide::Source {
+            let acked = BatchHeader { base_offset: Offset(base_offset), ..*batch.header() };
+            self.migration.copy_oracle().record_source_batch(partition, &acked);
+        }
         self.client
             .record(format_args!("{producer:?} wrote {count} records at {base_offset} of {partition:?}"));
         Some((base_offset..).zip(values).map(|(offset, value)| (partition, offset, value)).collect())
