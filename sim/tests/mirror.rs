@@ -20,6 +20,7 @@ fn no_oracle_reports_a_violation() {
             seed,
             disabled_guards: sweep.disabled_guards.clone(),
             should_print_trace: sweep.is_printing,
+            schedule: None,
         })
     });
     summary.print();
@@ -46,14 +47,14 @@ fn scenarios_fail_only_without_their_guard() {
         if !scenario.simulators.contains(&Simulator::Mirror) {
             continue;
         }
-        let baseline = run(&MirrorPlan { seed: scenario.seed, ..MirrorPlan::default() });
+        let plan = MirrorPlan::from_scenario(&scenario);
+        let baseline = run(&plan);
         assert_eq!(baseline.violation, None, "{}\n{}", file.display(), baseline.report());
         let Some(guard) = scenario.guard_to_disable().expect("it was checked when the file was read") else {
             continue;
         };
         let is_detected = (scenario.seed..scenario.seed + SEEDS_MAX).any(|seed| {
-            let violation =
-                run(&MirrorPlan { seed, disabled_guards: vec![guard], should_print_trace: false }).violation;
+            let violation = run(&MirrorPlan { seed, disabled_guards: vec![guard], ..plan.clone() }).violation;
             violation.is_some_and(|violation| scenario.expect.iter().any(|oracle| oracle == violation.oracle))
         });
         assert!(is_detected, "{}: without {guard:?} no oracle reports a violation", file.display());

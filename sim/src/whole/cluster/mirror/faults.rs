@@ -1,14 +1,16 @@
 //! Sets up a mirror run, and injects faults into both clusters and into the link between them.
 
 use super::history::{ClusterSide, MigrationContext, MigrationStage};
-use super::{ClusterPair, LOSSY, NODES, operator, source_operator};
+use super::{ClusterPair, LOSSY, MirrorFaultSchedule, NODES, operator, source_operator};
 use crate::direct::FaultProfile;
 use crate::shared::rng::Rng;
 use crate::whole::cluster::faults::FaultInjector;
 use crate::whole::cluster::{ClusterFaultKind, SimCluster};
 use crate::whole::machine::CrashKind;
 use highwater_core::ids::BrokerId;
+use madsim::task::JoinHandle;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -50,15 +52,39 @@ impl ClusterPair {
         self.check_no_violation()
     }
 
-    pub(super) async fn inject_faults(&mut self) -> Option<()> {
+    /// Runs the first phase, with the faults of `schedule` or else with random faults.
+    pub(super) async fn inject_faults(&mut self, schedule: Option<MirrorFaultSchedule>) -> Option<()> {
         self.start_operators();
+        match schedule {
+            Some(schedule) => self.inject_scheduled_faults(schedule).await,
+            None => self.inject_random_faults().await,
+        }
+    }
+
+    /// Waits for the task that disconnects the link, whose last outage can outlast the other faults by seconds.
+    /// The oracles must keep polling, or they miss the batches that the source commits and compacts meanwhile.
+    async fn await_link(&mut self, link_task: JoinHandle<()>) -> Option<()> {
+        self.await_task("the outage of the link", link_task).await?;
+        self.check_no_violation()
+    }
+
+    async fn inject_scheduled_faults(&mut self, schedule: MirrorFaultSchedule) -> Option<()> {
+        let ms = schedule.duration_ms;
+        let mut target_faults = FaultInjector::scripted(self.rng.fork(), &schedule.target_faults, false);
+        let link_task = self.clients.spawn(schedule.apply_link_changes(self.migration.clone()));
+        tokio::join!(target_faults.run(&mut self.target, ms), self.source.run_for(ms));
+        self.await_link(link_task).await
+    }
+
+    async fn inject_random_faults(&mut self) -> Option<()> {
         let ms = self.rng.within(4000, 12_000);
         let mut target_faults = self.random_fault_injector();
         let mut source_faults = self.random_fault_injector();
         // The source is not under test, and losing one of its voters would only slow the run down.
         source_faults.exclude_kinds(|kind| kind == ClusterFaultKind::EmptyDisk);
         let (mut source_rng, link_rng) = (self.rng.fork(), self.rng.fork());
-        let Self { target, source, migration, .. } = self;
+        let link_task = self.clients.spawn(disconnect_link_at_random(self.migration.clone(), link_rng, ms));
+        let Self { target, source, .. } = self;
         let source_task = async {
             let started_at = Instant::now();
             if source_rng.happens(500) {
@@ -66,12 +92,8 @@ impl ClusterPair {
             }
             source_faults.run(source, ms.saturating_sub(started_at.elapsed().as_millis() as u64)).await;
         };
-        tokio::join!(
-            target_faults.run(target, ms),
-            source_task,
-            disconnect_link_at_random(migration, link_rng, ms)
-        );
-        self.check_no_violation()
+        tokio::join!(target_faults.run(target, ms), source_task);
+        self.await_link(link_task).await
     }
 
     pub(super) fn random_fault_injector(&mut self) -> FaultInjector {
@@ -152,7 +174,7 @@ pub(super) fn set_link_disconnected(migration: &MigrationContext, nodes: &[usize
 
 /// Disconnects target nodes from the source at random times during the next `ms` milliseconds. Some outages
 /// last longer than the source retains records and tombstones.
-async fn disconnect_link_at_random(migration: &MigrationContext, mut rng: Rng, ms: u64) {
+async fn disconnect_link_at_random(migration: Arc<MigrationContext>, mut rng: Rng, ms: u64) {
     let end = Instant::now() + Duration::from_millis(ms);
     loop {
         let disconnect_at = Instant::now() + Duration::from_millis(rng.within(200, 7000));
@@ -162,8 +184,8 @@ async fn disconnect_link_at_random(migration: &MigrationContext, mut rng: Rng, m
         sleep_until(disconnect_at).await;
         let nodes =
             if rng.happens(700) { Vec::from_iter(0..NODES) } else { vec![rng.below(NODES as u64) as usize] };
-        set_link_disconnected(migration, &nodes, true);
+        set_link_disconnected(&migration, &nodes, true);
         sleep(Duration::from_millis(*rng.pick(&[100, 1000, 3000, 8000]))).await;
-        set_link_disconnected(migration, &nodes, false);
+        set_link_disconnected(&migration, &nodes, false);
     }
 }

@@ -20,15 +20,18 @@ mod faults;
 mod history;
 mod operator;
 mod readers;
+mod schedule;
 mod settling;
 mod source_operator;
 mod writers;
 
 pub(super) use history::{ClusterSide, MigrationContext};
+pub use schedule::MirrorFaultSchedule;
 
 use super::SimCluster;
 use super::run::{TRANSACTION_CONFIG, random_cluster_config};
 use crate::shared::rng::Rng;
+use crate::shared::scenario::Scenario;
 use crate::whole::client::{CLIENTS_HOST, SimClient, SimWorld};
 use crate::whole::machine::CrashKind;
 use crate::whole::network::NetFaults;
@@ -72,6 +75,19 @@ pub struct MirrorPlan {
     pub disabled_guards: Vec<Guard>,
     /// Whether to print the trace during the run.
     pub should_print_trace: bool,
+    /// The scripted faults of the first phase. With `None`, the seed selects them.
+    pub schedule: Option<MirrorFaultSchedule>,
+}
+
+impl MirrorPlan {
+    /// Returns the plan that runs `scenario` with all guards enabled.
+    pub fn from_scenario(scenario: &Scenario) -> Self {
+        Self {
+            seed: scenario.seed,
+            schedule: MirrorFaultSchedule::from_scenario(scenario),
+            ..Self::default()
+        }
+    }
 }
 
 /// Runs the mirror simulation that `plan` describes on a dedicated thread.
@@ -79,7 +95,10 @@ pub fn run(plan: &MirrorPlan) -> RunResult {
     let owned_plan = plan.clone();
     let variables =
         crate::whole::run::repro_env_vars("HIGHWATER_MIRROR_SEED", plan.seed, &plan.disabled_guards);
-    let replay_command = format!("{variables} cargo sim --test mirror no_oracle");
+    let replay_command = match plan.schedule {
+        Some(_) => "cargo sim --test mirror scenarios".to_owned(),
+        None => format!("{variables} cargo sim --test mirror no_oracle"),
+    };
     RunResult {
         repro_command: replay_command,
         ..run_on_new_thread(plan.seed, &plan.disabled_guards, move |world_slot| {
@@ -99,7 +118,7 @@ async fn run_simulation(plan: MirrorPlan, world_slot: WorldSlot) {
 
     let mut pair = ClusterPair::new(&world, rng);
     // A stage returns early at the first violation, which the history has recorded.
-    let _ = pair.run_stages().await;
+    let _ = pair.run_stages(plan.schedule).await;
 
     // Tasks that are still alive leak when the runtime is dropped. Kill them, and give madsim time to clean up.
     Handle::current().kill(pair.clients.id());
@@ -137,9 +156,9 @@ impl ClusterPair {
         Self { target, source, clients, migration, rng, tasks: Vec::new() }
     }
 
-    async fn run_stages(&mut self) -> Option<()> {
+    async fn run_stages(&mut self, schedule: Option<MirrorFaultSchedule>) -> Option<()> {
         self.set_up().await?;
-        self.inject_faults().await?;
+        self.inject_faults(schedule).await?;
         self.settle().await?;
         self.cut_over().await?;
         self.audit().await
