@@ -2,11 +2,11 @@
 //! contain the records that the target acknowledged (O80) and, after `promote`, those that the source
 //! acknowledged (O79). No copied transaction may stay open (O81).
 
+use super::groups::{LATE, SLOW};
 use super::history::{ClusterSide, MigrationStage, MirrorPartition};
 use super::operator::MIRROR;
-use super::readers::LATE;
 use super::settling::check_same_keys;
-use super::{COMPACTED, ClusterPair, NODES, RETAINED};
+use super::{COMPACTED, ClusterPair, NODES, ORDERS, RETAINED};
 use crate::shared::check::dump::LogDump;
 use crate::whole::machine::CrashKind;
 use highwater_core::batch::BatchContent;
@@ -36,8 +36,8 @@ impl ClusterPair {
     }
 
     /// Checks that each target partition has acknowledged a record that a producer wrote to it directly, and
-    /// that `LATE`, the consumer group that moves at the cutover, has committed an offset for partition 0 at
-    /// the target.
+    /// that the groups `LATE` and `SLOW` have committed at the target. `SLOW` moves only after the mirror has
+    /// copied the offsets that it committed at the source after the promotion.
     fn check_clients_progress(&self) -> Result<(), String> {
         let history = self.migration.history();
         if let Some(partition) = self
@@ -48,9 +48,9 @@ impl ClusterPair {
         {
             return Err(format!("{partition:?} has acknowledged no record since its promotion"));
         }
-        match history.commits.get(&(ClusterSide::Target, LATE, 0)).and_then(|register| register.acked) {
-            Some(_) => Ok(()),
-            None => Err(format!("the group {LATE} has committed nothing at the target")),
+        match [LATE, SLOW].into_iter().find(|group| !history.moved_groups.contains(&(*group, (ORDERS, 0)))) {
+            Some(group) => Err(format!("the group {group} has committed nothing at the target")),
+            None => Ok(()),
         }
     }
 

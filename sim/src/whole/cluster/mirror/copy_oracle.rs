@@ -12,8 +12,9 @@ use highwater_broker::partition::Partition;
 use highwater_broker::storage::log::Log;
 use highwater_core::batch::BatchHeader;
 use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex, TopicPartition};
+use highwater_core::metadata::MetadataImage;
 use highwater_core::replica::{CopyPosition, Replica, is_promoted};
-use highwater_core::sorted::SortedMap;
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_protocol::Uuid;
 use std::sync::Arc;
 
@@ -32,6 +33,7 @@ pub(super) struct CopyOracle {
     source_starts: SortedMap<MirrorPartition, Offset>,
     target_ends: SortedMap<MirrorPartition, Offset>,
     replicated_prefixes: SortedMap<MirrorPartition, ReplicatedPrefix>,
+    source_ids: SortedMap<&'static str, SortedSet<Uuid>>,
 }
 
 /// The fully replicated part of a target partition, which the partition must retain unless a truncation was
@@ -114,6 +116,12 @@ impl CopyOracle {
         self.target_ends.get(&topic_partition).map_or(0, |end| end.0)
     }
 
+    /// Returns the ids of all source topics that the target's `topic` has been a copy of. There are several
+    /// after `resume --truncate` has replaced the copy of a recreated topic.
+    pub(super) fn source_ids(&self, topic: &'static str) -> SortedSet<Uuid> {
+        self.source_ids.get(&topic).cloned().unwrap_or_default()
+    }
+
     /// Reads and checks the newly committed batches of all running nodes. Reads the source first, because the
     /// source commits each batch before the target does.
     pub(super) fn poll(&mut self, migration: &MigrationContext) {
@@ -121,6 +129,9 @@ impl CopyOracle {
             for (node, disk) in self.running_nodes.get(&side).cloned().unwrap_or_default() {
                 for partition in node.partition_table().all() {
                     self.poll_replica(migration, (side, &node, &disk), &partition);
+                }
+                for (topic, id) in copied_topics(&node.image()) {
+                    self.source_ids.entry(topic).or_default().insert(id);
                 }
             }
         }
@@ -238,6 +249,14 @@ impl CopyOracle {
         }
         replicated.check_and_advance(position, replicated_epoch)
     }
+}
+
+/// Returns the name of each mirror topic in `image`, with the id of the source's topic that it is a copy of.
+pub(super) fn copied_topics(image: &MetadataImage) -> impl Iterator<Item = (&'static str, Uuid)> {
+    TOPICS.into_iter().filter_map(|name| {
+        let copy = image.mirrors().topic(image.topic(name)?.id)?;
+        Some((name, Uuid(copy.source_id.0)))
+    })
 }
 
 fn read_new_batches(

@@ -1,10 +1,15 @@
 //! The cutover phase of a mirror run: `promote` or `failover` runs while the copy lags, and nodes crash at the
 //! steps of the command.
 
+use super::copy_oracle::copied_topics;
 use super::faults::set_link_disconnected;
+use super::group_oracle::CutoverKind;
+use super::groups::{LATE, SLOW};
 use super::history::{ClusterSide, MigrationStage};
 use super::{COMPACTED, ClusterPair, NODES, ORDERS, RETAINED, operator};
+use crate::whole::cluster::SimCluster;
 use crate::whole::machine::{CrashKind, SimMachine};
+use highwater_core::coordinator::internal_topics::OFFSETS;
 use highwater_core::metadata::MirrorPhase;
 use highwater_core::replica::is_promoted;
 use highwater_mirror::message::MirrorControlRequest;
@@ -56,6 +61,7 @@ impl ClusterPair {
         } else {
             self.stop_source_clients(&mut recoveries).await?
         };
+        self.record_cutover(if is_failover { CutoverKind::Failover } else { CutoverKind::Promotion });
 
         let (client, migration) = (self.client(ClusterSide::Target, "operator"), self.migration.clone());
         let command_task = self.clients.spawn(async move {
@@ -74,6 +80,11 @@ impl ClusterPair {
         let ms = self.rng.within(1000, 4000);
         self.random_fault_injector().run(&mut self.target, ms).await;
         self.heal_target().await
+    }
+
+    fn record_cutover(&self, kind: CutoverKind) {
+        let image = self.target.newest_image().expect("the target has been healthy since it settled");
+        self.migration.group_oracle().start_cutover(kind, copied_topics(&image).map(|(_, id)| id).collect());
     }
 
     /// Prepares a failover: usually kills the source cluster or disconnects it from the target, while its
@@ -208,18 +219,21 @@ impl ClusterPair {
         }
     }
 
-    /// Crashes the target's active controller, a target partition leader, all target nodes, or a source
-    /// partition leader, and schedules the restarts in `recoveries`. Skips nodes that are down or that the
+    /// Crashes the target's active controller, all target nodes, or a partition leader or group coordinator of
+    /// either cluster, and schedules the restarts in `recoveries`. Skips nodes that are down or that the
     /// cluster does not allow to crash. `step` only labels the crash in the trace.
     fn crash(&mut self, step: CutoverStep, recoveries: &mut Vec<(Instant, FaultRecovery)>) {
         let topic = *self.rng.pick(&[ORDERS, COMPACTED, RETAINED]);
-        let (side, victims) = match self.rng.below(8) {
+        let group = *self.rng.pick(&[LATE, SLOW]);
+        let (side, victims) = match self.rng.below(11) {
             0..=2 => (ClusterSide::Target, Vec::from_iter(self.active_controller())),
             3..=5 => (
                 ClusterSide::Target,
                 Vec::from_iter(self.target.leader_of((topic, 0)).map(|(index, _)| index)),
             ),
             6 => (ClusterSide::Target, Vec::from_iter(0..NODES)),
+            7 | 8 => (ClusterSide::Target, Vec::from_iter(coordinator_of(&self.target, group))),
+            9 => (ClusterSide::Source, Vec::from_iter(coordinator_of(&self.source, group))),
             _ => (
                 ClusterSide::Source,
                 Vec::from_iter(self.source.leader_of((topic, 0)).map(|(index, _)| index)),
@@ -241,4 +255,11 @@ impl ClusterPair {
             ));
         }
     }
+}
+
+/// Returns the index of the machine that coordinates `group`, according to the cluster's newest metadata.
+fn coordinator_of(cluster: &SimCluster, group: &str) -> Option<usize> {
+    let image = cluster.newest_image()?;
+    let (_, broker) = OFFSETS.leader_for_key(&image, group)?;
+    Some(broker.0 as usize - 1)
 }

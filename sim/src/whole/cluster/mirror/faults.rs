@@ -38,7 +38,8 @@ impl ClusterPair {
         );
         self.await_task("the creation of the source's topics", self.clients.spawn(setup)).await??;
         self.start_writers(ClusterSide::Source, MigrationStage::Settling);
-        self.start_readers();
+        self.start_consumer();
+        self.start_groups();
         let higher_epoch_side = *self.rng.pick(&[None, Some(ClusterSide::Source), Some(ClusterSide::Target)]);
         if higher_epoch_side == Some(ClusterSide::Source) {
             raise_epochs(&mut self.source).await;

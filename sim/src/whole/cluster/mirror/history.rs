@@ -1,9 +1,11 @@
 //! The state that the clients and the oracles of a mirror run share.
 
+use super::RECREATED;
 use super::copy_oracle::CopyOracle;
+use super::group_oracle::GroupOracle;
 use crate::shared::rng::Rng;
 use crate::whole::client::SimWorld;
-use crate::whole::history::{MirrorTotals, OffsetRegister};
+use crate::whole::history::MirrorTotals;
 use bytes::Bytes;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::sync::{Mutex, MutexGuard};
@@ -40,8 +42,7 @@ pub(super) enum MigrationStage {
 /// A topic name and partition index. Topic names, unlike topic ids, are the same in both clusters.
 pub(super) type MirrorPartition = (&'static str, i32);
 
-/// The records and offset commits that the clients of a mirror run sent, and their acknowledgements, for the
-/// oracles to check.
+/// The records that the clients of a mirror run sent, and their acknowledgements, for the oracles to check.
 #[derive(Debug, Default)]
 pub(super) struct MirrorHistory {
     pub(super) stage: MigrationStage,
@@ -56,13 +57,25 @@ pub(super) struct MirrorHistory {
     /// and, if transactional, committed. Records that compaction, an unclean election or the recreation of a
     /// topic may remove are omitted.
     pub(super) acked: SortedMap<(ClusterSide, MirrorPartition), SortedMap<i64, Bytes>>,
-    /// The acknowledged and the uncertain offset commits for the `ORDERS` topic, by cluster, group and
-    /// partition.
-    pub(super) commits: SortedMap<(ClusterSide, &'static str, i32), OffsetRegister>,
+    /// The groups for which the target has acknowledged an offset commit, each with the partition.
+    pub(super) moved_groups: SortedSet<(&'static str, MirrorPartition)>,
+    /// The groups that had consumed the copy of `RECREATED` when the source deleted that topic. The
+    /// `resume --truncate` command that replaces the copy must name them. `None` if every deletion has been
+    /// followed by the reply to such a command.
+    pub(super) readers_of_deleted_topic: Option<Vec<&'static str>>,
+}
+
+impl MirrorHistory {
+    /// Records that the source's operator is about to delete `RECREATED`. Keeps the readers of an earlier
+    /// deletion, because the next reply to `resume --truncate` may still refer to that one.
+    pub(super) fn record_topic_deletion(&mut self) {
+        let readers = self.moved_groups.iter().filter(|(_, partition)| partition.0 == RECREATED);
+        self.readers_of_deleted_topic.get_or_insert_with(|| readers.map(|(group, _)| *group).collect());
+    }
 }
 
 /// The state of a mirror run that clients and oracles share: each cluster's simulated environment (`SimWorld`),
-/// the mirror's random settings, the history of the clients' requests, and the oracle that compares the copy
+/// the mirror's random settings, the history of the clients' requests, and the oracles that compare the copy
 /// with its source.
 #[derive(Debug)]
 pub(crate) struct MigrationContext {
@@ -73,8 +86,11 @@ pub(crate) struct MigrationContext {
     pub(super) is_keep_longer: bool,
     /// `delete.retention.ms` of the compacted topic.
     pub(super) tombstone_retention_ms: u64,
+    /// The interval at which the mirror copies group offsets.
+    pub(super) interval_ms: u32,
     history: Mutex<MirrorHistory>,
     copy_oracle: Mutex<CopyOracle>,
+    group_oracle: Mutex<GroupOracle>,
 }
 
 impl MigrationContext {
@@ -84,11 +100,25 @@ impl MigrationContext {
     pub(super) fn random(target: &Arc<SimWorld>, source: Arc<SimWorld>, rng: &mut Rng) -> Self {
         let is_keep_longer = rng.happens(250);
         let tombstone_retention_ms = *rng.pick(&[Self::SHORT_TOMBSTONE_RETENTION_MS, 3_600_000]);
+        // Ten intervals must not exceed the tombstone retention. The long interval exceeds the second for which
+        // `promote` waits, so the command itself must copy the last offsets.
+        let allows_long_interval = tombstone_retention_ms != Self::SHORT_TOMBSTONE_RETENTION_MS;
+        let interval_ms = if allows_long_interval && rng.happens(500) { 3000 } else { 300 };
         target.record_key_event(format_args!(
-            "keep-longer {is_keep_longer}, tombstones are retained for {tombstone_retention_ms} ms"
+            "keep-longer {is_keep_longer}, tombstones are retained for {tombstone_retention_ms} ms, \
+             interval {interval_ms} ms"
         ));
         let (history, copy_oracle) = (Mutex::default(), Mutex::default());
-        Self { target: target.clone(), source, is_keep_longer, tombstone_retention_ms, history, copy_oracle }
+        Self {
+            target: target.clone(),
+            source,
+            is_keep_longer,
+            tombstone_retention_ms,
+            interval_ms,
+            history,
+            copy_oracle,
+            group_oracle: Mutex::default(),
+        }
     }
 
     pub(super) const fn world(&self, side: ClusterSide) -> &Arc<SimWorld> {
@@ -104,6 +134,10 @@ impl MigrationContext {
 
     pub(super) fn copy_oracle(&self) -> MutexGuard<'_, CopyOracle> {
         self.copy_oracle.lock()
+    }
+
+    pub(super) fn group_oracle(&self) -> MutexGuard<'_, GroupOracle> {
+        self.group_oracle.lock()
     }
 
     pub(super) fn enter_stage(&self, stage: MigrationStage) {

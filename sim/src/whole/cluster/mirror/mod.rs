@@ -11,12 +11,14 @@
 //! | audit | All target nodes restart, and every replica is checked. | `audit` |
 //!
 //! The single-cluster oracles check both clusters throughout the run. The `copy_oracle` module adds checks of
-//! the copied batches.
+//! the copied batches, and `group_oracle` those of the copied group offsets.
 
 mod audit;
 mod copy_oracle;
 mod cutover;
 mod faults;
+mod group_oracle;
+mod groups;
 mod history;
 mod operator;
 mod readers;
@@ -57,7 +59,7 @@ const COMPACTED: &str = crate::whole::workload::COMPACTED_TOPIC;
 const RETAINED: &str = "retained";
 /// A topic that loses records in unclean leader elections at the source.
 const LOSSY: &str = "loose";
-/// A topic that the source's operator deletes and recreates.
+/// A topic that the source's operator deletes and recreates while consumer groups read it.
 const RECREATED: &str = "renewed";
 
 const TOPICS: [&str; 5] = [ORDERS, COMPACTED, RETAINED, LOSSY, RECREATED];

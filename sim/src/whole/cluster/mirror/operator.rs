@@ -1,8 +1,8 @@
 //! The simulated operator of the target cluster, which sends the commands of `highwater mirror`.
 
+use super::groups::{LATE, SLOW};
 use super::history::{ClusterSide, MigrationContext, MigrationStage};
-use super::readers::LATE;
-use super::{LOSSY, ORDERS, RETAINED};
+use super::{LOSSY, ORDERS, RECREATED, RETAINED};
 use crate::shared::rng::Rng;
 use crate::whole::client::{BROKER_PORT, RequestTarget, SimClient};
 use highwater_client::ClientError;
@@ -31,8 +31,7 @@ pub(super) fn create_command(migration: &MigrationContext, rng: &mut Rng) -> Mir
         should_copy_rules: rng.happens(500),
         has_local_retention: migration.is_keep_longer,
         bytes_per_second_max: rng.happens(200).then_some(30_000),
-        // Ten intervals must not exceed the tombstone retention.
-        interval_ms: 300,
+        interval_ms: migration.interval_ms,
         is_paused: false,
         schemas_url: None,
     };
@@ -100,7 +99,7 @@ pub(super) async fn send_until_done(
 /// Reconfigures the mirror to stop copying the offsets of the consumer group `EARLY`, so that the group keeps
 /// the offsets that it has committed at the target. `EARLY` has already moved to the target permanently, but
 /// the mirror cannot always distinguish such a move from a trial run. Afterwards the mirror copies only the
-/// offsets of `LATE`, the group that moves at the cutover.
+/// offsets of `LATE` and `SLOW`, which have not moved yet.
 async fn keep_offsets_of_early_group(client: &mut SimClient) {
     let Some(MirrorControlReply::Status(mut statuses)) =
         send_once(client, &MirrorControlRequest::Status { name: None }).await
@@ -109,7 +108,7 @@ async fn keep_offsets_of_early_group(client: &mut SimClient) {
     };
     let Some(status) = statuses.pop() else { return };
     let mirror = Mirror {
-        groups: LATE.to_owned(),
+        groups: format!("{LATE},{SLOW}"),
         client: encode_client_settings(&ConfigMap::new()),
         ..status.mirror
     };
@@ -134,6 +133,24 @@ pub(super) async fn run_random_commands(mut client: SimClient, migration: Arc<Mi
             send_once(&mut client, &MirrorControlRequest::Pause(pause)).await;
             client.sleep_between(0, 3000).await;
         }
-        send_once(&mut client, &resume).await;
+        if let Some(reply) = send_once(&mut client, &resume).await {
+            check_resume_reply(&migration, &reply);
+        }
+    }
+}
+
+/// Checks that a `resume --truncate` that replaces the copy of the recreated topic names the groups that have
+/// consumed the old copy (O82). They keep their offsets, so they may skip records unless the operator acts.
+pub(super) fn check_resume_reply(migration: &MigrationContext, reply: &MirrorControlReply) {
+    let MirrorControlReply::Done(notes) = reply else { return };
+    let text = notes.join(" ");
+    if !text.contains(&format!("{RECREATED} is copied anew")) {
+        return;
+    }
+    let readers = migration.history().readers_of_deleted_topic.take().unwrap_or_default();
+    if let Some(group) = readers.iter().find(|group| !text.contains(&format!("{group} in {RECREATED}"))) {
+        let description =
+            format_args!("the group {group} has read dropped records, but the reply is {text:?}");
+        migration.report_violation("O82", description);
     }
 }

@@ -71,11 +71,11 @@ impl ClusterPair {
                 }
                 Ok(stops) => {
                     stops.iter().for_each(|(_, stop)| count_stop(&self.migration, stop));
-                    self.run_command(operator::truncate_command()).await?;
+                    self.resume_and_truncate().await?;
                     format!("`resume --truncate` does not help: {stops:?}")
                 }
                 Err(_) if status.topics.iter().any(|topic| topic.is_paused) => {
-                    self.run_command(operator::truncate_command()).await?;
+                    self.resume_and_truncate().await?;
                     "the mirror stays paused".to_owned()
                 }
                 Err(reason) => reason,
@@ -86,6 +86,12 @@ impl ClusterPair {
             }
             self.advance(250).await?;
         }
+    }
+
+    async fn resume_and_truncate(&mut self) -> Option<()> {
+        let reply = self.run_command(operator::truncate_command()).await?;
+        operator::check_resume_reply(&self.migration, &reply);
+        Some(())
     }
 
     /// Returns the partitions that the mirror has stopped copying for a reason that the run explains, such as a

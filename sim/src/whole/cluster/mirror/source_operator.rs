@@ -76,7 +76,7 @@ pub(super) async fn run_random_changes(mut client: SimClient, migration: Arc<Mig
             0 => delete_records(&mut client).await,
             1 => elect(&mut client, PREFERRED, None).await,
             2 => add_partition(&mut client).await,
-            _ => recreate_topic(&mut client).await,
+            _ => recreate_topic(&mut client, &migration).await,
         };
         client.sleep_between(300, 2500).await;
     }
@@ -119,8 +119,9 @@ async fn add_partition(client: &mut SimClient) -> Option<()> {
 }
 
 /// Deletes the `RECREATED` topic, and creates a new topic with the same name.
-async fn recreate_topic(client: &mut SimClient) -> Option<()> {
+async fn recreate_topic(client: &mut SimClient, migration: &MigrationContext) -> Option<()> {
     let old = admin::find_topic(client, RECREATED).await?;
+    migration.history().record_topic_deletion();
     let topics = vec![wire::DeleteTopicState { name: None, topic_id: old.id }];
     let request = wire::DeleteTopicsRequest { topics, timeout_ms: 2000, ..Default::default() };
     loop {
