@@ -241,6 +241,13 @@ guards! {
     /// Checks that, after a possible power loss, a broker discards its previous broker epoch, so it cannot
     /// claim that its logs are complete (known bug PR-06, KIP-966).
     LostTailEndsLife,
+    /// Checks that, after a kill, each log still reaches the end offset that the previous process recorded, so
+    /// a replica whose files were removed or shortened does not count as complete (oracle O7: every replica
+    /// that may be elected has all committed records).
+    RecordedEndReached,
+    /// Ensures that a node whose metadata are damaged takes a new directory id in the quorum, so it cannot vote
+    /// for a leader that lacks records which it has acknowledged (oracle O39: the quorum follows Raft's rules).
+    DamagedVoterReplaced,
     // -- coordinators
     /// Checks that a coordinator handles requests only after it has loaded its log to the end (known bug
     /// OF-04).

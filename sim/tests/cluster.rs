@@ -81,6 +81,7 @@ fn plan_with_all_features() -> ClusterPlan {
         has_low_disks: true,
         has_small_steps: true,
         has_edge_cases: true,
+        has_offline_disk_faults: true,
         disasters: DisasterKind::ALL.into(),
         ..ClusterPlan::default()
     }

@@ -1,5 +1,6 @@
 //! Runs the files in `scenarios/` on the full-node driver. A scenario must pass with all guards enabled, and a
-//! single-node scenario must reproduce its bug when its guard is disabled.
+//! single-node scenario must reproduce its bug when its guard is disabled. A cluster scenario with a
+//! `known_failure` must fail instead, until its bug is fixed.
 //!
 //! `HIGHWATER_SCENARIO=name cargo sim --test scenarios -- --nocapture` runs one scenario and prints its trace.
 #![cfg(madsim)]
@@ -13,6 +14,10 @@ use std::path::Path;
 
 /// The number of consecutive seeds, starting at a scenario's own seed, that may be tried to reproduce its bug.
 const SEEDS_MAX: u64 = 200;
+
+/// The number of consecutive seeds, starting at a scenario's own seed, that may be tried to reproduce its
+/// `known_failure`. If all pass, the bug counts as fixed.
+const KNOWN_FAILURE_SEEDS_MAX: u64 = 10;
 
 fn guard(name: &str) -> Guard {
     let found = Guard::ALL.iter().find(|guard| guard.name() == name);
@@ -85,6 +90,9 @@ fn scenarios_fail_only_without_their_guard() {
 fn cluster_scenarios_pass() {
     let mut failures = Vec::new();
     for (file, scenario) in scenarios_for(Simulator::Cluster) {
+        if !scenario.known_failure.is_empty() {
+            continue;
+        }
         let plan = ClusterPlan {
             is_printing: selected_scenario().is_some(),
             ..ClusterPlan::from_scenario(&scenario)
@@ -100,6 +108,30 @@ fn cluster_scenarios_pass() {
         }
     }
     assert!(failures.is_empty(), "{}", failures.join("\n\n"));
+}
+
+/// Checks that each scenario with a `known_failure` still fails in that way. This test fails once the bug is
+/// fixed, so that the scenario becomes an ordinary one.
+#[test]
+fn known_failures_still_fail() {
+    for (file, scenario) in scenarios_for(Simulator::Cluster) {
+        let expected = &scenario.known_failure;
+        if expected.is_empty() {
+            continue;
+        }
+        let base = ClusterPlan::from_scenario(&scenario);
+        let is_printing = selected_scenario().is_some();
+        let failure = (scenario.seed..scenario.seed + KNOWN_FAILURE_SEEDS_MAX).find_map(|seed| {
+            let outcome = cluster::run(&ClusterPlan { seed, is_printing, ..base.clone() });
+            outcome.violation.clone().map(|violation| (violation, outcome))
+        });
+        let Some((violation, outcome)) = failure else {
+            panic!("{file} no longer fails: remove its `known_failure`, and let the sweep draw this fault");
+        };
+        println!("{file}: seed {}: {} {}", outcome.seed, violation.oracle, violation.description);
+        let is_expected = expected.iter().any(|oracle| oracle == violation.oracle);
+        assert!(is_expected, "expected one of {expected:?}: {}", report(&file, &outcome));
+    }
 }
 
 /// Asserts that the replica moves, unclean elections and voter changes that the scenario requests took place.

@@ -8,19 +8,20 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-/// A half-open range of seeds, written `A..B` on the command line.
+/// A range of consecutive seeds, written `A..B` on the command line, where `B` is exclusive. The range stores
+/// no end, because the end would overflow for the largest seed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SeedRange {
-    /// The first seed (inclusive).
+    /// The first seed.
     pub(crate) start: u64,
-    /// The end of the range (exclusive).
-    pub(crate) end: u64,
+    /// The number of seeds, at least 1.
+    pub(crate) count: u64,
 }
 
 impl SeedRange {
-    /// Returns the number of seeds in the range.
-    pub(crate) const fn count(self) -> u64 {
-        self.end - self.start
+    /// Returns the range that contains only `seed`.
+    pub(crate) const fn single(seed: u64) -> Self {
+        Self { start: seed, count: 1 }
     }
 }
 
@@ -30,9 +31,10 @@ impl FromStr for SeedRange {
     fn from_str(text: &str) -> Result<Self, String> {
         let (start, end) = text.split_once("..").ok_or("two numbers with .. between them")?;
         let number = |text: &str| text.parse::<u64>().map_err(|error| format!("{text}: {error}"));
-        let seeds = Self { start: number(start)?, end: number(end)? };
-        if seeds.start < seeds.end {
-            Ok(seeds)
+        let start = number(start)?;
+        let end = number(end)?;
+        if start < end {
+            Ok(Self { start, count: end - start })
         } else {
             Err("the second number is above the first".to_owned())
         }
@@ -54,7 +56,8 @@ pub(crate) struct SeedBatch<'a> {
     pub(crate) keep_going: bool,
 }
 
-/// A worker thread's report: a seed, with the result of its run and the CPU time that the run used.
+/// A worker thread's report: a seed's index in the range, with the result of its run and the CPU time that the
+/// run used.
 type SeedResult = (u64, Result<(RunResult, Duration), ScenarioError>);
 
 impl SeedBatch<'_> {
@@ -62,7 +65,7 @@ impl SeedBatch<'_> {
     /// time replaces the CPU time if the operating system does not report that. Stops at the first failed run
     /// unless `keep_going` is set.
     pub(crate) fn run(&self, mut on_result: impl FnMut(&RunResult, Duration)) -> Result<(), ScenarioError> {
-        let next = AtomicU64::new(self.seeds.start);
+        let next = AtomicU64::new(0);
         let (sender, receiver) = mpsc::channel::<SeedResult>();
         std::thread::scope(|scope| {
             for _ in 0..self.jobs {
@@ -71,21 +74,21 @@ impl SeedBatch<'_> {
             }
             drop(sender);
             let mut out_of_order = SortedMap::new();
-            let mut next_to_report = self.seeds.start;
-            for (seed, result) in receiver {
-                out_of_order.insert(seed, result);
+            let mut next_to_report = 0;
+            for (index, result) in receiver {
+                out_of_order.insert(index, result);
                 while let Some(result) = out_of_order.remove(&next_to_report) {
                     next_to_report += 1;
                     let (outcome, cpu) = match result {
                         Ok(result) => result,
                         Err(error) => {
-                            next.store(self.seeds.end, Ordering::Relaxed);
+                            next.store(self.seeds.count, Ordering::Relaxed);
                             return Err(error);
                         }
                     };
                     on_result(&outcome, cpu);
                     if outcome.verdict != RunVerdict::Ok && !self.keep_going {
-                        next.store(self.seeds.end, Ordering::Relaxed);
+                        next.store(self.seeds.count, Ordering::Relaxed);
                         return Ok(());
                     }
                 }
@@ -96,18 +99,18 @@ impl SeedBatch<'_> {
 
     fn run_worker(&self, next: &AtomicU64, sender: &mpsc::Sender<SeedResult>) {
         loop {
-            let seed = next.fetch_add(1, Ordering::Relaxed);
-            if seed >= self.seeds.end {
+            let index = next.fetch_add(1, Ordering::Relaxed);
+            if index >= self.seeds.count {
                 return;
             }
-            let scenario = Scenario { seed, ..self.scenario.clone() };
+            let scenario = Scenario { seed: self.seeds.start + index, ..self.scenario.clone() };
             let (started_at, cpu_at_start) = (Instant::now(), cpu_time());
             let result = run(&scenario, self.options).map(|outcome| {
                 let cpu =
                     cpu_at_start.zip(cpu_time()).map(|(started_at, now)| now.saturating_sub(started_at));
                 (outcome, cpu.unwrap_or_else(|| started_at.elapsed()))
             });
-            if sender.send((seed, result)).is_err() {
+            if sender.send((index, result)).is_err() {
                 return;
             }
         }

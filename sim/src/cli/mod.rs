@@ -97,11 +97,7 @@ fn run_all(args: &RunArgs) -> Result<RunVerdict, Box<dyn std::error::Error>> {
         scenario.disabled_guard = Some(removed.clone());
         scenario.guard_to_disable()?;
     }
-    let seeds = match (args.seed, args.seeds) {
-        (Some(seed), _) => SeedRange { start: seed, end: seed + 1 },
-        (None, Some(seeds)) => seeds,
-        (None, None) => SeedRange { start: scenario.seed, end: scenario.seed + 1 },
-    };
+    let seeds = args.seeds.unwrap_or_else(|| SeedRange::single(args.seed.unwrap_or(scenario.seed)));
     let options = RunOptions { is_checking: !args.no_oracles, is_recording: false };
     let batch =
         SeedBatch { scenario: &scenario, seeds, jobs: args.jobs, options, keep_going: args.keep_going };

@@ -71,7 +71,7 @@ impl BatchSummary {
         self.runs += 1;
         self.cpu += cpu;
         self.simulated += Duration::from_nanos(outcome.simulated_ns);
-        self.add(&outcome.totals);
+        self.totals += outcome.totals;
         for GuardCount { name, accepts, rejects } in &outcome.guards {
             let counted = self.guards.entry(name).or_default();
             (counted.0, counted.1) = (counted.0 + accepts, counted.1 + rejects);
@@ -84,29 +84,10 @@ impl BatchSummary {
         }
         if self.is_json {
             self.print_json(outcome, cpu);
-        } else if self.seeds.count() <= LISTED_SEEDS_MAX || outcome.verdict != RunVerdict::Ok {
+        } else if self.seeds.count <= LISTED_SEEDS_MAX || outcome.verdict != RunVerdict::Ok {
             print_line(outcome);
         }
         self.print_progress();
-    }
-
-    fn add(&mut self, totals: &RunTotals) {
-        let sum = &mut self.totals;
-        sum.messages_delivered += totals.messages_delivered;
-        sum.events += totals.events;
-        sum.records_acked += totals.records_acked;
-        sum.records_read += totals.records_read;
-        sum.share_records_finished += totals.share_records_finished;
-        sum.transactions += totals.transactions;
-        sum.schemas += totals.schemas;
-        sum.commits += totals.commits;
-        sum.generations += totals.generations;
-        sum.admin_requests += totals.admin_requests;
-        sum.elections += totals.elections;
-        sum.crashes += totals.crashes;
-        sum.faults += totals.faults;
-        sum.fetches += totals.fetches;
-        sum.tier += totals.tier;
     }
 
     fn print_json(&self, outcome: &RunResult, cpu: Duration) {
@@ -127,7 +108,7 @@ impl BatchSummary {
 
     fn print_progress(&mut self) {
         let err = std::io::stderr();
-        if self.seeds.count() <= LISTED_SEEDS_MAX
+        if self.seeds.count <= LISTED_SEEDS_MAX
             || !err.is_terminal()
             || self.progress_printed_at.elapsed() < Duration::from_secs(1)
         {
@@ -135,7 +116,7 @@ impl BatchSummary {
         }
         self.progress_printed_at = Instant::now();
         let failed: u64 = self.failed.values().sum();
-        let _ = write!(&err, "\r{} of {} seeds, {failed} failed ", self.runs, self.seeds.count());
+        let _ = write!(&err, "\r{} of {} seeds, {failed} failed ", self.runs, self.seeds.count);
     }
 
     /// Prints the human-readable summary of the batch. Prints nothing with `--json`.
@@ -163,7 +144,7 @@ impl BatchSummary {
         writeln!(
             out,
             "{} faults, {} crashes, {} elections; {} records acknowledged, {} read, {} shared, {} transactions, {} schemas, {} commits, \
-             {} generations, {} administrative requests",
+             {} generations, {} administrative requests, {} reconfigurations",
             totals.faults,
             totals.crashes,
             totals.elections,
@@ -174,7 +155,8 @@ impl BatchSummary {
             totals.schemas,
             totals.commits,
             totals.generations,
-            totals.admin_requests
+            totals.admin_requests,
+            totals.reconfigurations
         )?;
         let FetchTotals {
             sessionless,
@@ -196,7 +178,7 @@ impl BatchSummary {
         for (oracle, count) in &self.failed {
             writeln!(out, "{oracle}: {count} runs")?;
         }
-        if !self.guards.is_empty() && self.seeds.count() > 1 {
+        if !self.guards.is_empty() && self.seeds.count > 1 {
             self.print_guards(out)?;
         }
         Ok(())

@@ -162,6 +162,46 @@ pub struct RunTotals {
     pub tier: TierTotals,
 }
 
+impl std::ops::AddAssign for RunTotals {
+    fn add_assign(&mut self, other: Self) {
+        // The pattern names every field, so the compiler reports a counter that the sum omits.
+        let Self {
+            messages_delivered,
+            events,
+            records_acked,
+            records_read,
+            commits,
+            generations,
+            share_records_finished,
+            transactions,
+            schemas,
+            admin_requests,
+            reconfigurations,
+            elections,
+            crashes,
+            faults,
+            fetches,
+            tier,
+        } = other;
+        self.messages_delivered += messages_delivered;
+        self.events += events;
+        self.records_acked += records_acked;
+        self.records_read += records_read;
+        self.commits += commits;
+        self.generations += generations;
+        self.share_records_finished += share_records_finished;
+        self.transactions += transactions;
+        self.schemas += schemas;
+        self.admin_requests += admin_requests;
+        self.reconfigurations += reconfigurations;
+        self.elections += elections;
+        self.crashes += crashes;
+        self.faults += faults;
+        self.fetches += fetches;
+        self.tier += tier;
+    }
+}
+
 /// Counters of consumers' fetch requests, by session use and by outcome.
 #[derive(Clone, Copy, Debug, Default, serde::Serialize)]
 pub struct FetchTotals {

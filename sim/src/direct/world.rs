@@ -508,18 +508,17 @@ impl SimWorld {
         }
     }
 
-    /// Checks the partition states that changed in `image`: the leader, ISR and ELR are consistent with each
-    /// other and with the brokers' fencing (O9, O38), each leader counts the controller's entire ISR as in sync
-    /// (O10), and every electable replica holds all committed records (O7). Also checks each node's broker
-    /// registration.
+    /// Checks that each partition's leader, ISR and ELR in `image` are consistent with each other and with the
+    /// brokers' states (O9, O38). For the partitions that changed, checks that the leader counts the
+    /// controller's entire ISR as in sync (O10), and that every electable replica holds all committed records
+    /// (O7). Also checks each node's broker registration.
     fn check_partition_states(&mut self, image: &MetadataImage) {
         if !self.env.oracle_state.is_checking {
             return;
         }
         self.nodes.iter().for_each(|node| node.check_registration(&mut self.env));
+        super::oracles::check::partition_states_are_valid(&mut self.env.oracle_state, image);
         for (partition, state) in super::oracles::check::changed_states(&self.env.oracle_state, image) {
-            let result = super::oracles::check::partition_state_is_valid(image, partition, &state);
-            self.env.oracle_state.check("O9", result);
             let leader = state.leader.and_then(|leader| self.nodes.get(node_of(leader)));
             let cell = leader.and_then(|node| node.cell(partition));
             if let Some(cell) = cell {

@@ -3,6 +3,10 @@
 //! Both drivers read these files: the full-node driver, which runs on madsim, and the direct driver, which runs
 //! only the state machines. A file's `tier` key selects the driver.
 
+mod offline_disks;
+
+pub use offline_disks::{OfflineDiskFault, OfflineDiskFaultKind};
+
 use crate::direct::{FaultProfile, NetworkFaults, PlannedFault};
 use crate::shared::tier::StoreFaults;
 use highwater_core::guard::Guard;
@@ -66,7 +70,7 @@ pub struct Scenario {
     /// Whether a share group consumes the first topic. Only valid together with `is_generated`.
     #[serde(rename = "shares")]
     pub has_share_group: bool,
-    /// Whether clients write to a compacted topic. Only valid together with `is_generated`.
+    /// Whether clients write to a compacted topic. Only valid with `Simulator::Cluster`.
     #[serde(rename = "keeps")]
     pub has_compacted_topic: bool,
     /// Whether logs are occasionally corrupted on disk. Only valid together with `is_generated`.
@@ -119,6 +123,10 @@ pub struct Scenario {
     /// delete a topic twice. With `has_acls`, clients also reuse one name for several resources, and lose
     /// permissions that they are using. Applies only to full nodes (production brokers on madsim).
     pub has_edge_cases: bool,
+    /// Whether a third of the seeds change the disks of stopped nodes at random. Only valid with
+    /// `Simulator::Cluster`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_offline_disk_faults: bool,
     /// Whether the cluster copies a topic from a modelled source cluster and then promotes the topic, which
     /// makes it writable. Only valid with `Simulator::Direct`, which runs only the core state machines.
     pub has_mirror: bool,
@@ -129,6 +137,10 @@ pub struct Scenario {
     /// The codes of oracles (invariant checks), such as `O1`. One of them must report a violation when the
     /// safety check named by `disabled_guard` is disabled.
     pub expect: Vec<String>,
+    /// The codes of oracles, one of which must report a violation although all guards are enabled, because the
+    /// scenario shows a bug that is not fixed yet. Only valid with `Simulator::Cluster`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub known_failure: Vec<String>,
     /// Whether acks=all waits for a sync to disk. If `None`, the seed decides.
     pub durable: Option<bool>,
     /// The number of nodes in the cluster.
@@ -160,6 +172,10 @@ pub struct Scenario {
     pub profile: FaultProfile,
     /// An explicit schedule of faults. If `None`, the faults are generated from `profile`.
     pub faults: Option<Vec<PlannedFault>>,
+    /// The entries of the file's fault schedule that change the disks of stopped nodes. Only valid with
+    /// `Simulator::Cluster` and at least three nodes.
+    #[serde(skip)]
+    pub offline_disk_faults: Vec<OfflineDiskFault>,
 }
 
 /// The numbers and request rates of a scenario's simulated clients.
@@ -237,9 +253,11 @@ impl Default for Scenario {
             has_low_disks: false,
             has_small_steps: false,
             has_edge_cases: false,
+            has_offline_disk_faults: false,
             has_mirror: false,
             disabled_guard: None,
             expect: Vec::new(),
+            known_failure: Vec::new(),
             durable: None,
             nodes: 3,
             partitions: 3,
@@ -252,6 +270,7 @@ impl Default for Scenario {
             store: None,
             profile: FaultProfile::Mixed,
             faults: None,
+            offline_disk_faults: Vec::new(),
         }
     }
 }
@@ -307,9 +326,19 @@ impl Scenario {
 
     /// Parses and validates a scenario in TOML.
     pub fn parse(text: &str) -> Result<Self, ScenarioError> {
-        let scenario: Self = toml::from_str(text).map_err(|error| ScenarioError(error.to_string()))?;
+        let scenario = Self::from_toml(text).map_err(|error| ScenarioError(error.to_string()))?;
         scenario.validate()?;
         Ok(scenario)
+    }
+
+    fn from_toml(text: &str) -> Result<Self, toml::de::Error> {
+        let mut table = toml::from_str(text)?;
+        let offline_disk_faults = offline_disks::extract(&mut table)?;
+        if offline_disk_faults.is_empty() {
+            // An error in the text has a line number, unlike an error in the table.
+            return toml::from_str(text);
+        }
+        Ok(Self { offline_disk_faults, ..table.try_into()? })
     }
 
     /// Reads, parses and validates a scenario file.
@@ -322,7 +351,13 @@ impl Scenario {
 
     /// Serialises the scenario as TOML.
     pub fn to_text(&self) -> String {
-        toml::to_string(self).expect("every scenario serialises to TOML")
+        if self.offline_disk_faults.is_empty() {
+            // A table would sort the keys by name.
+            return toml::to_string(self).expect("every scenario serialises to TOML");
+        }
+        let mut table = toml::Table::try_from(self).expect("every scenario serialises to TOML");
+        offline_disks::insert(&mut table, &self.offline_disk_faults);
+        table.to_string()
     }
 
     /// Returns the scenario's workload, or `Workload::default()` if the scenario specifies none.
@@ -384,14 +419,34 @@ impl Scenario {
         if (self.is_generated || self.has_address_changes) && self.simulators != [Simulator::Cluster] {
             return invalid("drawn, roams: whole nodes only");
         }
-        if (self.has_share_group || self.has_compacted_topic || self.has_log_damage) && !self.is_generated {
-            return invalid("shares, keeps, damages: drawn runs only");
+        if (self.has_share_group || self.has_log_damage) && !self.is_generated {
+            return invalid("shares, damages: drawn runs only");
         }
+        self.validate_cluster_fields()?;
         if !self.reconfigurations.is_empty() && self.nodes < 3 {
             return invalid("reshape: three nodes or more");
         }
         match faults.clone().find(|planned| names_unknown_node(planned)) {
             Some(PlannedFault { fault, .. }) => Err(ScenarioError(format!("no such node: {fault:?}"))),
+            None => Ok(()),
+        }
+    }
+
+    /// Validates the fields that only a cluster of full nodes supports.
+    fn validate_cluster_fields(&self) -> Result<(), ScenarioError> {
+        let invalid = |message: &str| Err(ScenarioError(message.to_owned()));
+        let changes_disks = self.has_offline_disk_faults || !self.offline_disk_faults.is_empty();
+        let needs_cluster = changes_disks || self.has_compacted_topic || !self.known_failure.is_empty();
+        if needs_cluster && self.simulators != [Simulator::Cluster] {
+            return invalid(
+                "keeps, known_failure, and faults of a stopped node's disk: tier \"cluster\" only",
+            );
+        }
+        if changes_disks && self.nodes < 3 {
+            return invalid("faults of a stopped node's disk: three nodes or more");
+        }
+        match self.offline_disk_faults.iter().find(|fault| !(1..=self.nodes).contains(&fault.node)) {
+            Some(fault) => Err(ScenarioError(format!("no such node: {fault:?}"))),
             None => Ok(()),
         }
     }
@@ -417,6 +472,17 @@ mod tests {
     }
 
     #[test]
+    fn offline_disk_faults_share_the_schedule_with_other_faults() {
+        let text = "tier = ['cluster']\n\
+                    faults = [{ at_ms = 1, kind = 'remount', node = 2 }, { at_ms = 5, kind = 'start', node = 2 }]";
+        let scenario = Scenario::parse(text).unwrap();
+        let remount = OfflineDiskFault { at_ms: 1, kind: OfflineDiskFaultKind::Remount, node: 2 };
+        assert_eq!(scenario.offline_disk_faults, [remount]);
+        assert_eq!(scenario.faults, Some(vec![PlannedFault { at_ms: 5, fault: Fault::Start { node: 2 } }]));
+        assert_eq!(Scenario::parse(&scenario.to_text()), Ok(scenario));
+    }
+
+    #[test]
     fn invalid_scenarios_are_rejected() {
         for text in [
             "nodes = 0",
@@ -430,6 +496,11 @@ mod tests {
             "tier = ['cluster']\nvaries = true",
             "tier = ['cluster']\n[workload]\npartitions_permille = 1",
             "[workload]\ngroups = 2",
+            "tier = ['direct']\n[[faults]]\nat_ms = 1\nkind = 'remount'\nnode = 1",
+            "tier = ['cluster']\n[[faults]]\nat_ms = 1\nkind = 'remount'\nnode = 4",
+            "tier = ['cluster']\n[[faults]]\nat_ms = 1\nkind = 'remount'",
+            "tier = ['direct']\nknown_failure = ['O1']",
+            "tier = ['direct']\nkeeps = true",
         ] {
             assert!(Scenario::parse(text).is_err(), "{text}");
         }

@@ -4,6 +4,10 @@
 //! This module performs kills and power losses. Immediately after each start, before any client is served, it
 //! compares the recovered logs with the logs from before the crash.
 
+mod offline;
+
+pub(crate) use offline::MachineSnapshot;
+
 use crate::shared::check::dump::{LogDump, LogReader};
 use crate::shared::check::log::{self, CrashLoss};
 use crate::shared::check::{coordinator, records};
@@ -49,6 +53,9 @@ pub(crate) const COMPACTED_TOPICS: [&str; 6] = [
     "__share_group_state",
     COMPACTED_TOPIC,
 ];
+
+/// The data directory of every node.
+pub(crate) const DATA_DIR: &str = "/data";
 
 /// The port on which a cluster node listens for its peers.
 const PEER_PORT: u16 = 9192;
@@ -334,7 +341,7 @@ impl SimMachine {
         NodeSetup {
             node_id: BrokerId(self.id),
             roles: highwater_broker::config::Roles::default(),
-            data_dir: PathBuf::from("/data"),
+            data_dir: PathBuf::from(DATA_DIR),
             cluster_id: None,
             initial_controllers: self
                 .controllers
@@ -462,11 +469,7 @@ impl SimMachine {
         if self.rng.happens(50) {
             self.meta.wipe();
         }
-        if !self.meta.has_last_run_time() {
-            // A node that has lost the timestamp of its last run must trust its wall clock, so correct the
-            // clock.
-            self.set_clock(0);
-        }
+        self.correct_clock_if_unverifiable();
         let is_lossless = kind == CrashKind::Kill && !is_frozen;
         // In a cluster, the other replicas hold whatever one node loses, so within the fault budget no
         // acknowledged data may be lost.
@@ -486,6 +489,14 @@ impl SimMachine {
         Handle::current().restart(self.madsim_node.id());
         self.madsim_node =
             Handle::current().get_node(self.madsim_node.id()).expect("the machine still exists");
+    }
+
+    /// Corrects the wall clock if the node has lost the timestamp of its last run, because it must then trust
+    /// the clock.
+    fn correct_clock_if_unverifiable(&self) {
+        if !self.meta.has_last_run_time() {
+            self.set_clock(0);
+        }
     }
 
     /// Discards the state recorded at earlier crashes: the log contents, and how much data each crash was

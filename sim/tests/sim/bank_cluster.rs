@@ -8,10 +8,11 @@
 
 use highwater_core::guard::Guard;
 use highwater_sim::direct::{Fault, FaultProfile, PlannedFault};
-use highwater_sim::shared::scenario::{ReconfigurationKind, Workload};
+use highwater_sim::shared::scenario::{ReconfigurationKind, Scenario, Workload};
 use highwater_sim::whole::cluster::{ClusterPlan, DisasterKind, run};
 use highwater_sim::whole::history::{RunTotals, TierTotals};
 use highwater_sim::whole::sweep::SeedSweep;
+use std::path::Path;
 
 /// The seed budget of each test. It is far larger than any bug needs, so that tests survive changes to the node
 /// that alter what each seed does.
@@ -99,6 +100,33 @@ fn detects_last_replica_leading_after_losing_records() {
     // O20, the oracle for committed offsets, is included because the lost record may be an offset commit.
     let expect = ["O1", "O7", "O9", "O14", "O20"];
     found_by("EligibleLeadersKept", &plan(FaultProfile::PowerLoss, 8), &expect);
+}
+
+/// Returns the plan of the file `name` in `scenarios/`.
+fn scenario_plan(name: &str) -> ClusterPlan {
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../scenarios/{name}.toml"));
+    ClusterPlan::from_scenario(&Scenario::read(&file).unwrap_or_else(|error| panic!("{error}")))
+}
+
+/// The oracles that report the loss of committed records or committed offsets.
+const LOST_RECORDS: [&str; 4] = ["O1", "O2", "O7", "O20"];
+
+#[test]
+fn detects_removed_or_shortened_log_counting_as_complete() {
+    found_by("RecordedEndReached", &scenario_plan("log-removed-after-a-kill"), &LOST_RECORDS);
+    found_by("RecordedEndReached", &scenario_plan("log-shortened-after-a-kill"), &LOST_RECORDS);
+}
+
+#[test]
+fn detects_remounted_or_rolled_back_disk_counting_as_complete() {
+    found_by("LostTailEndsLife", &scenario_plan("disk-remounted-after-a-kill"), &LOST_RECORDS);
+    found_by("LostTailEndsLife", &scenario_plan("disk-rolled-back-after-a-kill"), &LOST_RECORDS);
+}
+
+#[test]
+fn detects_voter_with_damaged_metadata_keeping_its_vote() {
+    found_by("DamagedVoterReplaced", &scenario_plan("metadata-log-damaged"), &["O39"]);
+    found_by("DamagedVoterReplaced", &scenario_plan("metadata-snapshot-damaged"), &["O39"]);
 }
 
 /// Checks that the oracles detect metadata records that count towards a commit before they are flushed (CQ-02,

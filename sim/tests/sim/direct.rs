@@ -186,6 +186,30 @@ fn exit_codes_distinguish_failures() {
 }
 
 #[test]
+fn the_largest_seeds_run_exactly_once() {
+    let seeds_of = |args: &[&str]| -> Vec<u64> {
+        let output = simulator(&[&["run", "--json", "--no-oracles", "--jobs", "3"], args].concat());
+        assert!(output.status.success(), "{args:?}: {output:?}");
+        let lines = serde_json::Deserializer::from_slice(&output.stdout).into_iter::<serde_json::Value>();
+        lines.map(|line| line.expect("each line is JSON")["seed"].as_u64().expect("a seed")).collect()
+    };
+    assert_eq!(seeds_of(&["--seed", &u64::MAX.to_string()]), [u64::MAX]);
+    assert_eq!(seeds_of(&["--seeds", &format!("{}..{}", u64::MAX - 1, u64::MAX)]), [u64::MAX - 1]);
+}
+
+#[test]
+fn the_summary_sums_the_reconfigurations_of_all_runs() {
+    let file = "scenarios/reassignment-during-faults.toml";
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(file);
+    let scenario = Scenario::read(&path).expect("the scenario is valid");
+    let sum: u64 = (1..3).map(|seed| run_seed(&scenario, seed).totals.reconfigurations).sum();
+    assert!(sum > 0, "the runs must move replicas");
+    let output = simulator(&["run", file, "--seeds", "1..3"]);
+    let summary = String::from_utf8_lossy(&output.stdout);
+    assert!(summary.contains(&format!(" {sum} reconfigurations")), "{summary}");
+}
+
+#[test]
 fn every_direct_driver_scenario_passes() {
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
     let entries = std::fs::read_dir(dir).expect("the folder of scenarios");

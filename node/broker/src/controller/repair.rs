@@ -15,7 +15,7 @@ use crate::storage::disk::Disk;
 use crate::storage::log::{DataDir, DataDirError, LogError, dir_name};
 use highwater_core::ids::{DirectoryId, PartitionIndex, TopicId, TopicPartition};
 use highwater_core::metadata::METADATA_TOPIC;
-use highwater_core::random;
+use highwater_core::{planted, random};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -97,6 +97,7 @@ pub(super) fn become_new_replica(
     let (disk, path) = (&*setup.data_dir.context().disk, setup.data_dir.path());
     let first = random::mix(setup.seed ^ setup.now.wall.0.cast_unsigned());
     let replica = DirectoryId(crate::runtime::uuid([first, random::mix(first)]));
+    let replica = planted!(DamagedVoterReplaced, setup.data_dir.directory_id(), replica);
     // Write the new identity before the log is moved: a crash in between must not leave the old identity with
     // an empty log.
     let renewed = VoteState { replica: Some(replica), ..VoteState::default() };

@@ -5,7 +5,7 @@
 use super::fetching::FetchWatcher;
 use super::sim_log::{SimLog, StoredBatch, count_within_limit, take_within_limit};
 use super::storage::{PartitionLogIo, SimPartitionStorage};
-use super::tiering::ReplicaTiering;
+use super::tiering::{ColdReader, ReplicaTiering};
 use crate::direct::env::{LocalTask, OracleHook, SimEnv};
 use crate::direct::message::{CellTimer, ClientRequestId, FetchedPartition, NodeTimer, SimResponse};
 use crate::direct::oracles::check;
@@ -214,13 +214,14 @@ impl SimPartitionCell {
     pub(crate) fn fetch_with_aborted(
         &mut self,
         env: &mut SimEnv,
+        reader: ColdReader,
         from: ConsumerFetchParams,
         limit: ReadLimit,
     ) -> Result<(FetchedPartition, Vec<AbortedTxn>), ErrorCode> {
-        if let Some(cold) = self.fetch_cold(env, from, limit) {
+        if let Some(cold) = self.fetch_cold(env, reader, from, limit) {
             return cold;
         }
-        let fetched = self.fetch(env, from, limit)?;
+        let fetched = self.fetch(env, reader, from, limit)?;
         let (_, aborted) = self.replica().read_end_and_aborted(from, &fetched.bounds);
         Ok((fetched, aborted))
     }
@@ -230,10 +231,11 @@ impl SimPartitionCell {
     pub(crate) fn fetch(
         &mut self,
         env: &mut SimEnv,
+        reader: ColdReader,
         from: ConsumerFetchParams,
         limit: ReadLimit,
     ) -> Result<FetchedPartition, ErrorCode> {
-        if let Some(cold) = self.fetch_cold(env, from, limit) {
+        if let Some(cold) = self.fetch_cold(env, reader, from, limit) {
             return cold.map(|(fetched, _)| fetched);
         }
         match self.read(from, limit) {

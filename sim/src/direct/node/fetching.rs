@@ -4,6 +4,7 @@
 use super::cell::{PartitionCells, SimPartitionWaiter};
 use super::config::NodeConfig;
 use super::sim_log::StoredBatch;
+use super::tiering::ColdReader;
 use crate::direct::env::SimEnv;
 use crate::direct::message::{
     ClientRequestId, FetchRequest, FetchedPartition, NodeTimer, SimResponse, partition_of,
@@ -60,8 +61,7 @@ struct SimPendingFetch {
     cell: FetchCell<SharedFetchSession, Vec<StoredBatch>>,
 }
 
-/// Gives the production fetch code access to the node's partition replicas and the simulation environment
-/// during one step.
+/// The node's partition replicas and the simulation environment, borrowed for one step of a consumer's fetch.
 pub(crate) struct SimFetchHost<'a> {
     pub(crate) env: &'a mut SimEnv,
     pub(crate) cells: &'a mut PartitionCells,
@@ -78,7 +78,14 @@ impl SimFetchHost<'_> {
     }
 }
 
-impl FetchHost for SimFetchHost<'_> {
+/// Gives the production fetch code access to the node's partition replicas, on behalf of one client.
+struct ClientFetchHost<'a> {
+    env: &'a mut SimEnv,
+    cells: &'a mut PartitionCells,
+    reader: ColdReader,
+}
+
+impl FetchHost for ClientFetchHost<'_> {
     type Partition = TopicPartition;
     type Records = Vec<StoredBatch>;
 
@@ -102,10 +109,12 @@ impl FetchHost for SimFetchHost<'_> {
         from: ConsumerFetchParams,
         limit: ReadLimit,
     ) -> Result<FetchedPartition, ErrorCode> {
-        self.cells
-            .get_mut(partition)
-            .expect("the partition was found earlier in this step")
-            .fetch(self.env, from, limit)
+        self.cells.get_mut(partition).expect("the partition was found earlier in this step").fetch(
+            self.env,
+            self.reader,
+            from,
+            limit,
+        )
     }
 }
 
@@ -141,7 +150,7 @@ impl ConsumerFetches {
         request: FetchRequest,
     ) {
         let FetchRequest { session, partitions, forgotten, limits } = request;
-        let (now, mut released) = (host.now(), Vec::new());
+        let (now, mut released) = (host.env.clock().mono, Vec::new());
         let scope =
             FetchScope::start(|| &mut self.sessions, now, session, partitions, &forgotten, &mut released);
         host.unwatch(released);
@@ -211,11 +220,13 @@ impl ConsumerFetches {
         fetch_id: u64,
         step: impl FnOnce(
             &mut SimPendingFetch,
-            &mut SimFetchHost<'_>,
+            &mut ClientFetchHost<'_>,
         ) -> FetchStepOutput<TopicPartition, Vec<StoredBatch>, FetchWatchHandle>,
     ) -> Option<usize> {
         let fetch = self.pending.get_mut(&fetch_id)?;
-        let FetchStepOutput { unwatch, reply, watch, expire_at } = step(fetch, host);
+        let reader = ColdReader::Client(fetch.caller.0);
+        let FetchStepOutput { unwatch, reply, watch, expire_at } =
+            step(fetch, &mut ClientFetchHost { env: host.env, cells: host.cells, reader });
         if let Some(at) = expire_at {
             host.env.schedule_wakeup(at, NodeTimer::Fetch(fetch_id));
         }

@@ -7,6 +7,7 @@ use super::cell::{PartitionCells, SimPartitionCell, SimPartitionWaiter, coordina
 use super::config::NodeConfig;
 use super::sim_log::StoredBatch;
 use super::step_context::broker_of;
+use super::tiering::ColdReader;
 use crate::direct::env::{LocalTask, SimEnv};
 use crate::direct::message::{
     ClientRequestId, NodeTimer, SharePartitionOwner, ShareRequest, SimMessage, SimResponse,
@@ -371,7 +372,7 @@ impl NodeShareState {
         let read = context
             .cells
             .get_mut(&partition)
-            .map(|partition_cell| partition_cell.fetch(context.env, from, limit));
+            .map(|partition_cell| partition_cell.fetch(context.env, ColdReader::ShareGroup, from, limit));
         match read.unwrap_or(Err(ErrorCode::NotLeaderOrFollower)) {
             Ok(fetched) => {
                 let offset_range = |stored: &StoredBatch| {

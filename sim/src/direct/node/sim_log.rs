@@ -368,13 +368,14 @@ impl<B: StorableBatch> SimLog<B> {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use highwater_core::batch::{BatchBuilder, Codec, stamp};
     use highwater_core::ids::LeaderEpoch;
     use highwater_core::time::Timestamp;
 
-    fn log(values: &[(i32, u8)]) -> SimLog<StampedBatch> {
+    /// Builds a log with one batch for each pair of a leader epoch and a record value.
+    pub(crate) fn log(values: &[(i32, u8)]) -> SimLog<StampedBatch> {
         let mut log = SimLog::default();
         for (epoch, value) in values {
             let mut builder = BatchBuilder::new(Codec::None);

@@ -3,6 +3,7 @@
 
 use super::cell::{PartitionCells, SimPartitionCell, SimPartitionWaiter, coordinate};
 use super::sim_log::batch_bytes;
+use super::tiering::ColdReader;
 use crate::direct::env::SimEnv;
 use crate::direct::message::{ClientRequestId, SimResponse};
 use crate::shared::transactions::{
@@ -147,7 +148,7 @@ fn serve_in_cell(
             call_coordinator(env, cell, caller, stable_offset_fetch(partition), to_offset_response);
         }
         TransactionOperation::Fetch(_, offset) => {
-            let read = read_committed(env, cell, offset);
+            let read = read_committed(env, cell, ColdReader::Client(caller.0), offset);
             respond(env, caller, read);
         }
     }
@@ -209,12 +210,13 @@ fn to_offset_response(result: OffsetFetchResponseGroup) -> Result<TransactionRes
 fn read_committed(
     env: &mut SimEnv,
     cell: &mut SimPartitionCell,
+    reader: ColdReader,
     offset: Offset,
 ) -> Result<TransactionResponse, ErrorCode> {
     let from =
         ConsumerFetchParams { offset, isolation: Isolation::ReadCommitted, ..ConsumerFetchParams::default() };
     let (fetched, aborted) =
-        cell.fetch_with_aborted(env, from, ReadLimit { bytes_max: 4000, at_least_one_batch: true })?;
+        cell.fetch_with_aborted(env, reader, from, ReadLimit { bytes_max: 4000, at_least_one_batch: true })?;
     if matches!(fetched.source, RecordSource::StorePending | RecordSource::StoreFailed) {
         // These reads do not wait for the object store. After the error, the client retries the same offset.
         return Err(ErrorCode::KafkaStorageError);

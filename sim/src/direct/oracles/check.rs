@@ -9,7 +9,7 @@ use crate::direct::node::cell::SimPartitionCell;
 use crate::shared::check::producers::{ProducerModel, is_promoted_in};
 use highwater_core::coordinator::group::GroupCoordinator;
 use highwater_core::ids::{BrokerId, Offset, TopicPartition};
-use highwater_core::metadata::{BrokerState, MetadataImage, PartitionState};
+use highwater_core::metadata::{MetadataImage, PartitionState};
 use highwater_core::replica::{FetchOutcome, LeaderEpochIndex, ReplicaRole};
 
 /// Checks a partition replica after each of its steps. Its coordinators must be consistent (O24), it may fail
@@ -63,10 +63,21 @@ pub(crate) fn changed_states(
     changed
 }
 
-/// Checks a partition's state in the metadata. O9: the ISR and the ELR are disjoint subsets of the replicas,
-/// and the ISR contains the leader, no replica with a failed log, and no fenced broker unless that is its only
-/// member. O38: a fenced broker does not lead.
-pub(crate) fn partition_state_is_valid(
+/// Checks O9 for every partition in `image`. Unchanged partitions count too, because the controller may have
+/// deactivated a broker without removing it from their ISRs.
+pub(crate) fn partition_states_are_valid(oracle_state: &mut OracleState, image: &MetadataImage) {
+    for topic in image.topics() {
+        for (index, state) in topic.partitions.iter() {
+            let id = TopicPartition { topic_id: topic.id, partition: *index };
+            oracle_state.check("O9", partition_state_is_valid(image, id, state));
+        }
+    }
+}
+
+/// Checks a partition's state in the metadata (O9): the ISR and the ELR are disjoint subsets of the replicas,
+/// and the ISR contains the leader, only active brokers, and no replica with a failed log. It follows that a
+/// fenced broker does not lead (O38).
+fn partition_state_is_valid(
     image: &MetadataImage,
     id: TopicPartition,
     state: &PartitionState,
@@ -78,14 +89,10 @@ pub(crate) fn partition_state_is_valid(
     if state.isr.iter().any(|broker| state.elr.contains(broker)) {
         return violation("ISR and ELR overlap");
     }
-    let is_fenced =
-        |broker| image.broker(broker).is_none_or(|registration| registration.state == BrokerState::Fenced);
-    if state.leader.is_some_and(is_fenced) {
-        return violation("a fenced broker leads");
-    }
-    let has_others = state.isr.len() > 1;
-    if has_others && state.isr.iter().copied().any(is_fenced) {
-        return violation("a fenced broker is in the ISR");
+    let is_active = |broker| image.broker(broker).is_some_and(|registration| registration.is_active());
+    if let Some(inactive) = state.isr.iter().find(|broker| !is_active(**broker)) {
+        let broker_state = image.broker(*inactive).map(|registration| registration.state);
+        return violation(&format!("broker {inactive} has the state {broker_state:?}, but is in the ISR"));
     }
     if let Some(failed) = state.isr.iter().find(|broker| image.is_replica_failed(id, **broker)) {
         return violation(&format!("the log of broker {failed} has failed, but the broker is in the ISR"));
@@ -226,5 +233,55 @@ pub(crate) fn coordinator_matches_committed(
             partition_model.name
         )),
         _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use highwater_core::ids::{BrokerEpoch, PartitionIndex, TopicId};
+    use highwater_core::metadata::{BrokerRegistration, BrokerState, Record};
+
+    /// Returns the oracle that reports a violation if broker 1 is active, broker 2 has `broker_state`, and a
+    /// partition on both brokers has `isr` and `leader`.
+    fn violated_oracle(broker_state: BrokerState, isr: &[i32], leader: Option<i32>) -> Option<&'static str> {
+        let register = |id, state| Record::RegisterBroker {
+            id: BrokerId(id),
+            registration: BrokerRegistration {
+                incarnation: [0; 16],
+                epoch: BrokerEpoch(1),
+                endpoints: Vec::new(),
+                rack: None,
+                state,
+                directory_id: [0; 16],
+                features: Vec::new(),
+            },
+        };
+        let partition = TopicPartition { topic_id: TopicId([1; 16]), partition: PartitionIndex(0) };
+        let isr = isr.iter().copied().map(BrokerId).collect();
+        let state = PartitionState {
+            leader: leader.map(BrokerId),
+            ..PartitionState::new(vec![BrokerId(1), BrokerId(2)], isr)
+        };
+        let image = MetadataImage::default().replayed(&[
+            register(1, BrokerState::Active),
+            register(2, broker_state),
+            Record::Topic { id: partition.topic_id, name: "orders".into() },
+            Record::Partition { partition, state },
+        ]);
+        let mut oracle_state = OracleState::new(true);
+        partition_states_are_valid(&mut oracle_state, &image);
+        oracle_state.violation().map(|violation| violation.oracle)
+    }
+
+    #[test]
+    fn inactive_broker_in_an_isr_is_a_violation() {
+        assert_eq!(violated_oracle(BrokerState::Active, &[1, 2], Some(1)), None);
+        for state in [BrokerState::Stopping, BrokerState::Fenced] {
+            assert_eq!(violated_oracle(state, &[1], Some(1)), None, "{state:?} outside the ISR");
+            assert_eq!(violated_oracle(state, &[1, 2], Some(1)), Some("O9"), "{state:?} follower");
+            assert_eq!(violated_oracle(state, &[2], Some(2)), Some("O9"), "{state:?} leader");
+            assert_eq!(violated_oracle(state, &[2], None), Some("O9"), "{state:?} last member");
+        }
     }
 }

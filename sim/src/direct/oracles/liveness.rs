@@ -1,16 +1,19 @@
 //! The liveness oracles. After the faults have ended, every operation must complete and every acknowledged
 //! record must be read.
 
+use super::oracle_state::PartitionModel;
 use crate::direct::clients::{SimClient, group_workload, member};
 use crate::direct::node::cell::SimPartitionWaiter;
+use crate::direct::node::sim_log::SimLog;
 use crate::direct::node::step_context::broker_of;
 use crate::direct::node::{Node, NodeRunState};
 use crate::direct::queue::{MILLI, SECOND, SimTime};
 use crate::direct::run::MAIN_TOPIC;
 use crate::direct::world::SimWorld;
 use crate::shared::check::liveness as check;
+use highwater_core::batch::StampedBatch;
 use highwater_core::coordinator::group::GroupCoordinator;
-use highwater_core::ids::{Offset, TopicPartition};
+use highwater_core::ids::{BrokerId, Offset, TopicPartition};
 use highwater_core::replica::ReplicaRole;
 use highwater_core::sorted::{SortedMap, SortedSet};
 
@@ -272,21 +275,30 @@ fn replicas_are_equal(world: &SimWorld, id: TopicPartition) -> Result<(), Oracle
     }
     for node in &world.nodes {
         let Some(cell) = node.cell(id) else { continue };
-        if cell.log().prefix_hash_at(partition_model.high_watermark())
-            != Some(partition_model.committed_hash())
-            && cell.log().end() != partition_model.high_watermark()
-        {
-            let description = format!(
-                "{}: node {} has {} where {} is committed",
-                partition_model.name,
-                node.index + 1,
-                cell.log().end(),
-                partition_model.high_watermark()
-            );
-            return Err(("L6", description));
-        }
+        log_equals_committed(partition_model, broker_of(node.index), cell.log())?;
     }
     Ok(())
+}
+
+/// Checks L6 for one replica: its log ends at the partition's high watermark, and holds the committed batches.
+fn log_equals_committed(
+    partition_model: &PartitionModel,
+    broker: BrokerId,
+    log: &SimLog<StampedBatch>,
+) -> Result<(), OracleFailure> {
+    let committed_end = partition_model.high_watermark();
+    let difference = if log.end() != committed_end {
+        format!("ends at {}", log.end())
+    } else if log.prefix_hash_at(committed_end) != Some(partition_model.committed_hash()) {
+        "has other records".to_owned()
+    } else {
+        return Ok(());
+    };
+    let name = &partition_model.name;
+    Err((
+        "L6",
+        format!("{name}: records up to {committed_end} are committed, but node {broker} {difference}"),
+    ))
 }
 
 /// Checks that every record deletion, producer and admin client has received its responses (L8), and that the
@@ -432,4 +444,28 @@ fn nothing_was_skipped(world: &SimWorld) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::direct::node::sim_log::tests::log;
+    use crate::direct::oracles::oracle_state::OracleState;
+    use highwater_core::ids::{PartitionIndex, TopicId};
+
+    #[test]
+    fn replica_that_differs_from_the_committed_records_is_a_violation() {
+        let id = TopicPartition { topic_id: TopicId([1; 16]), partition: PartitionIndex(0) };
+        let mut oracle_state = OracleState::new(true);
+        oracle_state.track_partition(id, MAIN_TOPIC, false);
+        oracle_state.record_commit(id, BrokerId(1), &log(&[(0, 1), (0, 2)]), Offset(2));
+        let partition_model = oracle_state.partition(id).expect("the partition is tracked");
+        let violated_oracle = |batches: &[(i32, u8)]| {
+            log_equals_committed(partition_model, BrokerId(2), &log(batches)).err().map(|(oracle, _)| oracle)
+        };
+        assert_eq!(violated_oracle(&[(0, 1), (0, 2)]), None);
+        assert_eq!(violated_oracle(&[(0, 1), (0, 3)]), Some("L6"), "equally long, with another record");
+        assert_eq!(violated_oracle(&[(0, 1), (0, 2), (0, 3)]), Some("L6"), "an uncommitted tail");
+        assert_eq!(violated_oracle(&[(0, 1)]), Some("L6"), "a missing record");
+    }
 }

@@ -6,6 +6,7 @@ use super::tiers;
 use crate::direct::env::SimEnv;
 use crate::direct::message::FetchedPartition;
 use crate::direct::node::cell::{PartitionCells, SimPartitionCell};
+use crate::direct::node::tiering::ColdReader;
 use crate::direct::queue::{SECOND, SimTime};
 use crate::shared::tier::ChunkHistory;
 use highwater_core::batch::{BatchContent, TransactionMarker};
@@ -34,19 +35,23 @@ enum ProbeQuery {
 #[derive(Debug)]
 struct ColdReadProbe {
     partition: TopicPartition,
+    reader: ColdReader,
     query: ProbeQuery,
     deadline: SimTime,
 }
 
 /// The test queries of tiered records (probes) that are waiting for the object store on one node.
 #[derive(Debug, Default)]
-pub(crate) struct PendingProbes(Vec<ColdReadProbe>);
+pub(crate) struct PendingProbes {
+    probes: Vec<ColdReadProbe>,
+    started_count: u32,
+}
 
 impl PendingProbes {
     /// Drops expired test queries (probes), and sometimes starts a new read or timestamp search on a random
     /// local leader that has records only in the object store.
     pub(crate) fn maybe_start(&mut self, env: &mut SimEnv, cells: &mut PartitionCells) {
-        self.0.retain(|probe| env.now < probe.deadline);
+        self.probes.retain(|probe| env.now < probe.deadline);
         let has_cold_part = |cell: &&mut SimPartitionCell| {
             let replica = cell.replica();
             replica.leader_epoch().is_some() && replica.log_start() < replica.local_start()
@@ -76,16 +81,19 @@ impl PendingProbes {
             }
         };
         tiers::check_leader(&mut env.oracle_state, cell);
-        let mut probe = ColdReadProbe { partition: cell.id(), query, deadline: env.now + PROBE_TIMEOUT };
+        self.started_count += 1;
+        let reader = ColdReader::Probe(self.started_count);
+        let mut probe =
+            ColdReadProbe { partition: cell.id(), reader, query, deadline: env.now + PROBE_TIMEOUT };
         if probe.poll(env, cell) {
-            self.0.push(probe);
+            self.probes.push(probe);
         }
     }
 
     /// Retries the pending test queries (probes) of a partition after the object store has responded to one of
     /// its reads.
     pub(crate) fn resume(&mut self, env: &mut SimEnv, cell: &mut SimPartitionCell) {
-        self.0.retain_mut(|probe| probe.partition != cell.id() || probe.poll(env, cell));
+        self.probes.retain_mut(|probe| probe.partition != cell.id() || probe.poll(env, cell));
     }
 }
 
@@ -98,7 +106,7 @@ impl ColdReadProbe {
             return false;
         }
         let verdict = match &mut self.query {
-            ProbeQuery::Read(from, limit) => match cell.fetch_with_aborted(env, *from, *limit) {
+            ProbeQuery::Read(from, limit) => match cell.fetch_with_aborted(env, self.reader, *from, *limit) {
                 Ok((read, _)) if read.source == RecordSource::StorePending => return true,
                 Ok((read, aborted)) => env
                     .oracle_state

@@ -19,4 +19,4 @@ mod state;
 mod volatile;
 
 pub use faults::DiskFaults;
-pub use state::{BitCorruption, DiskOperation, SimDisk};
+pub use state::{BitCorruption, DiskOperation, DiskSnapshot, SimDisk};

@@ -1,5 +1,9 @@
 //! `SimDisk`, the disk of one simulated machine: its files, directories, fault injection and crash behaviour.
 
+mod snapshot;
+
+pub use snapshot::DiskSnapshot;
+
 use super::directory::{DirChange, DirTarget, SimDir};
 use super::faults::{DiskFaults, LOW_FREE_BYTES};
 use super::file::Inode;

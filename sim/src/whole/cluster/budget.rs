@@ -16,6 +16,10 @@
 //!
 //! A failed log counts as lost. It cannot be elected until it is in sync again, so a loss on a second node
 //! would exceed the budget, even if that second node's disk has not failed.
+//!
+//! A log that is removed or shortened while its node is down counts as a failed log, and so does a disk that is
+//! rolled back. A remount counts as a power loss. Damaged metadata cost the node its vote, as a lost disk does,
+//! so a run has only one of these two faults.
 
 use crate::whole::machine::CrashKind;
 use highwater_core::sorted::SortedSet;
@@ -35,6 +39,8 @@ pub(super) struct FaultBudget {
     /// Whether a disk was replaced in this run. A machine with an empty disk is no longer a voter, so a run
     /// allows only one replacement.
     was_disk_wiped: bool,
+    /// Whether a node's metadata were damaged in this run, which also costs that node its vote.
+    was_metadata_damaged: bool,
     /// The node whose replacement disk is not yet registered in the metadata.
     unregistered_disk: Option<i32>,
 }
@@ -49,6 +55,7 @@ impl FaultBudget {
             lossy_node: None,
             unclean_nodes: SortedSet::new(),
             was_disk_wiped: false,
+            was_metadata_damaged: false,
             unregistered_disk: None,
         }
     }
@@ -85,10 +92,10 @@ impl FaultBudget {
     }
 
     /// Whether a node can lose its disk without risking acknowledged records: the cluster has at least three
-    /// nodes, no disk was replaced in this run, and all nodes have caught up after their power losses and disk
-    /// failures.
+    /// nodes, no node has lost its disk or its metadata in this run, and all nodes have caught up after their
+    /// power losses and disk failures.
     pub(super) fn can_lose_disk(&self) -> bool {
-        self.nodes >= 3 && !self.was_disk_wiped && self.lossy_node.is_none() && self.unclean_nodes.is_empty()
+        self.nodes >= 3 && !self.was_disk_wiped && !self.was_metadata_damaged && !self.is_used()
     }
 
     /// Records a crash of `node`. A power loss restricts further faults until the node has caught up, whereas a
@@ -108,6 +115,11 @@ impl FaultBudget {
         self.was_disk_wiped = true;
         self.lossy_node = Some(node);
         self.unregistered_disk = Some(node);
+    }
+
+    /// Records that a node's metadata log or snapshot was damaged. Its partitions are intact.
+    pub(super) const fn record_metadata_damage(&mut self) {
+        self.was_metadata_damaged = true;
     }
 
     /// Whether any node has lost its disk in this run.

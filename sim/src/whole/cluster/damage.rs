@@ -20,7 +20,7 @@ use std::sync::Arc;
 /// A corruption injected into one node's log: the partition, the segment file and the byte position.
 #[derive(Clone, Debug)]
 pub(super) struct DamagedLog {
-    pub(super) node: i32,
+    node: i32,
     key: PartitionKey,
     damage: BitCorruption,
     path: PathBuf,
@@ -85,8 +85,7 @@ impl SimCluster {
         let mut candidates = Vec::new();
         for partition in node.partition_table().all() {
             let key = (Uuid(partition.id().topic_id.0), partition.id().partition.0);
-            let was_damaged = self.damaged.iter().any(|log| (log.node, log.key) == (machine.id(), key));
-            if was_damaged || COMPACTED_TOPICS.contains(&&**partition.topic()) {
+            if self.was_damaged(machine.id(), key) || COMPACTED_TOPICS.contains(&&**partition.topic()) {
                 continue;
             }
             let sealed = partition.inspect(|replica: &Replica, log: &Log| {
@@ -101,8 +100,21 @@ impl SimCluster {
         candidates
     }
 
+    /// Whether the log of `key` on `node` was corrupted, removed or shortened at any time in this run.
+    pub(super) fn was_damaged(&self, node: i32, key: PartitionKey) -> bool {
+        self.damaged.iter().any(|log| log.node == node && log.key == key)
+            || self.lost_logs.iter().any(|log| log.node == node && log.key == key)
+    }
+
+    /// Returns the node and partition of each replica that still uses a corrupted file, or that has not been
+    /// opened since its files were removed or shortened.
+    pub(super) fn damaged_replicas(&self) -> impl Iterator<Item = (i32, PartitionKey)> {
+        let lost = self.lost_logs.iter().filter(|log| !log.is_replaced).map(|log| (log.node, log.key));
+        self.damaged_logs().map(|log| (log.node, log.key)).chain(lost)
+    }
+
     /// Returns the corrupted logs whose damaged file is still in use.
-    pub(super) fn damaged_logs(&self) -> impl Iterator<Item = &DamagedLog> {
+    fn damaged_logs(&self) -> impl Iterator<Item = &DamagedLog> {
         self.damaged.iter().filter(|log| {
             self.machines
                 .iter()
@@ -110,11 +122,12 @@ impl SimCluster {
         })
     }
 
-    /// Stores in the shared `RunHistory` which logs still use a corrupted file, so that the oracles do not
-    /// check their contents.
-    pub(super) fn update_damaged_logs(&self) {
-        if !self.damaged.is_empty() {
-            let damaged = self.damaged_logs().map(|log| (log.node, log.key)).collect();
+    /// Stores in the shared `RunHistory` which logs are damaged, so that the oracles do not check their
+    /// contents.
+    pub(super) fn update_damaged_logs(&mut self) {
+        self.update_lost_logs();
+        if !self.damaged.is_empty() || !self.lost_logs.is_empty() {
+            let damaged = self.damaged_replicas().collect();
             self.world.history().damaged_logs = damaged;
         }
     }

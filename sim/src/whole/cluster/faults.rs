@@ -2,6 +2,7 @@
 //! fault kinds in random order, several at a time and with fault-free periods between them.
 
 use super::SimCluster;
+use super::offline_disks::{OfflineDiskInjector, ScheduledStart};
 use super::store_faults::StoreFaultInjector;
 use crate::direct::{Fault, FaultProfile, PlannedFault};
 use crate::shared::ageing::{AgeingEpisode, AgeingFault};
@@ -127,6 +128,7 @@ pub(crate) struct FaultInjector {
     /// restart a node is granted.
     next_restart_ms: u64,
     store: Option<StoreFaultInjector>,
+    offline_disks: Option<OfflineDiskInjector>,
 }
 
 impl FaultInjector {
@@ -152,6 +154,11 @@ impl FaultInjector {
         self.store = Some(outages);
     }
 
+    /// Also injects the given changes to the disks of stopped nodes.
+    pub(super) fn enable_offline_disk_faults(&mut self, faults: OfflineDiskInjector) {
+        self.offline_disks = Some(faults);
+    }
+
     /// Removes the fault kinds that match `is_excluded` from the random selection.
     pub(crate) fn exclude_kinds(&mut self, is_excluded: impl Fn(ClusterFaultKind) -> bool) {
         self.kinds.retain(|kind| !is_excluded(*kind));
@@ -174,6 +181,7 @@ impl FaultInjector {
             skewed_clocks: Vec::new(),
             next_restart_ms: 0,
             store: None,
+            offline_disks: None,
         }
     }
 
@@ -189,6 +197,7 @@ impl FaultInjector {
                     self.inject_scripted(cluster, &fault).await;
                 }
             }
+            self.change_offline_disks_if_due(cluster);
             self.corrupt_log_if_due(cluster);
             self.apply_ageing_if_due(cluster);
             if let Some(store) = &mut self.store {
@@ -234,6 +243,25 @@ impl FaultInjector {
     /// itself; otherwise a scenario specifies when each node starts.
     const fn is_random(&self) -> bool {
         !self.kinds.is_empty() || self.log_corruption.is_some()
+    }
+
+    /// Whether a node with a frozen, failed or corrupted disk has yet to crash. The fault budget does not know
+    /// yet what that crash will lose.
+    fn is_crash_pending(&self) -> bool {
+        self.ongoing.iter().any(|(_, recovery)| matches!(recovery, FaultRecovery::Crash(..)))
+    }
+
+    /// Injects the offline disk faults that are due, and schedules the starts of the nodes that a random one
+    /// has killed.
+    fn change_offline_disks_if_due(&mut self, cluster: &mut SimCluster) {
+        let is_crash_pending = self.is_crash_pending();
+        let Some(offline_disks) = &mut self.offline_disks else { return };
+        offline_disks.inject_planned(cluster, self.now_ms);
+        if !is_crash_pending {
+            for ScheduledStart { at_ms, index } in offline_disks.inject_random(cluster, self.now_ms) {
+                self.ongoing.push((at_ms, FaultRecovery::Start(index)));
+            }
+        }
     }
 
     /// If a corruption is due, corrupts a log of a random node and schedules that node's crash, so that its
@@ -502,9 +530,7 @@ impl FaultInjector {
                 }
             }
             ClusterFaultKind::EmptyDisk => {
-                let is_crash_pending =
-                    self.ongoing.iter().any(|(_, recovery)| matches!(recovery, FaultRecovery::Crash(..)));
-                if is_crash_pending || !cluster.can_lose_disk(index) {
+                if self.is_crash_pending() || !cluster.can_lose_disk(index) {
                     return;
                 }
                 cluster.crash(index, CrashKind::Kill);

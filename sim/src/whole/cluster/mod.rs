@@ -12,6 +12,7 @@ mod disaster;
 mod faults;
 mod liveness;
 pub mod mirror;
+mod offline_disks;
 mod oracle_state;
 mod outcome;
 mod replicas;
@@ -60,6 +61,8 @@ pub struct SimCluster {
     budget: FaultBudget,
     /// Every log corruption injected in this run, including those already repaired.
     damaged: Vec<DamagedLog>,
+    /// Every log that was removed or shortened in this run, including those already replaced.
+    lost_logs: Vec<offline_disks::LostLog>,
     follower_log_starts: replicas::FollowerLogStarts,
     local_logs: tiers::LocalLogRanges,
     /// A copy of the object store's contents, taken at a random time during fault injection. The run may end by
@@ -87,6 +90,7 @@ impl SimCluster {
             oracle_state: OracleState::default(),
             budget,
             damaged: Vec::new(),
+            lost_logs: Vec::new(),
             follower_log_starts: replicas::FollowerLogStarts::default(),
             local_logs: tiers::LocalLogRanges::default(),
             bucket_copy: None,
@@ -295,7 +299,7 @@ impl SimCluster {
         if self.machines.iter().any(|m| Some(m.id()) == unregistered && oracle_state::is_active(m, &image)) {
             self.budget.record_disk_registered();
         }
-        let damaged: SortedSet<i32> = self.damaged_logs().map(|log| log.node).collect();
+        let damaged: SortedSet<i32> = self.damaged_replicas().map(|(node, _)| node).collect();
         let has_recovered = |machine: &&SimMachine| {
             let is_damaged = damaged.contains(&machine.id());
             let is_healthy = !machine.disk().is_failing() && !machine.has_failed_log() && !is_damaged;

@@ -2,13 +2,14 @@
 //! workload.
 
 use super::faults::{ClusterFaultKind, FAULT_KINDS, FaultInjector};
+use super::offline_disks::OfflineDiskInjector;
 use super::store_faults::StoreFaultInjector;
 use super::{DisasterKind, SimCluster, liveness};
 use crate::direct::{FaultProfile, PlannedFault};
 use crate::shared::ageing;
 use crate::shared::group_members;
 use crate::shared::rng::Rng;
-use crate::shared::scenario::{ReconfigurationKind, Scenario, Workload};
+use crate::shared::scenario::{OfflineDiskFault, ReconfigurationKind, Scenario, Workload};
 use crate::shared::schemas;
 use crate::shared::small_scale::SMALL_STEPS;
 use crate::whole::client::{CLIENTS_HOST, SimClient, SimWorld, TopicInfo};
@@ -62,6 +63,7 @@ const STORE_AUDIT_SALT: u64 = 0x4255_434b_4554_0000;
 const LOW_DISK_SALT: u64 = 0x4c4f_5744_4953_4b00;
 const SMALL_STEPS_SALT: u64 = 0x5354_4550_5300_0000;
 const EDGE_CASE_SALT: u64 = 0x4544_4745_0000_0000;
+const OFFLINE_DISK_SALT: u64 = 0x4f46_464c_494e_4500;
 
 /// Short share group timeouts, so that unacknowledged records are redelivered soon and dead members are removed
 /// soon.
@@ -96,6 +98,10 @@ pub struct ClusterPlan {
     pub profile: FaultProfile,
     /// The scripted faults. With `None`, faults are picked at random according to `profile`.
     pub faults: Option<Vec<PlannedFault>>,
+    /// The scripted changes to the disks of stopped nodes. They apply only together with `faults`.
+    pub offline_disk_faults: Vec<OfflineDiskFault>,
+    /// Whether a third of the seeds change the disks of stopped nodes at random. Ignored with scripted `faults`.
+    pub has_offline_disk_faults: bool,
     /// Whether a scripted power loss first waits briefly until some committed metadata is not yet flushed on
     /// the node, so that the node loses it.
     pub should_time_power_loss: bool,
@@ -196,8 +202,10 @@ impl ClusterPlan {
             fault_duration_ms: Some(scenario.seconds * 1000),
             profile: scenario.profile,
             faults: scenario.faults.clone(),
+            offline_disk_faults: scenario.offline_disk_faults.clone(),
             reconfigurations: Some(scenario.reconfigurations.clone()),
             has_address_changes: scenario.has_address_changes,
+            has_compacted_topic: scenario.has_compacted_topic,
             has_transactions: scenario.has_transactions,
             has_acls: scenario.has_acls,
             has_group_members: scenario.has_group_members,
@@ -221,6 +229,7 @@ impl ClusterPlan {
             has_low_disks: scenario.has_low_disks,
             has_small_steps: scenario.has_small_steps,
             has_edge_cases: scenario.has_edge_cases,
+            has_offline_disk_faults: scenario.has_offline_disk_faults,
             disasters,
             ..Self::for_seed(scenario.seed)
         }
@@ -269,6 +278,8 @@ pub enum RunPart {
     /// The clients that test edge cases: they request the same administrative change twice, give resources of
     /// different types the same name, and lose permissions that they are using.
     EdgeCases,
+    /// Random changes to the disks of stopped nodes.
+    OfflineDisks,
     /// All random faults of the given kind.
     Fault(ClusterFaultKind),
 }
@@ -295,6 +306,7 @@ impl RunPart {
             Self::LowDisks,
             Self::SmallSteps,
             Self::EdgeCases,
+            Self::OfflineDisks,
         ];
         parts.into_iter().chain(FAULT_KINDS.map(Self::Fault))
     }
@@ -318,6 +330,18 @@ impl ClusterPlan {
         self.has_store
             && self.is_enabled(RunPart::Store)
             && Rng::new(!self.seed ^ STORE_SALT).happens(STORE_PERMILLE)
+    }
+
+    /// Returns the injector for this run's changes to the disks of stopped nodes, or `None` if it has none.
+    fn offline_disk_injector(&self) -> Option<OfflineDiskInjector> {
+        let rng = Rng::new(self.seed ^ OFFLINE_DISK_SALT);
+        if self.faults.is_some() {
+            Some(OfflineDiskInjector::scripted(rng, &self.offline_disk_faults))
+        } else if self.has_offline_disk_faults && self.is_enabled(RunPart::OfflineDisks) {
+            OfflineDiskInjector::random(rng)
+        } else {
+            None
+        }
     }
 
     /// Returns the environment variable assignments with which the cluster test reproduces this run.
@@ -576,6 +600,12 @@ fn fault_injector_for(
     if reconfigurations.contains(&ReconfigurationKind::Voters) {
         // The operator already removes voters, and a lost disk would remove another.
         injector.exclude_kinds(|kind| kind == ClusterFaultKind::EmptyDisk);
+    }
+    if let Some(mut offline_disks) = plan.offline_disk_injector() {
+        if reconfigurations.contains(&ReconfigurationKind::Voters) {
+            offline_disks.exclude_metadata_damage();
+        }
+        injector.enable_offline_disk_faults(offline_disks);
     }
     // The other half of the runs have no log corruption.
     let mut damage_rng = Rng::new(plan.seed ^ CORRUPTION_SALT);

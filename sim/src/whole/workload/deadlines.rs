@@ -10,10 +10,13 @@ use super::reading::{LATEST, list_offset};
 use super::share_group::{GROUP_RESOURCE, describe_share_offsets};
 use super::stepwise_member::StepwiseShareMember;
 use super::{RunningWorkload, admin, failing_clients, writing};
+use crate::shared::check::sharing::LeaderTerm;
 use crate::shared::rng::Rng;
 use crate::whole::client::{RequestTarget, SimClient, SimWorld, TopicInfo};
 use bytes::Bytes;
 use highwater_core::share::AcknowledgementKind;
+use highwater_core::sorted::SortedMap;
+use highwater_core::time::Instant;
 use highwater_protocol::{ErrorCode, messages as wire};
 use madsim::runtime::NodeHandle;
 use std::ops::RangeInclusive;
@@ -31,6 +34,10 @@ const SLACK_MS: u128 = 150;
 const GROUP: &str = "group-deadlines";
 const LOCK_MS: u128 = 1200;
 const TRIES_MAX: usize = 100;
+
+/// The number of attempts at the audit of a lock. One attempt may fail in a healthy cluster, for example if a
+/// preferred leader takes over.
+const LOCK_ATTEMPTS_MAX: usize = 5;
 
 /// Starts a producer and a consumer that die, a consumer that stalls, and a client that connects but sends
 /// nothing.
@@ -124,64 +131,133 @@ pub async fn audit_producers(mut client: SimClient, topic: TopicInfo) -> Option<
 }
 
 /// Checks that another share group member acquires a record when a silent member's lock expires, and no earlier
-/// (O32). Also checks that the group's lag is exact (O47).
-pub async fn audit_lock(mut operator: SimClient, members: [SimClient; 2], topic: TopicInfo) -> Option<()> {
-    let end = list_offset(&mut operator, &topic, 0, LATEST).await?.offset;
-    // The first request of a share group makes the cluster create the share state topic, so retry.
-    for tries_left in (0..TRIES_MAX).rev() {
-        if set_start_offset(&mut operator, &topic, end).await.is_some() {
-            break;
-        }
-        if tries_left == 0 {
-            operator
-                .world
-                .history()
-                .report_violation("O47", format_args!("{GROUP} cannot be moved to offset {end}"));
-            return None;
-        }
-        operator.sleep_between(100, 100).await;
-    }
-    let [mut silent_member, mut next_member] =
+/// (O32). Also checks that the group's lag is exact (O47). The cluster must be healthy, so it is a violation if
+/// every attempt fails before these checks are complete (L8).
+pub async fn audit_lock(operator: SimClient, members: [SimClient; 2], topic: TopicInfo) {
+    let [silent_member, next_member] =
         members.map(|client| StepwiseShareMember::new(client, GROUP, topic.clone()));
-    let leadership = operator.world.history().leader_terms.get(&topic.key(0)).copied();
-    silent_member.join().await?;
-    next_member.join().await?;
-    // A share partition that is already open must also apply the new setting.
-    if operator.rng.happens(500) {
-        silent_member.fetch(100).await?;
+    let mut audit = LockAudit { operator, silent_member, next_member, topic };
+    let mut failed_steps = Vec::new();
+    while failed_steps.len() < LOCK_ATTEMPTS_MAX && !audit.operator.world.is_stopping() {
+        match audit.attempt(format!("locked-{}", failed_steps.len())).await {
+            Ok(()) => return,
+            Err(step) => {
+                audit.operator.record(format_args!("the audit of a lock fails to {step}"));
+                failed_steps.push(step);
+            }
+        }
+        audit.operator.sleep_between(500, 500).await;
     }
-    let lock_ms = LOCK_MS.to_string();
-    let settings = [("share.record.lock.duration.ms", &*lock_ms)];
-    let code = admin::configure(&mut operator, (GROUP_RESOURCE, GROUP), &settings).await?;
-    operator.check_success(code)?;
-    // Brokers learn of the new setting slightly later.
-    operator.sleep_between(300, 300).await;
+    let description = format_args!("every attempt to audit a lock of {GROUP} fails, to {failed_steps:?}");
+    audit.operator.world.history().report_violation("L8", description);
+}
 
-    operator.world.history().record_send(&topic, "locked");
-    let offset = writing::write(&mut operator, &topic, 0, &Bytes::from_static(b"locked")).await?;
-    check_start_offset_and_lag(&mut operator, &topic, Some((end, offset + 1 - end))).await?;
-    let mut locked_at = operator.world.now();
-    silent_member.fetch(500).await?.get(&offset)?;
-    if operator.rng.happens(500) {
-        operator.sleep_between(600, 600).await;
-        locked_at = operator.world.now();
-        silent_member.acknowledge(vec![offset], AcknowledgementKind::Renew).await?;
+/// The step at which an attempt to audit a lock has failed, as a verb phrase.
+type FailedStep = &'static str;
+
+/// The clients that audit a record lock in partition 0 of `topic`.
+struct LockAudit {
+    operator: SimClient,
+    /// The member that acquires the record, and then lets its lock expire.
+    silent_member: StepwiseShareMember,
+    /// The member that must acquire the record when the lock expires.
+    next_member: StepwiseShareMember,
+    topic: TopicInfo,
+}
+
+impl LockAudit {
+    /// Runs the entire audit once, with a new record that has `value`.
+    async fn attempt(&mut self, value: String) -> Result<(), FailedStep> {
+        let end = self.skip_existing_records().await?;
+        let leader_term = self.leader_term();
+        self.join_and_configure().await?;
+        self.operator.world.history().record_send(&self.topic, &value);
+        let value = Bytes::from(value);
+        let offset =
+            writing::write(&mut self.operator, &self.topic, 0, &value).await.ok_or("write a record")?;
+        check_start_offset_and_lag(&mut self.operator, &self.topic, Some((end, offset + 1 - end)))
+            .await
+            .ok_or("describe the group's offsets")?;
+
+        let locked_at = self.lock(offset).await?;
+        let confirmed_after = self.operator.world.now().since(locked_at).as_millis();
+        let acquired = self.next_member.fetch(2 * LOCK_MS as i32).await.ok_or("fetch as the next member")?;
+        if self.leader_term() != leader_term {
+            return Err("finish under one leader");
+        }
+        let elapsed = self.operator.world.now().since(locked_at);
+        let expected_ms = LOCK_MS..=LOCK_MS + confirmed_after + SLACK_MS;
+        check_duration(&self.operator, "O32", "a lock expired", elapsed, expected_ms);
+        check_redelivery(&self.operator, &acquired, offset, &value);
+
+        self.silent_member.leave().await.ok_or("leave as the silent member")?;
+        self.next_member.leave().await.ok_or("leave as the next member")?;
+        delete_offsets(&mut self.operator, &self.topic).await.ok_or("delete the group's offsets")
     }
-    let confirmed_after = operator.world.now().since(locked_at).as_millis();
-    next_member.fetch(2 * LOCK_MS as i32).await?;
-    if operator.world.history().leader_terms.get(&topic.key(0)).copied() == leadership {
-        let elapsed = operator.world.now().since(locked_at);
-        check_duration(
-            &operator,
-            "O32",
-            "a lock expired",
-            elapsed,
-            LOCK_MS..=LOCK_MS + confirmed_after + SLACK_MS,
+
+    fn leader_term(&self) -> Option<LeaderTerm> {
+        self.operator.world.history().leader_terms.get(&self.topic.key(0)).copied()
+    }
+
+    /// Moves the group's start offset to the end of the partition, and returns that offset.
+    async fn skip_existing_records(&mut self) -> Result<i64, FailedStep> {
+        let listed = list_offset(&mut self.operator, &self.topic, 0, LATEST).await;
+        let end = listed.ok_or("list the end offset")?.offset;
+        // The first request of a share group makes the cluster create the share state topic, and the members of
+        // a failed attempt stay in the group until their sessions expire, so retry.
+        for _ in 0..TRIES_MAX {
+            if set_start_offset(&mut self.operator, &self.topic, end).await.is_some() {
+                return Ok(end);
+            }
+            self.operator.sleep_between(100, 100).await;
+        }
+        let description = format_args!("{GROUP} cannot be moved to offset {end}");
+        self.operator.world.history().report_violation("O47", description);
+        Err("set the start offset")
+    }
+
+    /// Joins both members to the group, and sets the group's lock duration to `LOCK_MS`.
+    async fn join_and_configure(&mut self) -> Result<(), FailedStep> {
+        self.silent_member.join().await.ok_or("join as the silent member")?;
+        self.next_member.join().await.ok_or("join as the next member")?;
+        // A share partition that is already open must also apply the new setting.
+        if self.operator.rng.happens(500) {
+            self.silent_member.fetch(100).await.ok_or("open the share partition")?;
+        }
+        let lock_ms = LOCK_MS.to_string();
+        let settings = [("share.record.lock.duration.ms", &*lock_ms)];
+        let code = admin::configure(&mut self.operator, (GROUP_RESOURCE, GROUP), &settings).await;
+        code.and_then(|code| self.operator.check_success(code)).ok_or("set the lock duration")?;
+        // Brokers learn of the new setting slightly later.
+        self.operator.sleep_between(300, 300).await;
+        Ok(())
+    }
+
+    /// Lets the silent member acquire the record at `offset`, and sometimes renew its lock. Returns the time at
+    /// which the member sent the last of these requests.
+    async fn lock(&mut self, offset: i64) -> Result<Instant, FailedStep> {
+        let mut locked_at = self.operator.world.now();
+        let acquired = self.silent_member.fetch(500).await.ok_or("fetch as the silent member")?;
+        acquired.get(&offset).ok_or("acquire the new record")?;
+        if self.operator.rng.happens(500) {
+            self.operator.sleep_between(600, 600).await;
+            locked_at = self.operator.world.now();
+            let renewal = self.silent_member.acknowledge(vec![offset], AcknowledgementKind::Renew);
+            renewal.await.ok_or("renew the lock")?;
+        }
+        Ok(locked_at)
+    }
+}
+
+/// Checks that the records that a member has `acquired` after a lock expired include the record that was
+/// locked, which has `offset` and `value` (O32).
+fn check_redelivery(client: &SimClient, acquired: &SortedMap<i64, Bytes>, offset: i64, value: &Bytes) {
+    if acquired.get(&offset) != Some(value) {
+        let description = format_args!(
+            "the lock on {value:?} at offset {offset} expired, but the next member got {acquired:?}"
         );
+        client.world.history().report_violation("O32", description);
     }
-    silent_member.leave().await?;
-    next_member.leave().await?;
-    delete_offsets(&mut operator, &topic).await
 }
 
 /// Sets the share group's start offset in partition 0. Also checks that the unknown partitions in the same
@@ -242,4 +318,36 @@ async fn check_start_offset_and_lag(
         client.world.history().report_violation("O47", description);
     }
     Some(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::whole::workload::tools::test_support::{topic, violation_without_brokers};
+
+    #[test]
+    fn a_fetch_without_the_unlocked_record_is_a_violation() {
+        let violated_oracle = |records: &'static [(i64, &str)]| {
+            let violation = violation_without_brokers(move |client| async move {
+                let acquired = records.iter().map(|(offset, value)| (*offset, Bytes::from(*value))).collect();
+                check_redelivery(&client, &acquired, 7, &Bytes::from("locked"));
+            });
+            violation.map(|violation| violation.oracle)
+        };
+        assert_eq!(violated_oracle(&[(7, "locked")]), None);
+        assert_eq!(violated_oracle(&[]), Some("O32"));
+        assert_eq!(violated_oracle(&[(8, "locked")]), Some("O32"));
+        assert_eq!(violated_oracle(&[(7, "other")]), Some("O32"));
+    }
+
+    #[test]
+    fn an_audit_of_a_lock_that_never_completes_is_a_violation() {
+        let violation = violation_without_brokers(|operator| {
+            let members = ["silent", "next"].map(|name| SimClient::new(&operator.world, Rng::new(1), name));
+            audit_lock(operator, members, topic())
+        });
+        let violation = violation.expect("no request succeeds");
+        assert_eq!(violation.oracle, "L8");
+        assert!(violation.description.contains("list the end offset"), "{violation:?}");
+    }
 }

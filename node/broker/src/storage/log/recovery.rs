@@ -214,7 +214,7 @@ impl LogRecovery<'_> {
             .recovery_points
             .log_ends
             .recorded_end(self.tp)
-            .filter(|recorded_end| *recorded_end > active.end)
+            .filter(|recorded_end| !guard!(RecordedEndReached, *recorded_end <= active.end))
         else {
             return Ok(());
         };

@@ -3,6 +3,7 @@
 use super::{StoreTaskOutcome, TieringTimer};
 use crate::direct::env::SimEnv;
 use crate::direct::message::{FetchedPartition, NodeTimer};
+use crate::direct::network::EndpointId;
 use crate::direct::node::cell::{SimPartitionCell, SimPartitionWaiter};
 use crate::direct::node::process::SimProcess;
 use crate::direct::node::sim_log::{LogEntry, prefix_hash};
@@ -11,7 +12,7 @@ use highwater_core::cell::{PartitionRead, RecordSource};
 use highwater_core::error_code::ErrorCode;
 use highwater_core::fetch::ReadLimit;
 use highwater_core::ids::{Offset, Token};
-use highwater_core::replica::{AbortedTxn, ConsumerFetchParams, Isolation, ReplicaInput};
+use highwater_core::replica::{AbortedTxn, ConsumerFetchParams, ReplicaInput};
 use highwater_tier::cold::{ColdLog, ColdReadEffect, ColdReadGoal, ColdReads, ReaderId};
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -20,12 +21,36 @@ use std::rc::Rc;
 /// partition replicas share.
 pub(crate) type SharedColdReads = Rc<RefCell<ColdReads>>;
 
+/// The origin of a read that may need the object store. `ColdReads` gives each reader one queue and one share
+/// of its memory, so the blocks that a reader abandons would delay any other reader with the same `ReaderId`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum ColdReader {
+    /// The client at this endpoint, which has one connection to the node.
+    Client(EndpointId),
+    /// The share group, for which the broker itself reads.
+    ShareGroup,
+    /// The oracles' probe with this number. Each probe acts as a new connection.
+    Probe(u32),
+}
+
+impl ColdReader {
+    fn id(self) -> ReaderId {
+        const FIRST_PROBE_ID: u64 = 1 << EndpointId::BITS;
+        match self {
+            Self::Client(endpoint) => ReaderId::Client(u64::from(endpoint)),
+            Self::ShareGroup => ReaderId::Broker,
+            Self::Probe(number) => ReaderId::Client(FIRST_PROBE_ID + u64::from(number)),
+        }
+    }
+}
+
 impl SimPartitionCell {
     /// Reads batches for a consumer from the object store, with the aborted transactions among them. Returns
     /// `None` if the caller should read the local log instead.
     pub(crate) fn fetch_cold(
         &self,
         env: &mut SimEnv,
+        reader: ColdReader,
         from: ConsumerFetchParams,
         limit: ReadLimit,
     ) -> Option<Result<(FetchedPartition, Vec<AbortedTxn>), ErrorCode>> {
@@ -33,10 +58,7 @@ impl SimPartitionCell {
         replica.cold_pointer(from.offset)?;
         let bounds = replica.fetch_bounds(from).ok().filter(|bounds| bounds.diverging.is_none())?;
         let (log, tier) = (ColdLog::from_replica(replica)?, self.tier.as_ref()?);
-        // The cell does not know which client is reading. Use one reader id for each isolation level, so that
-        // two readers compete for the partitions as clients do.
-        let reader = ReaderId::Client(u64::from(from.isolation == Isolation::ReadCommitted));
-        let read = tier.cold.borrow_mut().fetch(env.clock().mono, reader, &log, (from, bounds), limit);
+        let read = tier.cold.borrow_mut().fetch(env.clock().mono, reader.id(), &log, (from, bounds), limit);
         let PartitionRead { bounds, records: read, bytes, bytes_available, preferred_replica, source } =
             match read {
                 Ok(read) => read,

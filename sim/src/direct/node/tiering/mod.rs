@@ -11,7 +11,7 @@ mod store_maintenance;
 mod tasks;
 mod uploads;
 
-pub(crate) use cold::SharedColdReads;
+pub(crate) use cold::{ColdReader, SharedColdReads};
 pub(crate) use uploads::ReplicaTiering;
 
 use super::config::NodeConfig;

@@ -14,11 +14,14 @@ mod quotas;
 mod repeats;
 mod revocation;
 mod same_name;
+#[cfg(test)]
+pub(super) mod test_support;
 mod tokens;
 mod topics;
 mod users;
 
 use crate::whole::client::{SimClient, TopicInfo};
+use highwater_core::time::Instant;
 use highwater_protocol::schema::VersionRange;
 use highwater_protocol::{ApiKey, ErrorCode, Request};
 use std::fmt::Debug;
@@ -144,10 +147,10 @@ pub struct AdminTool {
     /// Whether an earlier change of the broker configs was not confirmed as successful. Such a change may still
     /// take effect at any time, so later changes cannot be verified by reading them back.
     has_unanswered_change: bool,
-    /// Whether the response to the last request may be that of a second execution. Set if executing the request
-    /// twice changes its response, and the request took long enough for the broker to forward it to the
-    /// controller again.
-    may_have_executed_twice: bool,
+    /// The arrival time of the last response, if that response may be that of a second execution. Set if
+    /// executing the request twice changes its response, and the request took long enough for the broker to
+    /// forward it to the controller again.
+    ambiguous_response_at: Option<Instant>,
 }
 
 impl AdminTool {
@@ -155,7 +158,7 @@ impl AdminTool {
     /// have at least two partitions and must never be deleted.
     pub fn new(client: SimClient, topic: TopicInfo) -> Self {
         let name = client.name.clone();
-        Self { name, client, topic, broker: 1, has_unanswered_change: false, may_have_executed_twice: false }
+        Self { name, client, topic, broker: 1, has_unanswered_change: false, ambiguous_response_at: None }
     }
 
     /// Repeatedly checks the admin APIs for topics, configs, quotas and the cluster until the run stops. If
@@ -180,7 +183,6 @@ impl AdminTool {
         let mut number = self.client.rng.below(rounds.len() as u64) as usize;
         while !self.client.world.is_stopping() {
             number += 1;
-            self.may_have_executed_twice = false;
             self.name = format!("{}-{number}", self.client.name);
             self.broker = self.client.rng.within(1, self.node_count() as u64) as i32;
             rounds[number % rounds.len()](&mut self).await;
@@ -213,10 +215,16 @@ impl AdminTool {
         let response =
             self.client.send_to_host(&crate::whole::client::node_host(self.broker), request, version).await;
         let elapsed = self.client.world.now().since(sent_at);
-        self.may_have_executed_twice =
-            elapsed >= FORWARD_RETRY_DELAY && NON_IDEMPOTENT_APIS.contains(&R::KEY);
+        let is_ambiguous = elapsed >= FORWARD_RETRY_DELAY && NON_IDEMPOTENT_APIS.contains(&R::KEY);
+        self.ambiguous_response_at = is_ambiguous.then(|| self.client.world.now());
         let may_lack_change = elapsed >= APPLY_TIME_MAX;
         response.filter(|_| !may_lack_change)
+    }
+
+    /// Whether the response that has just arrived may be that of a second execution. Every request takes
+    /// simulated time, so the result never applies to a later response, whichever connection receives it.
+    fn may_have_executed_twice(&self) -> bool {
+        self.ambiguous_response_at == Some(self.client.world.now())
     }
 
     /// Checks that `actual` equals `expected`, and returns `None` if it does not. A difference is reported as a
@@ -230,7 +238,7 @@ impl AdminTool {
         if actual == expected {
             return Some(());
         }
-        if self.may_have_executed_twice {
+        if self.may_have_executed_twice() {
             return None;
         }
         let (name, broker) = (&self.name, self.broker);
@@ -266,4 +274,28 @@ fn split_cases<T>(table: impl IntoIterator<Item = (T, ErrorCode)>) -> (Vec<T>, V
 /// Returns the top-level error of a response if there is one, and otherwise the error codes of its items.
 fn error_codes(top_level: ErrorCode, items: impl Iterator<Item = ErrorCode>) -> Vec<ErrorCode> {
     if top_level.is_error() { vec![top_level] } else { items.collect() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::test_support::{topic, violation_without_brokers};
+    use super::*;
+    use highwater_client::Login;
+
+    fn tool_after_ambiguous_response(client: SimClient) -> AdminTool {
+        AdminTool { ambiguous_response_at: Some(client.world.now()), ..AdminTool::new(client, topic()) }
+    }
+
+    #[test]
+    fn an_ambiguous_response_excuses_no_later_response() {
+        let violation = violation_without_brokers(|client| async {
+            let tool = tool_after_ambiguous_response(client);
+            tool.expect("the ambiguous response", false, true);
+            tool.can_authenticate(&Login::Plain("ada".into(), "guess".into())).await;
+            tool.expect("a later response", false, true);
+        });
+        let violation = violation.expect("the later response is wrong");
+        assert_eq!(violation.oracle, "O63");
+        assert!(violation.description.contains("a later response"), "{violation:?}");
+    }
 }

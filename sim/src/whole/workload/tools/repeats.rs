@@ -23,7 +23,7 @@ pub(super) async fn send_expecting_success<R: Request<Response: Send> + Sync>(
 ) -> Option<()> {
     let version = tool.client.pick_version::<R>();
     let code = code_of(&tool.send_in_versions(request, version, version).await?);
-    let may_have_executed_twice = std::mem::take(&mut tool.may_have_executed_twice);
+    let may_have_executed_twice = tool.ambiguous_response_at.take().is_some();
     let expected = if may_have_executed_twice && code == duplicate_code { duplicate_code } else { OK };
     tool.expect_codes(
         R::KEY.name(),
@@ -41,7 +41,7 @@ async fn send_duplicate<R: Request<Response: Send> + Sync>(
 ) -> Option<()> {
     let version = tool.client.pick_version::<R>();
     let code = code_of(&tool.send_in_versions(request, version, version).await?);
-    tool.may_have_executed_twice = false;
+    tool.ambiguous_response_at = None;
     tool.expect_codes(&format!("a second {}", R::KEY), [code], &[duplicate_code])
 }
 

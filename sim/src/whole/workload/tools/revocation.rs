@@ -60,15 +60,9 @@ pub(super) async fn revoke_token(tool: &AdminTool) -> Option<()> {
 
     let removal =
         wire::ExpireDelegationTokenRequest { hmac: removed.hmac.clone(), expiry_time_period_ms: -1 };
-    let sent_at = tool.client.world.now();
-    let first = ada.send(tool, &removal).await?.error_code;
-    let second = ada.send(tool, &removal).await?.error_code;
-    if tool.client.world.now().since(sent_at) >= super::APPLY_TIME_MAX {
-        return None;
-    }
-    // The broker may have forwarded the first removal twice.
-    let expected = if first == DelegationTokenNotFound { first } else { OK };
-    tool.expect_codes("two removals of a token", [first, second], &[expected, DelegationTokenNotFound])?;
+    ada.expire(tool, &removal).await?;
+    let code = ada.send(tool, &removal).await?.error_code;
+    tool.expect_codes("a second removal of a token", [code], &[DelegationTokenNotFound])?;
     expect_revoked(tool, &connection, "a connection of the removed token").await;
     tokens::expect_listed(tool, &ada, None, &removed.token_id, false).await?;
     tokens::expect_listed(tool, &ada, None, &retained.token_id, true).await

@@ -2,7 +2,7 @@
 //! (O63, O64).
 
 use super::users::PASSWORD;
-use super::{AdminTool, FORWARD_RETRY_DELAY, OK};
+use super::{APPLY_TIME_MAX, AdminTool, FORWARD_RETRY_DELAY, OK};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use highwater_client::{Connection, Login};
 use highwater_core::security::scram::Hash;
@@ -36,13 +36,31 @@ impl UserSession {
         (tool.client.world.history().clocks.changes_if_all_correct()? == self.clock_changes).then_some(())
     }
 
+    /// Sends a request. Returns `None` if no response arrives, if a wall clock has jumped, or if the response
+    /// arrives after `APPLY_TIME_MAX`, because the broker's metadata may then not reflect the request yet.
     pub(super) async fn send<R: Request<Response: Send> + Sync>(
         &self,
         tool: &AdminTool,
         request: &R,
     ) -> Option<R::Response> {
+        let sent_at = tool.client.world.now();
         let response = self.connection.send(request).await.ok()?;
-        self.require_unchanged_clocks(tool).map(|()| response)
+        self.require_unchanged_clocks(tool)?;
+        (tool.client.world.now().since(sent_at) < APPLY_TIME_MAX).then_some(response)
+    }
+
+    /// Expires a valid token, and checks that the request succeeds. If the broker had time to forward the
+    /// request twice, also accepts the errors of a second execution, which finds the token expired or removed.
+    pub(super) async fn expire(
+        &self,
+        tool: &AdminTool,
+        request: &wire::ExpireDelegationTokenRequest,
+    ) -> Option<()> {
+        let sent_at = tool.client.world.now();
+        let code = self.send(tool, request).await?.error_code;
+        let is_second_execution = tool.client.world.now().since(sent_at) >= FORWARD_RETRY_DELAY
+            && matches!(code, DelegationTokenNotFound | DelegationTokenExpired);
+        tool.expect_codes("the expiry of a token", [code], &[if is_second_execution { code } else { OK }])
     }
 }
 
@@ -144,11 +162,7 @@ async fn use_and_expire(
     let expiry_time_period_ms = *tool.client.rng.pick(&[-1, 100, 100]);
     let expire_request =
         wire::ExpireDelegationTokenRequest { hmac: token.hmac.clone(), expiry_time_period_ms };
-    let sent_at = tool.client.world.now();
-    let response = ada.send(tool, &expire_request).await?;
-    // If the broker forwards the request twice, the second execution does not find the token.
-    tool.may_have_executed_twice = tool.client.world.now().since(sent_at) >= FORWARD_RETRY_DELAY;
-    tool.expect_codes("the expiry of a token", [response.error_code], &[OK])?;
+    ada.expire(tool, &expire_request).await?;
     tool.client.sleep_between(150, 150).await;
     let is_authenticated = tool.can_authenticate(&login).await?;
     ada.require_unchanged_clocks(tool)?;

@@ -15,8 +15,7 @@ const ITERATIONS: i32 = 4096;
 
 impl AdminTool {
     /// Authenticates at `self.broker` and returns the connection. Returns `None` if the broker does not respond
-    /// or rejects `login`. A rejection counts as a violation, unless the controller may have executed the last
-    /// admin request twice.
+    /// or rejects `login`. A rejection is a violation (O63).
     pub(super) async fn log_in(&self, login: &Login) -> Option<Connection> {
         let outcome = self.client.try_login(&node_host(self.broker), login).await?;
         self.expect(&format!("the rejection of {login:?}"), outcome.as_ref().err(), None::<&String>)?;
