@@ -2,6 +2,7 @@
 //! results, and can shrink a failing run.
 
 mod batch;
+mod guards;
 mod report;
 
 use batch::{SeedBatch, SeedRange};
@@ -33,6 +34,11 @@ pub(crate) struct Cli {
 enum SimCommand {
     /// Run a scenario
     Run(RunArgs),
+    /// Check that the runs of `cargo sim` reached both outcomes of every safety check (guard)
+    Guards {
+        /// The file that HIGHWATER_GUARD_LOG named during those runs
+        log: PathBuf,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -70,9 +76,12 @@ struct RunArgs {
 
 /// Runs the parsed command and returns the process's exit code.
 pub(crate) fn run(cli: &Cli) -> ExitCode {
-    let SimCommand::Run(args) = &cli.command;
-    match run_all(args) {
-        Ok(worst) => ExitCode::from(exit_code(worst)),
+    let result = match &cli.command {
+        SimCommand::Run(args) => run_all(args).map(exit_code),
+        SimCommand::Guards { log } => guards::check_log(log).map(|()| 0),
+    };
+    match result {
+        Ok(code) => ExitCode::from(code),
         Err(error) => {
             let _ = writeln!(std::io::stderr(), "highwater-sim: {error}");
             ExitCode::from(1)

@@ -99,6 +99,9 @@ const EXEMPT_GUARDS: &[ExemptionGroup] = &[
             Guard::ProducerIdBlocksApart,
             Guard::LoadTakesEveryStep,
             Guard::ReadEndsWithAbortedList,
+            Guard::RecordedEndReached,
+            Guard::DamagedVoterReplaced,
+            Guard::SearchFromLogStart,
         ],
     ),
     (

@@ -152,6 +152,8 @@ pub fn run(scenario: &Scenario, options: RunOptions) -> Result<RunResult, Scenar
         let text = payload.downcast_ref::<String>().cloned();
         text.or_else(|| payload.downcast_ref::<&str>().map(|text| (*text).to_owned())).unwrap_or_default()
     });
+    #[cfg(sim)]
+    crate::shared::guard_proofs::record_run();
     Ok(build_result(scenario, world, panic_message))
 }
 

@@ -6,6 +6,7 @@ pub(crate) mod ageing;
 pub mod check;
 pub mod disk;
 pub(crate) mod group_members;
+pub mod guard_proofs;
 pub mod meta_store;
 pub mod request_coverage;
 pub mod rng;

@@ -148,6 +148,7 @@ fn run_on_current_thread<F: Future<Output = ()> + 'static>(
         runtime.set_time_limit(RUN_TIME_MAX);
         runtime.block_on(simulate(world_slot.clone()));
     }));
+    crate::shared::guard_proofs::record_run();
     let world = world_slot.lock().take();
     let world = world.expect("a run creates its world before anything else");
     if let Err(payload) = result {
