@@ -8,6 +8,7 @@
 //! - `HIGHWATER_OFF=Guard` disables a guard.
 //! - `HIGHWATER_CLUSTER_NODES=n` sets the number of nodes of all runs.
 //! - `HIGHWATER_CLUSTER_PROFILE=power-loss` draws the faults from that profile.
+//! - `HIGHWATER_CLUSTER_ENDING=lost-quorum` ends every run in that way.
 //! - `HIGHWATER_CLUSTER_MS=n` sets how long faults are injected.
 //! - `HIGHWATER_CLUSTER_SCENARIO=name` runs that file from `scenarios/`.
 //! - `HIGHWATER_CLUSTER_BLIND=1` disables the oracles, to measure their cost.
@@ -15,7 +16,7 @@
 
 use highwater_sim::direct::FaultProfile;
 use highwater_sim::shared::scenario::Scenario;
-use highwater_sim::whole::cluster::{ClusterPlan, DisasterKind, RunPart, run, shrink};
+use highwater_sim::whole::cluster::{ClusterPlan, RunPart, run, shrink};
 use highwater_sim::whole::sweep::SeedSweep;
 use std::path::Path;
 
@@ -24,11 +25,11 @@ fn env_number(variable: &str) -> Option<u64> {
     std::env::var(variable).ok().map(number)
 }
 
-/// Reads the fault profile from `HIGHWATER_CLUSTER_PROFILE`, which uses the same names as scenario files.
-/// Returns `None` if the variable is unset, and panics on an unknown name.
-fn profile() -> Option<FaultProfile> {
-    let name = std::env::var("HIGHWATER_CLUSTER_PROFILE").ok()?;
-    Some(Scenario::parse(&format!("profile = '{name}'")).unwrap_or_else(|error| panic!("{error}")).profile)
+/// Parses the environment variable `variable` as the field `key` of a scenario file, and returns that scenario.
+/// Returns `None` if the variable is unset, and panics if its value is invalid.
+fn env_scenario(variable: &str, key: &str) -> Option<Scenario> {
+    let text = format!("tier = ['cluster']\n{key} = '{}'", std::env::var(variable).ok()?);
+    Some(Scenario::parse(&text).unwrap_or_else(|error| panic!("{variable}: {error}")))
 }
 
 /// Reads the workloads and fault kinds to omit from `HIGHWATER_CLUSTER_WITHOUT`, a comma-separated list of the
@@ -54,7 +55,9 @@ fn base_plan() -> ClusterPlan {
     ClusterPlan {
         nodes: env_number("HIGHWATER_CLUSTER_NODES").map(|nodes| nodes as usize).or(plan.nodes),
         fault_duration_ms: env_number("HIGHWATER_CLUSTER_MS").or(plan.fault_duration_ms),
-        profile: profile().unwrap_or(plan.profile),
+        profile: env_scenario("HIGHWATER_CLUSTER_PROFILE", "profile")
+            .map_or(plan.profile, |named| named.profile),
+        ending: env_scenario("HIGHWATER_CLUSTER_ENDING", "ending").map_or(plan.ending, |named| named.ending),
         fault_duration_ms_max: env_number("HIGHWATER_CLUSTER_MS_MAX"),
         excluded_parts: omitted_parts(),
         ..plan
@@ -81,8 +84,8 @@ fn plan_with_all_features() -> ClusterPlan {
         has_low_disks: true,
         has_small_steps: true,
         has_edge_cases: true,
-        has_offline_disk_faults: true,
-        disasters: DisasterKind::ALL.into(),
+        has_operator_faults: true,
+        has_disasters: true,
         ..ClusterPlan::default()
     }
 }

@@ -104,6 +104,10 @@ fn cluster_scenarios_pass() {
         }
         assert!(outcome.totals.acked > 0 || outcome.violation.is_some(), "{file}: nothing was written");
         if outcome.violation.is_none() {
+            assert!(
+                scenario.ending.is_none() || outcome.totals.endings > 0,
+                "{file}: its ending was cut short"
+            );
             assert_reconfigurations_happened(&file, &scenario, &outcome.totals);
         }
     }

@@ -3,9 +3,23 @@
 //! Both drivers read these files: the full-node driver, which runs on madsim, and the direct driver, which runs
 //! only the state machines. A file's `tier` key selects the driver.
 
+mod disasters;
+mod ending;
+mod late_requests;
 mod offline_disks;
+mod operator_faults;
+mod recoveries;
+mod settings;
+mod store_endings;
 
+pub use disasters::DisasterKind;
+pub use ending::RunEnding;
+pub use late_requests::{LateRequestFault, LateRequestFaultKind};
 pub use offline_disks::{OfflineDiskFault, OfflineDiskFaultKind};
+pub use operator_faults::OperatorFaults;
+pub use recoveries::RecoveryKind;
+pub use settings::{SettingFault, SettingFaultKind};
+pub use store_endings::StoreEnding;
 
 use crate::direct::{FaultProfile, NetworkFaults, PlannedFault};
 use crate::shared::tier::StoreFaults;
@@ -123,10 +137,12 @@ pub struct Scenario {
     /// delete a topic twice. With `has_acls`, clients also reuse one name for several resources, and lose
     /// permissions that they are using. Applies only to full nodes (production brokers on madsim).
     pub has_edge_cases: bool,
-    /// Whether a third of the seeds change the disks of stopped nodes at random. Only valid with
-    /// `Simulator::Cluster`.
+    /// Whether some seeds change the disks of stopped nodes, give the nodes different settings, or delay
+    /// forwarded requests. Only valid with `Simulator::Cluster`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub has_offline_disk_faults: bool,
+    pub has_operator_faults: bool,
+    /// The test with which the run ends. If `None`, the seed decides. Only valid with `Simulator::Cluster`.
+    pub ending: Option<RunEnding>,
     /// Whether the cluster copies a topic from a modelled source cluster and then promotes the topic, which
     /// makes it writable. Only valid with `Simulator::Direct`, which runs only the core state machines.
     pub has_mirror: bool,
@@ -172,10 +188,9 @@ pub struct Scenario {
     pub profile: FaultProfile,
     /// An explicit schedule of faults. If `None`, the faults are generated from `profile`.
     pub faults: Option<Vec<PlannedFault>>,
-    /// The entries of the file's fault schedule that change the disks of stopped nodes. Only valid with
-    /// `Simulator::Cluster` and at least three nodes.
+    /// The entries of the file's fault schedule that only `Simulator::Cluster` supports.
     #[serde(skip)]
-    pub offline_disk_faults: Vec<OfflineDiskFault>,
+    pub operator_faults: OperatorFaults,
 }
 
 /// The numbers and request rates of a scenario's simulated clients.
@@ -253,7 +268,8 @@ impl Default for Scenario {
             has_low_disks: false,
             has_small_steps: false,
             has_edge_cases: false,
-            has_offline_disk_faults: false,
+            has_operator_faults: false,
+            ending: None,
             has_mirror: false,
             disabled_guard: None,
             expect: Vec::new(),
@@ -270,7 +286,7 @@ impl Default for Scenario {
             store: None,
             profile: FaultProfile::Mixed,
             faults: None,
-            offline_disk_faults: Vec::new(),
+            operator_faults: OperatorFaults::default(),
         }
     }
 }
@@ -333,12 +349,12 @@ impl Scenario {
 
     fn from_toml(text: &str) -> Result<Self, toml::de::Error> {
         let mut table = toml::from_str(text)?;
-        let offline_disk_faults = offline_disks::extract(&mut table)?;
-        if offline_disk_faults.is_empty() {
+        let operator_faults = OperatorFaults::extract(&mut table)?;
+        if operator_faults.is_empty() {
             // An error in the text has a line number, unlike an error in the table.
             return toml::from_str(text);
         }
-        Ok(Self { offline_disk_faults, ..table.try_into()? })
+        Ok(Self { operator_faults, ..table.try_into()? })
     }
 
     /// Reads, parses and validates a scenario file.
@@ -351,12 +367,12 @@ impl Scenario {
 
     /// Serialises the scenario as TOML.
     pub fn to_text(&self) -> String {
-        if self.offline_disk_faults.is_empty() {
+        if self.operator_faults.is_empty() {
             // A table would sort the keys by name.
             return toml::to_string(self).expect("every scenario serialises to TOML");
         }
         let mut table = toml::Table::try_from(self).expect("every scenario serialises to TOML");
-        offline_disks::insert(&mut table, &self.offline_disk_faults);
+        self.operator_faults.insert_into(&mut table);
         table.to_string()
     }
 
@@ -435,18 +451,19 @@ impl Scenario {
     /// Validates the fields that only a cluster of full nodes supports.
     fn validate_cluster_fields(&self) -> Result<(), ScenarioError> {
         let invalid = |message: &str| Err(ScenarioError(message.to_owned()));
-        let changes_disks = self.has_offline_disk_faults || !self.offline_disk_faults.is_empty();
-        let needs_cluster = changes_disks || self.has_compacted_topic || !self.known_failure.is_empty();
+        let needs_cluster = self.has_operator_faults
+            || !self.operator_faults.is_empty()
+            || self.ending.is_some()
+            || self.has_compacted_topic
+            || !self.known_failure.is_empty();
         if needs_cluster && self.simulators != [Simulator::Cluster] {
-            return invalid(
-                "keeps, known_failure, and faults of a stopped node's disk: tier \"cluster\" only",
-            );
+            return invalid("keeps, ending, known_failure, and operators' faults: tier \"cluster\" only");
         }
-        if changes_disks && self.nodes < 3 {
+        if !self.operator_faults.disks.is_empty() && self.nodes < 3 {
             return invalid("faults of a stopped node's disk: three nodes or more");
         }
-        match self.offline_disk_faults.iter().find(|fault| !(1..=self.nodes).contains(&fault.node)) {
-            Some(fault) => Err(ScenarioError(format!("no such node: {fault:?}"))),
+        match self.operator_faults.nodes().find(|node| !(1..=self.nodes).contains(node)) {
+            Some(node) => Err(ScenarioError(format!("no such node: {node}"))),
             None => Ok(()),
         }
     }
@@ -472,12 +489,12 @@ mod tests {
     }
 
     #[test]
-    fn offline_disk_faults_share_the_schedule_with_other_faults() {
+    fn operator_faults_share_the_schedule_with_other_faults() {
         let text = "tier = ['cluster']\n\
                     faults = [{ at_ms = 1, kind = 'remount', node = 2 }, { at_ms = 5, kind = 'start', node = 2 }]";
         let scenario = Scenario::parse(text).unwrap();
         let remount = OfflineDiskFault { at_ms: 1, kind: OfflineDiskFaultKind::Remount, node: 2 };
-        assert_eq!(scenario.offline_disk_faults, [remount]);
+        assert_eq!(scenario.operator_faults.disks, [remount]);
         assert_eq!(scenario.faults, Some(vec![PlannedFault { at_ms: 5, fault: Fault::Start { node: 2 } }]));
         assert_eq!(Scenario::parse(&scenario.to_text()), Ok(scenario));
     }
@@ -501,6 +518,8 @@ mod tests {
             "tier = ['cluster']\n[[faults]]\nat_ms = 1\nkind = 'remount'",
             "tier = ['direct']\nknown_failure = ['O1']",
             "tier = ['direct']\nkeeps = true",
+            "tier = ['direct']\nending = 'blackout'",
+            "tier = ['cluster']\nending = 'happy'",
         ] {
             assert!(Scenario::parse(text).is_err(), "{text}");
         }

@@ -66,9 +66,8 @@ pub struct RunTotals {
     /// The number of acknowledged records that compaction removed in favour of a newer record with the same
     /// key.
     pub compacted: u64,
-    /// The number of completed disaster scenarios, in which the simulator deliberately injects more faults than
-    /// the cluster can survive without data loss.
-    pub disasters: u64,
+    /// The number of runs whose ending, such as a disaster or a restore, ran to completion.
+    pub endings: u64,
     /// The number of acknowledged schema registrations.
     pub schemas: u64,
     /// The number of records that compaction removed from the replicas of `__schemas`.
@@ -193,7 +192,7 @@ impl RunTotals {
         self.stale_commits += stale_commits;
         self.share_records_finished += share_records_finished;
         self.compacted += compacted;
-        self.disasters += other.disasters;
+        self.endings += other.endings;
         self.schemas += other.schemas;
         self.schemas_compacted += other.schemas_compacted;
         self.store.add(&other.store);

@@ -8,8 +8,8 @@
 
 use highwater_core::guard::Guard;
 use highwater_sim::direct::{Fault, FaultProfile, PlannedFault};
-use highwater_sim::shared::scenario::{ReconfigurationKind, Scenario, Workload};
-use highwater_sim::whole::cluster::{ClusterPlan, DisasterKind, run};
+use highwater_sim::shared::scenario::{DisasterKind, ReconfigurationKind, RunEnding, Scenario, Workload};
+use highwater_sim::whole::cluster::{ClusterPlan, run};
 use highwater_sim::whole::history::{RunTotals, TierTotals};
 use highwater_sim::whole::sweep::SeedSweep;
 use std::path::Path;
@@ -25,7 +25,7 @@ fn guard(name: &str) -> Guard {
 
 /// Returns a plan for three nodes with faults from `profile` for `seconds`, and without an operator that
 /// reassigns replicas. The nodes acknowledge records without waiting for a disk sync.
-fn plan(profile: FaultProfile, seconds: u64) -> ClusterPlan {
+pub(crate) fn plan(profile: FaultProfile, seconds: u64) -> ClusterPlan {
     ClusterPlan {
         nodes: Some(3),
         durable: Some(false),
@@ -37,7 +37,7 @@ fn plan(profile: FaultProfile, seconds: u64) -> ClusterPlan {
 }
 
 /// Returns a workload of only slow idempotent producers, which is light enough for long runs.
-fn slow_producers() -> Workload {
+pub(crate) fn slow_producers() -> Workload {
     Workload {
         plain_producers: 0,
         batch_interval_us: 100_000,
@@ -53,7 +53,7 @@ fn slow_producers() -> Workload {
 /// guard enabled. If `base` has an object store, skips the seeds that do not use it.
 ///
 /// `HIGHWATER_BANK_SEEDS=a..b` selects other seeds.
-fn found_by(guard_name: &str, base: &ClusterPlan, expect: &[&str]) {
+pub(crate) fn found_by(guard_name: &str, base: &ClusterPlan, expect: &[&str]) {
     let seeds = SeedSweep::from_env("HIGHWATER_BANK_SEED", 0..SEEDS_MAX).seeds;
     let mut other_violations = Vec::new();
     for seed in seeds.clone() {
@@ -103,7 +103,7 @@ fn detects_last_replica_leading_after_losing_records() {
 }
 
 /// Returns the plan of the file `name` in `scenarios/`.
-fn scenario_plan(name: &str) -> ClusterPlan {
+pub(crate) fn scenario_plan(name: &str) -> ClusterPlan {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../scenarios/{name}.toml"));
     ClusterPlan::from_scenario(&Scenario::read(&file).unwrap_or_else(|error| panic!("{error}")))
 }
@@ -350,7 +350,7 @@ fn detects_cached_authorization_outliving_its_acl() {
 }
 
 fn disaster_plan(disaster: DisasterKind) -> ClusterPlan {
-    ClusterPlan { disasters: vec![disaster], ..plan(FaultProfile::None, 0) }
+    ClusterPlan { ending: Some(RunEnding::Disaster(disaster)), ..plan(FaultProfile::None, 0) }
 }
 
 #[test]

@@ -3,6 +3,11 @@
 
 mod bank;
 mod bank_cluster;
+mod bank_disks;
+mod bank_recovery;
+mod bank_requests;
+mod bank_settings;
+mod bank_store;
 mod determinism;
 mod direct;
 mod forms;

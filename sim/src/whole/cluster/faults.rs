@@ -2,7 +2,7 @@
 //! fault kinds in random order, several at a time and with fault-free periods between them.
 
 use super::SimCluster;
-use super::offline_disks::{OfflineDiskInjector, ScheduledStart};
+use super::operator_faults::{OperatorFaultInjector, ScheduledStart};
 use super::store_faults::StoreFaultInjector;
 use crate::direct::{Fault, FaultProfile, PlannedFault};
 use crate::shared::ageing::{AgeingEpisode, AgeingFault};
@@ -128,7 +128,7 @@ pub(crate) struct FaultInjector {
     /// restart a node is granted.
     next_restart_ms: u64,
     store: Option<StoreFaultInjector>,
-    offline_disks: Option<OfflineDiskInjector>,
+    operator_faults: OperatorFaultInjector,
 }
 
 impl FaultInjector {
@@ -154,9 +154,9 @@ impl FaultInjector {
         self.store = Some(outages);
     }
 
-    /// Also injects the given changes to the disks of stopped nodes.
-    pub(super) fn enable_offline_disk_faults(&mut self, faults: OfflineDiskInjector) {
-        self.offline_disks = Some(faults);
+    /// Also injects the given changes to disks and settings, and late requests.
+    pub(super) fn enable_operator_faults(&mut self, faults: OperatorFaultInjector) {
+        self.operator_faults = faults;
     }
 
     /// Removes the fault kinds that match `is_excluded` from the random selection.
@@ -181,7 +181,7 @@ impl FaultInjector {
             skewed_clocks: Vec::new(),
             next_restart_ms: 0,
             store: None,
-            offline_disks: None,
+            operator_faults: OperatorFaultInjector::default(),
         }
     }
 
@@ -197,7 +197,7 @@ impl FaultInjector {
                     self.inject_scripted(cluster, &fault).await;
                 }
             }
-            self.change_offline_disks_if_due(cluster);
+            self.inject_operator_faults_if_due(cluster).await;
             self.corrupt_log_if_due(cluster);
             self.apply_ageing_if_due(cluster);
             if let Some(store) = &mut self.store {
@@ -251,14 +251,14 @@ impl FaultInjector {
         self.ongoing.iter().any(|(_, recovery)| matches!(recovery, FaultRecovery::Crash(..)))
     }
 
-    /// Injects the offline disk faults that are due, and schedules the starts of the nodes that a random one
-    /// has killed.
-    fn change_offline_disks_if_due(&mut self, cluster: &mut SimCluster) {
-        let is_crash_pending = self.is_crash_pending();
-        let Some(offline_disks) = &mut self.offline_disks else { return };
-        offline_disks.inject_planned(cluster, self.now_ms);
-        if !is_crash_pending {
-            for ScheduledStart { at_ms, index } in offline_disks.inject_random(cluster, self.now_ms) {
+    /// Injects the operators' faults that are due, and schedules the starts of the nodes that a random one has
+    /// stopped.
+    async fn inject_operator_faults_if_due(&mut self, cluster: &mut SimCluster) {
+        self.operator_faults.inject_planned(cluster, self.now_ms).await;
+        if !self.is_crash_pending() {
+            for ScheduledStart { at_ms, index } in
+                self.operator_faults.inject_random(cluster, self.now_ms).await
+            {
                 self.ongoing.push((at_ms, FaultRecovery::Start(index)));
             }
         }

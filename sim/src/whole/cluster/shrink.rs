@@ -1,7 +1,8 @@
 //! Shrinks a failing run: disables its optional parts and shortens fault injection, as long as the same oracle
 //! still reports a violation.
 
-use super::run::{ClusterPlan, RunPart, run};
+use super::plan::{ClusterPlan, RunPart};
+use super::run::run;
 use crate::whole::run::RunResult;
 use std::io::Write;
 

@@ -10,6 +10,7 @@
 
 mod files;
 
+use super::operator_faults::ScheduledStart;
 use super::{SimCluster, oracle_state};
 use crate::shared::check::quorum::QuorumReplicaSnapshot;
 use crate::shared::rng::Rng;
@@ -56,13 +57,6 @@ pub(super) struct LostLog {
 struct RollbackPoint {
     storage: MachineSnapshot,
     quorum: Option<QuorumReplicaSnapshot>,
-}
-
-/// The request to start a node that a random fault has killed.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct ScheduledStart {
-    pub(super) at_ms: u64,
-    pub(super) index: usize,
 }
 
 /// Injects one run's offline disk faults. It has its own random generator, so it does not shift other faults.

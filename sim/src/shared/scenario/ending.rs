@@ -1,0 +1,14 @@
+//! The last phase of a cluster run, which starts when the cluster has recovered from the ordinary faults.
+
+use super::{DisasterKind, RecoveryKind, StoreEnding};
+use serde::{Deserialize, Serialize};
+
+/// A test that destroys data, and therefore ends a cluster run. A scenario names it by its kind alone, as in
+/// `ending = "lost-quorum"`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged, expecting = "an ending that scenarios/README.md lists")]
+pub enum RunEnding {
+    Disaster(DisasterKind),
+    Recovery(RecoveryKind),
+    Store(StoreEnding),
+}
