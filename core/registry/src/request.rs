@@ -252,7 +252,8 @@ impl RegistryRequest {
 }
 
 /// Returns the route for `method` and the path `segments`, or `None` if no route matches. Unqualified subject
-/// names belong to `context`.
+/// names belong to `context`. Fails if the path has an invalid parameter, or belongs to a feature of Confluent's
+/// registry that this one lacks.
 fn match_route(
     method: &str,
     segments: &[&str],

@@ -82,8 +82,9 @@ pub(super) enum TypeChange {
     Message,
 }
 
-/// Classifies the difference between two field types. Returns `None` if the types are wire-compatible. Maps are
-/// compared by their key and value types, and messages only by their names without the package.
+/// Classifies the difference between two field types. Returns `None` if the compatibility rules accept it. Maps
+/// are compared by their key and value types, messages only by their names without the package, and scalars by
+/// `canonical_scalar`.
 pub(super) fn type_change(
     first: (&TypeTable, ValueType),
     second: (&TypeTable, ValueType),

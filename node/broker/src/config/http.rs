@@ -15,7 +15,8 @@ pub struct HttpSettings {
     origins: Vec<String>,
     /// The maximum size of an HTTP request in bytes, from `highwater.http.max.request.bytes`.
     pub request_bytes_max: usize,
-    /// The timeout of a request, from `highwater.http.request.timeout.ms`.
+    /// How long an HTTP request waits for the cluster before it fails with status 503, from
+    /// `highwater.http.request.timeout.ms`.
     pub request_timeout: Duration,
     /// The maximum number of open event streams, from `highwater.http.max.streams`.
     pub streams_max: usize,

@@ -199,8 +199,8 @@ pub(crate) fn producers_match_scan(cell: &SimPartitionCell, image: &MetadataImag
     ))
 }
 
-/// Checks O24: the state of the coordinators on this replica is consistent, and matches a replay of their log
-/// if both are at the same end offset.
+/// Checks O24: the state of the coordinators on this replica is consistent, and matches a replay of their log.
+/// The comparison skips a coordinator that is loading, has an append in flight, or has a marker left to replay.
 pub(crate) fn coordinators_match_log(cell: &SimPartitionCell) -> Result<(), String> {
     let coordinators = cell.core().coordinators();
     coordinators.audit()?;
