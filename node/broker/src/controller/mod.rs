@@ -21,7 +21,7 @@
 //! - `disk_worker`: the quorum's own syncs
 //! - `bootstrap`: the voters of a new cluster
 //! - `repair`: handling of damaged metadata
-//! - `rescue`: recovery of a lost quorum
+//! - `rescue` and `rescue_command`: recovery of a lost quorum
 
 mod bootstrap;
 mod disk_worker;
@@ -32,6 +32,8 @@ mod reachability;
 mod recovery;
 mod repair;
 pub mod rescue;
+pub mod rescue_command;
+mod running_voters;
 mod salvage;
 mod snapshot;
 mod snapshot_check;

@@ -20,7 +20,6 @@ mod quorum;
 mod reassign;
 mod rebalance;
 mod recover_quorum;
-mod running_voters;
 mod spread;
 mod state;
 mod throttle;

@@ -1,15 +1,16 @@
 //! `highwater cluster recover-quorum`: the one command of `cluster` that works on a data directory, because no cluster answers.
 
 use super::partitions::ids;
-use super::running_voters::{self, Running};
 use clap::Args;
-use highwater_broker::controller::rescue::RescuePlan;
+use highwater_broker::controller::rescue_command::{RescueCommand, RescueMode, RescueReport, owner_of};
 use highwater_broker::runtime::clock::Clock;
 use highwater_broker::storage::disk::RealDisk;
-use highwater_broker::storage::log::{DataDir, DataDirConfig, DataDirError, LogContext, read_owner};
 use highwater_cli_common::Output;
+use highwater_cli_common::connect::block_on;
+use highwater_cli_common::output::note;
 use highwater_cli_common::waiting::format_name_list;
-use highwater_core::ids::{BrokerId, DirectoryId};
+use highwater_client::TcpDial;
+use highwater_core::ids::DirectoryId;
 use highwater_report::random::random;
 use highwater_report::{CliError, datetime};
 use serde::Serialize;
@@ -17,9 +18,6 @@ use std::fmt::Write;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-
-/// A recovery opens next to nothing.
-const OPEN_FILES_MAX: usize = 8;
 
 /// Flags of `highwater cluster recover-quorum`.
 #[derive(Debug, Args)]
@@ -67,55 +65,31 @@ struct Recovery {
 
 /// Shows what a recovery from this directory costs, and with `--execute` does it.
 pub(super) fn run(args: &RecoverQuorumArgs, output: Output) -> Result<(), CliError> {
-    let (data_dir, id) = open(&args.data_dir)?;
-    let failed = |error| {
-        CliError::new(format!("no quorum can be recovered from {}: {error}", args.data_dir.display()))
+    owner_of(&RealDisk, &args.data_dir).map_err(CliError::new)?;
+    check_user(&args.data_dir)?;
+    let mode = if args.force {
+        RescueMode::Force
+    } else if args.execute {
+        RescueMode::Execute
+    } else {
+        RescueMode::DryRun
     };
-    let rescue = RescuePlan::plan(&data_dir, id, Clock::wall()).map_err(failed)?;
-    let executes = args.execute && !rescue.is_unnecessary;
-    if !args.force {
-        refuse_beside(&running_voters::find(&rescue, data_dir.cluster_id())?)?;
-    }
-    if executes {
-        let executed = rescue.execute(&data_dir);
-        keep_clean(&data_dir)?;
-        executed.map_err(failed)?;
-    }
-    output.print(&Recovery::of(&data_dir, &rescue, executes), human)
-}
-
-/// Takes the directory's lock, so that the node cannot start meanwhile.
-fn open(path: &Path) -> Result<(DataDir, BrokerId), CliError> {
-    let owner = read_owner(&RealDisk, path).map_err(CliError::new)?;
-    let Some(id) = owner.and_then(|owner| owner.node_id) else {
-        let path = path.display();
-        return Err(CliError::new(format!("{path} is no node's data directory: it has no meta.properties")));
-    };
-    check_user(path)?;
-    let config = DataDirConfig {
-        path: path.to_owned(),
-        node_id: id,
-        cluster_id: None,
-        cluster_id_if_new: None,
-        directory_id_if_new: DirectoryId(random()?),
-        initial_controllers_if_new: None,
-        available_bytes_min: 0,
-        spare_bytes: Default::default(),
-    };
-    let data_dir = match DataDir::open(LogContext::new(Arc::new(RealDisk), OPEN_FILES_MAX), &config) {
-        Err(error @ DataDirError::InUse(_)) => {
-            return Err(CliError::new(format!("{error}: stop node {id} first")));
-        }
-        opened => opened.map_err(CliError::new)?,
-    };
-    keep_clean(&data_dir)?;
-    Ok((data_dir, id))
-}
-
-/// Opening a directory marks it as not closed in order. But no partition was touched, and a broker that seems to have crashed
-/// is not trusted to have all its records.
-fn keep_clean(data_dir: &DataDir) -> Result<(), CliError> {
-    if data_dir.last_run().was_clean { data_dir.mark_clean().map_err(CliError::new) } else { Ok(()) }
+    let report = block_on(async {
+        let command = RescueCommand {
+            disk: Arc::new(RealDisk),
+            data_dir: args.data_dir.clone(),
+            mode,
+            dial: TcpDial::default(),
+            clock: Clock::start(),
+            directory_id_if_missing: DirectoryId(random()?),
+            incarnation: random()?,
+        };
+        let outcome = command.run(|id, address| {
+            note(format!("node {id} cannot be reached at {address}: make sure that it does not run"));
+        });
+        outcome.await.map_err(CliError::new)
+    })?;
+    output.print(&Recovery::from_report(&args.data_dir, report), human)
 }
 
 /// Files of another user, such as root, would keep the node from starting.
@@ -132,39 +106,22 @@ fn check_user(path: &Path) -> Result<(), CliError> {
     Ok(())
 }
 
-/// A recovered quorum supersedes one that still works, and the cluster would go back to what this node knows.
-fn refuse_beside(running: &[Running]) -> Result<(), CliError> {
-    if running.is_empty() {
-        return Ok(());
-    }
-    let running: Vec<String> = running.iter().map(ToString::to_string).collect();
-    Err(CliError::new(format!(
-        "the quorum may not be lost: {}. If most voters can run, start them instead. If not, stop all that still run, and \
-         recover from the one that knows most. If other programs have these addresses now, add --execute --force",
-        running.join("; ")
-    )))
-}
-
 impl Recovery {
-    fn of(data_dir: &DataDir, rescue: &RescuePlan, executed: bool) -> Self {
-        let mut partitions_waiting = Vec::new();
-        for topic in rescue.image().topics() {
-            let waiting = topic.partitions.iter().filter(|(_, state)| !state.elr.contains(&rescue.me.id));
-            partitions_waiting.extend(waiting.map(|(index, _)| format!("{}:{index}", topic.name)));
-        }
+    fn from_report(data_dir: &Path, report: RescueReport) -> Self {
+        let waiting = report.waiting_partitions.iter().map(|(topic, index)| format!("{topic}:{index}"));
         Self {
-            data_dir: data_dir.path().display().to_string(),
-            node: rescue.me.id.0,
-            cluster_id: data_dir.cluster_id(),
-            needed: !rescue.is_unnecessary,
-            executed,
-            metadata_end_offset: rescue.known_end.0,
-            last_change: rescue.changed_at.map(datetime::format),
-            damaged: rescue.damaged.as_ref().map(|path| path.display().to_string()),
-            other_voters: rescue.other_voters.keys().map(|id| id.0).collect(),
-            topics: rescue.image().topic_count(),
-            rebuilt_topics: rescue.rescued.rebuilt_topics.clone(),
-            partitions_waiting,
+            data_dir: data_dir.display().to_string(),
+            node: report.node.0,
+            cluster_id: report.cluster_id,
+            needed: report.is_needed,
+            executed: report.is_executed,
+            metadata_end_offset: report.metadata_end.0,
+            last_change: report.changed_at.map(datetime::format),
+            damaged: report.damaged.map(|path| path.display().to_string()),
+            other_voters: report.other_voters.iter().map(|id| id.0).collect(),
+            topics: report.topic_count,
+            rebuilt_topics: report.rebuilt_topics,
+            partitions_waiting: waiting.collect(),
         }
     }
 
