@@ -11,7 +11,8 @@ use super::vote_file::{self, VoteState};
 use super::{InitialController, MetadataError, recovery, repair, snapshot};
 use crate::registration::peer_address;
 use crate::start::features::FINALIZED;
-use crate::storage::log::{DataDir, LogError, dir_name};
+use crate::storage::disk::{Disk, OpenMode};
+use crate::storage::log::{DataDir, LogError, METADATA_FILE, dir_name};
 use highwater_core::ids::{BrokerId, Offset, TopicPartition};
 use highwater_core::metadata::rescue::{LocalPartitionLog, RescuedMetadata, SurvivingNode};
 use highwater_core::metadata::{Controller, METADATA_TOPIC, MetadataImage};
@@ -20,7 +21,7 @@ use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
 use highwater_core::transport::{PEER_LISTENER, PeerAddress};
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// The reason why a quorum cannot be recovered from a data directory.
 #[derive(Debug, thiserror::Error)]
@@ -137,6 +138,7 @@ impl RescuePlan {
             log.close()?;
             data_dir.sync_dir()?;
         }
+        sync_topic_id(disk, &log_dir)?;
         snapshot::write(disk, &log_dir, self.snapshot, &self.rescued.image, &self.voters, self.now)
             .map_err(MetadataError::Snapshot)?;
         Ok(())
@@ -146,6 +148,18 @@ impl RescuePlan {
     pub const fn image(&self) -> &MetadataImage {
         &self.rescued.image
     }
+}
+
+/// Makes the file that identifies the topic of `log_dir` durable. A log syncs that file only with its first
+/// records, and opening a log deletes all files of a directory that lacks it, including a snapshot.
+fn sync_topic_id(disk: &dyn Disk, log_dir: &Path) -> Result<(), LogError> {
+    let path = log_dir.join(METADATA_FILE);
+    let synced = disk.open(&path, OpenMode::Write).and_then(|file| file.sync_now());
+    synced.and_then(|()| disk.sync_dir(log_dir).now()).map_err(|source| LogError::Io {
+        what: "sync",
+        path,
+        source,
+    })
 }
 
 /// Returns the copy of the metadata in `data_dir` whose intact part reaches the highest offset. The candidates
