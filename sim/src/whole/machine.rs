@@ -5,8 +5,10 @@
 //! compares the recovered logs with the logs from before the crash.
 
 mod offline;
+mod start_options;
 
 pub(crate) use offline::MachineSnapshot;
+pub(crate) use start_options::StartOptions;
 
 use crate::shared::check::dump::{LogDump, LogReader};
 use crate::shared::check::log::{self, CrashLoss};
@@ -105,6 +107,7 @@ pub struct SimMachine {
     peer_port: u16,
     wall_error: WallClockOffset,
     logs: Arc<NodeLogReaders>,
+    start_options: StartOptions,
 }
 
 /// The readers through which the oracles read the partition logs and the metadata log of one node process. Each
@@ -182,6 +185,7 @@ impl SimMachine {
             controllers: Vec::new(),
             peer_port: PEER_PORT,
             wall_error: WallClockOffset::default(),
+            start_options: StartOptions::default(),
         }
     }
 
@@ -283,7 +287,8 @@ impl SimMachine {
     pub async fn start(&mut self) -> bool {
         self.record_key_event("start");
         let disk = self.disk.clone();
-        let config = self.node_config();
+        let mut config = self.node_config();
+        let move_door = self.apply_start_options(&mut config);
         self.logs = NodeLogReaders::new(&disk);
         let logs = self.logs.clone();
         let (meta, wall_error) = (self.meta.clone(), self.wall_error.clone());
@@ -312,7 +317,7 @@ impl SimMachine {
                 disk: Arc::new(disk),
                 open_meta_store: Box::new(move |_| Ok(meta)),
                 open_peers,
-                move_door: None,
+                move_door,
                 control: tokio::runtime::Handle::current(),
             };
             let runtime =

@@ -5,6 +5,12 @@ use highwater_core::ids::{BrokerId, Offset, TopicId};
 use highwater_core::metadata::{BrokerState, ConfigResource, MetadataImage};
 use highwater_core::sorted::{SortedMap, SortedSet};
 
+/// Whether an operator has recovered a lost quorum between two offsets of the metadata log. The recovery skips
+/// billions of offsets, and undoes the changes that its survivor lacks, so neither image continues the other.
+const fn has_recovery_between(one: Offset, other: Offset) -> bool {
+    one.0.abs_diff(other.0) > i32::MAX as u64
+}
+
 /// O37: checks that two nodes that have applied the metadata log up to the same offset have equal images. Each
 /// argument is a node id and that node's image.
 pub fn check_images_equal(one: (i32, &MetadataImage), other: (i32, &MetadataImage)) -> Result<(), String> {
@@ -20,12 +26,15 @@ pub fn check_images_equal(one: (i32, &MetadataImage), other: (i32, &MetadataImag
 }
 
 /// O37: checks that a snapshot of `image` restores to an equal image, and that a snapshot of `before` plus the
-/// delta to `image` does too.
+/// delta to `image` does too, unless a lost quorum was recovered in between.
 pub fn check_snapshot_and_delta(before: &MetadataImage, image: &MetadataImage) -> Result<(), String> {
     image.assert_invariants();
     let offset = image.offset();
     if MetadataImage::restore(&image.snapshot(), offset) != *image {
         return Err(format!("a snapshot at offset {offset} restores metadata that differ from the log's"));
+    }
+    if has_recovery_between(before.offset(), offset) {
+        return Ok(());
     }
     let changes = image.changes_since(before);
     if MetadataImage::restore(before.snapshot().iter().chain(&changes), offset) != *image {
@@ -39,7 +48,7 @@ pub fn check_snapshot_and_delta(before: &MetadataImage, image: &MetadataImage) -
 
 /// O38: checks that a broker's epoch never decreases along the metadata log, and that no fenced broker leads a
 /// partition. `known` records, for each broker, the highest offset observed and the broker's epoch at that
-/// offset. Lagging nodes may have older epochs.
+/// offset. Lagging nodes may have older epochs. O90 compares the epochs across the recovery of a lost quorum.
 pub fn check_brokers(
     node: i32,
     image: &MetadataImage,
@@ -49,7 +58,7 @@ pub fn check_brokers(
         let epoch = registration.epoch.0;
         let (seen_offset, newest) = *known.entry(id).or_insert((image.offset(), epoch));
         let is_monotonic = if image.offset() >= seen_offset { epoch >= newest } else { epoch <= newest };
-        if !is_monotonic {
+        if !is_monotonic && !has_recovery_between(seen_offset, image.offset()) {
             let offset = image.offset();
             return Err(format!(
                 "broker {id} has epoch {newest} at offset {seen_offset} and, on node {node}, {epoch} at {offset}"
@@ -110,9 +119,16 @@ pub struct KnownTopics {
 }
 
 /// O12: checks that a topic id always belongs to one topic name and never reappears after the topic's deletion.
-/// A topic recreated under the same name must have a new id.
+/// A topic recreated under the same name must have a new id. The recovery of a lost quorum starts a new history.
 pub fn check_topic_ids_not_reused(image: &MetadataImage, known: &mut KnownTopics) -> Result<(), String> {
     let offset = image.offset();
+    if let Some(newest) = known.checked_offsets.last().filter(|newest| has_recovery_between(**newest, offset))
+    {
+        if offset < *newest {
+            return Ok(());
+        }
+        known.by_id.clear();
+    }
     if !known.checked_offsets.insert(offset) {
         return Ok(());
     }

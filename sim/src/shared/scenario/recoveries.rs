@@ -3,14 +3,53 @@
 use serde::{Deserialize, Serialize};
 
 /// A loss of the cluster's own state with which a cluster run can end, and from which an operator recovers it.
+/// With fewer than three nodes, every kind runs as `DamagedSurvivor`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RecoveryKind {
-    /// A majority of the voters lose their disks, and an operator runs `recover-quorum`.
+    /// A majority of the voters lose their disks, and an operator runs `recover-quorum` on a survivor that has
+    /// all metadata.
     LostQuorum,
+    /// The survivor has missed the last metadata changes and records.
+    LaggingSurvivor,
+    /// The survivor's metadata are damaged or missing.
+    DamagedSurvivor,
+    /// A power loss interrupts `recover-quorum`, and the operator repeats the command.
+    InterruptedRecovery,
+    /// A majority of the old voters return, and learn of the recovery but cannot fetch the new metadata.
+    SupersededVoters,
+    /// A majority of the old voters keep running behind a network partition, which ends after the recovery.
+    SecondCluster,
+    /// The operator recovers the quorum on two survivors.
+    RivalRecoveries,
+    /// The operator runs `recover-quorum` although the quorum is not lost.
+    RefusedRecovery,
+    /// The only dedicated controller loses its disk, and the operator recovers the quorum from a broker.
+    LostController,
+    /// Partitions of all four coordinators' topics lose their only replica.
+    LostInternalTopics,
+    /// An operator builds a cluster node by node, and gets the start options wrong along the way.
+    MisconfiguredStarts,
+    /// The only dedicated controller returns with an empty disk under the same cluster id. A known failure.
+    WipedController,
+    /// The operator recovers the quorum from a broker although another broker runs with newer metadata. A known
+    /// failure.
+    StaleRecovery,
 }
 
 impl RecoveryKind {
     /// The endings from which a run draws one. An ending that is listed twice is twice as likely.
-    pub const DRAWN: &[Self] = &[Self::LostQuorum];
+    pub const DRAWN: &[Self] = &[
+        Self::LostQuorum,
+        Self::LaggingSurvivor,
+        Self::DamagedSurvivor,
+        Self::DamagedSurvivor,
+        Self::SupersededVoters,
+        Self::SecondCluster,
+        Self::RivalRecoveries,
+        Self::RefusedRecovery,
+        Self::LostController,
+        Self::LostInternalTopics,
+        Self::MisconfiguredStarts,
+    ];
 }
