@@ -147,7 +147,8 @@ impl QuorumHistory {
 /// `snapshots` covers the replicas that can be inspected. A voter without a snapshot, or whose disk has since
 /// been lost, is assumed to have stored the records. Any voter set from the high watermark on may supply the
 /// majority: a leader uses its newest voter set even before that set commits, and a restarted replica knows
-/// only an earlier high watermark.
+/// only an earlier high watermark. So may the newest voter set of a longer log, because a follower can learn the
+/// high watermark before it has fetched the record with the leader's voter set.
 pub fn check_majority_has_committed(
     snapshot: &QuorumReplicaSnapshot,
     snapshots: &[QuorumReplicaSnapshot],
@@ -164,7 +165,9 @@ pub fn check_majority_has_committed(
         let holders = voters.iter().filter(|(id, voter)| has_committed(*id, voter.directory_id));
         holders.count() >= voters.majority()
     };
-    if snapshot.voters.iter().any(|voters| voters.is_empty() || has_majority(voters)) {
+    let longer_logs = snapshots.iter().filter(|other| other.end > snapshot.end);
+    let mut candidates = snapshot.voters.iter().chain(longer_logs.filter_map(|other| other.voters.last()));
+    if candidates.any(|voters| voters.is_empty() || has_majority(voters)) {
         return Ok(());
     }
     let ends: Vec<_> = snapshots
