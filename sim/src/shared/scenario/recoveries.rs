@@ -44,6 +44,7 @@ impl RecoveryKind {
         Self::LaggingSurvivor,
         Self::DamagedSurvivor,
         Self::DamagedSurvivor,
+        Self::InterruptedRecovery,
         Self::SupersededVoters,
         Self::SecondCluster,
         Self::RivalRecoveries,

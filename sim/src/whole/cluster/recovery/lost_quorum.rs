@@ -175,6 +175,8 @@ impl RecoveryRun<'_> {
         let (ledger, from) = self.prepare_for_damage().await?;
         let lost = self.kill_others(index);
         self.cluster.stop(index).await;
+        // A power loss may remove logs that never had a record, so the model must not see those.
+        self.cluster.machines[index].remount();
         let survivor = if self.rng.happens(700) {
             let damage = *self.rng.pick(MetadataDamage::ALL);
             self.damage(index, &self.disk(index), damage, from)
