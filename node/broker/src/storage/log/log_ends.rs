@@ -95,7 +95,7 @@ impl LogEnds {
         true
     }
 
-    /// Records that the log has reached the offset `end`, after a successful append.
+    /// Records that the log has reached the offset `end`, after a successful append or a recovery.
     pub(super) fn record(&self, tp: TopicPartition, end: Offset) {
         let mut table = self.table.lock();
         if table.file.is_none() {

@@ -175,6 +175,10 @@ impl LogRecovery<'_> {
         }
         self.check_recorded_end(active)?;
         let end = active.end;
+        if end > point.flushed {
+            // A power loss has emptied `log-ends`, and an idle log has no append that would record its end again.
+            self.recovery_points.log_ends.record(self.tp, end);
+        }
         let epoch = segments.iter().rev().find(|s| s.size > 0).map_or(LeaderEpoch::NONE, |s| s.index.epoch());
         let generation = segments.iter().map(|s| s.index.generation()).max().unwrap_or(0);
         // Directory entries that a killed process created may never have been synced, however old they are.
