@@ -365,8 +365,8 @@ impl LocalReplicas {
         }
     }
 
-    /// Stops a replica and, if its log is open, schedules the deletion of the log directory. Also forgets the
-    /// replica's checkpoint and health status.
+    /// Stops a replica and schedules the deletion of its log directory, also if the log failed to open: a new
+    /// topic of the same name needs that directory. Also forgets the replica's checkpoint and health status.
     fn remove_replica(&self, topic: &str, id: TopicPartition, entry: PartitionEntry) {
         if let PartitionEntry::Online(partition) | PartitionEntry::Corrupt(_, Some(partition)) = entry {
             partition.remove();
@@ -375,6 +375,8 @@ impl LocalReplicas {
                 Ok(Err(error)) => tracing::error!(topic, %error, "failed to delete the log directory"),
                 Err(broken) => tracing::error!(topic, error = %broken, "failed to delete the log directory"),
             }
+        } else if let Err(error) = self.data_dir.delete_unopened_log(topic, id) {
+            tracing::error!(topic, %error, "failed to delete the log directory");
         }
         self.checkpoints.remove(id);
         self.membership.replica_removed(id);

@@ -360,12 +360,17 @@ impl DataDir {
         let dirs = entries.iter().filter(|e| e.kind == EntryKind::Dir);
         let logs = dirs.filter_map(|entry| {
             let (topic, partition) = parse_dir_name(&entry.name)?;
-            let metadata = self.path.join(&entry.name).join(METADATA_FILE);
-            let text = read_all(&*self.context.disk, &metadata, METADATA_BYTES_MAX);
-            let topic_id = text.ok().and_then(|text| identity::decode(&text));
-            Some(LogDirEntry { topic: topic.to_owned(), partition, topic_id })
+            Some(self.log_dir_entry(topic, partition))
         });
         Ok(logs.collect())
+    }
+
+    /// Describes the directory of a partition, with the topic id that is stored there.
+    pub(super) fn log_dir_entry(&self, topic: &str, partition: PartitionIndex) -> LogDirEntry {
+        let metadata = self.path.join(dir_name(topic, partition)).join(METADATA_FILE);
+        let text = read_all(self.disk(), &metadata, METADATA_BYTES_MAX);
+        let topic_id = text.ok().and_then(|text| identity::decode(&text));
+        LogDirEntry { topic: topic.to_owned(), partition, topic_id }
     }
 
     /// Opens and recovers a partition's log, or creates it if it does not exist. A missing log that once had

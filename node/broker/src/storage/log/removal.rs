@@ -60,6 +60,13 @@ impl DataDir {
         }
     }
 
+    /// Like [`DataDir::delete_log`], but for a log that failed to open. Does nothing unless the directory has the
+    /// topic id of `tp`.
+    pub(crate) fn delete_unopened_log(&self, topic: &str, tp: TopicPartition) -> Result<(), LogError> {
+        let log_dir = self.log_dir_entry(topic, tp.partition);
+        if log_dir.topic_id == Some(tp.topic_id) { self.delete_stray(&log_dir) } else { Ok(()) }
+    }
+
     /// Renames a log's directory to mark it as deleted, and queues it for removal. Returns the new path. If
     /// `may_have_readers` is set, the files stay for `file.delete.delay.ms` so that reads in progress can
     /// finish.
