@@ -143,6 +143,12 @@ impl SpareSpace {
         &self.in_flight_ops
     }
 
+    /// Counts a write or sync as in flight until the returned guard is dropped, so that the disk monitor notices
+    /// if it stalls.
+    pub fn track_operation(&self) -> impl Drop + '_ {
+        self.in_flight_ops.start()
+    }
+
     /// Sets the notifier that is triggered when the spare space is released, so that its worker can restore the
     /// space.
     pub fn set_restore_notifier(&self, notifier: &WorkerNotifier) {
@@ -252,7 +258,7 @@ impl SpareSpace {
     /// Runs an operation that may need disk space. If the disk is full, releases the spare space and retries
     /// the operation.
     fn retry_if_full<T>(&self, operation: impl Fn() -> io::Result<T>) -> io::Result<T> {
-        let _in_flight = self.in_flight_ops.start();
+        let _in_flight = self.track_operation();
         match operation() {
             Err(error) if is_full(&error) => {
                 let is_released = self.release();
@@ -316,7 +322,7 @@ impl Disk for SpareSpaceDisk {
     }
 
     fn sync_dir(&self, dir: &Path) -> Submitted<()> {
-        let _in_flight = self.0.in_flight_ops.start();
+        let _in_flight = self.0.track_operation();
         self.0.disk.sync_dir(dir)
     }
 
@@ -395,17 +401,17 @@ impl DiskFile for SpareSpaceFile {
     }
 
     fn sync(&self) -> Submitted<()> {
-        let _in_flight = self.spare_space.in_flight_ops.start();
+        let _in_flight = self.spare_space.track_operation();
         self.file.sync()
     }
 
     fn sync_now(&self) -> io::Result<()> {
-        let _in_flight = self.spare_space.in_flight_ops.start();
+        let _in_flight = self.spare_space.track_operation();
         self.file.sync_now()
     }
 
     fn truncate(&self, len: u64) -> io::Result<()> {
-        let _in_flight = self.spare_space.in_flight_ops.start();
+        let _in_flight = self.spare_space.track_operation();
         self.file.truncate(len)
     }
 
