@@ -591,9 +591,11 @@ impl FaultInjector {
     }
 
     fn random_disk_errors(&mut self) -> DiskFaults {
+        // On a slow disk, the error arrives only with the operation's completion.
+        let base = DiskFaults { slow_permille: *self.rng.pick(&[0, 500]), ..DiskFaults::default() };
         match self.rng.below(2) {
-            0 => DiskFaults { append_error_permille: *self.rng.pick(&[20, 200]), ..DiskFaults::default() },
-            _ => DiskFaults { sync_error_permille: *self.rng.pick(&[50, 500]), ..DiskFaults::default() },
+            0 => DiskFaults { append_error_permille: *self.rng.pick(&[20, 200]), ..base },
+            _ => DiskFaults { sync_error_permille: *self.rng.pick(&[50, 500]), ..base },
         }
     }
 }
