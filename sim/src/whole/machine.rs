@@ -7,8 +7,8 @@
 mod offline;
 mod start_options;
 
-pub(crate) use offline::MachineSnapshot;
 pub(crate) use start_options::StartOptions;
+pub(crate) use offline::{MachineSnapshot, StoppedLog};
 
 use crate::shared::check::dump::{LogDump, LogReader};
 use crate::shared::check::log::{self, CrashLoss};

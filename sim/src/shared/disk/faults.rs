@@ -16,6 +16,11 @@ pub struct DiskFaults {
     pub is_stalled: bool,
     /// The disk's capacity for file contents, or `None` for unlimited.
     pub capacity_bytes: Option<u64>,
+    /// Whether the files of the metadata log can exceed `capacity_bytes`. A real node preallocates space for
+    /// thousands of metadata changes, whereas a simulated node's reserve lasts only for a moment.
+    pub has_metadata_reserve: bool,
+    /// Whether preallocation succeeds without reserving anything, as on ZFS.
+    pub is_copy_on_write: bool,
     /// Whether renaming fails for the directories that exist at injection time, as it does for a container
     /// image's directories on overlayfs.
     pub has_unrenamable_dirs: bool,

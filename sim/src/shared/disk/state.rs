@@ -150,6 +150,11 @@ impl SimDisk {
         state.faults = faults;
     }
 
+    /// Returns the disk's fault settings.
+    pub fn faults(&self) -> DiskFaults {
+        self.state().faults.clone()
+    }
+
     /// Sets whether the disk reports less free space than `highwater.disk.free.bytes.min`, instead of its
     /// actual free space.
     pub fn set_low(&self, is_low: bool) {
@@ -195,10 +200,10 @@ impl SimDisk {
         self.state().frozen.is_some()
     }
 
-    /// Whether append or sync errors are currently being injected.
+    /// Whether append or sync errors are currently being injected, or the disk's capacity is limited.
     pub fn is_failing(&self) -> bool {
-        let state = self.state();
-        state.faults.append_error_permille > 0 || state.faults.sync_error_permille > 0
+        let faults = self.faults();
+        faults.append_error_permille > 0 || faults.sync_error_permille > 0 || faults.capacity_bytes.is_some()
     }
 
     /// Whether faults that can make a log fail were active at any time since the node's last restart. If so,
@@ -335,6 +340,12 @@ impl SimDiskState {
         usize::try_from(capacity).unwrap_or(usize::MAX).saturating_sub(self.contents.used_bytes())
     }
 
+    /// Returns the number of bytes by which the file `inode` can grow.
+    fn free_bytes_for(&self, inode: u64) -> usize {
+        let is_reserved = self.faults.has_metadata_reserve && self.contents.is_metadata_file(inode);
+        if is_reserved { usize::MAX } else { self.free_bytes() }
+    }
+
     fn submit(&mut self, result: io::Result<()>) -> Submitted<()> {
         if !self.rng.happens(self.faults.slow_permille) {
             return Submitted::Done(result);
@@ -360,7 +371,7 @@ impl SimDiskState {
     }
 
     fn append(&mut self, inode: u64, position: usize, bytes: &[u8]) -> io::Result<()> {
-        let free_bytes = self.free_bytes();
+        let free_bytes = self.free_bytes_for(inode);
         let needed = (position + bytes.len()).saturating_sub(self.contents.inode_mut(inode).allocated());
         if needed > free_bytes {
             let fits = bytes.len() - (needed - free_bytes).min(bytes.len());
@@ -386,6 +397,16 @@ impl DiskContents {
             .filter_map(|node| if let DirTarget::File(inode) = node { Some(*inode) } else { None })
             .collect();
         files.iter().map(|inode| self.inodes[inode].allocated()).sum()
+    }
+
+    /// Whether the file `inode` is in the directory of the metadata log.
+    fn is_metadata_file(&self, inode: u64) -> bool {
+        self.dirs.values().any(|parent| match parent.visible.get(METADATA_LOG_DIR) {
+            Some(DirTarget::Dir(dir)) => {
+                self.dirs[dir].visible.values().any(|it| *it == DirTarget::File(inode))
+            }
+            Some(DirTarget::File(_)) | None => false,
+        })
     }
 
     fn inode_mut(&mut self, inode: u64) -> &mut Inode {
@@ -690,14 +711,22 @@ impl DiskFile for SimFile {
 
     fn preallocate(&self, from: u64, len: u64) -> io::Result<()> {
         self.disk.mutate(DiskOperation::Write, |state| {
+            if state.faults.is_copy_on_write {
+                return Ok(());
+            }
             let end = (from + len) as usize;
             let allocated = state.contents.inode_mut(self.inode).allocated();
-            if end.saturating_sub(allocated) > state.free_bytes() {
+            if end.saturating_sub(allocated) > state.free_bytes_for(self.inode) {
                 return Err(io::ErrorKind::StorageFull.into());
             }
             state.contents.inode_mut(self.inode).reserve(end);
             Ok(())
         })
+    }
+
+    fn owns(&self, bytes: u64) -> io::Result<bool> {
+        let state = self.disk.state();
+        Ok(!state.faults.is_copy_on_write || state.contents.inodes[&self.inode].allocated() as u64 >= bytes)
     }
 
     fn truncate(&self, len: u64) -> io::Result<()> {

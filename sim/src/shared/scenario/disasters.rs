@@ -1,4 +1,4 @@
-//! The endings of a run that destroy data on the nodes' disks.
+//! The endings of a run that damage, fill or stall the nodes' disks.
 
 use serde::{Deserialize, Serialize};
 
@@ -17,10 +17,29 @@ pub enum DisasterKind {
     Blackout,
     /// An operator unregisters a broker that is still running and leads a partition.
     UnregisteredLeader,
+    /// The only replica of a partition loses files, segments or batches while its node is down.
+    LostLastCopy,
+    /// A sealed segment of the only replica is emptied while its node is down.
+    EmptiedSegment,
+    /// A node that has the only replica of a partition loses the files that it can rebuild.
+    DamagedDerivedFiles,
+    /// The same replica loses a segment twice, while other replicas are intact.
+    RepeatedDamage,
+    /// A leader's disk fills up, and is freed again.
+    FullDisk,
+    /// A leader's disk stalls for longer than `highwater.disk.stall.ms`.
+    StalledDisk,
+    /// A client searches by timestamp while a deletion of records waits for a stalled disk.
+    SearchDuringStall,
+    /// A second process with an empty disk starts with the id of a running node.
+    DuplicateNodeId,
+    /// A second process starts on a copy of the disk of a running node.
+    ClonedNode,
 }
 
 impl DisasterKind {
-    /// The endings from which a run draws one. An ending that is listed twice is twice as likely.
+    /// The endings from which a run draws one. An ending that is listed twice is twice as likely. The
+    /// endings that leave the cluster intact are drawn separately, as audits that precede these.
     pub const DRAWN: &[Self] = &[
         Self::DamagedRecords,
         Self::DamagedOffsets,

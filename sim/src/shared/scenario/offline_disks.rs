@@ -1,9 +1,9 @@
-//! The faults that change a node's disk while the node is down, as a scenario schedules them.
+//! The faults that change a node's disk, most of them while the node is down, as a scenario schedules them.
 
 use serde::{Deserialize, Serialize};
 
-/// A change to a node's disk. Each kind except `SnapshotDisk` first kills the node if it is running. The run's
-/// seed selects the log, the file and the position.
+/// A change to a node's disk. Unless its description says otherwise, each kind first kills the node if it is
+/// running. The run's seed selects the log, the file and the position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum OfflineDiskFaultKind {
@@ -11,6 +11,15 @@ pub enum OfflineDiskFaultKind {
     RemoveLog,
     /// Truncates a segment of a partition's log, and removes all later segments.
     ShortenLog,
+    /// Removes a flushed segment that is not the last one of its log.
+    RemoveSegment,
+    /// Removes or damages the file `partition.metadata` of a partition that has records.
+    DamageTopicId,
+    /// Removes or damages files that the node can rebuild without any loss: indexes, producer snapshots,
+    /// checkpoints, `log-ends`, and `meta.properties` or its copy.
+    DamageDerivedFiles,
+    /// Removes or damages the file `recovery-points`.
+    DamageRecoveryPoints,
     /// Detaches the disk and mounts it again. The page cache gets a new identity, and unsynced writes may be
     /// lost.
     Remount,
@@ -26,6 +35,26 @@ pub enum OfflineDiskFaultKind {
     DamageMetadataLog,
     /// Flips a bit in the newest metadata snapshot.
     DamageMetadataSnapshot,
+    /// Removes the directory of the metadata log.
+    RemoveMetadataLog,
+    /// Flips a bit in the file that holds the node's vote.
+    DamageVote,
+    /// Replaces the disk with a new file system, which contains only `lost+found`.
+    ReplaceDisk,
+    /// Tries to start the node on a copy of another node's disk, and then gives it its own disk back.
+    CopyDisk,
+    /// Tries to start the node on data directories that it must reject for other reasons, such as a newer
+    /// format, and then gives it its own disk back.
+    ForeignDirectory,
+    /// Makes it impossible to rename the existing directories, as on overlayfs. The node keeps running.
+    PinDirectories,
+    /// Another process takes the disk's free space. Space that the node releases stays free. The node keeps
+    /// running.
+    FillDisk,
+    /// Like `FillDisk`, but the other process also takes all space that the node releases.
+    ExhaustDisk,
+    /// Ends `FillDisk` or `ExhaustDisk`. The node keeps running.
+    FreeDisk,
 }
 
 /// A scheduled change to a node's disk. It follows the scenario's other faults that have the same time.

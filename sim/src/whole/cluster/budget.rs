@@ -1,8 +1,8 @@
 //! The fault budget: which combinations of faults cannot lose acknowledged records, according to KIP-966.
 //!
 //! Only one replica at a time, which is `min.insync.replicas` - 1, may lose records. That happens through an
-//! empty disk, or through a power loss when acks do not wait for the disk. Only one disk may be lost in a run,
-//! because it belonged to a voter.
+//! empty disk, or through a power loss when acks do not wait for the disk. A lost disk belonged to a voter, so no
+//! other node may lose its disk until all nodes are voters again.
 //!
 //! When acks wait for the disk, a power loss loses nothing, but the controller must still assume that it did:
 //! such a node leads only if no other replica is left. All nodes may therefore lose power together, but not
@@ -18,9 +18,10 @@
 //! would exceed the budget, even if that second node's disk has not failed.
 //!
 //! A log that is removed or shortened while its node is down counts as a failed log, and so does a disk that is
-//! rolled back. A remount counts as a power loss. Damaged metadata cost the node its vote, as a lost disk does,
-//! so a run has only one of these two faults.
+//! full or rolled back. A remount counts as a power loss. Damaged metadata cost the node its vote, as a lost
+//! disk does.
 
+use crate::whole::history::PartitionKey;
 use crate::whole::machine::CrashKind;
 use highwater_core::sorted::SortedSet;
 
@@ -36,11 +37,18 @@ pub(super) struct FaultBudget {
     /// The nodes that lost power with durable acks and have not caught up yet. They lost no acknowledged
     /// records, but the controller must assume that they did, so no disk may be replaced meanwhile.
     unclean_nodes: SortedSet<i32>,
-    /// Whether a disk was replaced in this run. A machine with an empty disk is no longer a voter, so a run
-    /// allows only one replacement.
+    /// Whether `lossy_node` has yet to replace a log whose files were changed while it was down. A disk error
+    /// during that repair would leave the damaged log in place, without the evidence of its damage.
+    is_replacing_log: bool,
+    /// Whether a disk was replaced in this run.
     was_disk_wiped: bool,
-    /// Whether a node's metadata were damaged in this run, which also costs that node its vote.
-    was_metadata_damaged: bool,
+    /// The node that has lost its vote through an empty disk or damaged metadata, and has not regained it.
+    lost_voter: Option<i32>,
+    /// The nodes whose metadata were damaged in this run.
+    damaged_metadata: SortedSet<i32>,
+    /// The replicas whose index files were damaged in this run. Only an index reveals a corrupted base offset
+    /// or leader epoch, so their segments must stay intact.
+    damaged_indexes: SortedSet<(i32, PartitionKey)>,
     /// The node whose replacement disk is not yet registered in the metadata.
     unregistered_disk: Option<i32>,
 }
@@ -54,8 +62,11 @@ impl FaultBudget {
             is_durable,
             lossy_node: None,
             unclean_nodes: SortedSet::new(),
+            is_replacing_log: false,
             was_disk_wiped: false,
-            was_metadata_damaged: false,
+            lost_voter: None,
+            damaged_metadata: SortedSet::new(),
+            damaged_indexes: SortedSet::new(),
             unregistered_disk: None,
         }
     }
@@ -81,9 +92,9 @@ impl FaultBudget {
     }
 
     /// Whether the disk of `node` can fail temporarily, which takes its logs offline. That is allowed unless
-    /// another node may have lost data and has not caught up yet.
+    /// another node may have lost data and has not caught up yet, or `node` is replacing a lost log.
     pub(super) fn can_fail_disk(&self, node: i32) -> bool {
-        self.lossy_node.is_none_or(|lossy_node| lossy_node == node)
+        !self.is_replacing_log && self.lossy_node.is_none_or(|lossy_node| lossy_node == node)
     }
 
     /// Records a temporary failure of the disk of `node`.
@@ -91,11 +102,33 @@ impl FaultBudget {
         self.lossy_node = Some(node);
     }
 
+    /// Records that files of a log were removed or changed while `node` was down.
+    pub(super) const fn record_log_loss(&mut self, node: i32) {
+        self.lossy_node = Some(node);
+        self.is_replacing_log = true;
+    }
+
+    /// Records that index files of the replica of `key` on `node` were damaged.
+    pub(super) fn record_index_damage(&mut self, node: i32, key: PartitionKey) {
+        self.damaged_indexes.insert((node, key));
+    }
+
+    /// Whether index files of the replica of `key` on `node` were damaged in this run.
+    pub(super) fn was_index_damaged(&self, node: i32, key: PartitionKey) -> bool {
+        self.damaged_indexes.contains(&(node, key))
+    }
+
     /// Whether a node can lose its disk without risking acknowledged records: the cluster has at least three
-    /// nodes, no node has lost its disk or its metadata in this run, and all nodes have caught up after their
-    /// power losses and disk failures.
+    /// nodes, no node has lost its vote, and all nodes have caught up after their power losses and disk
+    /// failures.
     pub(super) fn can_lose_disk(&self) -> bool {
-        self.nodes >= 3 && !self.was_disk_wiped && !self.was_metadata_damaged && !self.is_used()
+        self.nodes >= 3 && self.lost_voter.is_none() && !self.is_used()
+    }
+
+    /// Whether `node`, which has already lost its vote, can lose its disk. It need not have caught up, but all
+    /// other nodes must have.
+    pub(super) fn can_lose_disk_again(&self, node: i32) -> bool {
+        self.lost_voter == Some(node) && self.can_fail_disk(node) && self.unclean_nodes.is_empty()
     }
 
     /// Records a crash of `node`. A power loss restricts further faults until the node has caught up, whereas a
@@ -113,13 +146,30 @@ impl FaultBudget {
     /// Records that the disk of `node` was replaced with an empty one.
     pub(super) fn record_disk_loss(&mut self, node: i32) {
         self.was_disk_wiped = true;
+        self.lost_voter = Some(node);
         self.lossy_node = Some(node);
         self.unregistered_disk = Some(node);
     }
 
-    /// Records that a node's metadata log or snapshot was damaged. Its partitions are intact.
-    pub(super) const fn record_metadata_damage(&mut self) {
-        self.was_metadata_damaged = true;
+    /// Records that the metadata log, snapshot or vote of `node` was damaged. Its partitions are intact.
+    pub(super) fn record_metadata_damage(&mut self, node: i32) {
+        self.lost_voter = Some(node);
+        self.damaged_metadata.insert(node);
+    }
+
+    /// Whether the metadata of `node` were damaged in this run.
+    pub(super) fn was_metadata_damaged(&self, node: i32) -> bool {
+        self.damaged_metadata.contains(&node)
+    }
+
+    /// Whether a node has lost its vote and has not regained it.
+    pub(super) const fn has_lost_voter(&self) -> bool {
+        self.lost_voter.is_some()
+    }
+
+    /// Records that all nodes are voters again.
+    pub(super) const fn record_voters_restored(&mut self) {
+        self.lost_voter = None;
     }
 
     /// Whether any node has lost its disk in this run.
@@ -148,6 +198,7 @@ impl FaultBudget {
         let was_lossy = self.lossy_node == Some(node);
         if was_lossy {
             self.lossy_node = None;
+            self.is_replacing_log = false;
         }
         self.unclean_nodes.remove(&node) || was_lossy
     }
@@ -221,7 +272,10 @@ mod tests {
             (budget.limit_crash_kind(1, CrashKind::PowerLoss), budget.crash_kind_for_all()),
             (CrashKind::Kill, CrashKind::Kill)
         );
-        assert!(budget.record_caught_up(3) && !budget.can_lose_disk(), "only one disk per run");
+        assert!(budget.record_caught_up(3) && !budget.can_lose_disk(), "3 has no vote");
+        assert!(budget.can_lose_disk_again(3) && !budget.can_lose_disk_again(1));
         assert_eq!(budget.crash_kind_for_all(), CrashKind::PowerLoss);
+        budget.record_voters_restored();
+        assert!(budget.can_lose_disk());
     }
 }

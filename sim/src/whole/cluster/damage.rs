@@ -78,14 +78,17 @@ impl SimCluster {
 
     /// Returns the sealed segments of the node at `index` whose records are all committed and flushed, as
     /// candidates for corruption. Skips compacted topics. Also skips logs that were corrupted before, because a
-    /// node retains the first damaged log for the operator and does not set a second one aside.
+    /// node retains the first damaged log for the operator and does not set a second one aside, and logs
+    /// whose indexes were damaged.
     fn sealed_segments(&self, index: usize) -> Vec<SealedSegment> {
         let machine = &self.machines[index];
         let Some(node) = machine.node() else { return Vec::new() };
         let mut candidates = Vec::new();
         for partition in node.partition_table().all() {
             let key = (Uuid(partition.id().topic_id.0), partition.id().partition.0);
-            if self.was_damaged(machine.id(), key) || COMPACTED_TOPICS.contains(&&**partition.topic()) {
+            let was_damaged =
+                self.was_damaged(machine.id(), key) || self.budget.was_index_damaged(machine.id(), key);
+            if was_damaged || COMPACTED_TOPICS.contains(&&**partition.topic()) {
                 continue;
             }
             let sealed = partition.inspect(|replica: &Replica, log: &Log| {
@@ -100,16 +103,23 @@ impl SimCluster {
         candidates
     }
 
-    /// Whether the log of `key` on `node` was corrupted, removed or shortened at any time in this run.
+    /// Whether [`SimCluster::ever_damaged_replicas`] lists the log of `key` on `node`.
     pub(super) fn was_damaged(&self, node: i32, key: PartitionKey) -> bool {
-        self.damaged.iter().any(|log| log.node == node && log.key == key)
-            || self.lost_logs.iter().any(|log| log.node == node && log.key == key)
+        self.ever_damaged_replicas().any(|replica| replica == (node, key))
+    }
+
+    /// Returns the node and partition of each log that was corrupted, removed or shortened in this run, or that
+    /// its node [may take for damaged](super::offline_disks::FormerReplicas).
+    pub(super) fn ever_damaged_replicas(&self) -> impl Iterator<Item = (i32, PartitionKey)> {
+        let corrupted = self.damaged.iter().map(|log| (log.node, log.key));
+        let lost = self.lost_logs.iter().map(|log| (log.node, log.key));
+        corrupted.chain(lost).chain(self.former_replicas.iter())
     }
 
     /// Returns the node and partition of each replica that still uses a corrupted file, or that has not been
     /// opened since its files were removed or shortened.
     pub(super) fn damaged_replicas(&self) -> impl Iterator<Item = (i32, PartitionKey)> {
-        let lost = self.lost_logs.iter().filter(|log| !log.is_replaced).map(|log| (log.node, log.key));
+        let lost = self.lost_logs.iter().filter(|log| log.is_in_use()).map(|log| (log.node, log.key));
         self.damaged_logs().map(|log| (log.node, log.key)).chain(lost)
     }
 
@@ -126,6 +136,9 @@ impl SimCluster {
     /// contents.
     pub(super) fn update_damaged_logs(&mut self) {
         self.update_lost_logs();
+        if let Some(image) = self.oracle_state.newest_image() {
+            self.former_replicas.observe(image);
+        }
         if !self.damaged.is_empty() || !self.lost_logs.is_empty() {
             let damaged = self.damaged_replicas().collect();
             self.world.history().damaged_logs = damaged;

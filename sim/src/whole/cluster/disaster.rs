@@ -19,7 +19,7 @@ const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// The wait, in milliseconds, before a log is corrupted. It is long enough for a flush and a checkpoint,
 /// because corruption after the recovery point would look like a torn write.
-const CHECKPOINT_MS: u64 = 500;
+pub(super) const CHECKPOINT_MS: u64 = 500;
 
 impl SimCluster {
     /// Injects `disaster` into a healthy cluster whose clients have finished, and checks the recovery.
@@ -45,6 +45,15 @@ impl SimCluster {
             }
             DisasterKind::DamagedOffsets => disaster_run.damage_offsets().await,
             DisasterKind::Blackout => disaster_run.blackout().await,
+            DisasterKind::LostLastCopy => disaster_run.lose_last_copy_in_every_way().await,
+            DisasterKind::EmptiedSegment => disaster_run.empty_segment_of_last_copy().await,
+            DisasterKind::DamagedDerivedFiles => disaster_run.audit_derived_files().await,
+            DisasterKind::RepeatedDamage => disaster_run.audit_quarantine().await,
+            DisasterKind::FullDisk => disaster_run.audit_full_disk_in_every_way().await,
+            DisasterKind::StalledDisk => disaster_run.audit_stalled_disk().await,
+            DisasterKind::SearchDuringStall => disaster_run.audit_search_during_stall().await,
+            DisasterKind::DuplicateNodeId => disaster_run.audit_duplicate_node_id().await,
+            DisasterKind::ClonedNode => disaster_run.audit_cloned_node().await,
         }
     }
 }

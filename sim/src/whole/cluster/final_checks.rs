@@ -73,6 +73,7 @@ pub(super) async fn run_final_checks(
     cluster.check_agreed_settings();
     cluster.check_compacted_replicas();
     cluster.check_compacted_schemas();
+    cluster.await_tidy_data_dirs().await?;
     if plan.has_share_group {
         let leaving = clients.spawn(LeavingMember::new(client("leaver"), orders_topic.clone()).run());
         cluster
@@ -92,7 +93,11 @@ pub(super) async fn run_final_checks(
     let mut store_rng = Rng::new(plan.seed ^ STORE_AUDIT_SALT);
     cluster.audit_store(clients, &mut store_rng, &orders_topic).await?;
     run_idle_audits(plan, cluster, clients, &mut audits_rng, &orders_topic).await?;
-    let Some(ending) = plan.ending.or_else(|| draw_ending(plan, &mut audits_rng)) else {
+    let ending = plan.ending.or_else(|| draw_ending(plan, &mut audits_rng));
+    if matches!(ending, None | Some(RunEnding::Disaster(_))) {
+        cluster.audit_disks(plan, clients).await?;
+    }
+    let Some(ending) = ending else {
         if rng.happens(EXPIRY_CHECK_PERMILLE) {
             cluster.check_expiry_over_days(clients, rng, &orders_topic).await?;
         }

@@ -71,6 +71,7 @@ pub struct SimCluster {
     damaged: Vec<DamagedLog>,
     /// Every log that was removed or shortened in this run, including those already replaced.
     lost_logs: Vec<offline_disks::LostLog>,
+    former_replicas: offline_disks::FormerReplicas,
     follower_log_starts: replicas::FollowerLogStarts,
     local_logs: tiers::LocalLogRanges,
     /// A copy of the object store's contents, taken at a random time during fault injection. The run may end by
@@ -99,6 +100,7 @@ impl SimCluster {
             budget,
             damaged: Vec::new(),
             lost_logs: Vec::new(),
+            former_replicas: offline_disks::FormerReplicas::default(),
             follower_log_starts: replicas::FollowerLogStarts::default(),
             local_logs: tiers::LocalLogRanges::default(),
             bucket_copy: None,

@@ -70,7 +70,7 @@ impl OperatorFaultInjector {
     /// Injects the scenario's faults that are due.
     pub(super) async fn inject_planned(&mut self, cluster: &mut SimCluster, now_ms: u64) {
         if let Some(disks) = &mut self.disks {
-            disks.inject_planned(cluster, now_ms);
+            disks.inject_planned(cluster, now_ms).await;
         }
         if let Some(settings) = &mut self.settings {
             settings.inject_planned(cluster, now_ms).await;
@@ -89,7 +89,7 @@ impl OperatorFaultInjector {
     ) -> Vec<ScheduledStart> {
         let mut starts = Vec::new();
         if let Some(disks) = &mut self.disks {
-            starts.extend(disks.inject_random(cluster, now_ms));
+            starts.extend(disks.inject_random(cluster, now_ms).await);
         }
         if let Some(settings) = &mut self.settings {
             starts.extend(settings.inject_random(cluster, now_ms).await);

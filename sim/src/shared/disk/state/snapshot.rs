@@ -1,4 +1,4 @@
-//! Snapshots of a simulated disk, to which a run can roll the disk back while its node is down.
+//! Snapshots of a simulated disk, to which a run can roll the disk back or from which it can make a copy.
 
 use super::{DiskContents, SimDisk};
 
@@ -10,6 +10,17 @@ impl SimDisk {
     /// Takes a snapshot of the disk.
     pub fn snapshot(&self) -> DiskSnapshot {
         DiskSnapshot(self.state().contents.clone())
+    }
+
+    /// Creates a disk with the contents of `snapshot`, whose random behaviour is determined by `seed`. As on a
+    /// real copy, the page cache has an identity that the original never had.
+    pub fn from_snapshot(snapshot: &DiskSnapshot, seed: u64) -> Self {
+        let disk = Self::new(seed);
+        let mut state = disk.state();
+        state.contents = snapshot.0.clone();
+        state.boot = u64::from(u32::MAX);
+        drop(state);
+        disk
     }
 
     /// Restores the contents of `snapshot`, and returns the handle for the next incarnation. The page cache

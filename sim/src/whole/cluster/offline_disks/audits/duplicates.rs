@@ -1,0 +1,58 @@
+//! Starts a second process with the id of a running node, on the machine of a stopped node. The cluster must
+//! reject that process, and keep the original as it is (O92).
+
+use crate::shared::disk::SimDisk;
+use crate::whole::cluster::disaster_run::DisasterRun;
+use crate::whole::cluster::oracle_state;
+
+/// The time, in milliseconds, for which the second process runs.
+const DUPLICATE_MS: u64 = 2000;
+const POLL_INTERVAL_MS: u64 = 50;
+
+/// The disk on which the second process starts.
+#[derive(Clone, Copy, Debug)]
+enum DuplicateDisk {
+    Empty,
+    CopyOfOriginal,
+}
+
+impl DisasterRun<'_> {
+    pub(in crate::whole::cluster) async fn audit_duplicate_node_id(&mut self) -> Option<()> {
+        self.run_duplicate(DuplicateDisk::Empty).await
+    }
+
+    pub(in crate::whole::cluster) async fn audit_cloned_node(&mut self) -> Option<()> {
+        self.run_duplicate(DuplicateDisk::CopyOfOriginal).await
+    }
+
+    /// Does nothing unless the quorum can do without the stopped node.
+    async fn run_duplicate(&mut self, disk: DuplicateDisk) -> Option<()> {
+        if !self.cluster.can_lose_a_node() {
+            return Some(());
+        }
+        let host = self.rng.below(self.cluster.len() as u64) as usize;
+        let original = (host + 1) % self.cluster.len();
+        self.cluster.stop(host).await;
+        self.cluster.run_for(DUPLICATE_MS).await;
+        let node = self.cluster.machines[original].node()?.clone();
+        let attached = match disk {
+            DuplicateDisk::Empty => SimDisk::new(self.rng.next_u64()),
+            DuplicateDisk::CopyOfOriginal => self.cluster.copy_disk(original, &mut self.rng),
+        };
+        let own_storage = self.cluster.machine(host).attach_disk(attached);
+        self.cluster.machine(host).start_duplicate_of(&node).await;
+        let mut is_evicted = false;
+        for _ in 0..DUPLICATE_MS / POLL_INTERVAL_MS {
+            self.cluster.run_for(POLL_INTERVAL_MS).await;
+            let image = self.cluster.newest_image();
+            is_evicted |=
+                image.is_none_or(|it| !oracle_state::is_active(&self.cluster.machines[original], &it));
+        }
+        self.cluster.machine(host).reattach(own_storage);
+        let description = format_args!("node {} is evicted by a second process ({disk:?})", node.id());
+        self.require("O92", !is_evicted, description)?;
+        self.cluster.start(host).await;
+        self.cluster.await_health().await;
+        (!self.cluster.world.is_stopping()).then_some(())
+    }
+}

@@ -1,0 +1,131 @@
+//! Stalls the disk of a partition's leader. A long stall must move the leader (O93), and during a short one,
+//! searches by timestamp must not return deleted records (O70).
+
+use crate::shared::disk::DiskFaults;
+use crate::whole::client::TopicInfo;
+use crate::whole::cluster::disaster_run::DisasterRun;
+use crate::whole::workload::reading::{EARLIEST, MAX_TIMESTAMP};
+use highwater_broker::runtime::clock::Clock;
+use highwater_core::ids::BrokerId;
+use highwater_core::metadata::DiskFault;
+
+/// The audit's value of `highwater.disk.stall.ms`, which is that setting's minimum.
+const STALL_LIMIT_MS: u64 = 1000;
+
+/// A record whose timestamp the audit has chosen.
+#[derive(Clone, Copy, Debug)]
+struct StampedRecord {
+    offset: i64,
+    timestamp: i64,
+}
+
+impl DisasterRun<'_> {
+    fn stall_disk(&self, index: usize) {
+        let faults = DiskFaults { slow_permille: 1000, is_stalled: true, ..DiskFaults::default() };
+        self.cluster.machines[index].inject_disk_faults(faults);
+    }
+
+    /// Does nothing unless the quorum can do without the stalled node.
+    pub(in crate::whole::cluster) async fn audit_stalled_disk(&mut self) -> Option<()> {
+        if !self.cluster.can_lose_a_node() {
+            return Some(());
+        }
+        let (client, indexes) = self.create_local_topic(3).await?;
+        let index = indexes[0];
+        let topic = client.topic.clone();
+        let operator = self.topic_client(&topic);
+        self.run_client(operator.configure_brokers("highwater.disk.stall.ms", STALL_LIMIT_MS.to_string()))
+            .await?;
+        self.cluster.await_health().await;
+
+        // A real thread blocks in its sync. A simulated one cannot, so the audit stands in for it.
+        let node = self.cluster.machines[index].node()?.clone();
+        let blocked_sync = node.data_dir().spare_space().track_operation();
+        self.stall_disk(index);
+        self.cluster.run_for(STALL_LIMIT_MS * 9 / 10).await;
+        let fault = self.cluster.newest_image()?.disk_fault(node.id());
+        self.require("O93", fault.is_none(), "a disk counts as stalled before highwater.disk.stall.ms")?;
+        self.expect_disk_fault(index, Some(DiskFault::Stalled)).await?;
+        self.expect_outside_isr(index, topic.key(0)).await?;
+        let client = self.run_client(client.write(3)).await?;
+        self.wait_until("O93", "a node with a stalled disk resigns as the active controller", |cluster| {
+            let mut others = cluster.machines.iter().filter(|other| BrokerId(other.id()) != node.id());
+            others.any(|other| other.node().is_some_and(|other| other.controller().is_active()))
+        })
+        .await?;
+
+        self.cluster.machines[index].inject_disk_faults(DiskFaults::default());
+        drop(blocked_sync);
+        self.expect_disk_fault(index, None).await?;
+        self.expect_recovery(client).await?;
+        self.delete_topic(&topic).await
+    }
+
+    /// Deletes records while an append is pending, so that the log's files cannot apply the deletion yet, and
+    /// searches by timestamp before and after the append completes.
+    pub(in crate::whole::cluster) async fn audit_search_during_stall(&mut self) -> Option<()> {
+        let (client, indexes) = self.create_local_topic(1).await?;
+        let index = indexes[0];
+        let topic = client.topic;
+        let records = self.write_future_records(&topic).await?;
+        let start = self.rng.pick(&records).offset;
+        let replica = self.replica(index, topic.key(0))?;
+
+        self.stall_disk(index);
+        let append = self.clients.spawn(self.topic_client(&topic).try_write(Vec::new()));
+        let is_pending = || replica.inspect(|_, log| log.pending_append_id().is_some()) == Ok(true);
+        self.wait_until("L8", "an append reaches the disk", |_| is_pending()).await?;
+        let deletion = self.clients.spawn(self.topic_client(&topic).delete_records(start));
+        let is_deleted = || replica.watermarks().is_ok_and(|(_, log_start)| log_start.0 == start);
+        self.wait_until("L8", "a deletion reaches the replica", |_| is_deleted()).await?;
+        self.expect_searches(&topic, &records, start).await?;
+
+        self.cluster.machines[index].inject_disk_faults(DiskFaults::default());
+        self.cluster.await_task(append).await?;
+        self.cluster.await_task(deletion).await??;
+        self.expect_searches(&topic, &records, start).await?;
+        self.delete_topic(&topic).await
+    }
+
+    /// Writes batches whose records have random timestamps, later than those of all other records.
+    async fn write_future_records(&mut self, topic: &TopicInfo) -> Option<Vec<StampedRecord>> {
+        const BATCHES: usize = 4;
+        let earliest = Clock::wall().0 + 600_000;
+        let mut records = Vec::new();
+        for _ in 0..BATCHES {
+            let timestamps: Vec<_> = (0..3).map(|_| earliest + self.rng.below(20) as i64).collect();
+            let writer = self.topic_client(topic);
+            let written =
+                self.cluster.await_task(self.clients.spawn(writer.try_write(timestamps.clone()))).await?;
+            self.require("L8", written.is_some(), "a healthy partition rejects a batch")?;
+            records.extend(
+                (written?..).zip(timestamps).map(|(offset, timestamp)| StampedRecord { offset, timestamp }),
+            );
+        }
+        Some(records)
+    }
+
+    /// Checks the searches for the timestamp of each of `records`, for a later one, and for the largest one, in
+    /// a log that starts at `start`.
+    async fn expect_searches(
+        &mut self,
+        topic: &TopicInfo,
+        records: &[StampedRecord],
+        start: i64,
+    ) -> Option<()> {
+        let retained = || records.iter().filter(|record| record.offset >= start);
+        let largest = retained().map(|record| record.timestamp).max()?;
+        let model = |target: i64| {
+            let timestamp = if target == MAX_TIMESTAMP { largest } else { target };
+            retained().find(|record| record.timestamp >= timestamp).map_or(-1, |record| record.offset)
+        };
+        let mut targets = vec![EARLIEST, 0, MAX_TIMESTAMP, largest + 1];
+        targets.extend(records.iter().map(|record| record.timestamp));
+        let expected: Vec<_> = targets.iter().copied().map(model).collect();
+        let reader = self.topic_client(topic);
+        let found = self.run_client(reader.list_offsets(targets.clone())).await?;
+        let description =
+            format_args!("the log starts at {start}, and {targets:?} find {found:?} instead of {expected:?}");
+        self.require("O70", found == expected, description)
+    }
+}
