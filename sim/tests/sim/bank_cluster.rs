@@ -108,27 +108,6 @@ pub(crate) fn scenario_plan(name: &str) -> ClusterPlan {
     ClusterPlan::from_scenario(&Scenario::read(&file).unwrap_or_else(|error| panic!("{error}")))
 }
 
-/// The oracles that report the loss of committed records or committed offsets.
-const LOST_RECORDS: [&str; 4] = ["O1", "O2", "O7", "O20"];
-
-#[test]
-fn detects_removed_or_shortened_log_counting_as_complete() {
-    found_by("RecordedEndReached", &scenario_plan("log-removed-after-a-kill"), &LOST_RECORDS);
-    found_by("RecordedEndReached", &scenario_plan("log-shortened-after-a-kill"), &LOST_RECORDS);
-}
-
-#[test]
-fn detects_remounted_or_rolled_back_disk_counting_as_complete() {
-    found_by("LostTailEndsLife", &scenario_plan("disk-remounted-after-a-kill"), &LOST_RECORDS);
-    found_by("LostTailEndsLife", &scenario_plan("disk-rolled-back-after-a-kill"), &LOST_RECORDS);
-}
-
-#[test]
-fn detects_voter_with_damaged_metadata_keeping_its_vote() {
-    found_by("DamagedVoterReplaced", &scenario_plan("metadata-log-damaged"), &["O39"]);
-    found_by("DamagedVoterReplaced", &scenario_plan("metadata-snapshot-damaged"), &["O39"]);
-}
-
 /// Checks that the oracles detect metadata records that count towards a commit before they are flushed (CQ-02,
 /// KAFKA-10533). One of three nodes is down, so each commit needs the disks of both others.
 #[test]

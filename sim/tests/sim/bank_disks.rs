@@ -1,2 +1,42 @@
-//! PLACEHOLDER
+//! The bug bank's tests for changed, full and stalled disks. See `bank_cluster.rs`.
 #![cfg(madsim)]
+
+use crate::bank_cluster::{found_by, scenario_plan};
+
+/// The oracles that report the loss of committed records or committed offsets.
+const LOST_RECORDS: [&str; 4] = ["O1", "O2", "O7", "O20"];
+
+#[test]
+fn detects_removed_or_shortened_log_counting_as_complete() {
+    found_by("RecordedEndReached", &scenario_plan("log-removed-after-a-kill"), &["O7", "O92"]);
+    found_by("RecordedEndReached", &scenario_plan("log-shortened-after-a-kill"), &["O7", "O92"]);
+    found_by("RecordedEndReached", &scenario_plan("last-copy-lost"), &["O62"]);
+}
+
+#[test]
+fn detects_remounted_or_rolled_back_disk_counting_as_complete() {
+    found_by("LostTailEndsLife", &scenario_plan("disk-remounted-after-a-kill"), &LOST_RECORDS);
+    found_by("LostTailEndsLife", &scenario_plan("disk-rolled-back-after-a-kill"), &LOST_RECORDS);
+}
+
+#[test]
+fn detects_voter_with_damaged_metadata_keeping_its_vote() {
+    found_by("DamagedVoterReplaced", &scenario_plan("metadata-log-damaged"), &["O39", "O92"]);
+    found_by("DamagedVoterReplaced", &scenario_plan("metadata-snapshot-damaged"), &["O39", "O92"]);
+}
+
+#[test]
+fn detects_search_by_timestamp_returning_deleted_records() {
+    let plan = scenario_plan("search-by-time-while-a-deletion-waits-for-the-disk");
+    found_by("SearchFromLogStart", &plan, &["O70"]);
+}
+
+#[test]
+fn detects_batch_with_a_corrupted_epoch_being_served() {
+    found_by("IndexSpan", &scenario_plan("last-copy-lost"), &["O62"]);
+}
+
+#[test]
+fn detects_checkpoint_of_a_lost_tail_being_used() {
+    found_by("SnapshotFitsLog", &scenario_plan("last-copy-lost"), &["O11", "O15"]);
+}
