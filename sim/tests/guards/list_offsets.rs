@@ -63,6 +63,8 @@ async fn search_during_stall(world: Arc<SimWorld>, stall: impl FnOnce()) -> Vec<
     let new_client = |name| SimClient::new(&world, Rng::new(0), name);
     let mut client = new_client("reader");
     let topic = admin::create(&mut client, TOPIC, 1, &[]).await.expect("the node has no faults");
+    // The cached routes may predate the topic.
+    client.invalidate_routes();
     let now = Clock::wall().0;
     for (offset, ahead_ms) in [(0, 90_000), (2, 30_000), (4, 50_000)] {
         let mut builder = BatchBuilder::new(Codec::None);
