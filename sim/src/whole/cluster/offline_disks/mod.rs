@@ -227,16 +227,16 @@ impl OfflineDiskInjector {
             FaultKind::SnapshotDisk => self.take_snapshot(cluster, index),
             FaultKind::RollBackFiles => self.roll_back(cluster, index)?,
             FaultKind::RollBackDisk => {
-                self.roll_back(cluster, index).map(|()| cluster.machine(index).remount())?
+                self.roll_back(cluster, index).map(|()| cluster.machine(index).remount())?;
             }
             FaultKind::DamageMetadataLog => {
-                self.damage_metadata(cluster, index, MetadataEdit::DamageBatch, key)?
+                self.damage_metadata(cluster, index, MetadataEdit::DamageBatch, key)?;
             }
             FaultKind::DamageMetadataSnapshot => {
                 self.damage_metadata(cluster, index, MetadataEdit::DamageSnapshot, key)?;
             }
             FaultKind::RemoveMetadataLog => {
-                self.damage_metadata(cluster, index, MetadataEdit::RemoveLog, key)?
+                self.damage_metadata(cluster, index, MetadataEdit::RemoveLog, key)?;
             }
             FaultKind::DamageVote => self.damage_metadata(cluster, index, MetadataEdit::DamageVote, key)?,
             FaultKind::ReplaceDisk => cluster.replace_disk(index)?,
