@@ -1,8 +1,9 @@
-//! A simulated schema registry client, which chooses random reads or writes.
+//! A simulated schema registry client, which chooses random reads or writes, or follows a script.
 
 use super::call::{
     CallOutcome, RegistryCall, RegistryOperation, RegistryResponse, SubjectPurpose, WorkloadSubject,
 };
+use super::context_script::ContextScript;
 use super::model::{ModelCompatibilityLevel, ModelSchema};
 use super::subject::VersionObservation;
 use super::{OracleFailure, SchemaHistory};
@@ -22,11 +23,23 @@ const WRITE_INTERVAL_MS: u64 = 200;
 /// injection ends. No earlier subject has this number.
 const LAST_GENERATION: u64 = u64::MAX;
 
-/// A simulated schema registry client: a writer or a reader. It has at most one request in flight.
+/// The longest pause of the scripted client between two contexts, in milliseconds.
+const SCRIPT_PAUSE_MS: u64 = 3000;
+
+/// The requests that a registry client sends.
+#[derive(Debug)]
+enum ActorRole {
+    Writer,
+    Reader,
+    /// The client configures contexts of its own.
+    Scripted(ContextScript),
+}
+
+/// A simulated schema registry client. It has at most one request in flight.
 #[derive(Debug)]
 pub(crate) struct RegistryActor {
     rng: Rng,
-    is_writer: bool,
+    role: ActorRole,
     /// The operation to send next instead of a random one: a follow-up to the last operation, or a retry.
     follow_up: Option<RegistryOperation>,
     /// Whether the client is in the run's final phase, after fault injection, in which it retries each request
@@ -40,14 +53,17 @@ impl RegistryActor {
         if !rng.happens(RUNS_PERMILLE) {
             return Vec::new();
         }
-        history.active_clients = WRITERS + READERS;
-        let actor = |number| Self {
+        let writers = (0..WRITERS).map(|_| ActorRole::Writer);
+        let readers = (0..READERS).map(|_| ActorRole::Reader);
+        let roles = writers.chain(readers).chain([ActorRole::Scripted(ContextScript::default())]);
+        let actors = Vec::from_iter(roles.map(|role| Self {
             rng: rng.fork(),
-            is_writer: number < WRITERS,
+            role,
             follow_up: None,
             is_finishing: false,
-        };
-        (0..history.active_clients).map(actor).collect()
+        }));
+        history.active_clients = actors.len();
+        actors
     }
 
     /// Returns the client's next request. `None` means that the client has finished, and this method must not
@@ -57,13 +73,17 @@ impl RegistryActor {
             self.is_finishing = true;
             let subject = WorkloadSubject { generation: LAST_GENERATION, purpose: SubjectPurpose::Parts };
             let schema = ModelSchema::Part(self.rng.below(1 << 20));
-            self.follow_up = self.is_writer.then_some(RegistryOperation::Register(subject, schema));
+            let is_writer = matches!(self.role, ActorRole::Writer);
+            self.follow_up = is_writer.then_some(RegistryOperation::Register(subject, schema));
         }
         let operation = match self.follow_up.take() {
             Some(operation) => Some(operation),
             None if self.is_finishing => history.next_final_read(),
-            None if self.is_writer => Some(self.random_write(history)),
-            None => Some(self.random_read(history)),
+            None => Some(match &mut self.role {
+                ActorRole::Writer => self.random_write(history),
+                ActorRole::Reader => self.random_read(history),
+                ActorRole::Scripted(script) => RegistryOperation::Scripted(Box::new(script.current_step())),
+            }),
         };
         if operation.is_none() {
             history.active_clients -= 1;
@@ -81,6 +101,9 @@ impl RegistryActor {
         response: Option<&RegistryResponse>,
     ) -> Result<bool, OracleFailure> {
         let outcome = history.record_response(&call, response)?;
+        if let ActorRole::Scripted(script) = &mut self.role {
+            script.advance(&outcome);
+        }
         let has_definite_outcome = matches!(outcome, CallOutcome::Succeeded(_) | CallOutcome::Rejected(_));
         let should_follow_up =
             matches!(outcome, CallOutcome::Succeeded(_)) && !self.is_finishing && self.rng.happens(600);
@@ -99,14 +122,15 @@ impl RegistryActor {
 
     /// Returns the delay before the client's next request, in milliseconds.
     pub(crate) fn delay_ms(&mut self, now_ms: u64) -> u64 {
-        if self.is_finishing {
-            self.rng.within(5, 30)
-        } else if self.follow_up.is_some() {
-            1
-        } else if self.is_writer {
-            WRITE_INTERVAL_MS - now_ms % WRITE_INTERVAL_MS + self.rng.below(3)
-        } else {
-            self.rng.within(20, 200)
+        match &self.role {
+            _ if self.is_finishing => self.rng.within(5, 30),
+            _ if self.follow_up.is_some() => 1,
+            ActorRole::Writer => WRITE_INTERVAL_MS - now_ms % WRITE_INTERVAL_MS + self.rng.below(3),
+            ActorRole::Reader => self.rng.within(20, 200),
+            ActorRole::Scripted(script) if script.is_between_contexts() => {
+                self.rng.within(100, SCRIPT_PAUSE_MS)
+            }
+            ActorRole::Scripted(_) => self.rng.within(5, 40),
         }
     }
 

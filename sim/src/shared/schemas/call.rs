@@ -1,6 +1,7 @@
 //! The operations of simulated schema registry clients, their encoding as REST requests, and the classification
 //! of the responses.
 
+use super::context_script::ScriptStep;
 use super::model::{ModelCompatibilityLevel, ModelSchema};
 use bytes::Bytes;
 use highwater_protocol::messages::SchemaRegistryRequest;
@@ -22,8 +23,8 @@ pub(super) enum SubjectPurpose {
 
 /// Identifies a schema registry subject that simulated clients use, by generation number and purpose.
 ///
-/// A write without a response may take effect at any later time, which weakens the invariant checks for that
-/// subject. Clients therefore periodically move to fresh subjects with the next generation number.
+/// A write with an unknown outcome weakens the invariant checks for its subject until that outcome is known.
+/// Clients therefore periodically move to fresh subjects with the next generation number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct WorkloadSubject {
     pub(super) generation: u64,
@@ -62,6 +63,8 @@ pub(super) enum RegistryOperation {
     ReadById(i32),
     /// Reads a schema by GUID. The second field is a schema id known to have that GUID.
     ReadByGuid(String, i32),
+    /// A request in a context that only one client uses.
+    Scripted(Box<ScriptStep>),
 }
 
 /// A registry operation that a client has sent.
@@ -110,6 +113,7 @@ impl RegistryCall {
             }
             RegistryOperation::ReadById(id) => ("GET", format!("/schemas/ids/{id}"), Value::Null),
             RegistryOperation::ReadByGuid(guid, _) => ("GET", format!("/schemas/guids/{guid}"), Value::Null),
+            RegistryOperation::Scripted(step) => return step.request(),
         };
         let body = if body.is_null() { Bytes::new() } else { body.to_string().into() };
         SchemaRegistryRequest { method: method.to_owned(), target, body }
@@ -125,22 +129,25 @@ pub(crate) struct RegistryResponse {
 
 /// The outcome of a registry call, as derived from its response or the lack of one.
 #[derive(Debug)]
-pub(super) enum CallOutcome {
+pub(crate) enum CallOutcome {
     Succeeded(Value),
     /// The registry rejected the call with this `error_code`.
     Rejected(i64),
     /// The call had no effect, because the registry had no leader, was busy, or could not create its topic.
     NotAttempted,
-    /// No response arrived, or the write was not confirmed. A write may still take effect.
-    Unknown,
+    /// The registry's leader did not see the write commit. The write may still commit, but only before any write
+    /// that a client sends later.
+    Unconfirmed,
+    /// No response arrived. A write may still take effect, at most once.
+    NoResponse,
 }
 
 impl CallOutcome {
-    pub(super) fn from_response(response: Option<&RegistryResponse>) -> Self {
+    pub(crate) fn from_response(response: Option<&RegistryResponse>) -> Self {
         const BUSY: i64 = 42901;
         const UNCONFIRMED: i64 = 50002;
         const NO_LEADER: i64 = 50004;
-        let Some(response) = response else { return Self::Unknown };
+        let Some(response) = response else { return Self::NoResponse };
         let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
         if response.status == 200 {
             return Self::Succeeded(body);
@@ -149,7 +156,7 @@ impl CallOutcome {
         let is_topic_missing =
             body["message"].as_str().is_some_and(|message| message.contains("cannot be created"));
         match body["error_code"].as_i64().unwrap_or_default() {
-            UNCONFIRMED => Self::Unknown,
+            UNCONFIRMED => Self::Unconfirmed,
             BUSY | NO_LEADER => Self::NotAttempted,
             _ if is_topic_missing => Self::NotAttempted,
             code => Self::Rejected(code),
@@ -173,6 +180,7 @@ impl RegistryOperation {
             Self::EnableImport(_) | Self::SetCompatibilityLevel(..) | Self::ReadCompatibilityLevel(_) => {
                 false
             }
+            Self::Scripted(step) => step.allows(&CallOutcome::Rejected(code)),
         }
     }
 }

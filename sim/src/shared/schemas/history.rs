@@ -109,7 +109,7 @@ impl SchemaHistory {
     pub(super) fn record_request(&mut self, operation: RegistryOperation) -> RegistryCall {
         self.clock += 1;
         let started_at = self.clock;
-        let span = RequestSpan { started_at, ended_at: None };
+        let span = RequestSpan::starting_at(started_at);
         match operation {
             RegistryOperation::Register(subject, schema)
             | RegistryOperation::Import { subject, schema, .. } => {
@@ -148,14 +148,17 @@ impl SchemaHistory {
         let result = match &outcome {
             CallOutcome::Succeeded(body) => self.check_success(call, body),
             CallOutcome::Rejected(code) => {
-                self.discard_write(call);
-                self.check_rejection(call, *code)
+                self.discard_write(call).and_then(|()| self.check_rejection(call, *code))
             }
-            CallOutcome::NotAttempted => {
-                self.discard_write(call);
+            CallOutcome::NotAttempted => self.discard_write(call),
+            CallOutcome::Unconfirmed => {
+                let now = self.clock;
+                if let Some(span) = self.span_mut(call) {
+                    span.unconfirmed_at = Some(now);
+                }
                 Ok(())
             }
-            CallOutcome::Unknown => Ok(()),
+            CallOutcome::NoResponse => Ok(()),
         };
         result.map_err(|(oracle, message)| {
             (oracle, format!("{message}: {:?} got {response:?}", call.operation))
@@ -163,10 +166,21 @@ impl SchemaHistory {
         Ok(outcome)
     }
 
-    /// Removes a compatibility level change or a deletion from the history, because it is known to have had no
-    /// effect. Ignores other operations.
-    fn discard_write(&mut self, &RegistryCall { ref operation, started_at }: &RegistryCall) {
-        match *operation {
+    /// Returns the span of `call` if it is a compatibility level change or a deletion.
+    fn span_mut(&mut self, call: &RegistryCall) -> Option<&mut RequestSpan> {
+        match call.operation {
+            RegistryOperation::SetCompatibilityLevel(subject, _)
+            | RegistryOperation::Delete { subject, .. } => self.subject(subject).span_mut(call.started_at),
+            _ => None,
+        }
+    }
+
+    /// Removes a compatibility level change or a deletion from the history, because its response denies any
+    /// effect. Fails if another response has shown that effect (O68). Ignores other operations.
+    fn discard_write(&mut self, call: &RegistryCall) -> Result<(), OracleFailure> {
+        let has_taken_effect = self.span_mut(call).is_some_and(|span| span.ended_at.is_some());
+        let started_at = call.started_at;
+        match call.operation {
             RegistryOperation::SetCompatibilityLevel(subject, _) => {
                 self.subject(subject).levels.retain(|(_, span)| span.started_at != started_at);
             }
@@ -174,6 +188,14 @@ impl SchemaHistory {
                 self.subject(subject).deletions.retain(|deletion| deletion.span.started_at != started_at);
             }
             _ => {}
+        }
+        ensure("O68", !has_taken_effect, "a read has shown the effect of a change that failed")
+    }
+
+    /// Records that a change that started at `started_at` is now committed to the registry's log.
+    fn record_committed_write(&mut self, started_at: u64) {
+        for history in self.subjects.values_mut() {
+            history.end_unconfirmed_deletions(started_at, self.clock);
         }
     }
 
@@ -214,7 +236,20 @@ impl SchemaHistory {
             }
             _ => None,
         };
-        missed.map_or(Ok(()), |observed| Err(("O68", format!("{observed:?} is not found"))))
+        if let Some(observed) = missed {
+            return Err(("O68", format!("{observed:?} is not found")));
+        }
+        let now = self.clock;
+        match *operation {
+            RegistryOperation::ReadVersion(subject, Some(missing)) => {
+                self.subject(subject).observe_absence(|version| version == missing, started_at, now);
+            }
+            RegistryOperation::ReadVersion(subject, None) | RegistryOperation::ListVersions(subject) => {
+                self.subject(subject).observe_absence(|_| true, started_at, now);
+            }
+            _ => {}
+        }
+        Ok(())
     }
 
     fn check_success(
@@ -261,28 +296,34 @@ impl SchemaHistory {
                 ensure("O68", has_all, "an acknowledged version is missing")?;
                 let has_deleted =
                     listed.iter().any(|version| history.is_certainly_deleted(*version, started_at));
+                history.observe_absence(|version| !listed.contains(&version), started_at, now);
                 ensure("O68", !has_deleted, "a deleted version is listed")
             }
             RegistryOperation::ReadCompatibilityLevel(subject) => {
-                let levels = self.subject(subject).levels_between(started_at, now);
-                let is_known = levels.iter().any(|level| body["compatibilityLevel"] == level.name);
-                ensure("O68", is_known, "this is not the level that was acknowledged last")
+                let name = body["compatibilityLevel"].as_str().unwrap_or_default();
+                self.subject(subject).observe_level(name, started_at, now)
             }
             RegistryOperation::ReadById(id) | RegistryOperation::ReadByGuid(_, id) => {
                 self.observe_id(id, body).map(drop)
             }
             RegistryOperation::EnableImport(subject) => {
                 self.subject(subject).is_importing = true;
+                self.record_committed_write(started_at);
                 Ok(())
             }
             RegistryOperation::SetCompatibilityLevel(subject, _) => {
-                let entry =
-                    self.subject(subject).levels.iter_mut().find(|(_, span)| span.started_at == started_at);
-                entry.expect("the level change was recorded when it was sent").1.ended_at = Some(now);
+                let span = self.subject(subject).span_mut(started_at);
+                span.expect("the level change was recorded when it was sent").ended_at.get_or_insert(now);
+                self.record_committed_write(started_at);
                 Ok(())
             }
             RegistryOperation::Delete { subject, .. } => {
+                self.record_committed_write(started_at);
                 self.record_deletion(subject, parse_numbers(body)?, started_at)
+            }
+            RegistryOperation::Scripted(ref step) => {
+                let is_expected = step.allows(&CallOutcome::Succeeded(body.clone()));
+                ensure("O68", is_expected, "the response contradicts the client's own changes")
             }
         }
     }
@@ -355,3 +396,6 @@ impl SchemaHistory {
 fn ensure(oracle: &'static str, condition: bool, message: &str) -> Result<(), OracleFailure> {
     if condition { Ok(()) } else { Err((oracle, message.to_owned())) }
 }
+
+#[cfg(test)]
+mod tests;

@@ -6,11 +6,14 @@
 
 mod actor;
 mod call;
+mod context_script;
 mod history;
 mod model;
 mod subject;
 
 pub(crate) use actor::RegistryActor;
+#[cfg(madsim)]
+pub(crate) use call::CallOutcome;
 pub(crate) use call::{RegistryCall, RegistryResponse};
 pub(crate) use history::SchemaHistory;
 

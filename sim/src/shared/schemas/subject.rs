@@ -1,9 +1,12 @@
 //! The history of one subject: the clients' writes and observations, and what these imply with certainty about
 //! the subject's state.
 //!
-//! A request takes effect at some point between its start and its response. A request without a response may
-//! take effect at any later time. A node may forward a registration to its leader twice, so a registration may
-//! also take effect after its response.
+//! A request takes effect at some point between its start and its response. A node may forward a registration
+//! to its leader twice, so a registration may also take effect after its response.
+//!
+//! Any other change takes effect at most once. If its outcome is unknown, it therefore stays possible only until
+//! a response shows its effect. If the leader itself reported the unknown outcome, the change also cannot follow
+//! a write that a client sends after that report.
 
 use super::OracleFailure;
 use super::model::{ModelCompatibilityLevel, ModelSchema};
@@ -12,11 +15,22 @@ use super::model::{ModelCompatibilityLevel, ModelSchema};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RequestSpan {
     pub(super) started_at: u64,
-    /// The time at which the request was acknowledged, or `None` if it has not been.
+    /// The time from which the request can no longer take effect, or `None` if it still can.
     pub(super) ended_at: Option<u64>,
+    /// The time at which the leader reported that it did not see the request commit.
+    pub(super) unconfirmed_at: Option<u64>,
 }
 
 impl RequestSpan {
+    pub(super) const fn starting_at(started_at: u64) -> Self {
+        Self { started_at, ended_at: None, unconfirmed_at: None }
+    }
+
+    /// Whether this request cannot follow, in the registry's log, a write that started at `time`.
+    fn precedes_write_at(self, time: u64) -> bool {
+        self.has_ended_before(time) || self.unconfirmed_at.is_some_and(|unconfirmed_at| unconfirmed_at < time)
+    }
+
     fn has_ended_before(self, time: u64) -> bool {
         self.ended_at.is_some_and(|ended_at| ended_at < time)
     }
@@ -40,7 +54,7 @@ pub(super) struct DeletionAttempt {
     pub(super) version: Option<i32>,
     pub(super) is_permanent: bool,
     pub(super) span: RequestSpan,
-    /// The versions that the response reported as deleted.
+    /// The versions that the request is known to have deleted.
     pub(super) deleted: Vec<i32>,
 }
 
@@ -50,6 +64,14 @@ impl DeletionAttempt {
     }
 }
 
+/// A response that reported a subject's compatibility level.
+#[derive(Clone, Copy, Debug)]
+struct LevelObservation {
+    level: ModelCompatibilityLevel,
+    started_at: u64,
+    ended_at: u64,
+}
+
 /// The registrations, deletions, compatibility level changes and observed versions of one subject.
 #[derive(Debug, Default)]
 pub(super) struct SubjectHistory {
@@ -57,6 +79,7 @@ pub(super) struct SubjectHistory {
     pub(super) deletions: Vec<DeletionAttempt>,
     /// The compatibility level changes that were not rejected, each with the span of its request.
     pub(super) levels: Vec<(ModelCompatibilityLevel, RequestSpan)>,
+    level_observations: Vec<LevelObservation>,
     /// Each schema sent for registration in this subject, with the time at which it was first sent.
     pub(super) attempts: Vec<(ModelSchema, u64)>,
     pub(super) is_importing: bool,
@@ -103,16 +126,89 @@ impl SubjectHistory {
 
     /// Returns the compatibility levels that may have been in effect at some time between `from` and `to`.
     pub(super) fn levels_between(&self, from: u64, to: u64) -> Vec<ModelCompatibilityLevel> {
-        let acknowledged =
-            || self.levels.iter().map(|(_, span)| *span).filter(|span| span.has_ended_before(from));
-        let is_replaced =
-            |span: RequestSpan| acknowledged().any(|later| span.has_ended_before(later.started_at));
-        let possible = self.levels.iter().filter(|(_, span)| span.started_at < to && !is_replaced(*span));
+        let possible = self
+            .levels
+            .iter()
+            .filter(|(level, span)| span.started_at < to && !self.is_replaced(*level, *span, from));
         let mut levels = Vec::from_iter(possible.map(|(level, _)| *level));
-        if acknowledged().next().is_none() || self.may_have_reset_since(0) {
+        let is_level_set = self.levels.iter().any(|(_, span)| span.has_ended_before(from));
+        if !is_level_set || self.may_have_reset_since(0) {
             levels.push(ModelCompatibilityLevel::DEFAULT);
         }
         levels
+    }
+
+    /// Whether the change to `level` during `span` is known to be overwritten at `time`, by a later change or
+    /// because a later read returned another level.
+    fn is_replaced(&self, level: ModelCompatibilityLevel, span: RequestSpan, time: u64) -> bool {
+        let mut changes = self.levels.iter().map(|(_, later)| later);
+        changes.any(|later| later.has_ended_before(time) && span.precedes_write_at(later.started_at))
+            || self.level_observations.iter().any(|read| {
+                read.level != level && read.ended_at < time && span.has_ended_before(read.started_at)
+            })
+    }
+
+    /// O68: checks that the level `name`, which a read between `started_at` and `now` returned, may have been in
+    /// effect. If only one change can have set the level, that change has taken effect.
+    pub(super) fn observe_level(
+        &mut self,
+        name: &str,
+        started_at: u64,
+        now: u64,
+    ) -> Result<(), OracleFailure> {
+        let mut candidates = self.levels_between(started_at, now);
+        candidates.retain(|level| level.name == name);
+        let Some(&level) = candidates.first() else {
+            return Err(("O68", "this is not the level that was acknowledged or read last".to_owned()));
+        };
+        let pending = self.levels.iter().position(|(requested, span)| {
+            *requested == level && span.ended_at.is_none() && !self.is_replaced(level, *span, started_at)
+        });
+        if let (Some(index), [_]) = (pending, &candidates[..]) {
+            self.levels[index].1.ended_at = Some(now);
+        }
+        self.level_observations.push(LevelObservation { level, started_at, ended_at: now });
+        Ok(())
+    }
+
+    /// Records that a read between `started_at` and `now` found none of the versions for which `is_missing` holds.
+    /// If only one deletion can have removed such a version, that deletion has taken effect.
+    pub(super) fn observe_absence(&mut self, is_missing: impl Fn(i32) -> bool, started_at: u64, now: u64) {
+        let missing =
+            self.observations.iter().filter(|seen| seen.ended_at < started_at && is_missing(seen.version));
+        for seen in missing {
+            let mut candidates = self.deletions.iter_mut().filter(|deletion| {
+                !deletion.is_permanent
+                    && deletion.covers(seen.version)
+                    && !deletion.span.has_ended_before(seen.started_at)
+            });
+            if let (Some(deletion), None) = (candidates.next(), candidates.next())
+                && deletion.span.ended_at.is_none()
+            {
+                deletion.span.ended_at = Some(now);
+                deletion.deleted.push(seen.version);
+            }
+        }
+    }
+
+    /// Ends the unconfirmed deletions that cannot follow a write that started at `started_at` and is acknowledged
+    /// `now`. They are either committed or truncated.
+    pub(super) fn end_unconfirmed_deletions(&mut self, started_at: u64, now: u64) {
+        for DeletionAttempt { span, .. } in &mut self.deletions {
+            if span.precedes_write_at(started_at) {
+                span.ended_at.get_or_insert(now);
+            }
+        }
+    }
+
+    /// Returns the span of the level change or deletion that started at `started_at`.
+    pub(super) fn span_mut(&mut self, started_at: u64) -> Option<&mut RequestSpan> {
+        let deletions = self.deletions.iter_mut().map(|deletion| &mut deletion.span);
+        self.levels
+            .iter_mut()
+            .map(|(_, span)| span)
+            .chain(deletions)
+            .find(|span| span.started_at == started_at)
     }
 
     /// Checks a subject version from a registry response against the subject's history, and records it unless

@@ -1,10 +1,15 @@
 //! Connects the simulated schema registry clients to full nodes. Each request goes to a random node, over the
 //! Kafka protocol.
+//!
+//! Half of the clients wait longer than the registry's own timeout, so they receive its errors for a missing
+//! leader and for an unknown outcome. The others give up earlier.
 
-use super::RunningWorkload;
+use super::{RunningWorkload, patient};
 use crate::shared::rng::Rng;
-use crate::shared::schemas::{RegistryActor, RegistryCall, RegistryResponse};
-use crate::whole::client::{RequestTarget, SimClient, SimWorld};
+use crate::shared::schemas::{CallOutcome, RegistryActor, RegistryCall, RegistryResponse};
+use crate::whole::client::{SimClient, SimWorld};
+use highwater_client::Connection;
+use highwater_protocol::messages::SchemaRegistryRequest;
 use madsim::runtime::NodeHandle;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +22,10 @@ pub(crate) const CONFIG: [(&str, &str); 2] =
 
 /// The longest that the schema registry clients may take to finish in a healthy cluster.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(40);
+
+/// The longest that a node may take to respond: the registry's documented timeout of 12 seconds, and the delay
+/// that the network and timers may add.
+const RESPONSE_TIME_MAX: Duration = Duration::from_millis(12_500);
 
 /// Starts a task for each simulated schema registry client in `actors`, which sends that client's requests to
 /// the cluster and checks the responses.
@@ -36,6 +45,8 @@ pub(crate) fn start(
 async fn run(mut client: SimClient, mut actor: RegistryActor) {
     let world = client.world.clone();
     let mut deadline = None;
+    let is_patient = client.rng.happens(500);
+    let mut patient_connections = vec![None; world.hosts.len()];
     while world.history().violation.is_none() {
         if world.is_stopping() {
             let is_late = Instant::now() > *deadline.get_or_insert(Instant::now() + SETTLE_TIMEOUT);
@@ -47,12 +58,19 @@ async fn run(mut client: SimClient, mut actor: RegistryActor) {
         }
         // Connect before drawing the request: a request that is recorded but never sent would weaken the
         // oracles.
-        let Some(connection) = Box::pin(client.connection(RequestTarget::Any)).await else { continue };
+        let index = client.rng.below(world.hosts.len() as u64) as usize;
+        let host = &world.hosts[index];
+        let connection = if is_patient {
+            reconnect_if_closed(&mut client, host, &mut patient_connections[index]).await
+        } else {
+            Box::pin(client.connection_to(host)).await
+        };
+        let Some(connection) = connection else { continue };
         let Some(call) = actor.next_call(&mut world.history().schemas) else { return };
-        let response = Box::pin(send(&connection, &call)).await;
-        client.record(format_args!("{call:?}: {response:?}"));
+        let response = Box::pin(send_call(&client, host, &connection, &call)).await;
         if response.is_none() {
             client.disconnect();
+            patient_connections[index] = None;
         }
         {
             let mut history = world.history();
@@ -68,7 +86,48 @@ async fn run(mut client: SimClient, mut actor: RegistryActor) {
     }
 }
 
-async fn send(connection: &highwater_client::Connection, call: &RegistryCall) -> Option<RegistryResponse> {
-    let response = connection.schema_registry(&call.request()).await.ok()?;
+async fn reconnect_if_closed(
+    client: &mut SimClient,
+    host: &str,
+    connection: &mut Option<Connection>,
+) -> Option<Connection> {
+    if connection.as_ref().is_none_or(Connection::is_closed) {
+        *connection = patient::connect(client, host).await;
+    }
+    connection.clone()
+}
+
+/// Sends `call` to the node at `host`, and returns the response for the oracles.
+///
+/// A node that has forwarded a change reports an unknown outcome while the change may still be on its way to the
+/// leader. Such a response promises no more than a missing one, so this function then returns `None`.
+async fn send_call(
+    client: &SimClient,
+    host: &str,
+    connection: &Connection,
+    call: &RegistryCall,
+) -> Option<RegistryResponse> {
+    let forwarded_count = || client.world.net.forwarded_registry_requests(host.parse().expect("an address"));
+    let forwarded_before = forwarded_count();
+    let response = send(&client.world, connection, &call.request()).await;
+    client.record(format_args!("{call:?}: {response:?}"));
+    let may_be_in_transit = forwarded_count() > forwarded_before
+        && matches!(CallOutcome::from_response(response.as_ref()), CallOutcome::Unconfirmed);
+    if may_be_in_transit { None } else { response }
+}
+
+/// Sends one request to the schema registry, and checks that its response arrives within the registry's timeout
+/// (O96). Returns `None` if no response arrives.
+pub(crate) async fn send(
+    world: &SimWorld,
+    connection: &Connection,
+    request: &SchemaRegistryRequest,
+) -> Option<RegistryResponse> {
+    let (response, time) = patient::timed(world, connection.schema_registry(request)).await;
+    let response = response.ok()?;
+    if time.exceeds(RESPONSE_TIME_MAX) {
+        let description = format_args!("the registry responded to {request:?} only after {:?}", time.elapsed);
+        world.history().report_violation("O96", description);
+    }
     Some(RegistryResponse { status: response.status.cast_unsigned(), body: response.body })
 }
