@@ -8,12 +8,18 @@
 //! retransmitting it, and arrives when the link is unblocked. Connecting hangs, because a handshake needs both
 //! directions. madsim's own partitions would reject new connections immediately and let an end of stream
 //! through, so a node could never mistake a silent peer for a dead one.
+//!
+//! `forwarding` stalls or resets the one connection that carries a chosen request between two nodes.
+
+mod forwarding;
 
 use crate::shared::disk::SimDisk;
 use crate::shared::request_coverage::RequestCoverage;
 use crate::shared::rng::Rng;
+use crate::shared::scenario::LateRequestFaultKind;
 use crate::whole::client::BROKER_PORT;
 use bytes::Bytes;
+use forwarding::{FlushOutcome, ForwardingFaults, PeerFlush};
 use highwater_client::Dial;
 use highwater_core::sorted::SortedSet;
 use highwater_core::sync::{Mutex, MutexGuard};
@@ -45,6 +51,7 @@ struct NetFaultState {
     /// The wakers of the tasks that wait for a link to be unblocked.
     blocked_tasks: Vec<Waker>,
     request_coverage: RequestCoverage,
+    forwarding: ForwardingFaults,
 }
 
 impl NetFaults {
@@ -57,6 +64,7 @@ impl NetFaults {
             blocked_links: SortedSet::new(),
             blocked_tasks: Vec::new(),
             request_coverage: RequestCoverage::default(),
+            forwarding: ForwardingFaults::default(),
         };
         Arc::new(Self { state: Mutex::new(state), data_read_count: AtomicU64::new(0) })
     }
@@ -82,6 +90,23 @@ impl NetFaults {
     pub fn heal(&self) {
         self.state().reset_permille = 0;
         self.unblock_all();
+    }
+
+    /// Arms a fault for the next request that any node forwards and that contains `marker`.
+    pub(crate) fn arm_forwarding_fault(&self, kind: LateRequestFaultKind, marker: String) {
+        self.state().forwarding.arm(kind, marker);
+    }
+
+    /// Ends the armed fault, so that the delayed data arrives. Returns whether the fault was injected.
+    pub(crate) fn disarm_forwarding_fault(&self) -> bool {
+        let was_injected = self.state().forwarding.disarm();
+        self.wake_blocked_tasks();
+        was_injected
+    }
+
+    /// Returns the number of schema registry requests that the node at `node` has forwarded.
+    pub(crate) fn forwarded_registry_requests(&self, node: IpAddr) -> u64 {
+        self.state().forwarding.registry_request_count(node)
     }
 
     /// Returns the number of reads, on all simulated connections, that returned data. It approximates the
@@ -125,6 +150,17 @@ impl NetFaults {
         is_blocked
     }
 
+    /// Returns whether the connection that `dialer` opened is stalled. If so, registers the task to be woken
+    /// when the stall ends.
+    fn register_if_stalled(&self, dialer: SocketAddr, cx: &Context<'_>) -> bool {
+        let mut state = self.state();
+        let is_stalled = state.forwarding.is_stalled(dialer);
+        if is_stalled {
+            state.blocked_tasks.push(cx.waker().clone());
+        }
+        is_stalled
+    }
+
     /// Waits until the link between two machines is unblocked in both directions.
     async fn wait_until_connected(&self, first: IpAddr, second: IpAddr) {
         let is_open = |cx: &Context<'_>| {
@@ -132,6 +168,19 @@ impl NetFaults {
         };
         poll_fn(|cx| if is_open(cx) { Poll::Ready(()) } else { Poll::Pending }).await;
     }
+}
+
+/// The role of one end of a connection.
+#[derive(Clone, Copy, Debug)]
+enum StreamEnd {
+    /// The end that a node has accepted from the given address.
+    Accepted(SocketAddr),
+    /// The end that sends Kafka requests to a plaintext listener. The requests count for request coverage.
+    Client,
+    /// The end, with the given local address, that a node has dialed to a peer.
+    Peer(SocketAddr),
+    /// The end that a client has dialed to another listener.
+    Other,
 }
 
 /// One end of a simulated TCP connection, subject to the run's network faults.
@@ -148,14 +197,28 @@ pub struct SimStream {
     disk: Option<SimDisk>,
     unsent: Vec<u8>,
     is_reset: bool,
-    /// Whether this end sends Kafka requests, which are counted for request coverage.
-    is_client: bool,
+    end: StreamEnd,
 }
 
 impl SimStream {
     fn reset(&mut self) -> io::Error {
         self.is_reset = true;
         io::ErrorKind::ConnectionReset.into()
+    }
+
+    /// Counts the requests among the bytes that this end flushes, and applies the armed forwarding fault.
+    fn inspect(&self, bytes: &Bytes) -> FlushOutcome {
+        let mut state = self.faults.state();
+        match self.end {
+            StreamEnd::Client => {
+                state.request_coverage.count(bytes).expect("a client flushes complete requests");
+                FlushOutcome::Send
+            }
+            StreamEnd::Peer(sender) => {
+                state.forwarding.inspect(PeerFlush { sender, receiver: self.remote_ip, bytes })
+            }
+            StreamEnd::Accepted(_) | StreamEnd::Other => FlushOutcome::Send,
+        }
     }
 
     /// Whether the link is blocked in either direction, so that this end cannot learn that the peer has closed
@@ -176,6 +239,11 @@ impl AsyncRead for SimStream {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         }
         if self.faults.register_if_blocked(self.remote_ip, self.local_ip, cx) {
+            return Poll::Pending;
+        }
+        if let StreamEnd::Accepted(dialer) = self.end
+            && self.faults.register_if_stalled(dialer, cx)
+        {
             return Poll::Pending;
         }
         let before = buf.filled().len();
@@ -213,8 +281,8 @@ impl AsyncWrite for SimStream {
         }
         // madsim's stream accepts a write of any size, and sends the data when flushed.
         let unsent = Bytes::from(std::mem::take(&mut this.unsent));
-        if this.is_client {
-            this.faults.state().request_coverage.count(&unsent).expect("a client flushes complete requests");
+        if this.inspect(&unsent) == FlushOutcome::Reset {
+            return Poll::Ready(Err(this.reset()));
         }
         match Pin::new(&mut this.inner).poll_write(cx, &unsent) {
             Poll::Ready(Ok(n)) => assert_eq!(n, unsent.len(), "the simulated stream is never full"),
@@ -265,7 +333,7 @@ impl Listen for SimListen {
             disk: Some(self.disk.clone()),
             unsent: Vec::new(),
             is_reset: false,
-            is_client: false,
+            end: StreamEnd::Accepted(peer),
         };
         Ok((stream, peer))
     }
@@ -294,6 +362,11 @@ impl Dial for SimDial {
         let remote_ip = host.parse::<IpAddr>().map_err(|_| io::ErrorKind::InvalidInput)?;
         self.faults.wait_until_connected(self.local_ip, remote_ip).await;
         let inner = TcpStream::connect(SocketAddr::new(remote_ip, port)).await?;
+        let end = match (port, &self.disk) {
+            (BROKER_PORT, _) => StreamEnd::Client,
+            (_, Some(_)) => StreamEnd::Peer(SocketAddr::new(self.local_ip, inner.local_addr()?.port())),
+            (_, None) => StreamEnd::Other,
+        };
         Ok(SimStream {
             inner,
             faults: self.faults.clone(),
@@ -302,7 +375,7 @@ impl Dial for SimDial {
             disk: self.disk.clone(),
             unsent: Vec::new(),
             is_reset: false,
-            is_client: port == BROKER_PORT,
+            end,
         })
     }
 }
