@@ -14,7 +14,7 @@ mod store_endings;
 
 pub use disasters::DisasterKind;
 pub use ending::RunEnding;
-pub use late_requests::{LateRequestFault, LateRequestFaultKind};
+pub use late_requests::{FollowUpNode, ForwardedChange, LateRequestFault, LateRequestFaultKind};
 pub use offline_disks::{OfflineDiskFault, OfflineDiskFaultKind};
 pub use operator_faults::OperatorFaults;
 pub use recoveries::RecoveryKind;

@@ -281,7 +281,7 @@ impl SimClient {
         self.connection_to(&host).await
     }
 
-    async fn connection_to(&mut self, host: &str) -> Option<Connection> {
+    pub(crate) async fn connection_to(&mut self, host: &str) -> Option<Connection> {
         if let Some(connection) = self.connections.get(host).filter(|c| !c.is_closed()) {
             return Some(connection.clone());
         }

@@ -1,6 +1,6 @@
 //! The checks that follow the faults of a cluster run, and the choice of the run's ending.
 
-use super::plan::ClusterPlan;
+use super::plan::{ClusterPlan, RunPart};
 use super::{SimCluster, liveness};
 use crate::shared::rng::Rng;
 use crate::shared::scenario::{DisasterKind, RecoveryKind, RunEnding, StoreEnding};
@@ -8,7 +8,7 @@ use crate::whole::client::{SimClient, TopicInfo};
 use crate::whole::workload::last_member::LeavingMember;
 use crate::whole::workload::share_group::{SHARE_GROUP, ShareGroupMember};
 use crate::whole::workload::tools::{self, AdminTool};
-use crate::whole::workload::{self, deadlines, failing_clients, mixed_topic};
+use crate::whole::workload::{self, deadlines, failing_clients, mixed_topic, stale_requests};
 use madsim::runtime::NodeHandle;
 use std::time::Duration;
 
@@ -140,6 +140,13 @@ async fn run_idle_audits(
     if plan.has_mixed_topic {
         let topic = cluster.current_topic(mixed_topic::MIXED_TOPIC)?;
         cluster.await_task(clients.spawn(mixed_topic::read_to_end(client("commons-reader"), topic))).await?;
+    }
+    if plan.has_edge_cases && plan.is_enabled(RunPart::EdgeCases) {
+        let features = stale_requests::AuditedFeatures {
+            has_transactions: plan.has_transactions || plan.has_mixed_topic,
+            has_share_groups: plan.has_share_group || plan.has_mixed_topic || plan.has_stragglers,
+        };
+        cluster.await_task(clients.spawn(stale_requests::audit(client("stale"), features))).await?;
     }
     if plan.has_stragglers {
         cluster

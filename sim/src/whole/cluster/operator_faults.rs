@@ -7,6 +7,8 @@ use super::offline_disks::OfflineDiskInjector;
 use super::plan::{ClusterPlan, RunPart};
 use super::settings::SettingsInjector;
 use crate::shared::rng::Rng;
+use crate::whole::workload::RunningWorkload;
+use madsim::runtime::NodeHandle;
 
 const OFFLINE_DISK_SALT: u64 = 0x4f46_464c_494e_4500;
 const SETTINGS_SALT: u64 = 0x5345_5454_494e_4753;
@@ -60,6 +62,18 @@ impl OperatorFaultInjector {
         }
     }
 
+    /// Starts the client that sends the late requests.
+    pub(super) fn start_clients(
+        &mut self,
+        cluster: &SimCluster,
+        clients: &NodeHandle,
+        workload: &mut RunningWorkload,
+    ) {
+        if let Some(late_requests) = &mut self.late_requests {
+            late_requests.start_client(&cluster.world, clients, workload);
+        }
+    }
+
     /// Removes the faults that cost a node its vote from the random selection.
     pub(super) fn exclude_voter_losses(&mut self) {
         if let Some(disks) = &mut self.disks {
@@ -76,7 +90,7 @@ impl OperatorFaultInjector {
             settings.inject_planned(cluster, now_ms).await;
         }
         if let Some(late_requests) = &mut self.late_requests {
-            late_requests.inject_planned(cluster, now_ms);
+            late_requests.inject_planned(now_ms);
         }
     }
 

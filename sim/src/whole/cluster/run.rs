@@ -111,6 +111,7 @@ async fn simulate_cluster(mut plan: ClusterPlan, world_slot: WorldSlot) {
         (plan.has_stragglers, &deadlines::CONFIG),
         (plan.has_group_members, &group_members::CONFIG),
         (!schema_clients.is_empty(), &workload::schemas::CONFIG),
+        (!plan.operator_faults.late_requests.is_empty(), &super::late_requests::SCRIPTED_CONFIG),
     ];
     for (name, value) in parts.into_iter().filter(|(is_used, _)| *is_used).flat_map(|(_, settings)| settings)
     {
@@ -214,6 +215,7 @@ async fn simulate_cluster(mut plan: ClusterPlan, world_slot: WorldSlot) {
     }
     workload::schemas::start(&world, &clients, &mut schemas_rng, schema_clients, &mut workload);
     start_extra_clients(&plan, &world, &clients, &mut workload).await;
+    operator_faults.start_clients(&cluster, &clients, &mut workload);
     if plan.uses_store() {
         workload::tiers::start(&world, &clients, &mut store_rng, &mut workload).await;
     }
