@@ -19,9 +19,10 @@ fn detects_late_batch_of_an_old_producer_epoch() {
     found_by("ProducerEpochNotStale", &stale_request_plan(), &["O29"]);
 }
 
+/// The replica's own assertion fails before the client receives a response.
 #[test]
 fn detects_deletion_beyond_the_high_watermark() {
-    found_by("LogStartBelowHighWatermark", &stale_request_plan(), &["O13"]);
+    found_by("LogStartBelowHighWatermark", &stale_request_plan(), &["panic"]);
 }
 
 #[test]
