@@ -108,7 +108,7 @@ async fn keep_offsets_of_early_group(client: &mut SimClient) {
     };
     let Some(status) = statuses.pop() else { return };
     let mirror = Mirror {
-        groups: format!("{LATE},{SLOW}"),
+        groups: format!("{LATE}|{SLOW}"),
         client: encode_client_settings(&ConfigMap::new()),
         ..status.mirror
     };
