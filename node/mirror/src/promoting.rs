@@ -390,6 +390,8 @@ pub(crate) async fn expire_abandoned_promotions(mirrors: Arc<MirrorService>, run
         if !expired.is_empty()
             && mirrors.commit(|image| Ok((plan::expire_cutover(image, &expired), ()))).await.is_ok()
         {
+            // The operator may now remove the fence, so the next promotion must create it again.
+            run.syncing.promotion_attempts.lock().fenced.retain(|id| !expired.contains(id));
             let topics = expired.len();
             tracing::warn!(
                 mirror = run.name,
