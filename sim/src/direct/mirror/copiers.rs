@@ -3,6 +3,7 @@
 
 use super::MIRROR_NAME;
 use super::source::SourceCluster;
+use super::stalled_requests::StalledRequests;
 use crate::direct::env::SimEnv;
 use crate::direct::node::cell::PartitionCells;
 use crate::direct::node::process::SimProcess;
@@ -55,6 +56,7 @@ struct ProcessCopier {
     /// The in-flight requests to the source cluster, each with the earliest time at which it can advance to its
     /// next `RequestPhase`. A fetch that waits for records is polled again at every step.
     requests: Vec<(SimTime, RequestPhase)>,
+    stalled: StalledRequests,
 }
 
 /// The mirror copiers of all nodes, which copy records from the source cluster, and the state of their common
@@ -72,28 +74,39 @@ pub(super) struct NodeCopiers {
 
 /// Exposes the partition replicas of one simulated process as `TargetLogs`, the interface through which a
 /// mirror's copier accesses the target's logs.
-struct ProcessLogs<'a>(RefCell<(&'a mut PartitionCells, &'a mut SimEnv)>);
+struct ProcessLogs<'a> {
+    process: RefCell<(&'a mut PartitionCells, &'a mut SimEnv)>,
+    /// The requests that have been applied to the logs through this value.
+    applied: RefCell<Vec<(TopicPartition, CopyRequest)>>,
+}
+
+impl<'a> ProcessLogs<'a> {
+    fn new(process: &'a mut SimProcess, env: &'a mut SimEnv) -> Self {
+        Self { process: RefCell::new((&mut process.partitions.cells, env)), applied: RefCell::default() }
+    }
+}
 
 impl TargetLogs for ProcessLogs<'_> {
     fn position(&self, id: TopicPartition) -> Option<CopyPosition> {
-        self.0.borrow().0.get(&id)?.replica().copy_position()
+        self.process.borrow().0.get(&id)?.replica().copy_position()
     }
 
     fn apply(&self, id: TopicPartition, copied: CopyRequest) {
-        let (cells, env) = &mut *self.0.borrow_mut();
+        self.applied.borrow_mut().push((id, copied.clone()));
+        let (cells, env) = &mut *self.process.borrow_mut();
         if let Some(cell) = cells.get_mut(&id) {
             cell.input(env, ReplicaInput::Copy(copied));
         }
     }
 
     fn batch_from(&self, id: TopicPartition, offset: Offset) -> Option<BatchHeader> {
-        let borrowed = self.0.borrow();
+        let borrowed = self.process.borrow();
         let log = borrowed.0.get(&id)?.log();
         log.batches().nth(log.position(offset)).map(|batch| *batch.header())
     }
 
     fn open_transactions(&self, id: TopicPartition) -> Vec<(ProducerId, Offset)> {
-        let borrowed = self.0.borrow();
+        let borrowed = self.process.borrow();
         let producers = borrowed.0.get(&id).into_iter().flat_map(|cell| cell.replica().producers().iter());
         producers.filter_map(|(id, producer)| Some((id, producer.open_transaction?))).collect()
     }
@@ -159,7 +172,7 @@ impl NodeCopiers {
             let Some(process_copier) = process_copier.filter(|_| self.rng.happens(900)) else { continue };
             node.step(env, |process, env| {
                 let now = env.clock();
-                let logs = ProcessLogs(RefCell::new((&mut process.partitions.cells, env)));
+                let logs = ProcessLogs::new(process, env);
                 for report in process_copier.copier.report(now, &logs) {
                     if reports
                         .get(&report.partition)
@@ -188,6 +201,7 @@ fn update_assignment<'a>(
         copier: MirrorCopier::new(mirror),
         assignment_offset: Offset::ZERO,
         requests: Vec::new(),
+        stalled: StalledRequests::default(),
     });
     if process_copier.assignment_offset != image.offset() {
         process_copier.assignment_offset = image.offset();
@@ -206,7 +220,7 @@ impl ProcessCopier {
     /// `MirrorCopier`, and sends the new requests that it generates.
     fn step(&mut self, process: &mut SimProcess, env: &mut SimEnv, link: &mut SourceLink<'_>) {
         let (time, now) = (env.now, env.clock());
-        let logs = ProcessLogs(RefCell::new((&mut process.partitions.cells, env)));
+        let logs = ProcessLogs::new(process, env);
         for (due_at, phase) in std::mem::take(&mut self.requests) {
             match phase {
                 phase if time < due_at => self.requests.push((due_at, phase)),
@@ -230,6 +244,10 @@ impl ProcessCopier {
             requests.into_iter().map(|request| (time + link.delay(), RequestPhase::Outbound(request))),
         );
         self.copier.take_stops();
+        self.stalled.duplicate_some(link.rng, time, logs.applied.take());
+        if let Some(description) = self.stalled.deliver_due(time, &logs) {
+            env.oracle_state.report_violation("O77", description);
+        }
     }
 }
 

@@ -14,6 +14,7 @@ mod copiers;
 mod operator;
 mod oracles;
 mod source;
+mod stalled_requests;
 mod writers;
 
 use super::env::{START_WALL_MS, SimEnv};
