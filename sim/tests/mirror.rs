@@ -1,30 +1,45 @@
 //! Seed sweep of two mirrored clusters on the full-node driver. No oracle may report a violation.
 //!
 //! `HIGHWATER_MIRROR_SEED=n cargo sim --test mirror no_oracle -- --nocapture` replays one seed, and `HIGHWATER_MIRROR_SEEDS=a..b` runs a range. `HIGHWATER_TRACE`, `HIGHWATER_OFF` and `HIGHWATER_KEEP_GOING`
-//! work as in the other seed sweeps.
+//! work as in the other seed sweeps. `HIGHWATER_MIRROR_SCENARIO=name` runs those seeds with the choices of a file in `scenarios/`.
 #![cfg(madsim)]
 
 use highwater_sim::shared::scenario::{Scenario, Simulator};
 use highwater_sim::whole::cluster::mirror::{MirrorPlan, run};
 use highwater_sim::whole::sweep::SeedSweep;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// The number of consecutive seeds, starting at a scenario's own seed, that may be tried to reproduce its bug.
 const SEEDS_MAX: u64 = 100;
 
+fn scenario_folder() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios")
+}
+
+fn read_scenario(file: &Path) -> Scenario {
+    Scenario::read(file).unwrap_or_else(|error| panic!("{error}"))
+}
+
 #[test]
 fn no_oracle_reports_a_violation() {
     let sweep = SeedSweep::from_env("HIGHWATER_MIRROR_SEED", 0..4);
+    let base = std::env::var("HIGHWATER_MIRROR_SCENARIO").map_or_else(
+        |_| MirrorPlan::default(),
+        |name| MirrorPlan::from_scenario(&read_scenario(&scenario_folder().join(format!("{name}.toml")))),
+    );
     let summary = sweep.run(|seed| {
         run(&MirrorPlan {
             seed,
             disabled_guards: sweep.disabled_guards.clone(),
             should_print_trace: sweep.is_printing,
-            schedule: None,
+            ..base.clone()
         })
     });
     summary.print();
     summary.assert_no_violations();
+    if base.scenario.is_some() {
+        return;
+    }
     let (totals, mirror) = (summary.totals, summary.totals.mirror);
     assert!(totals.acked > 0 && totals.seen > 0, "the workload must write and read records");
     assert_eq!(
@@ -32,24 +47,26 @@ fn no_oracle_reports_a_violation() {
         summary.runs,
         "each run ends with a promotion or a failover"
     );
+    assert_eq!(mirror.procedures, summary.runs, "each run completes one procedure");
     assert!(summary.runs < 4 || mirror.collisions > 0, "some producer ids must collide");
 }
 
 #[test]
 fn scenarios_fail_only_without_their_guard() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios");
-    let mut files =
-        Vec::from_iter(std::fs::read_dir(folder).expect("the scenarios").flatten().map(|entry| entry.path()));
+    let entries = std::fs::read_dir(scenario_folder()).expect("the scenarios");
+    let mut files = Vec::from_iter(entries.flatten().map(|entry| entry.path()));
     files.retain(|file| file.extension().is_some_and(|extension| extension == "toml"));
     files.sort();
     for file in files {
-        let scenario = Scenario::read(&file).unwrap_or_else(|error| panic!("{error}"));
+        let scenario = read_scenario(&file);
         if !scenario.simulators.contains(&Simulator::Mirror) {
             continue;
         }
         let plan = MirrorPlan::from_scenario(&scenario);
         let baseline = run(&plan);
         assert_eq!(baseline.violation, None, "{}\n{}", file.display(), baseline.report());
+        let procedures = scenario.mirror.as_ref().map_or(0, |mirror| mirror.procedures.len());
+        assert_eq!(baseline.totals.mirror.procedures, procedures as u64, "{}", file.display());
         let Some(guard) = scenario.guard_to_disable().expect("it was checked when the file was read") else {
             continue;
         };

@@ -6,6 +6,7 @@
 mod disasters;
 mod ending;
 mod late_requests;
+mod mirror;
 mod offline_disks;
 mod operator_faults;
 mod recoveries;
@@ -15,6 +16,7 @@ mod store_endings;
 pub use disasters::DisasterKind;
 pub use ending::RunEnding;
 pub use late_requests::{FollowUpNode, ForwardedChange, LateRequestFault, LateRequestFaultKind};
+pub use mirror::{MirrorAuthorizers, MirrorCutover, MirrorProcedure, MirrorScenario};
 pub use offline_disks::{OfflineDiskFault, OfflineDiskFaultKind};
 pub use operator_faults::OperatorFaults;
 pub use recoveries::RecoveryKind;
@@ -146,6 +148,8 @@ pub struct Scenario {
     /// Whether the cluster copies a topic from a modelled source cluster and then promotes the topic, which
     /// makes it writable. Only valid with `Simulator::Direct`, which runs only the core state machines.
     pub has_mirror: bool,
+    /// The choices that the scenario makes instead of the seed. Only valid with `Simulator::Mirror`.
+    pub mirror: Option<MirrorScenario>,
     /// The name of the `Guard` (a safety check in the broker) to disable, if any. One of the oracles (invariant
     /// checks) listed in `expect` must then report a violation.
     #[serde(rename = "removed")]
@@ -271,6 +275,7 @@ impl Default for Scenario {
             has_operator_faults: false,
             ending: None,
             has_mirror: false,
+            mirror: None,
             disabled_guard: None,
             expect: Vec::new(),
             known_failure: Vec::new(),
@@ -437,6 +442,9 @@ impl Scenario {
         }
         if (self.has_share_group || self.has_log_damage) && !self.is_generated {
             return invalid("shares, damages: drawn runs only");
+        }
+        if self.mirror.is_some() && self.simulators != [Simulator::Mirror] {
+            return invalid("[mirror]: tier \"mirror\" only");
         }
         self.validate_cluster_fields()?;
         if !self.reconfigurations.is_empty() && self.nodes < 3 {

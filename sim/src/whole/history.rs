@@ -108,6 +108,10 @@ pub struct MirrorTotals {
     /// The number of mirrored partitions in which a producer of the target cluster had the same producer id as
     /// one whose batches were copied from the source cluster.
     pub collisions: u64,
+    /// The number of promotions with `--fence`, during which the source's producers kept writing.
+    pub fenced_promotions: u64,
+    /// The number of operators' procedures (`MirrorProcedure`) that ran to completion.
+    pub procedures: u64,
 }
 
 impl MirrorTotals {
@@ -123,6 +127,8 @@ impl MirrorTotals {
         self.failovers += other.failovers;
         self.aborted += other.aborted;
         self.collisions += other.collisions;
+        self.fenced_promotions += other.fenced_promotions;
+        self.procedures += other.procedures;
     }
 }
 

@@ -203,6 +203,11 @@ impl SimMachine {
         self.config.insert("replica.selector.class".to_owned(), selector.to_owned());
     }
 
+    /// Changes a setting in the node's configuration file. It takes effect at the next start.
+    pub(crate) fn edit_config_file(&mut self, name: &str, value: &str) {
+        self.config.insert(name.to_owned(), value.to_owned());
+    }
+
     /// Returns the node's id.
     pub const fn id(&self) -> i32 {
         self.id

@@ -12,7 +12,7 @@ use highwater_broker::partition::Partition;
 use highwater_broker::storage::log::Log;
 use highwater_core::batch::BatchHeader;
 use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex, TopicPartition};
-use highwater_core::metadata::MetadataImage;
+use highwater_core::metadata::{MetadataImage, is_internal};
 use highwater_core::replica::{CopyPosition, Replica, is_promoted};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_protocol::Uuid;
@@ -143,12 +143,14 @@ impl CopyOracle {
         (side, node, disk): (ClusterSide, &Node, &SimDisk),
         partition: &Partition,
     ) {
-        let Some(topic) = TOPICS.into_iter().find(|name| *name == &**partition.topic()) else { return };
         let id = partition.id();
-        let (topic_partition, key) = ((topic, id.partition.0), (Uuid(id.topic_id.0), id.partition.0));
-        if side == ClusterSide::Target || topic == LOSSY {
+        let key = (Uuid(id.topic_id.0), id.partition.0);
+        let name = &**partition.topic();
+        if (side == ClusterSide::Target && !is_internal(name)) || name == LOSSY {
             migration.world(side).history().mirrored.insert(key);
         }
+        let Some(topic) = TOPICS.into_iter().find(|topic| *topic == name) else { return };
+        let topic_partition = (topic, id.partition.0);
         let cursor =
             self.cursors.entry((side, node.id().0, key)).or_insert((LeaderEpoch::NONE, Offset::ZERO));
         // `inspect` fails if the partition is broken, which another oracle reports.
@@ -163,7 +165,7 @@ impl CopyOracle {
         if disk.is_frozen() {
             return;
         }
-        let mut verdict = self.check_batches(topic_partition, &update, migration.is_keep_longer);
+        let mut verdict = self.check_batches(topic_partition, &update, migration.features.is_keep_longer);
         if let Some(position) = update.position.filter(|_| verdict.is_ok()) {
             verdict = self.check_no_unrequested_truncation(
                 node,

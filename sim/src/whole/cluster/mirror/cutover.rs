@@ -7,6 +7,7 @@ use super::group_oracle::CutoverKind;
 use super::groups::{LATE, SLOW};
 use super::history::{ClusterSide, MigrationStage};
 use super::{COMPACTED, ClusterPair, NODES, ORDERS, RETAINED, operator};
+use crate::shared::scenario::MirrorCutover;
 use crate::whole::cluster::SimCluster;
 use crate::whole::machine::{CrashKind, SimMachine};
 use highwater_core::coordinator::internal_topics::OFFSETS;
@@ -51,11 +52,15 @@ enum FaultRecovery {
 impl ClusterPair {
     pub(super) async fn cut_over(&mut self) -> Option<()> {
         self.enter_stage(MigrationStage::PreparingCutover).await?;
-        self.start_writers(ClusterSide::Source, MigrationStage::CuttingOver);
+        let cutover = self.migration.features.cutover;
+        // Nobody stops the source's producers before `promote --fence`, so only the fence does.
+        let is_fenced = cutover == MirrorCutover::PromoteWithFence;
+        let until = if is_fenced { MigrationStage::CutOver } else { MigrationStage::CuttingOver };
+        self.start_writers(ClusterSide::Source, until);
         self.start_writers(ClusterSide::Target, MigrationStage::Finished);
         self.advance_random(300, 1500).await?;
         let mut recoveries = Vec::new();
-        let is_failover = self.rng.happens(400);
+        let is_failover = cutover == MirrorCutover::Failover;
         let command = if is_failover {
             self.lose_source().await?
         } else {
@@ -79,7 +84,8 @@ impl ClusterPair {
 
         let ms = self.rng.within(1000, 4000);
         self.random_fault_injector().run(&mut self.target, ms).await;
-        self.heal_target().await
+        self.heal_target().await?;
+        self.check_policies_after_cutover().await
     }
 
     fn record_cutover(&self, kind: CutoverKind) {
@@ -109,9 +115,10 @@ impl ClusterPair {
         &mut self,
         recoveries: &mut Vec<(Instant, FaultRecovery)>,
     ) -> Option<MirrorControlRequest> {
-        let command = MirrorControlRequest::Promote { scope: operator::scope(&[]), fence_source: false };
+        let promote =
+            |fence_source| MirrorControlRequest::Promote { scope: operator::scope(&[]), fence_source };
         if self.rng.happens(150) {
-            self.abandon_promotion(command.clone()).await?;
+            self.abandon_promotion(promote(false)).await?;
         }
         if self.rng.happens(600) {
             let nodes = Vec::from_iter((0..NODES).filter(|_| self.rng.happens(600)));
@@ -123,7 +130,7 @@ impl ClusterPair {
             ));
         }
         self.enter_stage(MigrationStage::CuttingOver).await?;
-        Some(command)
+        Some(promote(self.migration.features.cutover == MirrorCutover::PromoteWithFence))
     }
 
     /// Sends `promote` once without retrying, and checks that the interrupted promotion expires and copying
@@ -146,7 +153,7 @@ impl ClusterPair {
         Some(image.mirrors().topic(image.topic(ORDERS)?.id)?.phase.clone())
     }
 
-    fn active_controller(&self) -> Option<usize> {
+    pub(super) fn active_controller(&self) -> Option<usize> {
         let is_active =
             |machine: &SimMachine| machine.node().is_some_and(|node| node.controller().is_active());
         self.target.machines.iter().position(is_active)

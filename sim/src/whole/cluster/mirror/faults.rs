@@ -26,15 +26,12 @@ const PROFILES: [FaultProfile; 6] = [
 ];
 
 impl ClusterPair {
-    /// Starts both clusters, lets producers write to the source for a short time, and creates the mirror.
+    /// Creates the source's topics, lets producers write to them for a short time, and creates the mirror.
     pub(super) async fn set_up(&mut self) -> Option<()> {
-        for index in 0..NODES {
-            self.target.start(index).await;
-            self.source.start(index).await;
-        }
+        self.authorize_producers().await?;
         let setup = source_operator::create_topics(
             self.client(ClusterSide::Source, "setup"),
-            self.migration.tombstone_retention_ms,
+            self.migration.features.tombstone_retention_ms,
         );
         self.await_task("the creation of the source's topics", self.clients.spawn(setup)).await??;
         self.start_writers(ClusterSide::Source, MigrationStage::Settling);
@@ -108,6 +105,7 @@ impl ClusterPair {
             MigrationStage::Settling,
             source_operator::run_random_changes(client, self.migration.clone()),
         );
+        self.start_policy_changes();
         let client = self.client(ClusterSide::Source, "elector");
         self.spawn(
             MigrationStage::Settling,

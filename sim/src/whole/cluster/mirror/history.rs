@@ -2,11 +2,12 @@
 
 use super::RECREATED;
 use super::copy_oracle::CopyOracle;
+use super::features::MirrorFeatures;
 use super::group_oracle::GroupOracle;
-use crate::shared::rng::Rng;
 use crate::whole::client::SimWorld;
 use crate::whole::history::MirrorTotals;
 use bytes::Bytes;
+use highwater_core::security::Acl;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::sync::{Mutex, MutexGuard};
 use std::fmt::Display;
@@ -63,6 +64,8 @@ pub(super) struct MirrorHistory {
     /// `resume --truncate` command that replaces the copy must name them. `None` if every deletion has been
     /// followed by the reply to such a command.
     pub(super) readers_of_deleted_topic: Option<Vec<&'static str>>,
+    /// Every ACL that the source's operator has tried to create.
+    pub(super) requested_acls: SortedSet<Acl>,
 }
 
 impl MirrorHistory {
@@ -81,42 +84,20 @@ impl MirrorHistory {
 pub(crate) struct MigrationContext {
     target: Arc<SimWorld>,
     source: Arc<SimWorld>,
-    /// Whether the mirror was created with `--keep-longer`, so that the target retains records that the source
-    /// has deleted.
-    pub(super) is_keep_longer: bool,
-    /// `delete.retention.ms` of the compacted topic.
-    pub(super) tombstone_retention_ms: u64,
-    /// The interval at which the mirror copies group offsets.
-    pub(super) interval_ms: u32,
+    pub(super) features: MirrorFeatures,
     history: Mutex<MirrorHistory>,
     copy_oracle: Mutex<CopyOracle>,
     group_oracle: Mutex<GroupOracle>,
 }
 
 impl MigrationContext {
-    /// A `delete.retention.ms` short enough for tombstones to expire within a run.
-    pub(super) const SHORT_TOMBSTONE_RETENTION_MS: u64 = 3000;
-
-    pub(super) fn random(target: &Arc<SimWorld>, source: Arc<SimWorld>, rng: &mut Rng) -> Self {
-        let is_keep_longer = rng.happens(250);
-        let tombstone_retention_ms = *rng.pick(&[Self::SHORT_TOMBSTONE_RETENTION_MS, 3_600_000]);
-        // Ten intervals must not exceed the tombstone retention. The long interval exceeds the second for which
-        // `promote` waits, so the command itself must copy the last offsets.
-        let allows_long_interval = tombstone_retention_ms != Self::SHORT_TOMBSTONE_RETENTION_MS;
-        let interval_ms = if allows_long_interval && rng.happens(500) { 3000 } else { 300 };
-        target.record_key_event(format_args!(
-            "keep-longer {is_keep_longer}, tombstones are retained for {tombstone_retention_ms} ms, \
-             interval {interval_ms} ms"
-        ));
-        let (history, copy_oracle) = (Mutex::default(), Mutex::default());
+    pub(super) fn new(target: &Arc<SimWorld>, source: Arc<SimWorld>, features: MirrorFeatures) -> Self {
         Self {
             target: target.clone(),
             source,
-            is_keep_longer,
-            tombstone_retention_ms,
-            interval_ms,
-            history,
-            copy_oracle,
+            features,
+            history: Mutex::default(),
+            copy_oracle: Mutex::default(),
             group_oracle: Mutex::default(),
         }
     }

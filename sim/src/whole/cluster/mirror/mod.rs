@@ -9,18 +9,23 @@
 //! | settling | Each partition catches up, or has stopped for a valid reason and is truncated. The logs are compared. | `settling` |
 //! | cutover | `promote` or `failover` runs, with crashes at its steps. New producers write to the target, and the groups resume there. | `cutover` |
 //! | audit | All target nodes restart, and every replica is checked. | `audit` |
+//! | procedures | An operator tries further mirrors on the healthy clusters, and a model predicts each result. | `procedures` |
 //!
 //! The single-cluster oracles check both clusters throughout the run. The `copy_oracle` module adds checks of
-//! the copied batches, and `group_oracle` those of the copied group offsets.
+//! the copied batches, `group_oracle` those of the copied group offsets, and `policies` those of the copied
+//! ACLs, quotas and settings.
 
 mod audit;
 mod copy_oracle;
 mod cutover;
 mod faults;
+mod features;
 mod group_oracle;
 mod groups;
 mod history;
 mod operator;
+mod policies;
+mod procedures;
 mod readers;
 mod schedule;
 mod settling;
@@ -33,11 +38,12 @@ pub use schedule::MirrorFaultSchedule;
 use super::SimCluster;
 use super::run::{TRANSACTION_CONFIG, random_cluster_config};
 use crate::shared::rng::Rng;
-use crate::shared::scenario::Scenario;
+use crate::shared::scenario::{MirrorScenario, Scenario};
 use crate::whole::client::{CLIENTS_HOST, SimClient, SimWorld};
 use crate::whole::machine::CrashKind;
 use crate::whole::network::NetFaults;
 use crate::whole::run::{RunResult, WorldSlot, run_on_new_thread};
+use features::MirrorFeatures;
 use highwater_core::guard::Guard;
 use highwater_mirror::message::{MirrorControlReply, MirrorControlRequest};
 use history::MigrationStage;
@@ -79,6 +85,8 @@ pub struct MirrorPlan {
     pub should_print_trace: bool,
     /// The scripted faults of the first phase. With `None`, the seed selects them.
     pub schedule: Option<MirrorFaultSchedule>,
+    /// The choices of a scenario file, or `None` in a seed sweep.
+    pub scenario: Option<MirrorScenario>,
 }
 
 impl MirrorPlan {
@@ -87,6 +95,7 @@ impl MirrorPlan {
         Self {
             seed: scenario.seed,
             schedule: MirrorFaultSchedule::from_scenario(scenario),
+            scenario: Some(scenario.mirror.clone().unwrap_or_default()),
             ..Self::default()
         }
     }
@@ -97,8 +106,8 @@ pub fn run(plan: &MirrorPlan) -> RunResult {
     let owned_plan = plan.clone();
     let variables =
         crate::whole::run::repro_env_vars("HIGHWATER_MIRROR_SEED", plan.seed, &plan.disabled_guards);
-    let replay_command = match plan.schedule {
-        Some(_) => "cargo sim --test mirror scenarios".to_owned(),
+    let replay_command = match plan.scenario {
+        Some(_) => format!("{variables} HIGHWATER_MIRROR_SCENARIO=NAME cargo sim --test mirror no_oracle"),
         None => format!("{variables} cargo sim --test mirror no_oracle"),
     };
     RunResult {
@@ -118,7 +127,9 @@ async fn run_simulation(plan: MirrorPlan, world_slot: WorldSlot) {
     *world_slot.lock() = Some(world.clone());
     world.record_key_event(format_args!("seed {}, durable {is_durable}, resets {reset_permille}", plan.seed));
 
-    let mut pair = ClusterPair::new(&world, rng);
+    let features = MirrorFeatures::draw(&mut rng, plan.scenario.as_ref());
+    world.record_key_event(format_args!("{features:?}"));
+    let mut pair = ClusterPair::new(&world, rng, features);
     // A stage returns early at the first violation, which the history has recorded.
     let _ = pair.run_stages(plan.schedule).await;
 
@@ -143,12 +154,13 @@ struct ClusterPair {
 }
 
 impl ClusterPair {
-    fn new(world: &Arc<SimWorld>, mut rng: Rng) -> Self {
-        let migration = Arc::new(MigrationContext::random(world, world.for_source_cluster(NODES), &mut rng));
+    fn new(world: &Arc<SimWorld>, mut rng: Rng, features: MirrorFeatures) -> Self {
+        let migration = Arc::new(MigrationContext::new(world, world.for_source_cluster(NODES), features));
         let [target, source] = [ClusterSide::Target, ClusterSide::Source].map(|side| {
             let world = migration.world(side);
             let mut config = random_cluster_config(&mut rng, NODES, world.is_durable);
             config.extend(TRANSACTION_CONFIG.map(|(name, value)| (name.to_owned(), value.to_owned())));
+            config.extend(migration.features.node_settings(side));
             world.record_key_event(format_args!("{config:?}"));
             let cluster = SimCluster::new(world, &mut rng, NODES, &config);
             SimCluster { migration: Some((side, migration.clone())), ..cluster }
@@ -159,11 +171,18 @@ impl ClusterPair {
     }
 
     async fn run_stages(&mut self, schedule: Option<MirrorFaultSchedule>) -> Option<()> {
-        self.set_up().await?;
-        self.inject_faults(schedule).await?;
-        self.settle().await?;
-        self.cut_over().await?;
-        self.audit().await
+        for index in 0..NODES {
+            self.target.start(index).await;
+            self.source.start(index).await;
+        }
+        if self.migration.features.has_migration {
+            self.set_up().await?;
+            self.inject_faults(schedule).await?;
+            self.settle().await?;
+            self.cut_over().await?;
+            self.audit().await?;
+        }
+        self.run_procedures().await
     }
 
     fn client(&mut self, side: ClusterSide, name: &str) -> SimClient {

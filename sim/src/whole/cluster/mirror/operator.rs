@@ -4,7 +4,7 @@ use super::groups::{LATE, SLOW};
 use super::history::{ClusterSide, MigrationContext, MigrationStage};
 use super::{LOSSY, ORDERS, RECREATED, RETAINED};
 use crate::shared::rng::Rng;
-use crate::whole::client::{BROKER_PORT, RequestTarget, SimClient};
+use crate::whole::client::{BROKER_PORT, RequestTarget, SimClient, SimWorld};
 use highwater_client::ClientError;
 use highwater_core::config::ConfigMap;
 use highwater_core::metadata::Mirror;
@@ -20,20 +20,31 @@ pub(super) fn scope(topics: &[&str]) -> MirrorScope {
     MirrorScope { mirror: MIRROR.to_owned(), topics: topics.iter().map(|name| (*name).to_owned()).collect() }
 }
 
-pub(super) fn create_command(migration: &MigrationContext, rng: &mut Rng) -> MirrorControlRequest {
-    let hosts = migration.world(ClusterSide::Source).hosts.iter();
-    let mirror = Mirror {
-        bootstrap: Vec::from_iter(hosts.map(|host| format!("{host}:{BROKER_PORT}"))).join(","),
+/// Returns the definition of a mirror that copies the topics and groups of `source` that match `pattern`, but no
+/// ACLs. Its interval is the longest that is allowed.
+pub(super) fn definition(source: &SimWorld, pattern: &str) -> Mirror {
+    Mirror {
+        bootstrap: Vec::from_iter(source.hosts.iter().map(|host| format!("{host}:{BROKER_PORT}"))).join(","),
         client: encode_client_settings(&ConfigMap::new()),
         cluster_id: String::new(),
-        topics: ".*".to_owned(),
-        groups: ".*".to_owned(),
-        should_copy_rules: rng.happens(500),
-        has_local_retention: migration.is_keep_longer,
-        bytes_per_second_max: rng.happens(200).then_some(30_000),
-        interval_ms: migration.interval_ms,
+        topics: pattern.to_owned(),
+        groups: pattern.to_owned(),
+        should_copy_rules: false,
+        has_local_retention: false,
+        bytes_per_second_max: None,
+        interval_ms: 3_600_000,
         is_paused: false,
         schemas_url: None,
+    }
+}
+
+pub(super) fn create_command(migration: &MigrationContext, rng: &mut Rng) -> MirrorControlRequest {
+    let mirror = Mirror {
+        should_copy_rules: migration.features.should_copy_rules,
+        has_local_retention: migration.features.is_keep_longer,
+        bytes_per_second_max: rng.happens(200).then_some(30_000),
+        interval_ms: migration.features.interval_ms,
+        ..definition(migration.world(ClusterSide::Source), ".*")
     };
     MirrorControlRequest::Create { name: MIRROR.to_owned(), mirror: Box::new(mirror) }
 }

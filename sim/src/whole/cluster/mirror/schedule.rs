@@ -46,7 +46,7 @@ impl MirrorFaultSchedule {
                         at_ms: planned.at_ms,
                         machine_index: from - 1,
                         is_disconnected: is_cut,
-                    })
+                    });
                 }
                 _ if planned.fault.nodes().all(|node| node <= NODES) => target_faults.push(planned.clone()),
                 _ => panic!("a mirror scenario cannot schedule {planned:?} at the source"),

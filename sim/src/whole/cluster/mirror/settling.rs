@@ -1,6 +1,7 @@
 //! The settling phase of a mirror run. After the faults, each partition must catch up or have stopped for a
 //! valid reason (L13). The copy must then equal its source (O77).
 
+use super::features::SHORT_TOMBSTONE_RETENTION_MS;
 use super::history::{ClusterSide, MigrationContext, MigrationStage, MirrorPartition};
 use super::source_operator::{self, MIN_ISR};
 use super::writers::TARGET_KEY_PREFIX;
@@ -39,6 +40,7 @@ impl ClusterPair {
         let raise_min_isr = source_operator::raise_min_isr(self.client(ClusterSide::Source, "operator"));
         self.await_task("the change of min.insync.replicas", self.clients.spawn(raise_min_isr)).await?;
         self.await_catch_up().await?;
+        self.await_copied_policies().await?;
         self.target.await_convergence().await;
         self.target.compare_logs();
         for topic_partition in self.source.mirror_partitions() {
@@ -133,7 +135,7 @@ impl ClusterPair {
         let Some((_, partition)) = self.source.leader_of(topic_partition) else { return false };
         let is_caught_up = partition.inspect(|source, _| {
             let has_no_open_transaction = source.last_stable_offset() == source.log_end();
-            let follows_start = self.migration.is_keep_longer || report.start >= source.log_start();
+            let follows_start = self.migration.features.is_keep_longer || report.start >= source.log_start();
             has_no_open_transaction && follows_start && report.committed == Some(source.log_end())
         });
         is_caught_up.unwrap_or(false)
@@ -173,11 +175,11 @@ impl ClusterPair {
             MirrorStop::Recreated => self.has_source_id_mismatch(topic_partition.0),
             MirrorStop::Outdated(_) => {
                 topic_partition.0 == COMPACTED
-                    && self.migration.tombstone_retention_ms == MigrationContext::SHORT_TOMBSTONE_RETENTION_MS
+                    && self.migration.features.tombstone_retention_ms == SHORT_TOMBSTONE_RETENTION_MS
             }
             MirrorStop::Overtaken(offset) => {
                 let was_deleted = offset.0 < self.migration.copy_oracle().source_start(topic_partition);
-                self.migration.is_keep_longer && was_deleted && !report.open_transactions.is_empty()
+                self.migration.features.is_keep_longer && was_deleted && !report.open_transactions.is_empty()
             }
             // By now all source topics exist again, and the source has no corrupt batch.
             MirrorStop::Deleted | MirrorStop::Unreadable(..) => false,

@@ -70,6 +70,11 @@ pub(super) async fn elect_unclean(
 /// change with a probability of 60 %.
 pub(super) async fn run_random_changes(mut client: SimClient, migration: Arc<MigrationContext>) {
     let kinds = Vec::from_iter((0..4).filter(|_| client.rng.happens(600)));
+    if migration.features.must_recreate_topic {
+        // The mirror first copies some records and offsets of the old topic.
+        client.sleep_between(1000, 1500).await;
+        while recreate_topic(&mut client, &migration).await.is_none() && !client.world.is_stopping() {}
+    }
     while migration.is_before(MigrationStage::Settling) && !kinds.is_empty() {
         // A failed change is not retried.
         let _ = match *client.rng.pick(&kinds) {

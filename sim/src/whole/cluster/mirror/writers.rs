@@ -43,7 +43,7 @@ impl ClusterPair {
     pub(super) fn start_writers(&mut self, side: ClusterSide, until: MigrationStage) {
         for (name, is_transactional) in [("i1", false), ("i2", false), ("t1", true), ("t2", true)] {
             let writer = MirrorWriter {
-                client: self.client(side, name),
+                client: self.producer_client(side, name),
                 migration: self.migration.clone(),
                 side,
                 until,
