@@ -284,6 +284,11 @@ impl<C: Coordinator> CoordinatorShard<C> {
         self.coordinator.update_retention(config);
     }
 
+    /// Returns the coordinator, which holds the settings but none of the state.
+    pub const fn coordinator(&self) -> &C {
+        &self.coordinator
+    }
+
     /// Returns the coordinator's lifecycle state: follower, loading, failed or active.
     pub fn phase(&self) -> ShardPhase {
         match self.state {

@@ -43,7 +43,7 @@ use crate::view::NodeView;
 use highwater_core::config::{BrokerConfig, ConfigMap};
 use highwater_core::ids::{BrokerId, Offset};
 use highwater_core::metadata::{
-    CommittedMetadata, DescribeContext, MetadataChanges, MetadataImage, PlanContext, Record,
+    CommittedMetadata, DescribeContext, MetadataChanges, MetadataImage, PlanContext, Record, SessionLimits,
 };
 use highwater_core::planted;
 use highwater_core::random;
@@ -253,6 +253,12 @@ impl Node {
     /// the quorum.
     pub const fn controller(&self) -> &Arc<ControllerCell> {
         &self.controller
+    }
+
+    /// Returns the timeouts after which this node fences brokers, or `None` unless it is the active controller
+    /// of a cluster with other brokers.
+    pub fn session_limits(&self) -> Option<SessionLimits> {
+        self.registrar.active_limits()
     }
 
     /// Returns the node's authentication and ACL state.

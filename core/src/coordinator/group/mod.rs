@@ -259,6 +259,11 @@ impl GroupCoordinator {
     pub fn new(config: GroupConfig) -> Self {
         Self { config }
     }
+
+    /// Returns the settings that the coordinator currently uses.
+    pub const fn config(&self) -> &GroupConfig {
+        &self.config
+    }
 }
 
 impl GroupVolatile {

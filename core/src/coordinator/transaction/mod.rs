@@ -133,6 +133,11 @@ impl TransactionCoordinator {
         Self { config, append_bytes_max }
     }
 
+    /// Returns the settings that the coordinator currently uses.
+    pub const fn config(&self) -> &TransactionConfig {
+        &self.config
+    }
+
     fn expire(&self, now: Now, durable: &TransactionDurable, plan: &mut CoordinatorPlan<Self>) {
         for (id, transaction) in &durable.transactions {
             if !transaction.status.is_open()

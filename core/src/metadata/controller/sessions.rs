@@ -85,6 +85,11 @@ impl BrokerSessions {
         Self { limits, ..Self::default() }
     }
 
+    /// Returns the current session timeouts.
+    pub const fn limits(&self) -> SessionLimits {
+        self.limits
+    }
+
     /// Replaces the session timeouts. The new values also apply to existing sessions.
     pub fn configure(&mut self, limits: SessionLimits) {
         self.limits = limits;

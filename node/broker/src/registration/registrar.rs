@@ -156,6 +156,12 @@ impl BrokerRegistrar {
         self.controller_changed();
     }
 
+    /// Returns the timeouts of the broker sessions, or `None` if this node tracks no sessions.
+    pub(crate) fn active_limits(&self) -> Option<SessionLimits> {
+        let mut tracker = self.cell.lock().ok()?;
+        tracker.is_active().then(|| tracker.sessions_mut().limits())
+    }
+
     fn limits(&self, image: &MetadataImage) -> SessionLimits {
         session_limits(&image.broker_config(self.id, self.view.static_config()))
     }
