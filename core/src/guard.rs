@@ -515,6 +515,12 @@ guards! {
     /// Ensures that open replicas apply changes to the brokers' default settings (oracle O46: administrative
     /// changes stay in effect).
     ReplicasFollowDefaults,
+    /// Ensures that a node uses the safest value that any registered broker has announced for an agreed setting,
+    /// and not the value in its own file (oracle O94: all nodes use the safest value).
+    AgreedSettingsApply,
+    /// Ensures that the controller validates, completes and describes the settings of topics with the agreed
+    /// values, and not with those in its own file (oracle O94: all nodes use the safest value).
+    ControllerUsesAgreedSettings,
     /// Ensures that a share partition uses the lock duration from its group's settings (oracle O32: one member
     /// holds a lock at a time).
     ShareLockAsConfigured,

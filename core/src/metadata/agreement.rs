@@ -16,6 +16,7 @@ use super::records::{BrokerRegistration, ConfigResource, FeatureRange};
 use crate::config::agreed::{AGREED_SETTINGS, AgreedSetting, MIN_INSYNC_REPLICAS, UNCLEAN_ELECTION};
 use crate::config::{ConfigLayers, ConfigMap, TOPIC, parse_long};
 use crate::ids::{BrokerId, TopicId};
+use crate::planted;
 use std::borrow::Cow;
 use std::fmt;
 
@@ -135,7 +136,7 @@ impl MetadataImage {
                 settings.to_mut().insert(setting.name.to_owned(), agreed);
             }
         }
-        settings
+        planted!(AgreedSettingsApply, Cow::Borrowed(static_config), settings)
     }
 
     /// Returns the settings for which a value announced by the brokers overrides this node's `static_config` or

@@ -20,6 +20,7 @@ use highwater_protocol::messages::{
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsRequestAlterableConfig,
     IncrementalAlterConfigsRequestResource, IncrementalAlterConfigsResponse,
 };
+use std::borrow::Cow;
 
 /// The maximum length of a setting's value in bytes, as in Kafka.
 const VALUE_BYTES_MAX: usize = 32767;
@@ -161,7 +162,8 @@ impl Controller {
         if validate_only {
             records.clear();
         }
-        let pins = self.pin_mirror_defaults(context, &records);
+        let static_config = &self.agreed_static_config(context);
+        let pins = self.pin_mirror_defaults(PlanContext { static_config, ..context }, &records);
         records.splice(0..0, pins);
         records.extend(self.plan_resulting_elections(context, &records));
         (records, responses)
@@ -211,7 +213,8 @@ impl Controller {
     ) -> Result<Vec<Record>, ApiError> {
         let resource = self.config_resource(*kind, name)?;
         let overrides = self.latest.config(&resource);
-        let layers = self.layers(context);
+        let static_config = self.agreed_static_config(context);
+        let layers = self.latest.layers(context.node, &static_config);
         let after = change(&ResourceSettings { resource: &resource, overrides, layers: &layers })?;
         check_sizes(&after)?;
         match &resource {
@@ -236,6 +239,16 @@ impl Controller {
             }
         }
         Ok(difference(&resource, overrides, &after))
+    }
+
+    /// Returns the controller's static settings, with the values on which the brokers have agreed in place of its
+    /// own. Topics inherit those values, so a request about a topic's settings must be resolved against them.
+    pub(super) fn agreed_static_config<'a>(&self, context: PlanContext<'a>) -> Cow<'a, ConfigMap> {
+        planted!(
+            ControllerUsesAgreedSettings,
+            Cow::Borrowed(context.static_config),
+            self.latest.with_agreed_values(context.static_config)
+        )
     }
 
     fn config_resource(&self, kind: i8, name: &str) -> Result<ConfigResource, ApiError> {

@@ -275,7 +275,8 @@ impl Controller {
             return Ok(configs);
         }
         super::configs::check_sizes(&configs)?;
-        let layers = self.layers(context);
+        let static_config = self.agreed_static_config(context);
+        let layers = self.latest.layers(context.node, &static_config);
         validate_topic(&layers, &configs).map_err(|error| invalid(error.to_string()))?;
         self.check_tiering_of_new_topic(&layers, &configs)?;
         planned.settings = Some((configs.clone(), describe_settings(&layers, &configs)));
