@@ -11,7 +11,7 @@ use crate::whole::client::{CLIENTS_HOST, RequestTarget, SimClient, SimWorld, Top
 use highwater_client::Login;
 use highwater_core::metadata::resource_type::{GROUP as OF_GROUP, TOPIC};
 use highwater_core::security::Operation::{
-    All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write,
+    All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, IdempotentWrite, Read, Write,
 };
 use highwater_core::security::scram::Hash;
 use highwater_core::security::{
@@ -21,23 +21,34 @@ use highwater_protocol::messages::*;
 use highwater_protocol::{ErrorCode, Request};
 use madsim::runtime::NodeHandle;
 use std::fmt::Display;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 /// The name and port of the SASL listener to which the clients that are subject to ACLs connect.
 pub const LISTENER: (&str, u16) = ("SASL_PLAINTEXT", 9094);
 /// The node settings that enable SASL authentication and ACLs, and make unauthenticated clients super users.
 pub const CONFIG: [(&str, &str); 5] = [
-    ("authorizer.class.name", "StandardAuthorizer"),
+    (AUTHORIZER, "StandardAuthorizer"),
     ("super.users", "User:ANONYMOUS"),
     ("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256"),
     ("sasl.jaas.config", "Module required user_ada=password;"),
     ("connections.max.reauth.ms", "900"),
 ];
+/// The name of the setting that enables ACLs.
+pub const AUTHORIZER: &str = "authorizer.class.name";
+/// The name of the setting that lets everyone use a resource that has no ACLs.
+pub const ALLOW_UNPROTECTED: &str = "allow.everyone.if.no.acl.found";
 const PASSWORD: &str = "password";
 const GROUP: &str = "group-guests";
 const ACLS_MAX: usize = 12;
 /// The maximum number of fetches that a client sends in one fetch session.
 const SESSION_FETCHES: i32 = 20;
+
+/// Returns whether the nodes' files have the setting `name` with another value than `false`, or `None` if no node
+/// is running. All nodes must have the same value.
+pub fn is_enabled_on_nodes(world: &SimWorld, name: &str) -> Option<bool> {
+    let node = world.history().nodes.values().find_map(Weak::upgrade)?;
+    Some(node.static_config().get(name).is_some_and(|value| value != "false"))
+}
 
 /// Starts the administrator that changes the ACLs, and two clients that are subject to them.
 pub fn start(world: &Arc<SimWorld>, clients: &NodeHandle, rng: &mut Rng, workload: &mut RunningWorkload) {
@@ -168,32 +179,57 @@ fn random_acl(rng: &mut Rng, topic: &str) -> Acl {
     }
 }
 
-/// Whether `acls` allow `user` the operation on the resource. This reference implementation uses neither the
-/// broker's index nor its cache.
-fn is_allowed_by(acls: &Acls, user: &str, operation: Operation, Resource(kind, name): Resource<'_>) -> bool {
-    let applies = |acl: &&Acl| {
-        let has_name = if acl.pattern == PatternType::Prefixed {
-            name.starts_with(&acl.name)
-        } else {
-            [name, "*"].contains(&&*acl.name)
+/// The reference implementation of the authorizer for one user. It uses neither the broker's index nor its cache.
+struct UserPermissions<'a> {
+    acls: &'a Acls,
+    user: &'a str,
+    /// Whether everyone may use a resource that has no ACLs.
+    allows_unprotected: bool,
+}
+
+impl UserPermissions<'_> {
+    /// Whether the user may send a request that needs `operation` on `resource`. The permission to write to any
+    /// topic replaces `IdempotentWrite` (KIP-679).
+    fn can_request(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.is_allowed(operation, resource) || (operation == IdempotentWrite && self.can_write_some_topic())
+    }
+
+    /// Tries a name for each combination of ACLs that a topic can have: the name in each ACL, a longer one, and an
+    /// unrelated one.
+    fn can_write_some_topic(&self) -> bool {
+        let names = self.acls.iter().flat_map(|acl| [acl.name.clone(), format!("{}~", acl.name)]);
+        names.chain(["~".to_owned()]).any(|name| self.is_allowed(Write, Resource::topic(&name)))
+    }
+
+    fn is_allowed(&self, operation: Operation, Resource(kind, name): Resource<'_>) -> bool {
+        let names_resource = |acl: &&Acl| {
+            let has_name = if acl.pattern == PatternType::Prefixed {
+                name.starts_with(&acl.name)
+            } else {
+                [name, "*"].contains(&&*acl.name)
+            };
+            acl.resource_type == kind && has_name
         };
-        acl.resource_type == kind
-            && has_name
-            && [user, "*"].contains(&&acl.principal["User:".len()..])
-            && [CLIENTS_HOST, "*"].contains(&&*acl.host)
-    };
-    let has_acl = |permission, operations: &[Operation]| {
-        acls.iter()
-            .filter(applies)
-            .any(|acl| acl.permission == permission && operations.contains(&acl.operation))
-    };
-    let implying: &[Operation] = match operation {
-        Describe => &[Read, Write, Delete, Alter],
-        DescribeConfigs => &[AlterConfigs],
-        _ => &[],
-    };
-    !has_acl(Permission::Deny, &[operation, All])
-        && (has_acl(Permission::Allow, &[operation, All]) || has_acl(Permission::Allow, implying))
+        let acls: Vec<&Acl> = self.acls.iter().filter(names_resource).collect();
+        if acls.is_empty() {
+            return self.allows_unprotected;
+        }
+        let has_acl = |permission, operations: &[Operation]| {
+            acls.iter().any(|acl| {
+                [self.user, "*"].contains(&&acl.principal["User:".len()..])
+                    && [CLIENTS_HOST, "*"].contains(&&*acl.host)
+                    && acl.permission == permission
+                    && operations.contains(&acl.operation)
+            })
+        };
+        let implying: &[Operation] = match operation {
+            Describe => &[Read, Write, Delete, Alter],
+            DescribeConfigs => &[AlterConfigs],
+            _ => &[],
+        };
+        !has_acl(Permission::Deny, &[operation, All])
+            && (has_acl(Permission::Allow, &[operation, All]) || has_acl(Permission::Allow, implying))
+    }
 }
 
 /// An authenticated client that is not a super user. It checks each response against the ACLs in the responding
@@ -237,7 +273,12 @@ impl RestrictedClient {
             validate_only: true,
         };
         let heartbeat = HeartbeatRequest { group_id: GROUP.to_owned(), ..Default::default() };
+        let producer_id = InitProducerIdRequest { transactional_id: None, ..Default::default() };
         while !self.client.world.is_stopping() {
+            self.send_and_check(IdempotentWrite, Resource::CLUSTER, &producer_id, |response| {
+                response.error_code
+            })
+            .await;
             self.send_and_check(Write, topic, &produce, |response| {
                 response.responses[0].partition_responses[0].error_code
             })
@@ -356,7 +397,10 @@ impl RestrictedClient {
         request_description: impl Display,
     ) {
         let user = &self.client.name;
-        let is_allowed = is_allowed_by(acls, user, operation, resource);
+        let Some(allows_unprotected) = is_enabled_on_nodes(&self.client.world, ALLOW_UNPROTECTED) else {
+            return;
+        };
+        let is_allowed = UserPermissions { acls, user, allows_unprotected }.can_request(operation, resource);
         let is_undecided = code == ErrorCode::RequestTimedOut
             || (resource.0 == ResourceType::Topic && code == ErrorCode::UnknownTopicId);
         if !is_undecided && is_allowed == (code == resource.0.authorization_error()) {

@@ -107,6 +107,7 @@ pub(super) async fn acl_lifecycle(tool: &mut AdminTool) -> Option<()> {
         (wire::AclCreation { resource_name: String::new(), ..valid.clone() }, InvalidRequest),
         (wire::AclCreation { resource_type: ResourceType::Cluster as i8, ..valid.clone() }, InvalidRequest),
         (wire::AclCreation { principal: "ada".into(), ..valid.clone() }, InvalidRequest),
+        (wire::AclCreation { host: "1".repeat(1001), ..valid.clone() }, InvalidRequest),
         (wire::AclCreation { operation: ANY, ..valid }, InvalidRequest),
     ]);
     let response = tool.send(&wire::CreateAclsRequest { creations }).await?;
@@ -137,7 +138,7 @@ pub(super) async fn acl_lifecycle(tool: &mut AdminTool) -> Option<()> {
     let counts: Vec<usize> = response.filter_results.iter().map(|entry| entry.matching_acls.len()).collect();
     tool.expect("the numbers of deleted ACLs", counts, [2, 2, 0])?;
     expect_count(tool, &describe_request(&ids[1], MATCH), 0).await?;
-    expect_describe_permissions(tool, &ada, &ids, &[false; 3]).await
+    expect_describe_permissions(tool, &ada, &ids, &[tool.allows_unprotected()?; 3]).await
 }
 
 /// Creates 5 or 140 ACLs for one principal, and checks that one filter lists and deletes them all. The larger

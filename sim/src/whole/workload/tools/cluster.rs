@@ -128,6 +128,11 @@ pub(super) async fn check_invalid_feature_updates(tool: &mut AdminTool) -> Optio
             tool.send(&wire::UpdateFeaturesRequest { feature_updates, ..Default::default() }).await?;
         tool.expect_codes(&description, [response.error_code], &[code])?;
     }
+    // Version 0 has no upgrade types.
+    let feature_updates = vec![feature_update("group.version", 1, 9)];
+    let request = wire::UpdateFeaturesRequest { feature_updates, ..Default::default() };
+    let response = tool.send_in_versions(&request, 1, i16::MAX).await?;
+    tool.expect_codes("an unknown type of upgrade", [response.error_code], &[InvalidRequest])?;
     let response = tool.send(&wire::UnregisterBrokerRequest { broker_id: UNKNOWN_BROKER }).await?;
     tool.expect_codes("the removal of an unknown broker", [response.error_code], &[BrokerIdNotRegistered])
 }

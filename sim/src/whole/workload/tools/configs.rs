@@ -1,5 +1,6 @@
 //! Changes the configs of topics, groups, brokers and client metrics subscriptions, and reads them back.
 
+use super::logins::LISTENER_JAAS;
 use super::{AdminTool, OK, UNKNOWN_TOPIC, split_cases};
 use highwater_core::metadata::resource_type::{BROKER, CLIENT_METRICS, GROUP, TOPIC};
 use highwater_protocol::ErrorCode::{
@@ -29,7 +30,7 @@ type ConfigResource<'a> = (i8, &'a str);
 /// One item of IncrementalAlterConfigs: the operation, the config name and the value.
 type ConfigChange<'a> = (i8, &'a str, Option<&'a str>);
 
-fn incremental_resource(
+pub(super) fn incremental_resource(
     (resource_type, name): ConfigResource<'_>,
     changes: &[ConfigChange<'_>],
 ) -> wire::IncrementalAlterConfigsRequestResource {
@@ -203,8 +204,7 @@ fn invalid_changes(tool: &AdminTool) -> Vec<(wire::IncrementalAlterConfigsReques
     let set = |resource, name, value| incremental_resource(resource, &[(SET, name, Some(value))]);
     let (topic, group, metrics) =
         ((TOPIC, &*tool.topic.name), (GROUP, &*tool.name), (CLIENT_METRICS, &*tool.name));
-    let (dead_letter_setting, jaas) =
-        ("errors.deadletterqueue.topic.name", "listener.name.sasl_plaintext.plain.sasl.jaas.config");
+    let dead_letter_setting = "errors.deadletterqueue.topic.name";
     vec![
         (set((TOPIC, ""), "flush.ms", "1"), InvalidRequest),
         (set((TOPIC, UNKNOWN_TOPIC), "flush.ms", "1"), UnknownTopicOrPartition),
@@ -224,8 +224,6 @@ fn invalid_changes(tool: &AdminTool) -> Vec<(wire::IncrementalAlterConfigsReques
         (set((BROKER, ""), "log.retention.ms", "long"), InvalidRequest),
         (set((BROKER, "1"), "num.partitions", "2"), InvalidRequest),
         (set((BROKER, ""), "highwater.broker.drained", "true"), InvalidRequest),
-        (set((BROKER, "1"), "sasl.enabled.mechanisms", "GSSAPI"), InvalidRequest),
-        (set((BROKER, "1"), jaas, "Module required user_ada=\"open"), InvalidRequest),
         (set((BROKER_LOGGER, "1"), "root", "DEBUG"), InvalidRequest),
         (set((3, "1"), "colour", "red"), InvalidRequest),
         (set((GROUP, ""), "share.isolation.level", "read_committed"), InvalidRequest),
@@ -242,13 +240,50 @@ fn invalid_changes(tool: &AdminTool) -> Vec<(wire::IncrementalAlterConfigsReques
     ]
 }
 
-/// Checks that the controller rejects ten invalid config changes, chosen at random from a table, and that the
+/// Returns changes that would lose records or lock users out if the controller accepted them.
+fn harmful_changes(tool: &AdminTool) -> Vec<(wire::IncrementalAlterConfigsRequestResource, ErrorCode)> {
+    let set = |resource, name, value| incremental_resource(resource, &[(SET, name, Some(value))]);
+    let topic = (TOPIC, &*tool.topic.name);
+    let broker = (BROKER, "1");
+    let defaults = (BROKER, "");
+    let contradictory_lags =
+        [(SET, "min.compaction.lag.ms", Some("9")), (SET, "max.compaction.lag.ms", Some("8"))];
+    vec![
+        (incremental_resource(topic, &contradictory_lags), InvalidConfig),
+        (set(defaults, "log.retention.ms", "0"), InvalidRequest),
+        (set(defaults, "log.retention.hours", "1"), InvalidRequest),
+        (incremental_resource(defaults, &[(APPEND, "log.cleanup.policy", Some("shred"))]), InvalidRequest),
+        (set(broker, "sasl.enabled.mechanisms", "GSSAPI"), InvalidRequest),
+        (set(broker, "listener.name.SASL_PLAINTEXT.sasl.enabled.mechanisms", "PLAIN"), InvalidRequest),
+        (set(broker, LISTENER_JAAS, "Module required user_ada=\"open"), InvalidRequest),
+        (set(broker, LISTENER_JAAS, "Module required user_ada=“password”;"), InvalidRequest),
+        (set(broker, LISTENER_JAAS, "Module user_ada=password;"), InvalidRequest),
+        (set(broker, LISTENER_JAAS, "Module required user_ada;"), InvalidRequest),
+    ]
+}
+
+/// Checks that the controller rejects a well-formed value of more than 32,767 bytes, which the old versions of
+/// DescribeConfigs could not return.
+async fn check_oversized_value(tool: &mut AdminTool) -> Option<()> {
+    let value = ["0:1"; 8193].join(",");
+    let change = (SET, "leader.replication.throttled.replicas", Some(&*value));
+    let resources = vec![incremental_resource((TOPIC, &tool.topic.name), &[change])];
+    let request = wire::IncrementalAlterConfigsRequest { resources, validate_only: false };
+    let response = tool.send_in_versions(&request, 1, i16::MAX).await?;
+    tool.expect_codes(
+        "an oversized value",
+        response.responses.iter().map(|entry| entry.error_code),
+        &[InvalidConfig],
+    )
+}
+
+/// Checks that the controller rejects fourteen invalid config changes, chosen at random from a table, and that the
 /// broker rejects invalid config queries. Each must fail with its expected error.
 pub(super) async fn check_invalid_changes(tool: &mut AdminTool) -> Option<()> {
     // A request may name each resource once.
     let duplicate = incremental_resource((GROUP, "twice"), &[]);
-    let table = invalid_changes(tool);
-    for _ in 0..10 {
+    let table = [invalid_changes(tool), harmful_changes(tool)].concat();
+    for _ in 0..14 {
         let (resource, code) = tool.client.rng.pick(&table).clone();
         let description = format!("{resource:?}");
         let resources = vec![resource, duplicate.clone(), duplicate.clone()];
@@ -259,6 +294,9 @@ pub(super) async fn check_invalid_changes(tool: &mut AdminTool) -> Option<()> {
             response.responses.iter().map(|entry| entry.error_code),
             &[code, InvalidRequest, InvalidRequest],
         )?;
+    }
+    if tool.client.rng.happens(300) {
+        check_oversized_value(tool).await?;
     }
     let broker = tool.broker.to_string();
     let describe_resource = |resource_type, name: &str| wire::DescribeConfigsResource {

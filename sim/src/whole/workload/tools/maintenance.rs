@@ -3,7 +3,9 @@
 
 use super::cluster::{SAFE_DOWNGRADE, UPGRADE, feature_update};
 use super::configs::{self, DELETE, SET};
+use super::logins::{self, LISTENER_JAAS};
 use super::{AdminTool, OK, bulk};
+use crate::whole::workload::acl_clients::is_enabled_on_nodes;
 use highwater_core::metadata::resource_type::{BROKER, GROUP};
 use highwater_protocol::ErrorCode::InvalidReplicationFactor;
 use highwater_protocol::messages as wire;
@@ -16,8 +18,8 @@ const DRAINED: &str = "highwater.broker.drained";
 const COMMIT_LATENCY_MAX: Duration = Duration::from_millis(150);
 
 /// Makes the admin changes that need an idle, healthy cluster: checks the quorum's commit latency, disables and
-/// re-enables a feature, sometimes runs a large transaction or a throttled reassignment, and drains a broker.
-/// Returns `None` at the first step that fails.
+/// re-enables a feature, sometimes runs a large transaction or a throttled reassignment, drains a broker, and
+/// replaces its users. Returns `None` at the first step that fails.
 pub async fn run(mut tool: AdminTool) -> Option<()> {
     tool.broker = tool.client.rng.within(1, tool.node_count() as u64) as i32;
     check_commit_latency(&mut tool).await?;
@@ -27,7 +29,11 @@ pub async fn run(mut tool: AdminTool) -> Option<()> {
         1 if tool.node_count() > 1 => bulk::throttled_reassignment(&mut tool).await?,
         _ => {}
     }
-    drain(&mut tool).await
+    drain(&mut tool).await?;
+    if is_enabled_on_nodes(&tool.client.world, LISTENER_JAAS)? {
+        logins::replace_plain_users(&mut tool).await?;
+    }
+    Some(())
 }
 
 /// Checks that a healthy quorum commits a config change within `COMMIT_LATENCY_MAX` (O64). Only the faster of

@@ -8,18 +8,24 @@ mod acls;
 mod bulk;
 mod cluster;
 mod configs;
+pub mod healthy_cluster;
+pub mod levels;
+pub mod logins;
 pub mod maintenance;
+mod oauth;
 mod producer_ids;
 mod quotas;
 mod repeats;
 mod revocation;
 mod same_name;
+mod schemas_topic;
 #[cfg(test)]
 pub(super) mod test_support;
 mod tokens;
 mod topics;
 mod users;
 
+use super::acl_clients;
 use crate::whole::client::{SimClient, TopicInfo};
 use highwater_core::time::Instant;
 use highwater_protocol::schema::VersionRange;
@@ -29,23 +35,22 @@ use std::pin::Pin;
 use std::time::Duration;
 
 /// The node settings that the checks of users, ACLs and delegation tokens need, in addition to those of
-/// [`super::acl_clients`].
+/// [`super::acl_clients`]. [`logins::add_users`] completes them.
 pub const SECURITY_CONFIG: [(&str, &str); 6] = [
     ("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512,OAUTHBEARER"),
-    (
-        "sasl.jaas.config",
-        "Module required /* the guest */ user_ada=\"password\" // quoted\n user_fay='a\\'b';",
-    ),
+    ("sasl.jaas.config", "Module required user_ivy=password;"),
     (
         "highwater.sasl.first.users",
         "SCRAM-SHA-256=[name=carol,password=\"password\"]; \
          SCRAM-SHA-256=[name=gus,iterations=8192,salt=c2FsdA==,saltedpassword=AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=]",
     ),
-    // A simulated node has no token verifier, so it never fetches this URL.
+    // A simulated node never fetches this URL; `oauth` gives it a token verifier.
     ("sasl.oauthbearer.jwks.endpoint.url", "file:///keys.json"),
-    ("delegation.token.secret.key", "secret"),
+    (TOKEN_SECRET, "secret"),
     ("delegation.token.expiry.time.ms", "60000"),
 ];
+
+const TOKEN_SECRET: &str = "delegation.token.secret.key";
 
 const OK: ErrorCode = ErrorCode::None;
 
@@ -89,11 +94,12 @@ const APPLY_TIME_MAX: Duration = Duration::from_secs(2);
 /// one that is missing, late or has a retriable error.
 type RoundFn = for<'a> fn(&'a mut AdminTool) -> Pin<Box<dyn Future<Output = Option<()>> + Send + 'a>>;
 
-const ROUNDS: [RoundFn; 13] = [
+const ROUNDS: [RoundFn; 14] = [
     |tool| Box::pin(topics::check_auto_creation(tool)),
     |tool| Box::pin(topics::check_invalid_creations(tool)),
     |tool| Box::pin(topics::topic_lifecycle(tool)),
     |tool| Box::pin(topics::check_invalid_reassignments(tool)),
+    |tool| Box::pin(schemas_topic::check_protection(tool)),
     |tool| Box::pin(configs::check_invalid_changes(tool)),
     |tool| Box::pin(configs::check_group_and_subscription_configs(tool)),
     |tool| Box::pin(configs::check_broker_configs(tool)),
@@ -107,13 +113,15 @@ const ROUNDS: [RoundFn; 13] = [
 
 /// The series of admin requests and checks that need an authorizer and a SASL listener: those for users, ACLs
 /// and delegation tokens.
-const SECURITY_ROUNDS: [RoundFn; 6] = [
+const SECURITY_ROUNDS: [RoundFn; 8] = [
     |tool| Box::pin(users::check_malformed_authentication(tool)),
     |tool| Box::pin(acls::create_many_acls(tool)),
     |tool| Box::pin(users::check_invalid_credentials(tool)),
     |tool| Box::pin(users::user_lifecycle(tool)),
     |tool| Box::pin(acls::acl_lifecycle(tool)),
     |tool| Box::pin(tokens::token_lifecycle(tool)),
+    |tool| Box::pin(logins::check_configured_users(tool)),
+    |tool| Box::pin(oauth::check_bearer_tokens(tool)),
 ];
 
 /// The series of admin requests and checks for edge cases, which `AdminTool::run_edge_cases` runs: repeated
@@ -192,6 +200,11 @@ impl AdminTool {
 
     fn node_count(&self) -> i32 {
         self.client.world.hosts.len() as i32
+    }
+
+    /// Returns whether everyone may use a resource that has no ACLs, or `None` if no node is running.
+    fn allows_unprotected(&self) -> Option<bool> {
+        acl_clients::is_enabled_on_nodes(&self.client.world, acl_clients::ALLOW_UNPROTECTED)
     }
 
     /// Sends a request to `self.broker` in a random version. Returns `None` if no response arrives, or if it

@@ -9,14 +9,14 @@ use highwater_core::security::scram::Hash;
 use highwater_protocol::ErrorCode::DelegationTokenNotFound;
 use highwater_protocol::messages as wire;
 
-async fn is_served(connection: &Connection) -> bool {
+pub(super) async fn is_served(connection: &Connection) -> bool {
     let request = wire::MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
     connection.send(&request).await.is_ok()
 }
 
 /// Reports a violation (O57) if `tool.broker` still serves `connection`, whose credential was removed. That
 /// broker must already have acknowledged the removal.
-async fn expect_revoked(tool: &AdminTool, connection: &Connection, description: &str) {
+pub(super) async fn expect_revoked(tool: &AdminTool, connection: &Connection, description: &str) {
     if is_served(connection).await {
         let message = format_args!("broker {} still serves {description} of {}", tool.broker, tool.name);
         tool.client.world.history().report_violation("O57", message);

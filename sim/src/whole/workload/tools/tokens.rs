@@ -109,11 +109,10 @@ pub(super) async fn token_lifecycle(tool: &mut AdminTool) -> Option<()> {
     let response = ada.send(tool, &creation(None, "Group")).await?;
     tool.expect_codes("a renewer that is not a user", [response.error_code], &[InvalidPrincipalType])?;
     let response = ada.send(tool, &creation(Some("carol"), "User")).await?;
-    tool.expect_codes(
-        "a token for another user",
-        [response.error_code],
-        &[DelegationTokenAuthorizationFailed],
-    )?;
+    // No ACL names a user or a token.
+    let is_unprotected = tool.allows_unprotected()?;
+    let expected = if is_unprotected { OK } else { DelegationTokenAuthorizationFailed };
+    tool.expect_codes("a token for another user", [response.error_code], &[expected])?;
 
     let token = ada.send(tool, &creation(None, "User")).await?;
     tool.expect_codes("a new token", [token.error_code], &[OK])?;
@@ -142,7 +141,7 @@ pub(super) async fn token_lifecycle(tool: &mut AdminTool) -> Option<()> {
             [response.error_code],
             &[DelegationTokenOwnerMismatch],
         )?;
-        expect_listed(tool, &carol, None, &token.token_id, false).await?;
+        expect_listed(tool, &carol, None, &token.token_id, is_unprotected).await?;
     }
     use_and_expire(tool, &ada, &token).await
 }

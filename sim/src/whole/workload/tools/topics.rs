@@ -22,7 +22,7 @@ pub(super) fn topic_with_assignment(name: String, replicas: &[(i32, &[i32])]) ->
     wire::CreatableTopic { assignments: assignments.collect(), ..new_topic(name, -1, -1) }
 }
 
-fn topic_with_config(name: String, setting: &str, value: Option<&str>) -> wire::CreatableTopic {
+pub(super) fn topic_with_config(name: String, setting: &str, value: Option<&str>) -> wire::CreatableTopic {
     let config = wire::CreatableTopicConfig { name: setting.into(), value: value.map(str::to_owned) };
     wire::CreatableTopic { configs: vec![config], ..new_topic(name, -1, -1) }
 }
@@ -226,19 +226,20 @@ async fn delete(tool: &mut AdminTool, names: &[String; 2], ids: &[Uuid]) -> Opti
     let by_name = |index: usize| topic_deletion(Some(&names[index]), Uuid::ZERO);
     let by_id = |index: usize| topic_deletion(None, ids[index]);
     let ambiguous = [
-        vec![topic_deletion(Some(&names[0]), ids[0])],
-        vec![topic_deletion(None, Uuid::ZERO)],
-        vec![by_name(0), by_name(0)],
-        vec![by_id(0), by_id(0)],
-        vec![by_name(0), by_id(0)],
+        (vec![topic_deletion(Some(&names[0]), ids[0])], 1),
+        (vec![topic_deletion(None, Uuid::ZERO)], 1),
+        (vec![by_name(0), by_name(0)], 1),
+        (vec![by_id(0), by_id(0)], 1),
+        (vec![by_name(0), by_id(0)], 1),
+        (vec![by_name(0), by_id(0), by_name(0)], 2),
     ];
-    let topics = tool.client.rng.pick(&ambiguous).clone();
+    let (topics, error_count) = tool.client.rng.pick(&ambiguous).clone();
     let mut request = wire::DeleteTopicsRequest { topics, topic_names: Vec::new(), timeout_ms: TIMEOUT_MS };
     let response = tool.send_in_versions(&request, 6, i16::MAX).await?;
     tool.expect_codes(
         "an ambiguous deletion",
         response.responses.iter().map(|result| result.error_code),
-        &[InvalidRequest],
+        &vec![InvalidRequest; error_count],
     )?;
 
     let uses_old_version = tool.client.rng.happens(500);
