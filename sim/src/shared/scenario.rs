@@ -20,7 +20,7 @@ pub use mirror::{MirrorAuthorizers, MirrorCutover, MirrorProcedure, MirrorScenar
 pub use offline_disks::{OfflineDiskFault, OfflineDiskFaultKind};
 pub use operator_faults::OperatorFaults;
 pub use recoveries::RecoveryKind;
-pub use settings::{SettingFault, SettingFaultKind};
+pub use settings::{SettingFault, SettingFaultKind, SettingsEnding};
 pub use store_endings::StoreEnding;
 
 use crate::direct::{FaultProfile, NetworkFaults, PlannedFault};

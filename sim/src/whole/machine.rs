@@ -6,6 +6,7 @@
 
 mod offline;
 mod start_options;
+mod settings;
 
 pub(crate) use start_options::StartOptions;
 pub(crate) use offline::{MachineSnapshot, StoppedLog};

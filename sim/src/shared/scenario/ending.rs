@@ -1,6 +1,6 @@
 //! The last phase of a cluster run, which starts when the cluster has recovered from the ordinary faults.
 
-use super::{DisasterKind, RecoveryKind, StoreEnding};
+use super::{DisasterKind, RecoveryKind, SettingsEnding, StoreEnding};
 use serde::{Deserialize, Serialize};
 
 /// A test that destroys data, and therefore ends a cluster run. A scenario names it by its kind alone, as in
@@ -10,5 +10,6 @@ use serde::{Deserialize, Serialize};
 pub enum RunEnding {
     Disaster(DisasterKind),
     Recovery(RecoveryKind),
+    Settings(SettingsEnding),
     Store(StoreEnding),
 }

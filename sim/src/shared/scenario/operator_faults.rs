@@ -49,7 +49,7 @@ impl OperatorFaults {
     /// Returns the id of the node that each fault affects.
     pub(super) fn nodes(&self) -> impl Iterator<Item = usize> {
         let disks = self.disks.iter().map(|fault| fault.node);
-        let settings = self.settings.iter().map(|fault| fault.node);
+        let settings = self.settings.iter().filter_map(|fault| fault.node);
         disks.chain(settings).chain(self.late_requests.iter().map(|fault| fault.node))
     }
 }

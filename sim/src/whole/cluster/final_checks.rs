@@ -70,7 +70,7 @@ pub(super) async fn run_final_checks(
     cluster.await_convergence().await;
     cluster.await_store_settled().await?;
     cluster.compare_logs();
-    cluster.check_agreed_settings();
+    cluster.check_agreed_settings(clients, plan.seed).await?;
     cluster.check_compacted_replicas();
     cluster.check_compacted_schemas();
     cluster.await_tidy_data_dirs().await?;
@@ -93,7 +93,8 @@ pub(super) async fn run_final_checks(
     let mut store_rng = Rng::new(plan.seed ^ STORE_AUDIT_SALT);
     cluster.audit_store(clients, &mut store_rng, &orders_topic).await?;
     run_idle_audits(plan, cluster, clients, &mut audits_rng, &orders_topic).await?;
-    let ending = plan.ending.or_else(|| draw_ending(plan, &mut audits_rng));
+    let ending = plan.ending.or_else(|| cluster.draw_settings_ending(plan, &mut audits_rng));
+    let ending = ending.or_else(|| draw_ending(plan, &mut audits_rng));
     if matches!(ending, None | Some(RunEnding::Disaster(_))) {
         cluster.audit_disks(plan, clients).await?;
     }
@@ -104,9 +105,13 @@ pub(super) async fn run_final_checks(
         return Some(());
     };
     world.record_key_event(format_args!("the run ends with {ending:?}"));
+    if !matches!(ending, RunEnding::Settings(_)) {
+        cluster.restore_original_files().await?;
+    }
     match ending {
         RunEnding::Disaster(kind) => cluster.run_disaster(kind, clients, audits_rng).await?,
         RunEnding::Recovery(kind) => cluster.run_recovery(kind, clients, audits_rng).await?,
+        RunEnding::Settings(kind) => cluster.run_settings_ending(kind, clients, audits_rng).await?,
         RunEnding::Store(kind) => cluster.run_store_ending(kind, clients, store_rng).await?,
     }
     world.history().totals.endings += 1;

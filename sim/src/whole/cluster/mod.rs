@@ -74,6 +74,8 @@ pub struct SimCluster {
     former_replicas: offline_disks::FormerReplicas,
     follower_log_starts: replicas::FollowerLogStarts,
     local_logs: tiers::LocalLogRanges,
+    /// The oracle for the settings and the metadata level. `None` unless the run changes them.
+    settings_oracle: Option<settings::SettingsOracle>,
     /// A copy of the object store's contents, taken at a random time during fault injection. The run may end by
     /// restoring the cluster from it.
     bucket_copy: Option<crate::shared::tier::BucketObjects>,
@@ -103,6 +105,7 @@ impl SimCluster {
             former_replicas: offline_disks::FormerReplicas::default(),
             follower_log_starts: replicas::FollowerLogStarts::default(),
             local_logs: tiers::LocalLogRanges::default(),
+            settings_oracle: None,
             bucket_copy: None,
             address_change_rng: None,
             migration: None,
@@ -293,6 +296,7 @@ impl SimCluster {
             self.oracle_state.poll(&self.world, &self.machines, self.min_isr());
             self.follower_log_starts.poll(&self.world, &self.machines);
             self.poll_store_oracles();
+            self.poll_settings_oracle();
         }
         self.release_fault_budget();
     }

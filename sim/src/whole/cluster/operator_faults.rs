@@ -9,6 +9,7 @@ use super::settings::SettingsInjector;
 use crate::shared::rng::Rng;
 use crate::whole::workload::RunningWorkload;
 use madsim::runtime::NodeHandle;
+use madsim::task::JoinHandle;
 
 const OFFLINE_DISK_SALT: u64 = 0x4f46_464c_494e_4500;
 const SETTINGS_SALT: u64 = 0x5345_5454_494e_4753;
@@ -49,7 +50,7 @@ impl OperatorFaultInjector {
         Self {
             disks: rng_if_enabled(RunPart::OfflineDisks, OFFLINE_DISK_SALT)
                 .and_then(OfflineDiskInjector::random),
-            settings: rng_if_enabled(RunPart::Settings, SETTINGS_SALT).and_then(SettingsInjector::random),
+            settings: rng_if_enabled(RunPart::Settings, SETTINGS_SALT).map(SettingsInjector::random),
             late_requests: rng_if_enabled(RunPart::LateRequests, LATE_REQUEST_SALT)
                 .and_then(LateRequestInjector::random),
         }
@@ -72,6 +73,16 @@ impl OperatorFaultInjector {
         if let Some(late_requests) = &mut self.late_requests {
             late_requests.start_client(&cluster.world, clients, workload);
         }
+    }
+
+    /// If the run upgrades its metadata, takes the new cluster to the older level at which the workload starts.
+    /// Returns the task that completes the upgrade later.
+    pub(super) async fn start_upgrade(
+        &mut self,
+        cluster: &mut SimCluster,
+        clients: &NodeHandle,
+    ) -> Option<JoinHandle<()>> {
+        self.settings.as_mut()?.start_upgrade(cluster, clients).await
     }
 
     /// Removes the faults that cost a node its vote from the random selection.

@@ -49,8 +49,9 @@ fn check_node_matches_metadata(node: &Node, image: &MetadataImage) -> Result<(),
             if leader_epoch != (state.leader == Some(node.id())).then_some(state.leader_epoch) {
                 return Err(format!("{name} leads in {leader_epoch:?}, but the metadata contain {state:?}"));
             }
-            check_settings_match_metadata(node, image, topic.id, &partition)
-                .map_err(|reason| format!("{name} {reason}"))?;
+            if let Some(mismatch) = find_outdated_settings(node, image, topic.id, &partition) {
+                return Err(format!("{name} {mismatch}"));
+            }
         }
     }
     let open = node.partition_table().all().len();
@@ -60,15 +61,16 @@ fn check_node_matches_metadata(node: &Node, image: &MetadataImage) -> Result<(),
     Ok(())
 }
 
-fn check_settings_match_metadata(
+/// Describes how the settings of `partition` differ from those that `image` specifies, if they do.
+fn find_outdated_settings(
     node: &Node,
     image: &MetadataImage,
     topic: TopicId,
     partition: &Partition,
-) -> Result<(), String> {
+) -> Option<String> {
     let config = image.topic_config(node.id(), node.static_config(), topic);
     if *partition.config() != config {
-        return Err(format!(
+        return Some(format!(
             "has the settings {:?}, but the metadata specify {config:?}",
             partition.config()
         ));
@@ -88,10 +90,6 @@ fn check_settings_match_metadata(
             (i64::from(log.segment_bytes), i64::from(log.index_interval_bytes), log.retention_ms),
         )
     });
-    match actual {
-        Ok(actual) if actual != expected => {
-            Err(format!("uses {actual:?}, but its settings specify {expected:?}"))
-        }
-        _ => Ok(()),
-    }
+    let actual = actual.ok()?;
+    (actual != expected).then(|| format!("uses {actual:?}, but its settings specify {expected:?}"))
 }

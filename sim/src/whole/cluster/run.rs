@@ -117,6 +117,9 @@ async fn simulate_cluster(mut plan: ClusterPlan, world_slot: WorldSlot) {
     {
         config.insert((*name).to_owned(), (*value).to_owned());
     }
+    if plan.has_acls && plan.has_tools {
+        tools::logins::add_users(&mut config);
+    }
     if plan.has_acls {
         let listener = ListenerSettings::from_static_config(&config, acl_clients::LISTENER.0);
         listener.check_sasl().expect("a real node would start with these settings");
@@ -155,6 +158,7 @@ async fn simulate_cluster(mut plan: ClusterPlan, world_slot: WorldSlot) {
     for index in 0..nodes {
         cluster.start(index).await;
     }
+    let upgrade_task = operator_faults.start_upgrade(&mut cluster, &clients).await;
     let setup_task = {
         let (world, clients, scripted) = (world.clone(), clients.clone(), plan.clients.clone());
         let mut rng = rng.fork();
@@ -168,6 +172,7 @@ async fn simulate_cluster(mut plan: ClusterPlan, world_slot: WorldSlot) {
         })
     };
     let mut workload = await_setup(&world, &mut cluster, setup_task).await;
+    workload.tasks.extend(upgrade_task);
     let mut reconfiguration_rng = Rng::new(plan.seed ^ RECONFIGURATION_SALT);
     let reconfigurations = plan
         .reconfigurations
