@@ -116,8 +116,9 @@ impl RollingChanges {
     }
 }
 
-/// Whether a run can give `setting` a safer value. Backups need an object store. With a store, the run may end with a
-/// restore into a cluster that has the original files, which must not retain less than the backup's cluster did.
+/// Whether a run can give `setting` a safer value. Backups need an object store. With a store, the run may
+/// end with a restore into a cluster that has the original files, which must not retain less than the backup's
+/// cluster did.
 fn can_strengthen(setting: &ModelledSetting, cluster: &SimCluster) -> bool {
     let is_possible = match cluster.world.store() {
         Some(_) => !setting.name.starts_with("log.") && setting.name != "offsets.retention.minutes",

@@ -1,5 +1,5 @@
-//! O95: takes a cluster from the oldest metadata level to the newest. The cluster must store and accept nothing that
-//! needs a higher level than it has, and must never have a level that a registered broker lacks.
+//! O95: takes a cluster from the oldest metadata level to the newest. The cluster must store and accept
+//! nothing that needs a higher level than it has, and must never have a level that a registered broker lacks.
 //!
 //! This release always bootstraps at the newest level. The simulator therefore starts the nodes with files that use
 //! no feature of a later level, and lowers the level of the empty cluster with a record. An operator then raises it

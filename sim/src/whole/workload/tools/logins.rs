@@ -107,9 +107,9 @@ async fn expect_hidden_users(tool: &mut AdminTool) -> Option<()> {
     tool.expect("the listener's users", actual, [(LISTENER_JAAS, None, true)])
 }
 
-/// Replaces the PLAIN users of `tool.broker` with a dynamic setting, and then removes that setting. Each change must
-/// end the connections of the users that it removes (O57), and admit those that it adds. No other client may be
-/// running.
+/// Replaces the PLAIN users of `tool.broker` with a dynamic setting, and then removes that setting. Each
+/// change must end the connections of the users that it removes (O57), and admit those that it adds. No other
+/// client may be running.
 pub(super) async fn replace_plain_users(tool: &mut AdminTool) -> Option<()> {
     let broker = tool.broker.to_string();
     let static_user = Login::Plain("ada".into(), PASSWORD.into());
