@@ -159,12 +159,6 @@ pub async fn list(store: &dyn Store) -> Result<Vec<BackupName>, StoreError> {
     Ok(names)
 }
 
-/// Returns the newest backup in `names`, by generation and metadata offset, that was written at or before
-/// `time`. Returns `None` if there is none.
-pub fn newest_at(names: &[BackupName], time: Timestamp) -> Option<BackupName> {
-    names.iter().filter(|name| name.time <= time).max().copied()
-}
-
 /// Downloads and decodes a metadata backup.
 pub async fn load(store: &dyn Store, name: BackupName) -> Result<MetadataBackup, BackupError> {
     let bytes = store.get(&name.to_string(), None).await.map_err(|error| BackupError::Store(name, error))?;

@@ -15,7 +15,7 @@
 //! | [`ownership`], [`lease`] | which cluster owns the store, and which running cluster may write to it |
 //! | [`backup`], [`garbage`], [`control`] | metadata backups, garbage collection, and the messages of `highwater backup` |
 //! | [`cold`] | reads of records that exist only in the store |
-//! | [`restore`] | plans the restore of a cluster or a deleted topic |
+//! | [`restore`] | plans and runs the restore of a cluster or a topic |
 //!
 //! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they change
 //! without notice. So rustdoc hides them, unless `RUSTDOCFLAGS` has `--cfg internal_docs`.

@@ -1,12 +1,12 @@
 //! Plans the restore of a cluster, or of one deleted topic, from a backup.
 //!
-//! A restore has these steps:
+//! [`command`] runs a restore, in these steps:
 //!
 //! 1. [`newest_backup`] selects a backup.
 //! 2. [`plan`] builds a [`RestorePlan`], and only reads from the store.
-//! 3. The caller takes ownership of the store.
+//! 3. The command takes ownership of the store.
 //! 4. [`RestorePlan::write_repairs`] writes the repair objects.
-//! 5. The caller passes [`RestorePlan::restoration`] to `Controller::plan_restore`.
+//! 5. The command passes [`RestorePlan::restoration`] to `Controller::plan_restore`.
 //!
 //! A metadata backup has a manifest pointer for each saved partition, and the partitions end at different
 //! points in time. The plan repairs the resulting inconsistencies with one additional chunk and manifest per
@@ -24,6 +24,7 @@
 //! partitions).
 
 mod choose;
+pub mod command;
 mod coordinators;
 mod copy;
 mod partition;
@@ -41,6 +42,7 @@ pub use receipt::RestoreReceipt;
 pub use torn::TornTransaction;
 
 use crate::backup::MetadataBackup;
+use crate::control::LostOffsetRange;
 use crate::names::ObjectName;
 use crate::parallel;
 use crate::store::{Store, StoreError};
@@ -140,6 +142,13 @@ pub struct PartitionEnd {
     /// The offset ranges whose records the cluster had already lost when it wrote the backup. Complete only if
     /// the restore reads all objects of the partition; see [`RestoreOptions::verify_all`].
     pub gaps: Vec<Range<Offset>>,
+}
+
+impl PartitionEnd {
+    /// Describes [`PartitionEnd::gaps`] for the operator.
+    pub fn lost_ranges(&self) -> impl Iterator<Item = LostOffsetRange> {
+        self.gaps.iter().map(|gap| LostOffsetRange::new(&self.topic, self.partition.partition, gap))
+    }
 }
 
 /// The objects that a restore must still write to the store, by name. Each value holds the object's bytes in

@@ -1,7 +1,7 @@
 //! Tests of the encoding of metadata backups, and of the schedule for writing them.
 
 use crate::fixtures::{ModelCluster, partition};
-use highwater_core::ids::{BrokerEpoch, BrokerId, Offset, ProducerId};
+use highwater_core::ids::{BrokerEpoch, BrokerId, ProducerId};
 use highwater_core::metadata::{
     BrokerRegistration, BrokerState, ConfigResource, FORMAT_FEATURE, FORMAT_NEWEST, Record,
 };
@@ -115,17 +115,6 @@ fn corrupt_records_with_a_valid_checksum_cause_no_panic() {
         }
     }
     assert!(loaded > 100 && rejected > 100, "{loaded} were loaded and {rejected} rejected");
-}
-
-#[test]
-fn the_newest_backup_before_a_time_is_chosen_in_metadata_order() {
-    let name =
-        |generation, offset, time| BackupName { generation, offset: Offset(offset), time: Timestamp(time) };
-    // The old cluster wrote one more backup after the restore.
-    let names = [name(0, 50, 100), name(0, 90, 300), name(1, 7, 200)];
-    assert_eq!(backup::newest_at(&names, Timestamp(99)), None);
-    assert_eq!(backup::newest_at(&names, Timestamp(100)), Some(names[0]));
-    assert_eq!(backup::newest_at(&names, Timestamp(400)), Some(names[2]));
 }
 
 #[test]

@@ -1,33 +1,37 @@
 //! `highwater restore`: a whole cluster, or one topic, from the backups in an object store.
 //!
-//! `highwater_tier::restore` makes the plan, and the active controller commits it as one batch. Before that the command changes only
-//! the store, and only by adding objects. So it can be interrupted anywhere, and run again.
+//! `highwater_tier::restore::command` makes all decisions. This module parses the flags, sends the requests, prints
+//! the result, and waits until the restored partitions serve clients.
 
-mod cluster;
+mod errors;
+mod host;
 mod leaders;
-mod receipts;
 mod report;
 mod source;
 pub(super) mod target;
-mod topic;
-mod watch;
 
 use clap::Args;
 use highwater_cli_common::Output;
 use highwater_cli_common::alter::parse_setting;
 use highwater_cli_common::connect::{ConnectArgs, block_on};
-use highwater_cli_common::output::{count, note};
+use highwater_cli_common::output::note;
 use highwater_cli_common::waiting::Rarely;
-use highwater_core::metadata::restoration::{RESTORATION_BYTES_MAX, RestoreTargetSummary};
+use highwater_core::ids::TopicId;
+use highwater_core::metadata::{is_internal, validate_topic_name};
 use highwater_core::time::Timestamp;
+use highwater_report::client::Client;
 use highwater_report::random::random;
 use highwater_report::{CliError, datetime};
-use highwater_tier::restore::{RestoreOptions, RestorePlan, RestoreScope};
+use highwater_tier::restore::command::{
+    CommittedRestore, RestoreCommand, RestoreOutcome, RestoreParams, RestoreStore,
+};
+use host::TerminalHost;
 pub(super) use report::format_lost_ranges;
-use report::{Outcome, Report};
-use source::{Source, StoreArgs};
+use report::{Outcome, Report, note_on_copy, print_done_before};
+use source::StoreArgs;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
+use target::ConnectedCluster;
 
 /// How often a wait looks whether it is time to speak of it.
 const TELL_INTERVAL: Duration = Duration::from_millis(200);
@@ -92,106 +96,94 @@ pub(super) struct RestoreArgs {
 }
 
 impl RestoreArgs {
-    /// How to plan for the surveyed cluster.
-    fn options(&self, generation: u32, survey: &RestoreTargetSummary) -> Result<RestoreOptions, CliError> {
-        let policy = self.settings.iter().rfind(|(name, _)| name == "cleanup.policy");
-        let tiering = self.settings.iter().rfind(|(name, _)| name == "remote.storage.enable");
-        // A compacted topic cannot be tiered.
-        let is_untiered = policy.is_some_and(|(_, value)| value.contains("compact"))
-            || tiering.is_some_and(|(_, value)| value.eq_ignore_ascii_case("false"));
-        Ok(RestoreOptions {
-            generation,
-            metadata_offset: survey.metadata_offset,
-            compact_by_default: survey.is_compacted_by_default,
-            download_all: self.download || is_untiered,
-            verify_all: self.dry_run,
-            now: now(),
-            random: u64::from_le_bytes(random()?),
-        })
+    fn params(&self) -> RestoreParams {
+        RestoreParams {
+            at: self.at,
+            topic: self.topic.clone(),
+            new_name: self.new_name.clone(),
+            is_read_only: self.read_only,
+            settings: self.settings.clone(),
+            allow_weaker_settings: self.allow_weaker_settings,
+            download_all: self.download,
+            skip_damaged: self.skip_damaged,
+            force: self.force,
+        }
     }
 }
 
 /// Runs the command.
 pub(super) fn run(args: &RestoreArgs, output: Output) -> Result<(), CliError> {
     if let Some(name) = &args.topic {
-        topic::check_names(name, args.new_name.as_deref())?;
+        check_names(name, args.new_name.as_deref())?;
     }
-    let source = Source::open(&args.store)?;
+    let source = &args.store.open()?;
+    let command = &RestoreCommand {
+        host: &TerminalHost::start(),
+        params: &args.params(),
+        source,
+        random: u64::from_le_bytes(random()?),
+        copy_id: TopicId(random()?),
+    };
     if args.dry_run {
-        return block_on(rehearse(args, &source, output));
+        return block_on(async {
+            let dry_run = command.dry_run().await.map_err(errors::describe)?;
+            let report = Report::of(source, &dry_run.selected, &dry_run.plan, Outcome::Rehearsed, Vec::new());
+            output.print(&report, Report::text)?;
+            dry_run.verdict.map_err(errors::describe)
+        });
     }
     args.connect.run(|client| async move {
-        match &args.topic {
-            Some(name) => topic::restore(args, name, &source, &client, output).await,
-            None => cluster::restore(args, &source, &client, output).await,
-        }
+        let outcome = command.run(&ConnectedCluster { args, client: &client }).await;
+        finish(args, source, &client, output, outcome.map_err(|error| error.0)?).await
     })
 }
 
-/// `--dry-run`.
-async fn rehearse(args: &RestoreArgs, source: &Source, output: Output) -> Result<(), CliError> {
-    let generation = source.claim().await?.generation.saturating_add(1);
-    let (chosen, scope) = match &args.topic {
-        Some(name) => {
-            let current = source.backup(None).await?.backup.image.topic(name).map(|topic| topic.id);
-            let (chosen, id) = source.backup_with_topic(args.at, name, current).await?;
-            (chosen, RestoreScope::Topic(id, args.new_name.as_deref().unwrap_or(name)))
+/// Refuses names that no restore can give or find.
+fn check_names(name: &str, new_name: Option<&str>) -> Result<(), CliError> {
+    for (flag, name) in [("--topic", Some(name)), ("--as", new_name)] {
+        let Some(name) = name else { continue };
+        validate_topic_name(name).map_err(|error| CliError::usage(format!("{flag}: {error}")))?;
+        if is_internal(name) {
+            return Err(CliError::usage(format!(
+                "{flag} {name}: internal topics come back only with a whole cluster"
+            )));
         }
-        None => (source.backup(args.at).await?, RestoreScope::Cluster),
-    };
-    let plan = source
-        .plan(args, &chosen.backup, scope, args.options(generation, &RestoreTargetSummary::default())?)
-        .await?;
-    output.print(&Report::of(source, &chosen, &plan, Outcome::Rehearsed, Vec::new()), Report::text)?;
-
-    let bytes = plan.restoration.encode().len();
-    if bytes > RESTORATION_BYTES_MAX {
-        return Err(CliError::new(format!(
-            "the metadata of a restore can have {RESTORATION_BYTES_MAX} bytes, and these have {bytes}"
-        )));
     }
-    if args.skip_damaged {
-        return Ok(());
-    }
-    match plan.damage.len() + chosen.unreadable.len() {
-        0 => check_downloaded_gaps(&plan),
-        objects => Err(CliError::new(format!(
-            "{} damaged or missing",
-            count(objects as u64, "object is", "objects are")
-        ))),
-    }
+    Ok(())
 }
 
-/// Refuses a plan that loses records, unless the operator has allowed that.
-fn check_damage(args: &RestoreArgs, plan: &RestorePlan) -> Result<(), CliError> {
-    if args.skip_damaged {
-        return Ok(());
+/// Prints `outcome`, and waits until the restored partitions serve clients.
+async fn finish(
+    args: &RestoreArgs,
+    source: &RestoreStore,
+    client: &Client,
+    output: Output,
+    outcome: RestoreOutcome,
+) -> Result<(), CliError> {
+    match outcome {
+        RestoreOutcome::Restored(restore) => {
+            let CommittedRestore { selected, plan, mut notes, copied_to } = *restore;
+            notes.extend(copied_to.map(|url| note_on_copy(source, &url)));
+            if let Some(name) = args.new_name.as_ref().or(args.topic.as_ref()) {
+                notes.push(format!(
+                    "The offsets of groups do not come back with a topic. Consumers of {name} start where their \
+                     auto.offset.reset says, unless `highwater group reset-offsets` moves them first."
+                ));
+            }
+            output.print(&Report::of(source, &selected, &plan, Outcome::Restored, notes), Report::text)?;
+            leaders::wait_for_plan(client, &plan).await
+        }
+        RestoreOutcome::ClusterRestoredBefore(time) => {
+            let text =
+                format!("This cluster was restored from {} at {}.", source.url, datetime::format(time));
+            print_done_before(output, source, &text)?;
+            leaders::wait_for_topics(client, None).await
+        }
+        RestoreOutcome::TopicRestoredBefore(name) => {
+            print_done_before(output, source, &format!("The topic {name} was restored before."))?;
+            leaders::wait_for_topics(client, Some(&name)).await
+        }
     }
-    if plan.damage.is_empty() {
-        return check_downloaded_gaps(plan);
-    }
-    let objects = count(plan.damage.len() as u64, "object is", "objects are");
-    let lines: String = plan.damage.iter().map(|damage| format!("\n  {damage}")).collect();
-    Err(CliError::new(format!(
-        "nothing is restored, because {objects} damaged or missing:{lines}\n  \
-         put them back, try an older backup with --at, or go on without their records with --skip-damaged"
-    )))
-}
-
-/// Refuses to download partitions that have lost records. A log on disk cannot mark offsets as lost, so its
-/// consumers would pass the gap without an error.
-fn check_downloaded_gaps(plan: &RestorePlan) -> Result<(), CliError> {
-    let downloaded =
-        plan.partitions.iter().filter(|end| end.restored.is_some_and(|pointer| !pointer.is_tiered()));
-    let gaps = Vec::from_iter(downloaded.flat_map(report::lost_ranges_of));
-    if gaps.is_empty() {
-        return Ok(());
-    }
-    let lines: String = gaps.iter().map(|gap| format!("\n  {gap}")).collect();
-    Err(CliError::new(format!(
-        "nothing is restored, because the backup lacks records of partitions that the brokers download, and their \
-         consumers would skip the gaps without an error:{lines}\n  --skip-damaged accepts that"
-    )))
 }
 
 /// Runs `work`, and says what it waits for if that takes long.

@@ -1,7 +1,6 @@
 //! What a restore prints: where each partition ends, and what is lost or may be.
 
 use super::now;
-use super::source::Source;
 use highwater_cli_common::Output;
 use highwater_cli_common::output::{align_right, bytes, count, table, text};
 use highwater_cli_common::waiting::format_name_list;
@@ -12,6 +11,7 @@ use highwater_core::time::Timestamp;
 use highwater_report::groups::lag::duration;
 use highwater_report::{CliError, datetime};
 use highwater_tier::control::LostOffsetRange;
+use highwater_tier::restore::command::RestoreStore;
 use highwater_tier::restore::{PartitionEnd, RestorePlan, SelectedBackup};
 use serde::Serialize;
 use std::fmt::Write;
@@ -100,10 +100,6 @@ struct DamageRow {
     why: String,
 }
 
-pub(super) fn lost_ranges_of(end: &PartitionEnd) -> impl Iterator<Item = LostOffsetRange> {
-    end.gaps.iter().map(|gap| LostOffsetRange::new(&end.topic, end.partition.partition, gap))
-}
-
 /// Formats a paragraph that lists `ranges`, preceded by an empty line. Returns an empty string if there are none.
 pub(in crate::cli) fn format_lost_ranges(ranges: &[LostOffsetRange]) -> String {
     let mut out = String::new();
@@ -117,17 +113,17 @@ pub(in crate::cli) fn format_lost_ranges(ranges: &[LostOffsetRange]) -> String {
 }
 
 /// Says that an earlier run has done the work.
-pub(super) fn print_done_before(output: Output, source: &Source, what: &str) -> Result<(), CliError> {
+pub(super) fn print_done_before(output: Output, source: &RestoreStore, what: &str) -> Result<(), CliError> {
     let document =
         serde_json::json!({ "outcome": Outcome::RestoredBefore, "url": source.url, "notes": [what] });
     output.print(&document, |_| format!("{what} Nothing is changed."))
 }
 
 /// What `--read-only` has to say.
-pub(super) fn note_on_copy(source: &Source, home: &Source) -> String {
+pub(super) fn note_on_copy(source: &RestoreStore, home_url: &str) -> String {
     format!(
         "The records are copied to {}, and {} is unchanged. What its owner deletes there does not affect this cluster.",
-        home.url, source.url
+        home_url, source.url
     )
 }
 
@@ -157,7 +153,7 @@ impl PartitionRow {
 impl Report {
     /// `notes` are those that the plan cannot know.
     pub(super) fn of(
-        source: &Source,
+        source: &RestoreStore,
         chosen: &SelectedBackup,
         plan: &RestorePlan,
         outcome: Outcome,
@@ -212,7 +208,7 @@ impl Report {
             lowered_offsets: lowered.collect(),
             torn_transactions: torn.collect(),
             damage: damage.collect(),
-            lost_before_backup: plan.partitions.iter().flat_map(lost_ranges_of).collect(),
+            lost_before_backup: plan.partitions.iter().flat_map(PartitionEnd::lost_ranges).collect(),
             unreadable_backups: chosen.unreadable.clone(),
             notes: notes_of(plan, outcome).into_iter().chain(notes).collect(),
         }

@@ -1,0 +1,136 @@
+//! The restore of an entire cluster.
+//!
+//! ```text
+//!  summary ─▶ plan ─▶ validate ─▶ watch the old cluster ─▶ take ownership ─▶ write the repairs ─▶ commit
+//!  '───────────────── changes nothing ────────────────'
+//! ```
+//!
+//! A read-only restore copies the objects into the cluster's own store instead of watching the old cluster, and
+//! starts a new generation there.
+//!
+//! A repeated run determines where the first one stopped: the newest ownership marker names this cluster, and the
+//! metadata show whether that generation is restored.
+
+use super::target::IdentifiedCluster;
+use super::{
+    POLL_INTERVAL, RestoreActivity, RestoreCommand, RestoreError, RestoreHost, RestoreOutcome, RestoreStore,
+    RestoreTarget, Verification,
+};
+use crate::ownership::{self, OwnershipMarker, OwnershipStatus, StoreOwner};
+use crate::restore::{RestoreReceipt, RestoreScope};
+use highwater_core::metadata::restoration::RestorePayload;
+use std::time::Duration;
+
+/// How long the command waits for offline nodes of the new cluster.
+const NODES_WAIT_MAX: Duration = Duration::from_secs(10);
+
+impl<H: RestoreHost> RestoreCommand<'_, H> {
+    /// Restores a backup into the empty cluster `target`, whose store is `home`.
+    pub(super) async fn restore_cluster<T: RestoreTarget>(
+        &self,
+        target: &T,
+        home: &RestoreStore,
+    ) -> Result<RestoreOutcome, T::Error> {
+        let marker = self.newest_marker(home).await?;
+        let IdentifiedCluster { summary, identity } = self.await_marker(target, home, &marker).await?;
+        let is_owner = marker.owner == identity;
+        let is_settled = is_owner && summary.restored_generation >= marker.generation;
+        // A new cluster already owns its own store, into which a read-only restore copies.
+        let is_new_home = self.params.is_read_only && marker.generation == 0;
+        if is_settled && !is_new_home {
+            self.check_earlier_cluster_restore(home, &marker).await?;
+            return Ok(RestoreOutcome::ClusterRestoredBefore(marker.created_at));
+        }
+        let is_resuming = is_owner && !is_settled;
+        let generation = if is_resuming { marker.generation } else { marker.generation.saturating_add(1) };
+
+        // Planning may take long, so the checks that need no plan come first.
+        target
+            .validate(&RestorePayload { generation: Some(generation), ..RestorePayload::default() })
+            .await?;
+        if !self.params.force {
+            self.host.perform(RestoreActivity::AwaitingNodes, self.await_nodes(target)).await?;
+        }
+        let owner_activity = self.observe_owner(home, &marker).await?;
+        let selected = self.select_backup(self.params.at).await?;
+        let options = self.options(generation, &summary, Verification::Downloads);
+        let mut plan = self.plan(&selected.backup, RestoreScope::Cluster, options).await?;
+        self.check_losses(&plan)?;
+        target.validate(&plan.restoration).await?;
+
+        if self.params.is_read_only {
+            // Garbage collection spares the objects of a generation that has no marker yet.
+            self.copy(&mut plan, home, options).await?;
+        }
+        if !is_owner && !self.params.force {
+            self.await_owner_silence(home, &marker, &summary, &owner_activity).await?;
+        }
+        if !is_resuming {
+            let acquired = self.take_ownership(home, generation, &identity).await?;
+            self.await_marker(target, home, &acquired).await?;
+        }
+        self.write_repairs(&plan, home).await?;
+        let receipt = self.receipt(Some(selected.backup.name));
+        let name = RestoreReceipt::name(generation);
+        self.request(home, "writing the receipt", receipt.write(&*home.store, &name)).await?;
+        self.commit(target, home, selected, plan).await
+    }
+
+    /// For a cluster that owns its store and has no pending restore, fails unless an earlier run with the same
+    /// parameters restored it.
+    async fn check_earlier_cluster_restore(
+        &self,
+        home: &RestoreStore,
+        marker: &OwnershipMarker,
+    ) -> Result<(), RestoreError> {
+        let name = RestoreReceipt::name(marker.generation);
+        let reading = RestoreReceipt::read(&*home.store, &name);
+        let earlier = self.request(home, "reading the receipt", reading).await?;
+        let has_reclaimed = earlier.as_ref().is_some_and(|earlier| earlier.backup.is_none());
+        let selects_own_backup =
+            !self.params.is_read_only && self.params.at.is_some_and(|at| at >= marker.created_at);
+        if marker.generation == 0 || has_reclaimed || selects_own_backup {
+            return Err(RestoreError::OwnBackups { url: home.url.clone() });
+        }
+        let backup = match self.params.at {
+            Some(at) => Some(self.select_backup(Some(at)).await?.backup.name),
+            None => None,
+        };
+        // An earlier release wrote no receipt, and supported neither copies nor settings.
+        let assumed =
+            RestoreReceipt { backup, download_all: self.params.download_all, ..RestoreReceipt::default() };
+        self.check_same_restore(earlier.unwrap_or(assumed), backup)
+    }
+
+    /// Waits for all nodes, because the controller places replicas only on the brokers that it knows.
+    async fn await_nodes<T: RestoreTarget>(&self, target: &T) -> Result<(), T::Error> {
+        let deadline = self.host.now().mono + NODES_WAIT_MAX;
+        loop {
+            let offline = target.summary().await?.offline_nodes;
+            if offline.is_empty() {
+                return Ok(());
+            }
+            if self.host.now().mono >= deadline {
+                return Err(RestoreError::OfflineNodes(offline).into());
+            }
+            self.host.sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn take_ownership(
+        &self,
+        home: &RestoreStore,
+        generation: u32,
+        identity: &StoreOwner,
+    ) -> Result<OwnershipMarker, RestoreError> {
+        let acquiring = ownership::acquire(&*home.store, generation, identity, self.host.now().wall);
+        let url = home.url.clone();
+        match self.request(home, "writing the ownership marker", acquiring).await? {
+            OwnershipStatus::Owned(marker) => Ok(marker),
+            OwnershipStatus::Foreign(other) => {
+                Err(RestoreError::TakenOver { cluster_id: other.owner.cluster_id, url })
+            }
+            OwnershipStatus::Unowned => Err(RestoreError::MarkerLost { url }),
+        }
+    }
+}

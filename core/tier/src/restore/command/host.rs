@@ -1,0 +1,68 @@
+//! The interfaces through which a [`RestoreCommand`](super::RestoreCommand) reaches the clock, the operator and
+//! the cluster.
+
+use super::{RestoreError, RestoreStore};
+use crate::control::BackupOverview;
+use highwater_core::metadata::restoration::{RestorePayload, RestoreTargetSummary};
+use highwater_core::time::{Instant, Now};
+use std::time::Duration;
+
+/// A step of a restore that may take long enough to deserve a progress report.
+#[derive(Clone, Copy, Debug)]
+pub enum RestoreActivity<'a> {
+    /// Requests to the store at `url`. `action` describes them, as in "listing the backups".
+    StoreRequests { action: &'a str, url: &'a str },
+    /// Checking the objects of a backup in this store.
+    Planning(&'a RestoreStore),
+    /// Copying the objects of a plan.
+    Copying { source: &'a RestoreStore, target: &'a RestoreStore },
+    /// Waiting for offline nodes of the cluster.
+    AwaitingNodes,
+    /// Waiting until the cluster has read the newest ownership marker.
+    AwaitingMarker,
+    /// Waiting until the active controller holds the store's lease.
+    AwaitingLease,
+    /// Watching whether the store's owner still runs. Without a sign of life, the wait ends at `until`.
+    WatchingOwner { until: Instant },
+}
+
+/// The process that runs a restore.
+pub trait RestoreHost {
+    /// Returns the monotonic time and the wall-clock time.
+    fn now(&self) -> Now;
+
+    /// Completes after `duration`.
+    fn sleep(&self, duration: Duration) -> impl Future<Output = ()>;
+
+    /// Awaits `work`. The host may report `activity` to the operator meanwhile.
+    fn perform<T>(
+        &self,
+        activity: RestoreActivity<'_>,
+        work: impl Future<Output = T>,
+    ) -> impl Future<Output = T>;
+
+    /// Warns the operator that the restore skips a newer backup, which is unreadable for `reason`.
+    fn warn_skipped_backup(&self, reason: &str);
+}
+
+/// The cluster that receives a restore. An implementation repeats each request until the active controller
+/// responds, which is safe because the controller applies a restore only once.
+pub trait RestoreTarget {
+    /// A failed or rejected request, or a [`RestoreError`].
+    type Error: From<RestoreError>;
+
+    /// Queries the cluster's state.
+    fn summary(&self) -> impl Future<Output = Result<RestoreTargetSummary, Self::Error>>;
+
+    /// Checks that the controller would accept `payload`.
+    fn validate(&self, payload: &RestorePayload) -> impl Future<Output = Result<(), Self::Error>>;
+
+    /// Commits `payload`, and returns the controller's notes for the operator.
+    fn commit(&self, payload: &RestorePayload) -> impl Future<Output = Result<Vec<String>, Self::Error>>;
+
+    /// Queries the state of the cluster's backups. Returns `None` if the query fails.
+    fn backup_status(&self) -> impl Future<Output = Option<BackupOverview>>;
+
+    /// Opens the cluster's own store, which has this `url`.
+    fn open_store(&self, url: &str) -> Result<RestoreStore, Self::Error>;
+}

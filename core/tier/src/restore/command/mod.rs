@@ -1,0 +1,261 @@
+//! The sequence and the decisions of `highwater restore`.
+//!
+//! The command line and the simulator both run a [`RestoreCommand`]. Each supplies a [`RestoreHost`] for time
+//! and progress reports, and a [`RestoreTarget`] for the requests to the cluster.
+//!
+//! The active controller commits a restore as one batch. Until then the command changes only the store, and
+//! only by adding objects. The caller may therefore drop the future at any point, and run the command again.
+
+mod cluster;
+mod error;
+mod host;
+mod source;
+mod target;
+mod topic;
+mod watch;
+
+pub use error::{BackupSearch, ReceiptDifference, RestoreError};
+pub use host::{RestoreActivity, RestoreHost, RestoreTarget};
+
+use super::{RestoreOptions, RestorePlan, RestoreProgress, RestoreReceipt, RestoreScope, SelectedBackup};
+use crate::backup::BackupName;
+use crate::store::Store;
+use highwater_core::ids::TopicId;
+use highwater_core::metadata::restoration::{RESTORATION_BYTES_MAX, RestoreTargetSummary};
+use highwater_core::time::Timestamp;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How often the command repeats a query while it waits for the cluster.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The operator's choices, which correspond to the flags of `highwater restore`.
+#[derive(Clone, Debug, Default)]
+pub struct RestoreParams {
+    /// Selects the newest backup at or before this time.
+    pub at: Option<Timestamp>,
+    /// The topic to restore into a running cluster. `None` restores the entire cluster.
+    pub topic: Option<String>,
+    /// The name under which `topic` is restored, if not its own.
+    pub new_name: Option<String>,
+    /// Whether to only read the source store, and copy its objects into the cluster's own store.
+    pub is_read_only: bool,
+    /// The settings that every restored user topic receives. The last value for a name applies.
+    pub settings: Vec<(String, String)>,
+    /// Whether to accept a cluster that does not enforce the ACLs, or expires offsets sooner.
+    pub allow_weaker_settings: bool,
+    /// Whether the brokers download the records of all topics.
+    pub download_all: bool,
+    /// Whether to restore without the records of damaged or missing objects.
+    pub skip_damaged: bool,
+    /// Whether to proceed although the old cluster may still write, or nodes of the new one are offline.
+    pub force: bool,
+}
+
+/// An open object store that a restore reads or writes.
+#[derive(Debug)]
+pub struct RestoreStore {
+    /// The store's URL, for messages and receipts.
+    pub url: String,
+    pub store: Arc<dyn Store>,
+    /// The objects that planning and copying have read from this store.
+    pub progress: RestoreProgress,
+}
+
+impl RestoreStore {
+    /// Wraps a store from which nothing has been read yet.
+    pub fn new(url: String, store: Arc<dyn Store>) -> Self {
+        Self { url, store, progress: RestoreProgress::default() }
+    }
+}
+
+/// The result of a successful [`RestoreCommand::run`]. The brokers may still be loading the partitions.
+#[derive(Debug)]
+pub enum RestoreOutcome {
+    /// This run has committed the restore.
+    Restored(Box<CommittedRestore>),
+    /// An earlier run with the same parameters restored the cluster at this time.
+    ClusterRestoredBefore(Timestamp),
+    /// An earlier run with the same parameters restored the topic with this name.
+    TopicRestoredBefore(String),
+}
+
+/// A restore that the controller has committed.
+#[derive(Debug)]
+pub struct CommittedRestore {
+    pub selected: SelectedBackup,
+    pub plan: RestorePlan,
+    /// The controller's notes for the operator.
+    pub notes: Vec<String>,
+    /// The URL of the cluster's own store, if the restore copied objects into it from another store.
+    pub copied_to: Option<String>,
+}
+
+/// The result of a dry run.
+#[derive(Debug)]
+pub struct DryRun {
+    pub selected: SelectedBackup,
+    pub plan: RestorePlan,
+    /// The reason why the backup fails the check, if it does. The plan is valid in either case.
+    pub verdict: Result<(), RestoreError>,
+}
+
+/// Whether planning verifies all objects, or only those that brokers will download.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Verification {
+    AllObjects,
+    Downloads,
+}
+
+/// One run of `highwater restore`.
+#[derive(Debug)]
+pub struct RestoreCommand<'a, H> {
+    pub host: &'a H,
+    pub params: &'a RestoreParams,
+    /// The store that contains the backups.
+    pub source: &'a RestoreStore,
+    /// A random value that distinguishes the names of this run's objects from those of other runs.
+    pub random: u64,
+    /// A random id for the restored topic, which is used only if the topic cannot have its old id.
+    pub copy_id: TopicId,
+}
+
+impl<H: RestoreHost> RestoreCommand<'_, H> {
+    /// Restores a topic or an entire cluster into `target`, unless an earlier run has done so.
+    pub async fn run<T: RestoreTarget>(&self, target: &T) -> Result<RestoreOutcome, T::Error> {
+        let own_store = self.open_own_store(target).await?;
+        let home = own_store.as_ref().unwrap_or(self.source);
+        match &self.params.topic {
+            Some(name) => Box::pin(self.restore_topic(target, home, name)).await,
+            None => Box::pin(self.restore_cluster(target, home)).await,
+        }
+    }
+
+    /// Plans the restore and verifies every object. Needs no cluster, and writes nothing.
+    pub async fn dry_run(&self) -> Result<DryRun, RestoreError> {
+        let generation = self.newest_marker(self.source).await?.generation.saturating_add(1);
+        let (selected, scope) = match &self.params.topic {
+            Some(name) => {
+                let current = self.topic_in_newest_backup(name).await?;
+                let (selected, id) = self.select_backup_with_topic(name, current).await?;
+                (selected, RestoreScope::Topic(id, self.restored_name(name)))
+            }
+            None => (self.select_backup(self.params.at).await?, RestoreScope::Cluster),
+        };
+        let options = self.options(generation, &RestoreTargetSummary::default(), Verification::AllObjects);
+        let plan = self.plan(&selected.backup, scope, options).await?;
+        let verdict = self.check_dry_run(&selected, &plan);
+        Ok(DryRun { selected, plan, verdict })
+    }
+
+    fn check_dry_run(&self, selected: &SelectedBackup, plan: &RestorePlan) -> Result<(), RestoreError> {
+        let bytes = plan.restoration.encode().len();
+        if bytes > RESTORATION_BYTES_MAX {
+            return Err(RestoreError::MetadataTooLarge { bytes });
+        }
+        let objects = plan.damage.len() + selected.unreadable.len();
+        if objects > 0 && !self.params.skip_damaged {
+            return Err(RestoreError::VerificationFailed { objects });
+        }
+        self.check_losses(plan)
+    }
+
+    /// Rejects a plan that loses records, unless the operator has allowed that.
+    ///
+    /// Records that the old cluster had already lost count only in partitions that the brokers download. A log on
+    /// disk cannot mark offsets as lost, so its consumers would pass the gap without an error.
+    fn check_losses(&self, plan: &RestorePlan) -> Result<(), RestoreError> {
+        if self.params.skip_damaged {
+            return Ok(());
+        }
+        if !plan.damage.is_empty() {
+            return Err(RestoreError::DamagedObjects(plan.damage.clone()));
+        }
+        let downloaded =
+            plan.partitions.iter().filter(|end| end.restored.is_some_and(|pointer| !pointer.is_tiered()));
+        let gaps = Vec::from_iter(downloaded.flat_map(|end| end.lost_ranges()));
+        if gaps.is_empty() { Ok(()) } else { Err(RestoreError::DownloadedGaps(gaps)) }
+    }
+
+    fn restored_name<'a>(&'a self, name: &'a str) -> &'a str {
+        self.params.new_name.as_deref().unwrap_or(name)
+    }
+
+    fn options(
+        &self,
+        generation: u32,
+        summary: &RestoreTargetSummary,
+        verification: Verification,
+    ) -> RestoreOptions {
+        let setting = |name: &str| self.params.settings.iter().rfind(|(candidate, _)| candidate == name);
+        // A compacted topic cannot be tiered.
+        let is_untiered = setting("cleanup.policy").is_some_and(|(_, value)| value.contains("compact"))
+            || setting(super::REMOTE_STORAGE).is_some_and(|(_, value)| value.eq_ignore_ascii_case("false"));
+        RestoreOptions {
+            generation,
+            metadata_offset: summary.metadata_offset,
+            compact_by_default: summary.is_compacted_by_default,
+            download_all: self.params.download_all || is_untiered,
+            verify_all: verification == Verification::AllObjects,
+            now: self.host.now().wall,
+            random: self.random,
+        }
+    }
+
+    /// Returns the receipt that records this run's parameters.
+    fn receipt(&self, backup: Option<BackupName>) -> RestoreReceipt {
+        RestoreReceipt {
+            backup,
+            was_chosen_by_time: self.params.at.is_some(),
+            topic: self.params.topic.clone(),
+            copied_from: self.params.is_read_only.then(|| self.source.url.clone()),
+            download_all: self.params.download_all,
+            settings: self.params.settings.iter().cloned().collect(),
+        }
+    }
+
+    /// Fails unless the run that wrote `earlier` has done what this run requests. `backup` is the backup that
+    /// this run selects, if it selects by time.
+    fn check_same_restore(
+        &self,
+        earlier: RestoreReceipt,
+        backup: Option<BackupName>,
+    ) -> Result<(), RestoreError> {
+        let requested = self.receipt(backup);
+        let is_other_backup = if requested.was_chosen_by_time {
+            requested.backup != earlier.backup
+        } else {
+            earlier.was_chosen_by_time
+        };
+        let difference = if earlier.topic != requested.topic {
+            ReceiptDifference::Topic(earlier.topic)
+        } else if earlier.copied_from != requested.copied_from {
+            ReceiptDifference::Store
+        } else if is_other_backup {
+            ReceiptDifference::Backup(earlier.backup)
+        } else if requested.download_all && !earlier.download_all {
+            ReceiptDifference::Download
+        } else if earlier.settings != requested.settings {
+            ReceiptDifference::Settings
+        } else {
+            return Ok(());
+        };
+        Err(match requested.topic {
+            Some(_) => RestoreError::TopicRestoredDifferently(difference),
+            None => RestoreError::ClusterRestoredDifferently(difference),
+        })
+    }
+
+    /// Submits `plan` to the controller. `home` is the store that contains the plan's objects.
+    async fn commit<T: RestoreTarget>(
+        &self,
+        target: &T,
+        home: &RestoreStore,
+        selected: SelectedBackup,
+        plan: RestorePlan,
+    ) -> Result<RestoreOutcome, T::Error> {
+        let notes = target.commit(&plan.restoration).await?;
+        let copied_to = self.params.is_read_only.then(|| home.url.clone());
+        Ok(RestoreOutcome::Restored(Box::new(CommittedRestore { selected, plan, notes, copied_to })))
+    }
+}

@@ -1,0 +1,86 @@
+//! Determines which store a cluster uses, and under which identity.
+//!
+//! URLs cannot show that the cluster and the command use the same store, because a directory may be mounted
+//! elsewhere and an endpoint has many names. The command therefore compares ownership markers.
+
+use super::{
+    POLL_INTERVAL, RestoreActivity, RestoreCommand, RestoreError, RestoreHost, RestoreStore, RestoreTarget,
+};
+use crate::ownership::{OwnershipMarker, StoreOwner};
+use highwater_core::metadata::restoration::RestoreTargetSummary;
+use std::time::Duration;
+
+/// How long the active controller may take to read the newest ownership marker.
+const MARKER_WAIT_MAX: Duration = Duration::from_secs(20);
+
+/// A cluster that is known to use a given store.
+pub(super) struct IdentifiedCluster {
+    pub(super) summary: RestoreTargetSummary,
+    /// The identity under which the cluster owns, or would own, the store.
+    pub(super) identity: StoreOwner,
+}
+
+impl<H: RestoreHost> RestoreCommand<'_, H> {
+    /// Opens the cluster's own store if the restore is read-only. The cluster must own that store, and must not
+    /// own the source.
+    pub(super) async fn open_own_store<T: RestoreTarget>(
+        &self,
+        target: &T,
+    ) -> Result<Option<RestoreStore>, T::Error> {
+        if !self.params.is_read_only {
+            return Ok(None);
+        }
+        let url = target.summary().await?.store_url.ok_or(RestoreError::NoOwnStore)?;
+        let home = target.open_store(&url)?;
+        let marker = self.newest_marker(&home).await?;
+        let identity = self.await_marker(target, &home, &marker).await?.identity;
+        if marker.owner != identity || self.newest_marker(self.source).await?.owner == identity {
+            return Err(RestoreError::NoSeparateStore { url: home.url }.into());
+        }
+        Ok(Some(home))
+    }
+
+    /// Waits until the cluster has read `marker`, the newest ownership marker of `store`, in its own store.
+    pub(super) async fn await_marker<T: RestoreTarget>(
+        &self,
+        target: &T,
+        store: &RestoreStore,
+        marker: &OwnershipMarker,
+    ) -> Result<IdentifiedCluster, T::Error> {
+        self.host.perform(RestoreActivity::AwaitingMarker, self.poll_marker(target, store, marker)).await
+    }
+
+    async fn poll_marker<T: RestoreTarget>(
+        &self,
+        target: &T,
+        store: &RestoreStore,
+        marker: &OwnershipMarker,
+    ) -> Result<IdentifiedCluster, T::Error> {
+        let deadline = self.host.now().mono + MARKER_WAIT_MAX;
+        loop {
+            let summary = target.summary().await?;
+            let Some(cluster_url) = summary.store_url.clone() else {
+                return Err(RestoreError::NoStore { url: store.url.clone() }.into());
+            };
+            let seen = summary.ownership_marker;
+            if let Some(mark) = summary.store_mark
+                && seen == Some((marker.generation, marker.owner.mark))
+            {
+                let identity = StoreOwner { cluster_id: summary.cluster_id.clone(), mark };
+                return Ok(IdentifiedCluster { summary, identity });
+            }
+            // A marker never changes, so one with the same generation and another owner is in another store.
+            let is_other_store = seen.is_some_and(|(generation, mark)| {
+                generation == marker.generation && mark != marker.owner.mark
+            });
+            if is_other_store || self.host.now().mono >= deadline {
+                let error = match seen {
+                    Some(_) => RestoreError::DifferentStore { cluster_url, url: store.url.clone() },
+                    None => RestoreError::MarkerUnread { url: cluster_url },
+                };
+                return Err(error.into());
+            }
+            self.host.sleep(POLL_INTERVAL).await;
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! The messages for the reasons why a restore stops.
+
+use highwater_cli_common::output::count;
+use highwater_cli_common::waiting::format_name_list;
+use highwater_core::metadata::restoration::RESTORATION_BYTES_MAX;
+use highwater_report::{CliError, datetime};
+use highwater_tier::restore::command::{BackupSearch, ReceiptDifference, RestoreError};
+use std::fmt::Display;
+
+const USE_NEW_NAME: &str = "--as NEW brings the topic back under another name";
+const START_EMPTY: &str = "to restore once more, start the nodes with empty data directories";
+
+/// Returns the error that the command prints for `error`.
+pub(super) fn describe(error: RestoreError) -> CliError {
+    use RestoreError::*;
+    match error {
+        StoreRequest { action, url, reason } => CliError::new(format!("{action} in {url} has failed: {reason}")),
+        PlanningFailed { url, error } => CliError::new(format!("the backup in {url} cannot be read: {error}")),
+        CopyFailed { url, error } => refusal(format!("copying to {url} has failed: {error}")),
+        UnusedStore { url } => CliError::new(format!(
+            "no cluster has ever written to {url}\n  the URL has to be the old cluster's highwater.tiering.url, with its prefix"
+        )),
+        NoBackup(search) => describe_search(&search),
+        AmbiguousTopic { name, last_backups } => refusal(format!(
+            "{} deleted topics had the name {name}; choose one by its last backup:{}",
+            last_backups.len(),
+            indented(last_backups.iter().map(|time| format!("--at {}", datetime::format(*time))))
+        )),
+        DamagedObjects(damage) => refusal(format!(
+            "{} damaged or missing:{}\n  \
+             put them back, try an older backup with --at, or go on without their records with --skip-damaged",
+            count(damage.len() as u64, "object is", "objects are"),
+            indented(damage.iter())
+        )),
+        DownloadedGaps(gaps) => refusal(format!(
+            "the backup lacks records of partitions that the brokers download, and their \
+             consumers would skip the gaps without an error:{}\n  --skip-damaged accepts that",
+            indented(gaps.iter())
+        )),
+        LossDuringCopy(loss) => describe(*loss).context(
+            "the owner's retention may have deleted objects during the copy, and a new run takes a newer backup",
+        ),
+        VerificationFailed { objects } => {
+            CliError::new(format!("{} damaged or missing", count(objects as u64, "object is", "objects are")))
+        }
+        MetadataTooLarge { bytes } => CliError::new(format!(
+            "the metadata of a restore can have {RESTORATION_BYTES_MAX} bytes, and these have {bytes}"
+        )),
+        NoStore { url } => CliError::new(format!(
+            "this cluster has no object store\n  start every node with highwater.tiering.url={url}"
+        )),
+        NoOwnStore => CliError::new(
+            "this cluster has no object store to copy into\n  \
+             start every node with a highwater.tiering.url of its own, such as file:///mnt/staging",
+        ),
+        NoSeparateStore { url } => refusal(format!(
+            "--read-only copies into a second store that belongs to this cluster, and it has {url}\n  \
+             start the nodes with empty data directories and a highwater.tiering.url that no other cluster has used"
+        )),
+        MarkerUnread { url } => CliError::new(format!(
+            "this cluster cannot read an ownership marker in its store {url}\n  the log of its active controller says why"
+        )),
+        DifferentStore { cluster_url, url } => CliError::new(format!(
+            "this cluster's store {cluster_url} has a different ownership marker than {url}\n  \
+             the nodes need the old cluster's store: start them with empty data directories and \
+             highwater.tiering.url={url}; or copy from it with --read-only"
+        )),
+        OfflineNodes(ids) => refusal(format!(
+            "these nodes of the cluster do not run: {}\n  \
+             start them, so that they get their share of the partitions; --force goes on without them",
+            format_name_list(&Vec::from_iter(ids.iter().map(ToString::to_string)))
+        )),
+        OwnerRunning { cluster_id, url } => refusal(format!(
+            "the cluster {cluster_id} still writes backups to {url}\n  \
+             stop it first; --read-only copies from it, --dry-run rehearses beside it, \
+             and --force takes the store away from it"
+        )),
+        TakenOver { cluster_id, url } => refusal(format!("the cluster {cluster_id} has just taken {url} over")),
+        MarkerLost { url } => refusal(format!("{url} does not keep the ownership marker")),
+        OwnBackups { url } => CliError::new(format!(
+            "this cluster has written the backups in {url}, and only an empty one can take them\n  \
+             --topic NAME brings back one topic; to go back in time, start the nodes with empty data directories"
+        )),
+        ClusterRestoredDifferently(difference) => describe_difference(difference, START_EMPTY),
+        TopicRestoredDifferently(difference) => describe_difference(difference, USE_NEW_NAME),
+        NotOwner { url } => CliError::new(format!(
+            "{url} belongs to another cluster, or this one has not finished its restore\n  \
+             without --topic this one takes the whole backup; --read-only copies a topic into a cluster with its own store"
+        )),
+        NoLease { fault } => refusal(format!(
+            "this cluster does not hold the lease on its store\n  {}",
+            fault.as_deref().unwrap_or("`highwater backup reclaim` shows who does")
+        )),
+        NameTaken { name } => refusal(format!("the cluster has a topic {name}\n  {USE_NEW_NAME}")),
+        BackupExpired(error) => describe(*error).context(
+            "nothing is restored: highwater.tiering.delete.delay.ms may just have run out for this topic",
+        ),
+        HoldExpired => refusal("the store took too long: run the command again"),
+    }
+}
+
+fn refusal(reason: impl Display) -> CliError {
+    CliError::new(format!("nothing is restored, because {reason}"))
+}
+
+/// Puts each item on an indented line of its own.
+fn indented(items: impl Iterator<Item = impl Display>) -> String {
+    items.map(|item| format!("\n  {item}")).collect()
+}
+
+fn describe_search(BackupSearch { url, topic, at, backups, other_topics }: &BackupSearch) -> CliError {
+    let missing = topic
+        .as_ref()
+        .map_or("no readable backup".to_owned(), |name| format!("no backup with a topic {name}"));
+    let limit = at.map(|at| format!(" at or before {}", datetime::format(at))).unwrap_or_default();
+    let times = || backups.iter().map(|name| name.time);
+    let available = match times().min().zip(times().max()) {
+        Some((oldest, newest)) => {
+            format!("its backups reach from {} to {}", datetime::format(oldest), datetime::format(newest))
+        }
+        None => "the cluster that owns it has not written one".to_owned(),
+    };
+    let error = CliError::new(format!("{url} has {missing}{limit}\n  {available}"));
+    match topic {
+        Some(name) => error.suggesting(name, other_topics.iter().map(String::as_str)),
+        None => error,
+    }
+}
+
+fn describe_difference(difference: ReceiptDifference, advice: &str) -> CliError {
+    let earlier = match difference {
+        ReceiptDifference::Topic(name) => format!("the topic {}", name.unwrap_or_default()),
+        ReceiptDifference::Store => "another store".to_owned(),
+        ReceiptDifference::Backup(name) => {
+            format!("the backup of {}", name.map_or("unknown".to_owned(), |name| datetime::format(name.time)))
+        }
+        ReceiptDifference::Download => "no --download".to_owned(),
+        ReceiptDifference::Settings => "other values of --set".to_owned(),
+    };
+    refusal(format!("an earlier restore has been here, with {earlier}\n  {advice}"))
+}
