@@ -37,7 +37,7 @@ pub fn node_host(id: i32) -> String {
 pub struct SimWorld {
     history: Mutex<RunHistory>,
     trace: Arc<Mutex<RunTrace>>,
-    /// The prefix of this cluster's events in the trace. Empty except for a mirror's source cluster.
+    /// The prefix of this cluster's events in the trace. Empty for a run's own cluster.
     label: &'static str,
     /// The IP addresses of all nodes, in order of node id.
     pub hosts: Vec<String>,
@@ -67,6 +67,14 @@ impl SimWorld {
         let hosts = (1..=nodes).map(|id| format!("10.0.2.{id}")).collect();
         let world = Self::with_hosts(hosts, self.net.clone(), self.is_durable, self.trace.clone());
         Arc::new(Self { label: "source: ", ..world })
+    }
+
+    /// Creates the shared state for the side cluster `number`, which an ending starts next to this cluster. It has
+    /// its own history, but the same network, trace and clocks as `self`.
+    pub(crate) fn for_side_cluster(&self, number: usize, nodes: usize) -> Arc<Self> {
+        let hosts = (1..=nodes).map(|id| format!("10.1.{number}.{id}")).collect();
+        let world = Self::with_hosts(hosts, self.net.clone(), self.is_durable, self.trace.clone());
+        Arc::new(Self { label: "side cluster: ", fast_forward: self.fast_forward.clone(), ..world })
     }
 
     fn with_hosts(

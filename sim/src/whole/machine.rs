@@ -5,11 +5,11 @@
 //! compares the recovered logs with the logs from before the crash.
 
 mod offline;
-mod start_options;
 mod settings;
+mod start_options;
 
-pub(crate) use start_options::StartOptions;
 pub(crate) use offline::{MachineSnapshot, StoppedLog};
+pub(crate) use start_options::StartOptions;
 
 use crate::shared::check::dump::{LogDump, LogReader};
 use crate::shared::check::log::{self, CrashLoss};
@@ -202,11 +202,6 @@ impl SimMachine {
         self.config.insert("broker.rack".to_owned(), rack(self.id));
         let selector = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
         self.config.insert("replica.selector.class".to_owned(), selector.to_owned());
-    }
-
-    /// Changes a setting in the node's configuration file. It takes effect at the next start.
-    pub(crate) fn edit_config_file(&mut self, name: &str, value: &str) {
-        self.config.insert(name.to_owned(), value.to_owned());
     }
 
     /// Returns the node's id.

@@ -1,5 +1,4 @@
-//! Tests for the object store guards that need a second cluster on the same bucket, which no simulator
-//! provides.
+//! Tests the guard that stops the garbage collection of a superseded cluster, without a simulator.
 
 use crate::GuardProof;
 use highwater_core::guard::Guard::SweepHoldsClaim;

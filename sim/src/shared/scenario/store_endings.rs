@@ -12,12 +12,49 @@ pub enum StoreEnding {
     RestoredTopic,
     /// A chunk is deleted from the object store after its records have left all disks.
     LostChunk,
+    /// A second cluster is restored with `--force` while the first one collects garbage.
+    ForcedTakeover,
+    /// The cluster loses its connection to the store during a write. Its lease expires, a second cluster is
+    /// restored, and the connection returns.
+    ExpiredLease,
+    /// A second cluster is restored by mistake, and the first one takes the store back.
+    ReclaimedStore,
+    /// The cluster and a topic are copied into a cluster with another store, and a topic is copied beside itself.
+    StagingCopy,
+    /// A cluster and copies of its disk run on the same store.
+    ClonedDisks,
+    /// A backup with open transactions is restored, intact and with missing or corrupt objects.
+    DamagedBackup,
+    /// An operator attempts restores that must be refused.
+    RefusedRestore,
+    /// Objects of a running cluster are deleted or corrupted, and the cluster uploads them again.
+    RepairedBackup,
+    /// The ownership marker and the lease are deleted or corrupted.
+    LostOwnership,
+    /// An operator changes the store's settings, and moves the cluster to a copy of its store.
+    MovedStore,
+    /// An unclean election picks a replica that has diverged from the uploaded records.
+    StaleLeader,
 }
 
 impl StoreEnding {
     /// The endings from which a run draws one. An ending that is listed twice is twice as likely.
-    pub const DRAWN: &[Self] =
-        &[Self::RestoredCluster, Self::RestoredCluster, Self::RestoredTopic, Self::LostChunk];
+    pub const DRAWN: &[Self] = &[
+        Self::RestoredCluster,
+        Self::RestoredCluster,
+        Self::RestoredCluster,
+        Self::RestoredTopic,
+        Self::RestoredTopic,
+        Self::LostChunk,
+        Self::ForcedTakeover,
+        Self::ExpiredLease,
+        Self::StagingCopy,
+        Self::DamagedBackup,
+        Self::RefusedRestore,
+        Self::RepairedBackup,
+        Self::MovedStore,
+        Self::StaleLeader,
+    ];
 
     /// Whether the cluster may lose acknowledged records that it had uploaded.
     pub const fn is_disaster(self) -> bool {

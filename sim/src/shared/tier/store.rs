@@ -162,6 +162,11 @@ impl SimStore {
         self.objects.remove(name);
     }
 
+    /// Creates or replaces an object, as an actor outside the cluster would.
+    pub fn overwrite(&mut self, name: &str, body: Bytes) {
+        self.objects.insert(name.to_owned(), body);
+    }
+
     /// Ends all faults and outages, and makes hidden objects visible again. Requests that are already delayed
     /// still take effect.
     pub fn end_faults(&mut self) {

@@ -1,118 +1,65 @@
-//! Tests restoring from the object store at the end of a run: destroys all disks or deletes a topic, restores
-//! it, and checks that each restored log is a prefix of the committed log (O75).
+//! Prepares the oracles for the loss of all disks or of a topic, and checks that each restored log is a prefix of
+//! the committed log (O75).
 
 use super::budget::FaultBudget;
 use super::{SimCluster, oracle_state};
 use crate::shared::rng::Rng;
-use crate::shared::tier::{SimStore, StoreFaults};
 use crate::shared::transactions::{PAYMENTS, RECEIPTS};
-use crate::whole::client::SimClient;
+use crate::whole::client::{SimClient, TopicInfo};
 use crate::whole::history::{PartitionHistory, PartitionKey, RunHistory};
 use crate::whole::machine::{COMPACTED_TOPICS, CrashKind};
 use crate::whole::store::committed::CommittedLog;
 use crate::whole::store::partition_key;
-use crate::whole::workload::tiers::{ARCHIVE, RestoreOperator};
+use crate::whole::workload::tiers::{ARCHIVE, RestoredReader};
 use crate::whole::workload::{COMPACTED_TOPIC, mixed_topic::MIXED_TOPIC, writing};
 use bytes::Bytes;
+use highwater_core::coordinator::internal_topics::TRANSACTIONS_TOPIC;
+use highwater_core::ids::{TopicId, TopicPartition};
+use highwater_core::metadata::{ConfigResource, MetadataImage, Record, Topic};
+use highwater_core::security::SecurityRecord;
 use highwater_core::sorted::SortedMap;
-use highwater_tier::backup::BACKUPS_PREFIX;
-use highwater_tier::restore::{PartitionEnd, RestorePlan};
 use madsim::runtime::NodeHandle;
-use madsim::task::{JoinHandle, spawn_local};
 
 /// The topics that are read and checked after a restore, if the run has them.
-const CHECKED_TOPICS: [&str; 7] =
+pub(super) const CHECKED_TOPICS: [&str; 7] =
     ["orders", "retained", ARCHIVE, PAYMENTS, RECEIPTS, COMPACTED_TOPIC, MIXED_TOPIC];
 
-/// A wait longer than the object deletion delay plus one garbage collection pass.
-const GARBAGE_COLLECTION_WAIT_MS: u64 = 6000;
+/// A number of elections, uploads or producer ids that exceeds what a run has between a backup and the loss of the
+/// cluster. A restore must skip at least this many, so that it reuses none.
+const SKIPPED_MIN: u16 = 10_000;
 
 /// The committed log of each partition just before the test wiped all disks or deleted the topic. The restored
 /// logs are checked against these logs.
 type LostLogs = SortedMap<PartitionKey, CommittedLog>;
 
-impl SimCluster {
-    /// Wipes all disks and resets the object store to the copy taken during fault injection. Then restores the
-    /// cluster and checks its contents. Does nothing if the copy contains no metadata backup. Returns `None` if
-    /// the check ends early.
-    pub(super) async fn restore_from_copy(&mut self, clients: &NodeHandle, mut rng: Rng) -> Option<()> {
-        let world = self.world.clone();
-        let (store, copy) = (world.store()?, self.bucket_copy.take()?);
-        if !copy.keys().any(|name| name.starts_with(BACKUPS_PREFIX)) {
-            return Some(());
-        }
-        world.record_key_event("all disks are lost, and the bucket is reset to its copy");
-        self.lose_all_disks();
-        let lost = store.reset_for_restore();
-        *store.model.lock() = SimStore::new(rng.fork(), StoreFaults::random(&mut rng)).with_objects(copy);
-        for index in 0..self.len() {
-            self.start(index).await;
-        }
-        let restorer = RestoreOperator::new(SimClient::new(&world, rng.fork(), "restorer"));
-        let plan = self.await_task(spawn_non_send(clients, move || restorer.restore_cluster())).await??;
-        if rng.happens(500) {
-            // Interrupt a download with a crash.
-            self.run_for(rng.within(0, 200)).await;
-            self.crash(rng.below(self.len() as u64) as usize, CrashKind::Kill);
-            self.run_for(rng.within(0, 3000)).await;
-        }
-        self.heal().await;
-        self.check_restored(clients, &mut rng, &plan, &lost).await?;
-        self.check_accepts_writes(clients, &mut rng, "orders").await?;
-        self.await_store_settled().await?;
-        world.history().totals.store.restored_clusters += 1;
-        Some(())
-    }
+/// The part of a backup that was restored.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum RestoredTopics<'a> {
+    All,
+    /// The backup's topic `id`, under the given name.
+    One {
+        id: TopicId,
+        name: &'a str,
+    },
+}
 
-    /// Deletes a random workload topic, restores it from the object store under its old or a new name, and
-    /// checks its contents. One node may be offline during the deletion and the restore, and return with its
-    /// old log. Returns `None` if the check ends early.
-    pub(super) async fn restore_deleted_topic(&mut self, clients: &NodeHandle, mut rng: Rng) -> Option<()> {
-        // The metadata backup must include all changes and uploads so far.
-        self.await_store_settled().await?;
-        let (world, image) = (self.world.clone(), self.newest_image()?);
-        let present: Vec<&str> =
-            CHECKED_TOPICS.into_iter().filter(|name| image.topic(name).is_some()).collect();
-        let old_name: &str = present[rng.below(present.len() as u64) as usize];
-        let topic = self.current_topic(old_name)?;
-        let name = if rng.happens(500) || COMPACTED_TOPICS.contains(&&*topic.name) || topic.name == PAYMENTS {
-            topic.name.clone()
-        } else {
-            format!("{}-restored", topic.name)
-        };
-        let offline_index = rng.below(self.len() as u64) as usize;
-        let is_node_offline = self.len() > 3 && self.can_lose_a_node() && rng.happens(700);
-        if is_node_offline {
-            self.stop(offline_index).await;
-        }
-        self.run_for(1500).await;
-        world.record_key_event(format_args!("{} is deleted and restored as {name}", topic.name));
+impl SimCluster {
+    /// Notifies the oracles that `topic` will be deleted and restored under its id. Returns its committed logs.
+    pub(super) fn expect_topic_restore(&mut self, topic: &TopicInfo) -> Option<LostLogs> {
         self.oracle_state.expect_restore(topic.id);
         let mut lost = LostLogs::new();
         for key in (0..topic.partitions).map(|index| topic.key(index)) {
-            lost.extend(world.store()?.committed().remove_entry(&key));
-            let mut history = world.history();
+            lost.extend(self.world.store()?.committed().remove_entry(&key));
+            let mut history = self.world.history();
             let before = history.partitions.remove(&key);
             history.partitions.extend(before.map(|before| (key, retain_sent_values(before))));
             history.restored.insert(key);
         }
-        let restorer = RestoreOperator::new(SimClient::new(&world, rng.fork(), "restorer"));
-        let new_name = name.clone();
-        let plan = self
-            .await_task(spawn_non_send(clients, move || restorer.delete_and_restore(topic, new_name)))
-            .await??;
-        self.run_for(100).await;
-        self.start(offline_index).await;
-        self.check_restored(clients, &mut rng, &plan, &lost).await?;
-        self.run_for(GARBAGE_COLLECTION_WAIT_MS).await;
-        self.check_restored(clients, &mut rng, &plan, &lost).await?;
-        self.check_accepts_writes(clients, &mut rng, &name).await?;
-        world.history().totals.store.restored_topics += 1;
-        Some(())
+        Some(lost)
     }
 
     /// Gives every machine an empty disk, and resets the oracles' state for the lost cluster.
-    fn lose_all_disks(&mut self) {
+    pub(super) fn lose_all_disks(&mut self) {
         for index in 0..self.len() {
             self.crash_if_running(index, CrashKind::Kill);
             self.machines[index].wipe();
@@ -133,25 +80,119 @@ impl SimCluster {
             RunHistory { partitions, are_oracles_disabled, violation, totals, ..RunHistory::default() };
     }
 
-    async fn check_restored(
+    /// Checks that the `restored` topics have the metadata of `backup`, and exactly those records of the `lost`
+    /// logs that `backup` covers.
+    pub(super) async fn check_restored(
         &mut self,
         clients: &NodeHandle,
         rng: &mut Rng,
-        plan: &RestorePlan,
+        backup: &MetadataImage,
+        restored: RestoredTopics<'_>,
         lost: &LostLogs,
     ) -> Option<()> {
         self.await_health().await;
         self.await_convergence().await;
         self.compare_logs();
+        if let RestoredTopics::One { id, name } = restored {
+            let topic = backup.topic_by_id(id)?;
+            self.check_restored_topic_metadata(backup, topic, name)?;
+            return self.check_restored_records(clients, rng, backup, (topic, name), lost).await;
+        }
+        self.check_restored_metadata(backup)?;
+        for topic in backup.topics().filter(|topic| CHECKED_TOPICS.contains(&&*topic.name)) {
+            self.check_restored_records(clients, rng, backup, (topic, &topic.name), lost).await?;
+        }
+        Some(())
+    }
+
+    /// Checks that a restored cluster has the topics, users, ACLs and quotas of `backup`, and allocates none of its
+    /// producer ids again.
+    pub(super) fn check_restored_metadata(&self, backup: &MetadataImage) -> Option<()> {
+        for topic in backup.topics().filter(|topic| &*topic.name != TRANSACTIONS_TOPIC) {
+            self.check_restored_topic_metadata(backup, topic, &topic.name)?;
+        }
+        let image = self.newest_image()?;
+        let records = image.snapshot();
+        let has_user = |user: &String| {
+            records.iter().any(
+                |it| matches!(it, Record::Security(SecurityRecord::Credential(name, ..)) if name == user),
+            )
+        };
+        let missing = backup.snapshot().into_iter().find(|record| match record {
+            // A user that the nodes' configuration files create keeps the credential of the new cluster.
+            Record::Security(SecurityRecord::Credential(user, ..)) => !has_user(user),
+            Record::ClientQuota { .. } | Record::Security(SecurityRecord::Acl(..)) => {
+                !records.contains(record)
+            }
+            _ => false,
+        });
+        if let Some(record) = missing {
+            return self.report_wrong_restore(format_args!("the restored cluster lacks {record:?}"));
+        }
+        if image.next_producer_id().0 < backup.next_producer_id().0 + i64::from(SKIPPED_MIN) {
+            return self.report_wrong_restore("the restored cluster may reuse producer ids");
+        }
+        Some(())
+    }
+
+    /// Checks that the topic `name` has the id, partitions and settings of `saved` in `backup`, and has skipped the
+    /// leader epochs and pointer versions that the lost cluster may have used.
+    fn check_restored_topic_metadata(&self, backup: &MetadataImage, saved: &Topic, name: &str) -> Option<()> {
+        let image = self.newest_image()?;
+        let is_same =
+            |topic: &Topic| topic.id == saved.id && topic.partition_count() == saved.partition_count();
+        if !image.topic(name).is_some_and(|topic| is_same(topic)) {
+            return self
+                .report_wrong_restore(format_args!("{saved:?} is restored as {:?}", image.topic(name)));
+        }
+        // A restore adapts these settings to the new cluster.
+        let is_adapted = |setting: &str| {
+            ["min.insync.replicas", "remote.storage.enable"].contains(&setting)
+                || setting.contains("throttled")
+        };
+        let resource = ConfigResource::Topic(saved.id);
+        for (setting, value) in backup.config(&resource) {
+            if !is_adapted(setting) && image.config(&resource).get(setting) != Some(value) {
+                return self
+                    .report_wrong_restore(format_args!("the restored {name} lacks {setting}={value}"));
+            }
+        }
+        for (index, state) in saved.partitions.iter() {
+            let partition = TopicPartition { topic_id: saved.id, partition: *index };
+            let epoch = image.partition(partition)?.leader_epoch;
+            let version = image.pointer(partition).map_or(0, |pointer| pointer.version);
+            let version_min = backup.pointer(partition).map_or(0, |old| old.version + u64::from(SKIPPED_MIN));
+            if epoch.0 < state.leader_epoch.0 + i32::from(SKIPPED_MIN) || version < version_min {
+                let description = format_args!("{name} {index} may reuse epoch {epoch} or version {version}");
+                return self.report_wrong_restore(description);
+            }
+        }
+        Some(())
+    }
+
+    fn report_wrong_restore(&self, description: impl std::fmt::Display) -> Option<()> {
+        self.world.history().report_violation("O75", description);
+        None
+    }
+
+    /// Reads the topic `name`, which was `saved` in `backup`, and compares it with the `lost` logs.
+    async fn check_restored_records(
+        &mut self,
+        clients: &NodeHandle,
+        rng: &mut Rng,
+        backup: &MetadataImage,
+        (saved, name): (&Topic, &str),
+        lost: &LostLogs,
+    ) -> Option<()> {
         let world = self.world.clone();
-        let mut restorer = || RestoreOperator::new(SimClient::new(&world, rng.fork(), "restorer"));
-        for PartitionEnd { topic: name, partition, saved, .. } in &plan.partitions {
-            let is_checked = CHECKED_TOPICS.iter().any(|checked| name.starts_with(checked));
-            let Some(lost) = lost.get(&partition_key(*partition)).filter(|_| is_checked) else { continue };
-            let (topic, index) = (self.current_topic(name)?, partition.partition.0);
-            let found = self.await_task(clients.spawn(restorer().read(topic.clone(), index))).await??;
-            let (start, end) = saved.map_or((0, 0), |saved| (saved.start.0, saved.end.0));
-            let mut verdict = found.check_is_prefix_of(lost, end, COMPACTED_TOPICS.contains(&&**name));
+        let mut reader = || RestoredReader::new(SimClient::new(&world, rng.fork(), "restorer"));
+        for (index, _) in saved.partitions.iter() {
+            let partition = TopicPartition { topic_id: saved.id, partition: *index };
+            let Some(lost) = lost.get(&partition_key(partition)) else { continue };
+            let topic = self.current_topic(name)?;
+            let found = self.await_task(clients.spawn(reader().read(topic.clone(), index.0))).await??;
+            let (start, end) = backup.pointer(partition).map_or((0, 0), |saved| (saved.start.0, saved.end.0));
+            let mut verdict = found.check_is_prefix_of(lost, end, COMPACTED_TOPICS.contains(&name));
             let has_retention = name.starts_with("retained") || name.starts_with(ARCHIVE);
             if found.offsets.start != start && !has_retention {
                 verdict = Err(format!("its backup starts at {start}, but it reads as {:?}", found.offsets));
@@ -161,7 +202,7 @@ impl SimCluster {
                 verdict.map_err(|reason| format!("restored {name} {index}: {reason}")),
             );
             if name == "orders" || name == PAYMENTS {
-                self.await_task(clients.spawn(restorer().check_groups(topic, index, found.offsets.end)))
+                self.await_task(clients.spawn(reader().check_groups(topic, index.0, found.offsets.end)))
                     .await??;
             }
         }
@@ -171,7 +212,12 @@ impl SimCluster {
     /// Checks that the restored topic `name` accepts new records, and that its replicas converge on them. Does
     /// nothing unless the topic exists and its name starts with `orders` or `ARCHIVE`. The test records have no
     /// key, so the workload's other topics cannot take them.
-    async fn check_accepts_writes(&mut self, clients: &NodeHandle, rng: &mut Rng, name: &str) -> Option<()> {
+    pub(super) async fn check_accepts_writes(
+        &mut self,
+        clients: &NodeHandle,
+        rng: &mut Rng,
+        name: &str,
+    ) -> Option<()> {
         // The other topics cannot take these records, which have no key.
         if !name.starts_with("orders") && !name.starts_with(ARCHIVE)
             || self.newest_image()?.topic(name).is_none()
@@ -213,16 +259,4 @@ fn retain_sent_values(before: PartitionHistory) -> PartitionHistory {
         has_retention: true,
         ..PartitionHistory::default()
     }
-}
-
-/// Runs the restore that `make_future` creates as a local task on the clients' host. The future is not `Send`,
-/// because the restore code is written for a single-threaded command.
-fn spawn_non_send<F: Future<Output = Option<RestorePlan>> + 'static>(
-    clients: &NodeHandle,
-    make_future: impl FnOnce() -> F + Send + 'static,
-) -> JoinHandle<Option<RestorePlan>> {
-    clients.spawn(async move {
-        let steps = spawn_local(make_future());
-        steps.await.ok()?
-    })
 }

@@ -6,13 +6,15 @@
 //! - [`committed`] has all committed batches, which is the log as it would be without a store.
 //! - [`stored`] has the batches that the newest manifest pointer references.
 
+mod bucket;
 pub(crate) mod committed;
+pub(crate) mod monitor;
 mod node;
 pub(crate) mod stored;
 
 use crate::shared::rng::Rng;
 use crate::shared::small_scale::SMALL_STORE;
-use crate::shared::tier::{SharedStore, SimStore, StoreFaults};
+use crate::shared::tier::{SharedStore, SimStore, StoreFaults, StoreOutage};
 use crate::shared::transactions::{PAYMENTS, RECEIPTS};
 use crate::whole::client::SimWorld;
 use crate::whole::history::PartitionKey;
@@ -24,10 +26,19 @@ use highwater_core::ids::TopicPartition;
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::{Mutex, MutexGuard};
 use highwater_protocol::Uuid;
+use monitor::RequestMonitor;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use stored::StoredLogs;
 
+pub(crate) use bucket::SimBucket;
 pub(crate) use node::{SimClock, open_store};
+
+/// The broker setting that names the object store.
+pub(crate) const STORE_URL: &str = "highwater.tiering.url";
+
+/// The number of client numbers that each cluster has for its nodes. A client number selects a node's outages.
+const CLIENTS_PER_CLUSTER: usize = 100;
 
 /// The topics for which a run may enable tiering at creation.
 const INITIALLY_TIERED_TOPICS: [&str; 10] = [
@@ -46,7 +57,7 @@ const INITIALLY_TIERED_TOPICS: [&str; 10] = [
 /// Topic settings as the name and value pairs that a client sends.
 pub(crate) type TopicSettings = Vec<(&'static str, &'static str)>;
 
-/// The simulated object store of one run, with the run's tiering settings and the oracles' model of each
+/// The simulated object store of one cluster, with the cluster's tiering settings and the oracles' model of each
 /// partition's committed and uploaded batches.
 #[derive(Debug)]
 pub(crate) struct RunStore {
@@ -57,6 +68,15 @@ pub(crate) struct RunStore {
     pub(crate) read_memory_bytes: u64,
     /// The nodes' value of `highwater.tiering.block.bytes` in this run.
     pub(crate) block_bytes: u64,
+    /// The configuration with which the cluster's nodes were created.
+    pub(crate) node_config: ConfigMap,
+    /// Observes the requests of all nodes of the cluster.
+    pub(crate) monitor: Arc<RequestMonitor>,
+    /// 0 for the run's own cluster, and a higher number for each side cluster that an ending starts.
+    cluster_number: usize,
+    side_clusters: AtomicUsize,
+    /// The further buckets to which an operator can point the cluster.
+    other_buckets: Mutex<Vec<SimBucket>>,
     topic_settings: SortedMap<&'static str, TopicSettings>,
     committed: Mutex<SortedMap<PartitionKey, CommittedLog>>,
     stored: Mutex<StoredLogs>,
@@ -75,17 +95,74 @@ impl RunStore {
                 topic_settings.insert(name, random_tiering_settings(rng));
             }
         }
-        let size = |name: &str| config[name].parse().expect("a size is a number");
         let faults = StoreFaults::random(rng);
+        let model = Arc::new(Mutex::new(SimStore::new(rng.fork(), faults)));
+        Self { topic_settings, ..Self::new(model, Arc::new(SimClock::start()), config) }
+    }
+
+    fn new(model: SharedStore, clock: Arc<SimClock>, config: &ConfigMap) -> Self {
+        let size = |name: &str| config[name].parse().expect("a size is a number");
         Self {
-            model: Arc::new(Mutex::new(SimStore::new(rng.fork(), faults))),
-            clock: Arc::new(SimClock::start()),
+            model,
+            clock,
             read_memory_bytes: size("highwater.tiering.read.memory.bytes"),
             block_bytes: size("highwater.tiering.block.bytes"),
-            topic_settings,
+            node_config: config.clone(),
+            monitor: Arc::default(),
+            cluster_number: 0,
+            side_clusters: AtomicUsize::new(0),
+            other_buckets: Mutex::default(),
+            topic_settings: SortedMap::new(),
             committed: Mutex::default(),
             stored: Mutex::default(),
         }
+    }
+
+    /// Allocates the number of a new side cluster.
+    pub(crate) fn next_side_cluster_number(&self) -> usize {
+        self.side_clusters.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    /// Creates the store of the side cluster `number`, whose nodes use `bucket` and `config`. The cluster may be
+    /// restored from objects that are already there.
+    pub(crate) fn for_side_cluster(number: usize, bucket: &SimBucket, config: &ConfigMap) -> Self {
+        let stored = Mutex::new(StoredLogs::for_restored_cluster());
+        Self {
+            cluster_number: number,
+            stored,
+            ..Self::new(bucket.model.clone(), bucket.clock.clone(), config)
+        }
+    }
+
+    /// Returns the bucket that the nodes' configuration files name.
+    pub(crate) fn bucket(&self) -> SimBucket {
+        SimBucket {
+            url: self.node_config[STORE_URL].clone(),
+            model: self.model.clone(),
+            clock: self.clock.clone(),
+        }
+    }
+
+    /// Lets the cluster's nodes open `bucket`.
+    pub(crate) fn add_bucket(&self, bucket: SimBucket) {
+        self.other_buckets.lock().push(bucket);
+    }
+
+    /// Returns the bucket at `url`, if the cluster's nodes can open it.
+    pub(crate) fn find_bucket(&self, url: &str) -> Option<SimBucket> {
+        let others = self.other_buckets.lock().clone();
+        others.into_iter().chain([self.bucket()]).find(|bucket| bucket.url == url)
+    }
+
+    /// Starts an outage for the first `nodes` nodes of this cluster only, or ends it if `outage` is `None`.
+    pub(crate) fn set_cluster_outage(&self, nodes: usize, outage: Option<StoreOutage>) {
+        for node in 1..=nodes {
+            self.model.lock().set_outage(Some(self.client_number(node)), outage);
+        }
+    }
+
+    const fn client_number(&self, node: usize) -> usize {
+        self.cluster_number * CLIENTS_PER_CLUSTER + node
     }
 
     /// Returns the tiering settings to add when `topic` is created. Empty if the topic does not start out

@@ -1,13 +1,13 @@
 //! The object store client of one simulated node, which runs on madsim's clock.
 
-use super::RunStore;
+use super::monitor::MonitoredStore;
 use crate::shared::disk::SimDisk;
-use crate::shared::tier::{StoreClient, StoreClock};
+use crate::shared::tier::StoreClock;
 use crate::whole::client::SimWorld;
 use bytes::Bytes;
 use highwater_broker::tiering::OpenStore;
 use highwater_tier::names::ObjectName;
-use highwater_tier::store::{ListedObject, Store, StoreFuture};
+use highwater_tier::store::{ListedObject, Store, StoreError, StoreErrorKind, StoreFuture};
 use std::fmt;
 use std::ops::Range;
 use std::pin::Pin;
@@ -35,26 +35,26 @@ impl StoreClock for SimClock {
     }
 }
 
-impl RunStore {
-    /// Returns a client through which `node` accesses the store. Node 0 is the operator's machine.
-    pub(crate) fn client(&self, node: i32) -> StoreClient {
-        StoreClient { store: self.model.clone(), node: node as usize, clock: self.clock.clone() }
-    }
-}
-
-/// Returns the function with which the node on `disk` opens the run's object store, or `None` if the run has no
-/// store.
+/// Returns the function with which the node on `disk` opens a bucket, or `None` if its cluster has no store.
 pub(crate) fn open_store(world: &Arc<SimWorld>, node: i32, disk: &SimDisk) -> Option<OpenStore> {
-    let client = world.store()?.client(node);
-    let store = NodeStore { client, node, world: Arc::downgrade(world), disk: disk.clone() };
-    Some(Arc::new(move |_| Ok(Arc::new(store.clone()))))
+    world.store()?;
+    let world = Arc::downgrade(world);
+    let disk = disk.clone();
+    Some(Arc::new(move |settings| {
+        let client = world.upgrade().and_then(|world| {
+            let store = world.store()?;
+            Some(store.find_bucket(&settings.url)?.client(store.client_number(node as usize), &store.monitor))
+        });
+        let client = client.ok_or_else(|| StoreError::new(StoreErrorKind::Rejected, "no such bucket"))?;
+        Ok(Arc::new(NodeStore { client, node, world: world.clone(), disk: disk.clone() }))
+    }))
 }
 
 /// A node's handle to the simulated object store. It traces each request. Before each upload, it copies the
 /// partition's committed batches into the oracles' model of the log.
 #[derive(Clone)]
 struct NodeStore {
-    client: StoreClient,
+    client: MonitoredStore,
     node: i32,
     world: Weak<SimWorld>,
     disk: SimDisk,
@@ -86,7 +86,8 @@ impl NodeStore {
             let outcome = request.await;
             if let Some(world) = this.world.upgrade() {
                 let text = outcome.as_ref().err().map_or("done", |error| &error.message);
-                world.trace().record(format_args!("node {}: {verb} {name}: {text}", this.node));
+                let client = this.client.client.node;
+                world.trace().record(format_args!("node {client}: {verb} {name}: {text}"));
             }
             outcome
         })

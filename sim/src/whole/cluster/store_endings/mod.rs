@@ -1,12 +1,54 @@
 //! The endings of a run that test the object store.
+//!
+//! They check three invariants besides O75:
+//!
+//! - O86: a cluster that has lost a store, or shares it with a copy of itself, stops changing it and reports that.
+//! - O87: a restore happens completely or not at all, and a refused one changes nothing.
+//! - O88: the `highwater backup` commands report what the store contains, and repair what the disks still have.
+//!
+//! Some endings start [side clusters](side_cluster) next to the run's own cluster.
 
+mod cloned_disks;
+mod commands;
+mod damaged_backup;
+mod invalid_payloads;
 mod lost_chunk;
+mod lost_ownership;
+mod moved_store;
+mod refused_restore;
+mod repaired_backup;
+mod restores;
+mod side_cluster;
+mod staging_copy;
+mod stale_leader;
+mod steps;
+mod superseded;
 
 use super::SimCluster;
 use super::disaster_run::DisasterRun;
 use crate::shared::rng::Rng;
 use crate::shared::scenario::StoreEnding;
 use madsim::runtime::NodeHandle;
+use std::pin::Pin;
+
+/// The name of the topic that a [`Ledger`](crate::whole::workload::tiers::Ledger) usually models.
+const LEDGER: &str = "ledger";
+
+/// The settings of a topic whose uploaded records leave the disks at once.
+const TIERED: [(&str, &str); 2] = [("remote.storage.enable", "true"), ("local.retention.bytes", "1")];
+
+const DELETE_DELAY: &str = "highwater.tiering.delete.delay.ms";
+
+/// The broker setting with which garbage collection deletes nothing until the run ends.
+const RETAIN_ALL_OBJECTS: [(&str, &str); 1] = [(DELETE_DELAY, "900000")];
+
+/// One cluster, with the clients' host and a random generator, on which an ending performs its steps. Each step
+/// returns `None` after a violation.
+struct StoreRun<'a> {
+    cluster: &'a mut SimCluster,
+    clients: &'a NodeHandle,
+    rng: Rng,
+}
 
 impl SimCluster {
     /// Runs `ending` on a healthy cluster whose clients have finished. Returns `None` if it ends early, after a
@@ -17,10 +59,26 @@ impl SimCluster {
         clients: &NodeHandle,
         rng: Rng,
     ) -> Option<()> {
-        match ending {
-            StoreEnding::RestoredCluster => self.restore_from_copy(clients, rng).await,
-            StoreEnding::RestoredTopic => self.restore_deleted_topic(clients, rng).await,
-            StoreEnding::LostChunk => DisasterRun { cluster: self, clients, rng }.lose_chunk().await,
-        }
+        let mut run = StoreRun { cluster: self, clients, rng };
+        // Boxing keeps the large futures of the endings out of the run's own future.
+        let steps: Pin<Box<dyn Future<Output = Option<()>> + '_>> = match ending {
+            StoreEnding::RestoredCluster => Box::pin(run.restore_lost_cluster()),
+            StoreEnding::RestoredTopic => Box::pin(run.restore_deleted_topic()),
+            StoreEnding::LostChunk => Box::pin(async {
+                DisasterRun { rng: run.rng.fork(), cluster: run.cluster, clients }.lose_chunk().await
+            }),
+            StoreEnding::ForcedTakeover => Box::pin(run.take_store_over_by_force()),
+            StoreEnding::ExpiredLease => Box::pin(run.take_store_over_after_expiry()),
+            StoreEnding::ReclaimedStore => Box::pin(run.reclaim_store()),
+            StoreEnding::StagingCopy => Box::pin(run.copy_to_staging()),
+            StoreEnding::ClonedDisks => Box::pin(run.run_clones()),
+            StoreEnding::DamagedBackup => Box::pin(run.restore_damaged_backups()),
+            StoreEnding::RefusedRestore => Box::pin(run.attempt_refused_restores()),
+            StoreEnding::RepairedBackup => Box::pin(run.repair_backups()),
+            StoreEnding::LostOwnership => Box::pin(run.lose_ownership_objects()),
+            StoreEnding::MovedStore => Box::pin(run.move_store()),
+            StoreEnding::StaleLeader => Box::pin(run.elect_stale_leader()),
+        };
+        steps.await
     }
 }

@@ -1,13 +1,20 @@
 //! The workload of a run with an object store: late readers, which read old records, an operator that changes
-//! the tiering configs of topics, and an operator that restores from backups.
+//! the tiering configs of topics, and the clients of the endings that back up and restore.
 
+pub(crate) mod backup_commands;
 mod late_reader;
+mod ledger;
 mod model;
 mod operator;
+mod restored_reader;
 mod restorer;
+mod retries;
 
 pub(crate) use late_reader::LateReader;
-pub(crate) use restorer::RestoreOperator;
+pub(crate) use ledger::{CutTransaction, Ledger};
+pub(crate) use restored_reader::{RestoredReader, RestoredRecords};
+pub(crate) use restorer::{Interruption, RestoreFailure, RestoreJob};
+pub(crate) use retries::Retries;
 
 use super::producer::Producer;
 use super::{RunningWorkload, admin, register_topics};

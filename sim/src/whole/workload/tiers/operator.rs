@@ -1,12 +1,18 @@
 //! An operator that enables and disables tiering, stops and resumes uploads, and deletes old records through
-//! retention and DeleteRecords (KIP-405, KIP-950).
+//! retention and DeleteRecords (KIP-405, KIP-950). It also runs `highwater backup` while faults are injected.
 
+use super::backup_commands::try_command;
 use super::{ARCHIVE, LATE_READ_TOPICS};
 use crate::whole::client::{RequestTarget, SimClient, TopicInfo};
 use crate::whole::store::{TopicSettings, random_tiering_settings};
 use crate::whole::workload::admin::{self, TOPIC_RESOURCE};
 use crate::whole::workload::reading::{LATEST, list_offset};
+use highwater_core::ids::{PartitionIndex, TopicId, TopicPartition};
 use highwater_protocol::messages as wire;
+use highwater_tier::control::{BackupControlReply, BackupControlRequest, BackupRequest};
+
+/// How often the operator asks for the result of a backup before it gives up.
+const BACKUP_POLLS_MAX: usize = 5;
 
 const COMPACTED: [&str; 2] = [crate::whole::workload::COMPACTED_TOPIC, crate::shared::transactions::RECEIPTS];
 
@@ -33,6 +39,9 @@ const ARCHIVE_SETTINGS: [(&str, &str); 7] = [
 pub(super) async fn run(mut client: SimClient, archive: TopicInfo) {
     while !client.world.is_stopping() && !client.world.have_faults_ended() {
         apply_random_change(&mut client, &archive).await;
+        if client.rng.happens(200) {
+            back_up_and_check_status(&mut client, &archive).await;
+        }
         client.sleep_between(100, 800).await;
     }
 }
@@ -50,6 +59,30 @@ async fn apply_random_change(client: &mut SimClient, archive: &TopicInfo) -> Opt
     };
     let code = admin::configure(client, (TOPIC_RESOURCE, topic), &settings).await?;
     client.check_success(code)
+}
+
+/// Requests a backup, and then checks that `backup status` describes `topic` as the backup that it names does (O88).
+async fn back_up_and_check_status(client: &mut SimClient, topic: &TopicInfo) -> Option<()> {
+    let request =
+        BackupControlRequest::BackUp(BackupRequest { id: client.rng.next_u64(), ..Default::default() });
+    for _ in 0..BACKUP_POLLS_MAX {
+        let BackupControlReply::InProgress(_) = try_command(client, &request).await? else { break };
+        client.back_off().await;
+    }
+    let BackupControlReply::Status(status) = try_command(client, &BackupControlRequest::Status).await? else {
+        return None;
+    };
+    let backup = client.world.store()?.bucket().backup(*status.backups.last()?)?;
+    let reported = &status.topics.iter().find(|status| status.name == topic.name)?.backup_ends;
+    let saved = (0..reported.len() as i32).map(|index| {
+        let partition = TopicPartition { topic_id: TopicId(topic.id.0), partition: PartitionIndex(index) };
+        backup.image.pointer(partition).map(|pointer| (pointer.end, pointer.uploaded_at))
+    });
+    if !saved.eq(reported.iter().copied()) {
+        let description = format_args!("{} does not have {reported:?} of {}", backup.name, topic.name);
+        client.world.history().report_violation("O88", description);
+    }
+    Some(())
 }
 
 /// Deletes the records before a random offset, which may be only in the object store, not uploaded yet, or the

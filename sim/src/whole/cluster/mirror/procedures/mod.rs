@@ -135,7 +135,9 @@ impl ClusterPair {
                 for index in 0..NODES {
                     self.target.crash_if_running(index, CrashKind::Kill);
                     for (name, value) in settings {
-                        self.target.machine(index).edit_config_file(name, value);
+                        self.target.machine(index).edit_config_file(|file| {
+                            file.insert(name.to_owned(), value.to_owned());
+                        });
                     }
                 }
             }

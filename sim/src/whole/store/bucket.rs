@@ -1,0 +1,78 @@
+//! A simulated bucket with its URL, and the oracles' direct access to its contents.
+
+use super::SimClock;
+use super::monitor::{MonitoredStore, RequestMonitor};
+use crate::shared::rng::Rng;
+use crate::shared::tier::{BucketObjects, SharedStore, SimStore, StoreClient, StoreClock, StoreFaults};
+use highwater_core::sync::Mutex;
+use highwater_tier::backup::{self, BackupName, MetadataBackup};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A handle to one of a run's buckets.
+#[derive(Clone, Debug)]
+pub(crate) struct SimBucket {
+    pub(crate) url: String,
+    pub(crate) model: SharedStore,
+    pub(super) clock: Arc<SimClock>,
+}
+
+impl SimBucket {
+    /// Creates another bucket at `url` that contains `objects` and injects no faults.
+    pub(crate) fn create_another(&self, rng: Rng, url: &str, objects: BucketObjects) -> Self {
+        let mut model = SimStore::new(rng, StoreFaults::default()).with_objects(objects);
+        model.end_faults();
+        Self { url: url.to_owned(), model: Arc::new(Mutex::new(model)), clock: self.clock.clone() }
+    }
+
+    /// Returns a client whose requests pass through `monitor`. `number` selects the outages that apply to it.
+    pub(crate) fn client(&self, number: usize, monitor: &Arc<RequestMonitor>) -> MonitoredStore {
+        let client = StoreClient { store: self.model.clone(), node: number, clock: self.clock.clone() };
+        MonitoredStore { client, monitor: monitor.clone() }
+    }
+
+    /// Returns the time on the clock that all buckets of the run share.
+    pub(crate) fn now(&self) -> Duration {
+        self.clock.now()
+    }
+
+    /// Returns a copy of the bucket's contents.
+    pub(crate) fn objects(&self) -> BucketObjects {
+        self.model.lock().objects().clone()
+    }
+
+    pub(crate) fn contains(&self, name: &str) -> bool {
+        self.model.lock().objects().contains_key(name)
+    }
+
+    /// Deletes an object, as an actor outside the cluster would.
+    pub(crate) fn destroy(&self, name: &str) {
+        self.model.lock().destroy(name);
+    }
+
+    /// Inverts the first byte of an object, which for a chunk belongs to its first block.
+    pub(crate) fn corrupt(&self, name: &str) {
+        let mut model = self.model.lock();
+        let mut body = model.objects().get(name).expect("the object to corrupt exists").to_vec();
+        body[0] ^= 0xff;
+        model.overwrite(name, body.into());
+    }
+
+    /// Returns the names of the metadata backups, oldest first.
+    pub(crate) fn backup_names(&self) -> Vec<BackupName> {
+        let mut names =
+            Vec::from_iter(self.model.lock().objects().keys().filter_map(|it| BackupName::parse(it)));
+        names.sort_unstable();
+        names
+    }
+
+    /// Decodes the backup `name`. Returns `None` if it is missing or damaged.
+    pub(crate) fn backup(&self, name: BackupName) -> Option<MetadataBackup> {
+        backup::decode(name, self.model.lock().objects().get(&name.to_string())?).ok()
+    }
+
+    /// Returns the readable metadata backups, newest first.
+    pub(crate) fn backups(&self) -> impl Iterator<Item = MetadataBackup> {
+        self.backup_names().into_iter().rev().filter_map(|name| self.backup(name))
+    }
+}
