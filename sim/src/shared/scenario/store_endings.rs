@@ -48,10 +48,13 @@ impl StoreEnding {
         Self::LostChunk,
         Self::ForcedTakeover,
         Self::ExpiredLease,
+        Self::ReclaimedStore,
         Self::StagingCopy,
+        Self::ClonedDisks,
         Self::DamagedBackup,
         Self::RefusedRestore,
         Self::RepairedBackup,
+        Self::LostOwnership,
         Self::MovedStore,
         Self::StaleLeader,
     ];
