@@ -136,7 +136,7 @@ impl ClusterPair {
                     self.target.crash_if_running(index, CrashKind::Kill);
                     for (name, value) in settings {
                         self.target.machine(index).edit_config_file(|file| {
-                            file.insert(name.to_owned(), value.to_owned());
+                            file.insert((*name).to_owned(), (*value).to_owned());
                         });
                     }
                 }
