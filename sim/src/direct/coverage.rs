@@ -67,6 +67,8 @@ const EXEMPT_GUARDS: &[ExemptionGroup] = &[
             Guard::SweepSparesUploads,
             Guard::CopiedProducersForgotten,
             Guard::FailoverAborts,
+            Guard::AgreedSettingsApply,
+            Guard::ControllerUsesAgreedSettings,
         ],
     ),
     (
@@ -155,14 +157,10 @@ const EXEMPT_GUARDS: &[ExemptionGroup] = &[
         &[Guard::CopyMissesNoTombstone, Guard::CopiedOffsetsHeldBack, Guard::CopiedOffsetsSpareMovedGroup],
     ),
     (
-        "the copiers here submit no outdated change; the proofs of guards do",
-        &[Guard::CopyPosition, Guard::CopyCutInNewEpoch],
-    ),
-    (
         "a follower with an empty log must miss a mirror's truncation, or an unclean election after a deletion",
         &[Guard::FollowerSkipsNoRecords],
     ),
-    ("a run has one cluster", &[Guard::SweepHoldsClaim]),
+    ("only the full-node driver runs a second cluster on the same store", &[Guard::SweepHoldsClaim]),
     ("no run lasts as long as offsets are kept", &[Guard::OffsetExpiryStable]),
     ("the topic that groups read is never deleted", &[Guard::OffsetTopicId]),
     (
@@ -180,7 +178,7 @@ const EXEMPT_GUARDS: &[ExemptionGroup] = &[
     ),
     ("wall clocks jump only in scenarios that request it", &[Guard::ClockJumpWaits]),
     (
-        "no operator of a simulation recovers a lost quorum",
+        "only the full-node driver recovers a lost quorum",
         &[Guard::QuorumLogNotSuperseded, Guard::QuorumRivalRefused],
     ),
     ("with three voters, one vote besides the candidate's own is a majority", &[Guard::QuorumMajority]),

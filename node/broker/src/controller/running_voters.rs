@@ -64,7 +64,7 @@ pub(super) async fn find<D: Dial + Clone>(
             ProbeOutcome::Absent => {}
             ProbeOutcome::Unreachable => on_unreachable(id, &address),
             ProbeOutcome::Running { is_identified } => {
-                running.push(RunningVoter { id, address, is_identified })
+                running.push(RunningVoter { id, address, is_identified });
             }
         }
     }

@@ -76,7 +76,7 @@ impl fmt::Display for ProofError {
             Self::Outdated(guard) => write!(
                 f,
                 "{guard:?} is proven now; remove it from sim/src/shared/guard_proofs/unproven.rs, and lower the \
-                 limit there"
+                 count there"
             ),
         }
     }
