@@ -123,10 +123,11 @@ fn every_guard_rejects_or_has_a_reason() {
     ];
     let mut never_rejected: SortedSet<_> =
         Guard::ALL.iter().map(|guard| guard.name()).filter(|name| exemption_reason(name).is_none()).collect();
-    // The mixed runs below would need hundreds of seeds to make these two guards reject.
+    // The mixed runs below would need hundreds of seeds to make these guards reject.
     let rare = [
         ("MarkerCoordinatorEpoch", transaction_scenario(FaultProfile::Zombie)),
         ("StoreWins", unclean_tiering_scenario()),
+        ("FailedReplicaLeadsNothing", failed_only_replica_scenario()),
     ];
     for (name, base) in rare {
         assert!(
@@ -207,20 +208,22 @@ fn failing_log_scenario() -> Scenario {
     Scenario { reconfigurations: vec![ReconfigurationKind::Unclean], ..scenario(FaultProfile::FailingLogs) }
 }
 
-/// Checks that the oracles detect a replica that leads or is in the ISR although its log has failed.
-#[test]
-fn detects_election_of_a_replica_with_a_failed_log() {
-    // The log of the only replica fails. Its broker is fenced and unfenced, so the controller tries to elect a
-    // leader.
+/// Returns a scenario in which the log of a partition's only replica fails, and its broker is then fenced and
+/// unfenced, so that the controller tries to elect a leader.
+fn failed_only_replica_scenario() -> Scenario {
     let faults = [
         (2000, Fault::LogError { node: 1 }),
         (2500, Fault::Pause { node: 1 }),
         (5500, Fault::Resume { node: 1 }),
     ];
     let faults = Some(faults.map(|(at_ms, fault)| PlannedFault { at_ms, fault }).into());
-    let base =
-        Scenario { faults, seconds: 7, replication_factor: 1, min_isr: 1, ..scenario(FaultProfile::None) };
-    found_by("FailedReplicaLeadsNothing", &base, &["O1", "O7", "O9"], 10);
+    Scenario { faults, seconds: 7, replication_factor: 1, min_isr: 1, ..scenario(FaultProfile::None) }
+}
+
+/// Checks that the oracles detect a replica that leads or is in the ISR although its log has failed.
+#[test]
+fn detects_election_of_a_replica_with_a_failed_log() {
+    found_by("FailedReplicaLeadsNothing", &failed_only_replica_scenario(), &["O1", "O7", "O9"], 10);
 }
 
 /// Checks that the oracles detect a broker that serves and replicates records unchecked after they were damaged
