@@ -59,6 +59,8 @@ pub(crate) struct TestJob {
     pub(crate) directory: PathBuf,
     pub(crate) arguments: Vec<String>,
     pub(crate) env_vars: Vec<(String, String)>,
+    /// Whether the job shows a bug that is not fixed yet, so that its failure is no error.
+    pub(crate) has_known_failure: bool,
 }
 
 impl TestJob {
@@ -69,6 +71,7 @@ impl TestJob {
             directory: executable.package_dir.clone(),
             arguments: arguments.iter().map(|argument| (*argument).to_owned()).collect(),
             env_vars: Vec::new(),
+            has_known_failure: false,
         }
     }
 
@@ -177,11 +180,13 @@ impl SimulatorBinaries {
             // Skip single-node scenarios: they only specify a seed, and add nothing to the sweep.
             let tiers = scenario.get("tier").and_then(toml::Value::as_array).cloned().unwrap_or_default();
             if tiers.contains(&"cluster".into()) {
-                let job = self.cluster_job(format!("cluster scenario {name}"), seed);
+                let mut job = self.cluster_job(format!("cluster scenario {name}"), seed);
+                job.has_known_failure = scenario.contains_key("known_failure");
                 full_node.push(job.with_env("HIGHWATER_CLUSTER_SCENARIO", &name));
             }
             if tiers.contains(&"mirror".into()) {
-                full_node.push(self.mirror_job(format!("mirror scenario {name}"), seed));
+                let job = self.mirror_job(format!("mirror scenario {name}"), seed);
+                full_node.push(job.with_env("HIGHWATER_MIRROR_SCENARIO", &name));
             }
             if tiers.contains(&"direct".into()) {
                 direct.push(self.direct_scenario(&name, scenario, work)?);

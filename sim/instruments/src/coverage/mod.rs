@@ -69,7 +69,7 @@ pub(crate) fn run(root: &Path, options: &CoverageOptions) -> Result<()> {
 }
 
 /// Runs the simulator seeds and scenarios in `jobs`, `threads` at a time, and returns the names of those that
-/// failed. Their raw coverage profiles are written to `work_dir`.
+/// failed unexpectedly. Their raw coverage profiles are written to `work_dir`.
 fn run_sweep(jobs: &[TestJob], threads: usize, work_dir: &Path) -> Result<Vec<String>> {
     let numbered: Vec<_> = jobs.iter().enumerate().collect();
     let failures = in_parallel(threads, &numbered, |(index, job)| {
@@ -80,7 +80,7 @@ fn run_sweep(jobs: &[TestJob], threads: usize, work_dir: &Path) -> Result<Vec<St
         // lock the file while they do so.
         let output = job.command().env("LLVM_PROFILE_FILE", work_dir.join("%m.profraw")).output();
         let has_passed = output.with_path(&job.program)?.status.success();
-        Ok((!has_passed).then(|| job.name.clone()))
+        Ok((!has_passed && !job.has_known_failure).then(|| job.name.clone()))
     })?;
     Ok(failures.into_iter().flatten().collect())
 }

@@ -146,6 +146,7 @@ mod tests {
             directory: folder.to_owned(),
             arguments: vec!["-c".to_owned(), script],
             env_vars: Vec::new(),
+            has_known_failure: false,
         }
     }
 
