@@ -36,7 +36,7 @@ pub(super) const GROUP_RESOURCE: i8 = 32;
 
 /// The maximum number of fetch rounds in which the last member must finish all remaining records of the share
 /// group. It allows time for the broker to write the last dead letters, and for the locks of abandoned records
-/// to expire. In a run with an object store, a round that finishes a record does not count.
+/// to expire. In a run with an object store, a round that finishes a record restarts the count.
 const DRAIN_STEPS_MAX: u32 = 600;
 
 /// A member's state of its share session with one broker.
@@ -475,11 +475,12 @@ impl ShareGroupMember {
             }
             let finished_before = self.client.world.history().totals.share_records_finished;
             let _ = self.run_round().await;
-            // A fetch from the object store returns only one small block, so a round that makes progress does
-            // not count against the limit.
+            // A fetch from the object store returns only one small block, so a large backlog needs many
+            // rounds, some of which only wait for a block. Progress therefore restarts the count.
             if self.client.world.store().is_some()
                 && self.client.world.history().totals.share_records_finished > finished_before
             {
+                steps = 0;
                 continue;
             }
             steps += 1;
