@@ -20,7 +20,6 @@ use highwater_protocol::messages::{
     IncrementalAlterConfigsRequest, IncrementalAlterConfigsRequestAlterableConfig,
     IncrementalAlterConfigsRequestResource, IncrementalAlterConfigsResponse,
 };
-use std::borrow::Cow;
 
 /// The maximum length of a setting's value in bytes, as in Kafka.
 const VALUE_BYTES_MAX: usize = 32767;
@@ -239,16 +238,6 @@ impl Controller {
             }
         }
         Ok(difference(&resource, overrides, &after))
-    }
-
-    /// Returns the controller's static settings, with the values on which the brokers have agreed in place of its
-    /// own. Topics inherit those values, so a request about a topic's settings must be resolved against them.
-    pub(super) fn agreed_static_config<'a>(&self, context: PlanContext<'a>) -> Cow<'a, ConfigMap> {
-        planted!(
-            ControllerUsesAgreedSettings,
-            Cow::Borrowed(context.static_config),
-            self.latest.with_agreed_values(context.static_config)
-        )
     }
 
     fn config_resource(&self, kind: i8, name: &str) -> Result<ConfigResource, ApiError> {

@@ -44,8 +44,10 @@ use super::image::MetadataImage;
 use super::records::{BrokerState, Record};
 use crate::config::{BrokerConfig, ConfigLayers, ConfigMap};
 use crate::ids::{BrokerId, Offset};
+use crate::planted;
 use crate::sorted::SortedMap;
 use highwater_protocol::ErrorCode;
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -243,12 +245,23 @@ impl Controller {
         assert_eq!(replayed, self.latest, "the image is the replay of the log");
     }
 
-    fn layers<'a>(&'a self, context: PlanContext<'a>) -> ConfigLayers<'a> {
-        self.latest.layers(context.node, context.static_config)
+    /// Returns the controller's static settings, with the values on which the brokers have agreed in place of its
+    /// own. Topics inherit those values, so every plan must resolve settings against them.
+    fn agreed_static_config<'a>(&self, context: PlanContext<'a>) -> Cow<'a, ConfigMap> {
+        planted!(
+            ControllerUsesAgreedSettings,
+            Cow::Borrowed(context.static_config),
+            self.latest.with_agreed_values(context.static_config)
+        )
+    }
+
+    /// Calls `resolve` with the controller's layers of settings, in which the agreed values replace its own.
+    fn with_layers<T>(&self, context: PlanContext<'_>, resolve: impl FnOnce(&ConfigLayers<'_>) -> T) -> T {
+        resolve(&self.latest.layers(context.node, &self.agreed_static_config(context)))
     }
 
     fn broker_config(&self, context: PlanContext<'_>) -> BrokerConfig {
-        BrokerConfig::resolve(&self.layers(context))
+        self.with_layers(context, BrokerConfig::resolve)
     }
 }
 

@@ -52,7 +52,8 @@ impl Controller {
     /// adds the parts that are not in the metadata, such as which cluster owns the object store.
     pub fn restore_target_summary(&self, context: PlanContext<'_>) -> RestoreTargetSummary {
         let image = &self.latest;
-        let layers = self.layers(context);
+        let static_config = self.agreed_static_config(context);
+        let layers = image.layers(context.node, &static_config);
         let tiering = BrokerConfig::resolve(&layers).tiering;
         let offline = image.brokers().filter(|(_, registration)| !registration.is_active());
         let topics = image.topics().map(|topic| ExistingTopic {
@@ -355,7 +356,7 @@ impl RestorePlanner<'_> {
         conditions: &RestoreConditions,
     ) -> Result<Vec<RestoredTopic>, ApiError> {
         let image = self.controller.latest.clone();
-        let static_config = image.with_agreed_values(self.context.static_config);
+        let static_config = self.controller.agreed_static_config(self.context);
         let layers = image.layers(self.context.node, &static_config);
         let mut added: SortedMap<String, Vec<&str>> = SortedMap::new();
         let (mut expiring, mut unknown_retention, mut adjusted) = (Vec::new(), Vec::new(), Vec::new());
@@ -451,10 +452,11 @@ impl RestorePlanner<'_> {
             return Err(invalid("It has no partitions, or no replicas."));
         }
         configs::check_sizes(&settings)?;
-        let layers = self.controller.layers(self.context);
-        validate_topic(&layers, &settings)
-            .map_err(|error| ApiError::new(ErrorCode::InvalidConfig, error.to_string()))?;
-        let is_compacted = TopicConfig::resolve(&layers, &settings).cleanup_policy.compact;
+        let resolved = self.controller.with_layers(self.context, |layers| {
+            validate_topic(layers, &settings).map(|()| TopicConfig::resolve(layers, &settings))
+        });
+        let config = resolved.map_err(|error| ApiError::new(ErrorCode::InvalidConfig, error.to_string()))?;
+        let is_compacted = config.cleanup_policy.compact;
 
         let mut records = vec![Record::Topic { id: topic.id, name: topic.name.clone() }];
         records.extend(settings.into_iter().map(|(name, value)| Record::Config {

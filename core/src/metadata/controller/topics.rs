@@ -328,7 +328,7 @@ impl Controller {
     fn default_replication_factor(&self, context: PlanContext<'_>, config: &BrokerConfig) -> i16 {
         let definition =
             BROKER.definition(DEFAULT_REPLICATION_FACTOR_SETTING).expect("the name is a broker setting");
-        match self.layers(context).broker(definition).source {
+        match self.with_layers(context, |layers| layers.broker(definition).source) {
             ConfigSource::Default => auto_replication_factor(&self.latest),
             _ => config.default_replication_factor,
         }
