@@ -13,6 +13,11 @@ impl QuotaWindow {
     fn window_count(self) -> u32 {
         u32::try_from(self.count).unwrap_or(1).max(1)
     }
+
+    /// Returns the shortest time span over which a client's rate is averaged.
+    pub(super) fn shortest_span(self) -> Duration {
+        self.length().saturating_mul((self.window_count() - 1).max(1))
+    }
 }
 
 /// The minimum time span over which a rate is averaged while few samples exist.

@@ -119,6 +119,13 @@ impl QuotaTracker {
             .min(self.window_length())
     }
 
+    /// Returns the size of the largest fetch response that the client's quota ever admits, or `None` if no limit
+    /// applies. A throttled fetch receives no records, so a fetch that reads more would be repeated for ever.
+    pub fn fetch_bytes_max(&self, client: QuotaClient<'_>) -> Option<usize> {
+        let limit = self.table.limit(QuotaKind::Fetch, client.user, client.id)?;
+        Some((limit.per_second * self.window.shortest_span().as_secs_f64()) as usize)
+    }
+
     /// Cancels the usage recorded for a response that will not be sent, because a throttled fetch receives an
     /// empty response instead (KIP-219).
     pub fn unrecord(&mut self, now: Instant, kind: QuotaKind, client: QuotaClient<'_>, amount: f64) {
@@ -236,6 +243,15 @@ mod tests {
         assert!(quotas.is_idle());
         assert_eq!(quotas.record(at(0), QuotaKind::Produce, client("c"), 1e12), Duration::ZERO);
         assert!(quotas.is_empty());
+    }
+
+    #[test]
+    fn the_largest_fetch_response_is_exactly_what_an_unused_quota_admits() {
+        let mut quotas = quotas(&[("client-id", Some("c"))], "consumer_byte_rate", 1000.0);
+        assert_eq!(quotas.fetch_bytes_max(client("other")), None);
+        assert_eq!(quotas.fetch_bytes_max(client("c")), Some(10_000));
+        assert!(quotas.record(at(0), QuotaKind::Fetch, client("c"), 10_000.0).is_zero());
+        assert!(!quotas.record(at(0), QuotaKind::Fetch, client("c"), 1.0).is_zero());
     }
 
     #[test]

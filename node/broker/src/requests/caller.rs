@@ -69,6 +69,14 @@ impl Caller {
         self.throttles.refund(kind, self.quota_client(), bytes);
     }
 
+    /// Returns the byte limit for the client's fetch responses: `broker_bytes_max`, or less if its quota would
+    /// never admit a response of that size.
+    pub(crate) fn fetch_bytes_max(&self, broker_bytes_max: usize) -> usize {
+        let quota_bytes_max =
+            self.throttles.fetch_bytes_max(self.quota_client()).filter(|_| !self.is_exempt());
+        quota_bytes_max.map_or(broker_bytes_max, |bytes| bytes.min(broker_bytes_max))
+    }
+
     /// Charges the record bytes of a fetch response to the client's fetch quota, and returns the throttle time.
     /// The result is at least `handler_throttle`, the throttle time that the request quota has already imposed.
     ///

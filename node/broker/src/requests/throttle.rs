@@ -70,6 +70,11 @@ impl ClientThrottles {
         self.quotas.lock().record(self.now(), kind, client, amount)
     }
 
+    /// Returns the size of the largest fetch response that the client's quota admits, or `None` without a quota.
+    pub(super) fn fetch_bytes_max(&self, client: QuotaClient<'_>) -> Option<usize> {
+        if self.has_quotas() { self.quotas.lock().fetch_bytes_max(client) } else { None }
+    }
+
     /// Refunds to the client's quota bytes that were charged but then left out of the response.
     pub fn refund(&self, kind: QuotaKind, client: QuotaClient<'_>, bytes: u64) {
         #[allow(clippy::cast_precision_loss, reason = "as in bytes")]

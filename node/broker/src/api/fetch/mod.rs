@@ -67,7 +67,7 @@ pub(super) fn handle(call: RequestCall<'_>, request: &FetchView) {
         // A client whose version carries a rack can also be redirected to a follower and fetch from it
         // (KIP-392).
         allow_follower: call.responder.version() >= RACKS_SINCE,
-        broker_bytes_max: call.broker.fetch_bytes_max(),
+        broker_bytes_max: call.caller.fetch_bytes_max(call.broker.fetch_bytes_max()),
         request_bytes_max: request.max_bytes,
         bytes_min: request.min_bytes,
         deadline: call.deadline(request.max_wait_ms),

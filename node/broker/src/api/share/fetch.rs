@@ -69,7 +69,9 @@ pub(in crate::api) fn fetch(mut call: RequestCall<'_>, request: ShareFetchReques
             is_strict: request.share_acquire_mode == RECORD_LIMIT,
         },
         bytes_min: positive(request.min_bytes).max(1),
-        bytes_max: positive(request.max_bytes).min(call.broker.fetch_bytes_max()).max(1),
+        bytes_max: positive(request.max_bytes)
+            .min(call.caller.fetch_bytes_max(call.broker.fetch_bytes_max()))
+            .max(1),
         deadline: call.received_at + if should_read { wait } else { Duration::ZERO },
     };
     let pending = PendingShareFetch::new(&call, key.0.clone(), params);

@@ -1,16 +1,19 @@
-//! Checks a mirror that falls behind (O85): it stops if it may have missed tombstones, and keeps its records with
-//! `--keep-longer` when the source deletes all of its own.
+//! Checks a mirror that falls behind (O85): it stops if it may have missed tombstones, keeps its records with
+//! `--keep-longer` when the source deletes all of its own, and catches up although the source throttles it.
 
 use super::super::history::ClusterSide::{Source, Target};
+use super::super::policies::quota_request;
 use super::session::OperatorSession;
 use super::{Checked, RetryDeadline, check_equal};
 use highwater_core::ids::Offset;
+use highwater_core::metadata::QuotaEntity;
 use highwater_mirror::status::{CopyState, MirrorStop};
 use std::time::Duration;
 use tokio::time::sleep;
 
 const COMPACTED: &str = "lag-compacted";
 const EMPTIED: &str = "lag-emptied";
+const THROTTLED: &str = "lag-throttled";
 
 const TOMBSTONE_RETENTION: Duration = Duration::from_millis(500);
 
@@ -18,7 +21,8 @@ pub(super) async fn run(session: &mut OperatorSession) -> Checked {
     session.select_mirror("lag");
     session.mirror.has_local_retention = true;
     outlast_tombstones(session).await?;
-    keep_records_of_emptied_source(session).await
+    keep_records_of_emptied_source(session).await?;
+    copy_under_quota(session).await
 }
 
 async fn outlast_tombstones(session: &mut OperatorSession) -> Checked {
@@ -74,4 +78,20 @@ async fn keep_records_of_emptied_source(session: &mut OperatorSession) -> Checke
     session.resume().await?;
     check_equal("the missed offsets", session.await_copy(EMPTIED).await?.missed, 4)?;
     session.promote(&[EMPTIED]).await
+}
+
+async fn copy_under_quota(session: &mut OperatorSession) -> Checked {
+    let mirror_client = QuotaEntity(vec![("client-id".to_owned(), Some("highwater-mirror".to_owned()))]);
+    let quota = |rate| quota_request(&mirror_client, "consumer_byte_rate", rate);
+    session.create_topic(Source, THROTTLED, 1, &[("segment.bytes", "100000")]).await?;
+    session.alter_quota(Source, quota(Some(2000.0))).await?;
+    // These 25 kB exceed what the quota allows in one window.
+    for _ in 0..8 {
+        session.write((THROTTLED, 0), 100).await?;
+    }
+    session.define().await?;
+    session.await_copy(THROTTLED).await?;
+    session.write((THROTTLED, 0), 5).await?;
+    session.await_copy(THROTTLED).await?;
+    session.alter_quota(Source, quota(None)).await
 }
