@@ -211,6 +211,9 @@ guards! {
     /// Checks that the peer handshake rejects a node whose id is in use by a node with a different data
     /// directory.
     PeerDirectoryId,
+    /// Checks that a node executes a forwarded request only before its sender can have reported a timeout (oracle
+    /// O97: such a request overwrites no later change).
+    ForwardedBeforeDeadline,
     // -- storage
     /// Checks that recovery treats a log's directory as synced to disk only if the log has contained a record.
     /// A clean shutdown does not sync the directory of a log that never had one (known bug ST-03).
@@ -248,6 +251,9 @@ guards! {
     /// a replica whose files were removed or shortened does not count as complete (oracle O7: every replica
     /// that may be elected has all committed records).
     RecordedEndReached,
+    /// Checks that a sealed segment still has the size at which it was sealed, so that lost batches are not taken
+    /// for a gap that compaction has left (oracle O62: a loss is reported).
+    SealedSegmentComplete,
     /// Ensures that a node whose metadata are damaged takes a new directory id in the quorum, so it cannot vote
     /// for a leader that lacks records which it has acknowledged (oracle O39: the quorum follows Raft's rules).
     DamagedVoterReplaced,

@@ -21,12 +21,14 @@
 //!   names.
 //! - A frame's *content* may still be stale; receivers detect that by the epochs in its header.
 
+mod deadline;
 mod frame;
 mod hello;
 mod link_message;
 mod part;
 mod pending_requests;
 
+pub use deadline::{ClockReading, RemoteDeadline};
 pub use frame::{
     FORMATS, FRAME_HEADER_BYTES_MAX, FRAME_LENGTH_BYTES, FRAME_PARTS_MAX, FormatRange, Frame, FrameError,
     FrameFormat, FrameKind,

@@ -102,6 +102,8 @@ const EXEMPT_GUARDS: &[ExemptionGroup] = &[
             Guard::LoadTakesEveryStep,
             Guard::ReadEndsWithAbortedList,
             Guard::RecordedEndReached,
+            Guard::SealedSegmentComplete,
+            Guard::ForwardedBeforeDeadline,
             Guard::DamagedVoterReplaced,
             Guard::SearchFromLogStart,
         ],

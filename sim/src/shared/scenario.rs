@@ -15,7 +15,7 @@ mod store_endings;
 
 pub use disasters::DisasterKind;
 pub use ending::RunEnding;
-pub use late_requests::{FollowUpNode, ForwardedChange, LateRequestFault, LateRequestFaultKind};
+pub use late_requests::{FollowUpNode, ForwardedChange, LateRequestFault, LateRequestFaultKind, RequestCopy};
 pub use mirror::{MirrorAuthorizers, MirrorCutover, MirrorProcedure, MirrorScenario};
 pub use offline_disks::{OfflineDiskFault, OfflineDiskFaultKind};
 pub use operator_faults::OperatorFaults;

@@ -16,7 +16,7 @@ mod forwarding;
 use crate::shared::disk::SimDisk;
 use crate::shared::request_coverage::RequestCoverage;
 use crate::shared::rng::Rng;
-use crate::shared::scenario::LateRequestFaultKind;
+use crate::shared::scenario::{LateRequestFaultKind, RequestCopy};
 use crate::whole::client::BROKER_PORT;
 use bytes::Bytes;
 use forwarding::{FlushOutcome, ForwardingFaults, PeerFlush};
@@ -93,8 +93,8 @@ impl NetFaults {
     }
 
     /// Arms a fault for the next request that any node forwards and that contains `marker`.
-    pub(crate) fn arm_forwarding_fault(&self, kind: LateRequestFaultKind, marker: String) {
-        self.state().forwarding.arm(kind, marker);
+    pub(crate) fn arm_forwarding_fault(&self, kind: LateRequestFaultKind, copy: RequestCopy, marker: String) {
+        self.state().forwarding.arm(kind, copy, marker);
     }
 
     /// Ends the armed fault, so that the delayed data arrives. Returns whether the fault was injected.

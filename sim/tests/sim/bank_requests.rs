@@ -15,6 +15,11 @@ fn stale_request_plan() -> ClusterPlan {
 }
 
 #[test]
+fn detects_forwarded_request_executed_after_its_timeout() {
+    found_by("ForwardedBeforeDeadline", &scenario_plan("late-deletion-of-a-recreated-topic"), &["O97"]);
+}
+
+#[test]
 fn detects_late_batch_of_an_old_producer_epoch() {
     found_by("ProducerEpochNotStale", &stale_request_plan(), &["O29"]);
 }

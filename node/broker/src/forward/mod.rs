@@ -10,7 +10,8 @@
 //!
 //! A request stays pending in the [`Forwarder`] until an active controller is known and has replied. Like an
 //! admin client, the forwarder resends the request when the controller changes or the connection to it breaks.
-//! The request fails when its timeout expires (see the modules `deadline` and `rejection`).
+//! The request fails when its timeout expires (see the modules `deadline` and `rejection`). Each copy of
+//! the request carries a [`RemoteDeadline`], so the controller skips a copy that arrives after that failure.
 //!
 //! The forwarder sends the response to the client only after this node has applied the metadata that the
 //! response reflects, so that the client's next request to this node sees the change.
@@ -25,14 +26,16 @@ pub(crate) use responder::{InternalRequestError, LENGTH_BYTES, ResponseCallback}
 
 use crate::controller::ControllerCell;
 use crate::partition::PartitionShell;
-use crate::peers::{FrameHandler, LinkWatcher};
+use crate::peers::{FrameHandler, LinkWatcher, appended_field};
 use crate::runtime::cell::CellLock;
 use crate::runtime::timers::DeadlineHandler;
 use crate::view::NodeView;
 use bytes::Bytes;
 use highwater_core::ids::{BrokerId, Offset};
 use highwater_core::time::{ArmedDeadline, Instant};
-use highwater_core::transport::{Frame, FrameKind, LinkEvent, PeerIdentity, PendingRequests, TrafficClass};
+use highwater_core::transport::{
+    ClockReading, Frame, FrameKind, LinkEvent, PeerIdentity, PendingRequests, RemoteDeadline, TrafficClass,
+};
 use highwater_net_tcp::{ConnId, ConnInfo, RequestHeader};
 use highwater_protocol::messages::{MirrorRequest, RestoreRequest};
 use highwater_protocol::{ApiKey, RequestBody, ResponseHeader};
@@ -58,8 +61,9 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
 /// reflects.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The header of a frame that forwards a client's request; the payload is the request body. For compatibility,
-/// add fields only at the end.
+/// The header of a frame that forwards a client's request; the payload is the request body. An
+/// `Option<RemoteDeadline>` follows these fields, except in frames from older releases. For compatibility, add
+/// fields only after it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct ForwardRequest {
     /// The id that matches a forwarded request with its reply. The controller echoes it in its `ForwardReply`.
@@ -101,6 +105,9 @@ enum ForwardResult {
     NotController,
     /// The request was rejected without a response, so the client's connection must be closed.
     Rejected { reason: String },
+    /// The request was skipped because its [`RemoteDeadline`] had passed. Older releases send no deadline, so they
+    /// never receive this variant.
+    Expired(ClockReading),
 }
 
 /// Whether requests of this API are forwarded to the active controller before any local processing.
@@ -161,12 +168,21 @@ struct PendingForward {
     body: Bytes,
     /// The controller to which the request was sent, or `None` if the request is not in flight.
     sent_to: Option<BrokerId>,
+    /// The deadline of the last copy that was sent, on the clock of the controller that it was sent to.
+    remote_deadline: RemoteDeadline,
     next_send_at: Instant,
     expires_at: Instant,
     /// The instant at which the request's own timeout expires. The forwarder fails the request at `expires_at`,
     /// which may be earlier. It extends `expires_at` up to this instant while the controller that received the
     /// request stays active.
     request_deadline: Instant,
+}
+
+/// One copy of a pending request, to be sent after the forwarder's lock is released.
+struct RequestCopy {
+    to: BrokerId,
+    correlation: u64,
+    frame: Frame,
 }
 
 /// A response from the controller that is deferred until this node has applied the metadata below `offset`.
@@ -261,6 +277,7 @@ impl Forwarder {
             message,
             body: raw.body.clone(),
             sent_to: None,
+            remote_deadline: RemoteDeadline::UNKNOWN,
             next_send_at: now,
             // The wait for a controller to become available never exceeds the broker's `request.timeout.ms`.
             expires_at: now + timeout.min(self.request_timeout(None)),
@@ -345,7 +362,7 @@ impl Forwarder {
         for pending in state.pending.values_mut().filter(|pending| pending.next_send_at <= now) {
             pending.next_send_at = now + RETRY_BACKOFF;
             if let Some(to) = active.filter(|to| *to != view.id()) {
-                sends.push((to, pending.message.correlation, pending.frame()));
+                sends.push(pending.prepare_copy(to, RemoteDeadline::UNKNOWN, now));
             }
         }
         self.arm_timer(&mut state);
@@ -356,15 +373,40 @@ impl Forwarder {
         for pending in local {
             self.serve(&pending.message, &pending.body, pending.responder);
         }
-        for (to, correlation, frame) in sends {
-            let is_sent = self.shell.peers.send(to, TrafficClass::Bulk, frame).is_ok();
-            if let (true, Ok(mut state)) = (is_sent, self.cell.lock())
-                && let Some(pending) = state.pending.get_mut(correlation)
-            {
-                pending.sent_to = Some(to);
-                pending.next_send_at = now + REPLY_TIMEOUT;
-            }
+        sends.into_iter().for_each(|copy| self.send(copy));
+    }
+
+    /// Sends one copy of a pending request, or schedules a retry if the transport rejects it.
+    fn send(&self, RequestCopy { to, correlation, frame }: RequestCopy) {
+        if self.shell.peers.send(to, TrafficClass::Bulk, frame).is_err() {
+            self.retry_later(correlation);
         }
+    }
+
+    fn retry_later(&self, correlation: u64) {
+        let Ok(mut state) = self.cell.lock() else { return };
+        if let Some(pending) = state.pending.get_mut(correlation) {
+            pending.schedule_retry(self.now());
+            self.arm_timer(&mut state);
+        }
+    }
+
+    /// Resends a request that the controller `from` has skipped, with a deadline on that controller's clock.
+    fn resend_with_deadline(&self, from: BrokerId, correlation: u64, reading: ClockReading) {
+        let now = self.now();
+        let Ok(mut state) = self.cell.lock() else { return };
+        let Some(pending) =
+            state.pending.get_mut(correlation).filter(|pending| pending.sent_to == Some(from))
+        else {
+            return;
+        };
+        // Use `expires_at` instead of the request's own timeout, because the request may fail that early.
+        let Some(deadline) = pending.remote_deadline.renewed(reading, pending.expires_at.since(now)) else {
+            return;
+        };
+        let copy = pending.prepare_copy(from, deadline, now);
+        drop(state);
+        self.send(copy);
     }
 
     fn arm_timer(&self, state: &mut ForwarderState) {
@@ -376,25 +418,20 @@ impl Forwarder {
         }
     }
 
-    fn handle_reply(&self, reply: ForwardReply, payload: Vec<Bytes>) {
-        let now = self.now();
-        let Ok(mut state) = self.cell.lock() else { return };
-        if reply.outcome == ForwardResult::NotController {
-            if let Some(pending) = state.pending.get_mut(reply.correlation) {
-                pending.sent_to = None;
-                pending.next_send_at = now + RETRY_BACKOFF;
-                self.arm_timer(&mut state);
-            }
-            return;
-        }
-        // Ignore a reply to a request that has already completed or timed out.
-        let Some(pending) = state.pending.remove(reply.correlation) else { return };
-        let responder = pending.responder;
-        match reply.outcome {
+    fn handle_reply(&self, from: BrokerId, reply: ForwardReply, payload: Vec<Bytes>) {
+        let ForwardReply { correlation, outcome } = reply;
+        match outcome {
+            ForwardResult::NotController => self.retry_later(correlation),
+            ForwardResult::Expired(reading) => self.resend_with_deadline(from, correlation, reading),
             ForwardResult::Response { throttle_ms, offset } => {
+                let apply_deadline = self.now() + APPLY_TIMEOUT;
+                let Ok(mut state) = self.cell.lock() else { return };
+                // Ignore a reply to a request that has already completed or timed out.
+                let Some(PendingForward { responder, .. }) = state.pending.remove(correlation) else {
+                    return;
+                };
                 let throttle = Duration::from_millis(u64::from(throttle_ms));
                 let response = payload.into_iter().next().unwrap_or_default();
-                let apply_deadline = now + APPLY_TIMEOUT;
                 state.deferred.push(DeferredResponse {
                     responder,
                     response,
@@ -407,18 +444,28 @@ impl Forwarder {
                 self.send_ready_responses();
             }
             ForwardResult::Rejected { reason } => {
-                drop(state);
-                responder.reject(reason);
+                let pending = self.cell.lock().ok().and_then(|mut state| state.pending.remove(correlation));
+                if let Some(pending) = pending {
+                    pending.responder.reject(reason);
+                }
             }
-            ForwardResult::NotController => unreachable!("handled above"),
         }
     }
 
-    fn handle_forwarded(&self, from: BrokerId, request: &ForwardRequest, body: &Bytes) {
+    fn handle_forwarded(
+        &self,
+        from: BrokerId,
+        request: &ForwardRequest,
+        deadline: Option<RemoteDeadline>,
+        body: &Bytes,
+    ) {
         let (shell, view) = (self.shell.clone(), self.view.clone());
         let peer = PeerResponder { shell, view, to: from, correlation: request.correlation };
         if !self.controller.is_active() {
             return peer.not_controller();
+        }
+        if let Some(Err(reading)) = deadline.map(|deadline| deadline.time_left(self.now())) {
+            return peer.send_reply(ForwardResult::Expired(reading), Vec::new());
         }
         match responder_api_key(request.api_key) {
             Some(key) => {
@@ -451,9 +498,21 @@ impl Forwarder {
 }
 
 impl PendingForward {
-    fn frame(&self) -> Frame {
-        let header = postcard::to_allocvec(&self.message).expect("postcard can encode the header");
-        Frame::with_payload(FrameKind::Forward, VERSION, header, vec![self.body.clone()])
+    /// Returns the next copy of the request, and records it as in flight. The record must precede the send,
+    /// because another thread may handle the reply at once.
+    fn prepare_copy(&mut self, to: BrokerId, deadline: RemoteDeadline, now: Instant) -> RequestCopy {
+        self.sent_to = Some(to);
+        self.remote_deadline = deadline;
+        self.next_send_at = now + REPLY_TIMEOUT;
+        let header =
+            postcard::to_allocvec(&(&self.message, Some(deadline))).expect("postcard can encode the header");
+        let frame = Frame::with_payload(FrameKind::Forward, VERSION, header, vec![self.body.clone()]);
+        RequestCopy { to, correlation: self.message.correlation, frame }
+    }
+
+    fn schedule_retry(&mut self, now: Instant) {
+        self.sent_to = None;
+        self.next_send_at = now + RETRY_BACKOFF;
     }
 
     /// Fails the request with a timeout error. The forwarder calls this if no controller replied in time, if
@@ -517,15 +576,15 @@ impl FrameHandler for Forwarder {
         };
         if frame.kind == FrameKind::Forward {
             match postcard::take_from_bytes::<ForwardRequest>(&frame.header) {
-                Ok((request, _)) if is_known_version => {
+                Ok((request, rest)) if is_known_version => {
                     let body = frame.payload.into_iter().next().unwrap_or_default();
-                    self.handle_forwarded(from.id, &request, &body);
+                    self.handle_forwarded(from.id, &request, appended_field(rest), &body);
                 }
                 _ => warn_undecodable(),
             }
         } else {
             match postcard::take_from_bytes::<ForwardReply>(&frame.header) {
-                Ok((reply, _)) if is_known_version => self.handle_reply(reply, frame.payload),
+                Ok((reply, _)) if is_known_version => self.handle_reply(from.id, reply, frame.payload),
                 _ => warn_undecodable(),
             }
         }
@@ -540,8 +599,7 @@ impl LinkWatcher for Forwarder {
         let now = self.now();
         if let Ok(mut state) = self.cell.lock() {
             for pending in state.pending.values_mut().filter(|pending| pending.sent_to == Some(peer)) {
-                pending.sent_to = None;
-                pending.next_send_at = now + RETRY_BACKOFF;
+                pending.schedule_retry(now);
             }
             self.arm_timer(&mut state);
         }
@@ -586,10 +644,12 @@ mod tests {
         let bytes = postcard::to_allocvec(&request).unwrap();
         assert_eq!(hex(&bytes), "ac02260e01010163014c007f0000010150");
         assert_eq!(postcard::from_bytes::<ForwardRequest>(&bytes), Ok(request));
+        let reading = RemoteDeadline::UNKNOWN.time_left(Instant::from_nanos(7)).unwrap_err();
         let golden = [
             (ForwardResult::Response { throttle_ms: 1, offset: Offset(5) }, "0500010a"),
             (ForwardResult::NotController, "0501"),
             (ForwardResult::Rejected { reason: "w".to_owned() }, "05020177"),
+            (ForwardResult::Expired(reading), "050307"),
         ];
         for (outcome, golden) in golden {
             let reply = ForwardReply { correlation: 5, outcome };

@@ -30,6 +30,7 @@ use highwater_core::transport::{
     PeerTransport, SendError, TrafficClass,
 };
 use highwater_net_tcp::peer::PeerCounters;
+use serde::de::DeserializeOwned;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
@@ -39,6 +40,12 @@ use tokio::runtime::Handle;
 pub trait FrameHandler: Send + Sync {
     /// Handles a frame that arrived from the peer `from`.
     fn received(&self, from: &PeerIdentity, frame: Frame);
+}
+
+/// Decodes an optional field that a newer release has appended to a frame's header. `rest` holds the bytes after
+/// the older fields, and is empty in a frame from an older release.
+pub(crate) fn appended_field<T: DeserializeOwned>(rest: &[u8]) -> Option<T> {
+    postcard::take_from_bytes::<Option<T>>(rest).ok().and_then(|(field, _)| field)
 }
 
 /// Receives events about this node's links to its peers.

@@ -296,7 +296,7 @@ impl SchemaRegistryService {
         loop {
             let attempt = match self.serving_node()? {
                 Some(node) if node == self.view.id() => self.serve_locally(call, &request, deadline).await,
-                Some(node) => self.forward(node, call, deadline).await,
+                Some(node) => self.forward(node, call, &request, deadline).await,
                 None => Err(AttemptFailure::NotApplied),
             };
             match attempt {

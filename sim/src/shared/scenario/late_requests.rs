@@ -30,6 +30,18 @@ pub enum ForwardedChange {
     DeleteSchema,
 }
 
+/// The copy of a forwarded request that a fault hits. A node sends each change twice; see
+/// [`RemoteDeadline`](highwater_core::transport::RemoteDeadline).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum RequestCopy {
+    /// The copy to which the receiver responds with its clock reading.
+    First,
+    /// The copy that the receiver executes.
+    #[default]
+    Second,
+}
+
 /// The node to which a client sends its later changes, after the response to a delayed request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -53,6 +65,8 @@ pub struct LateRequestFault {
     /// uses the next node.
     pub node: usize,
     pub change: ForwardedChange,
+    #[serde(default)]
+    pub copy: RequestCopy,
     #[serde(default)]
     pub follow_up: FollowUpNode,
 }

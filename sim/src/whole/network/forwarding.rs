@@ -4,7 +4,7 @@
 //! armed at a time. It waits for its request, then possibly for a flush in the opposite direction, and is then
 //! injected.
 
-use crate::shared::scenario::LateRequestFaultKind;
+use crate::shared::scenario::{LateRequestFaultKind, RequestCopy};
 use highwater_core::sorted::SortedMap;
 use highwater_core::transport::{FRAME_LENGTH_BYTES, FrameKind};
 use std::net::{IpAddr, SocketAddr};
@@ -32,6 +32,7 @@ enum FaultStage {
     /// The fault waits for a forwarded request that contains `marker`.
     AwaitingRequest {
         kind: LateRequestFaultKind,
+        copy: RequestCopy,
         marker: String,
     },
     /// `receiver` was sent the request, and the fault waits for a flush from it to `forwarder`.
@@ -55,8 +56,8 @@ pub(super) struct ForwardingFaults {
 }
 
 impl ForwardingFaults {
-    pub(super) fn arm(&mut self, kind: LateRequestFaultKind, marker: String) {
-        self.stage = FaultStage::AwaitingRequest { kind, marker };
+    pub(super) fn arm(&mut self, kind: LateRequestFaultKind, copy: RequestCopy, marker: String) {
+        self.stage = FaultStage::AwaitingRequest { kind, copy, marker };
     }
 
     /// Ends the fault, and returns whether it was completely injected.
@@ -90,13 +91,18 @@ impl ForwardingFaults {
     }
 
     fn match_request(&mut self, flush: PeerFlush<'_>, frame_kind: FrameKind, frame: &[u8]) {
-        let FaultStage::AwaitingRequest { kind, ref marker } = self.stage else { return };
+        let FaultStage::AwaitingRequest { kind, ref mut copy, ref marker } = self.stage else { return };
         let reply = match frame_kind {
             FrameKind::Forward => FrameKind::ForwardReply,
             FrameKind::Schemas => FrameKind::SchemasReply,
             _ => return,
         };
         if !frame.windows(marker.len()).any(|window| window == marker.as_bytes()) {
+            return;
+        }
+        if *copy == RequestCopy::Second {
+            // The next matching frame is the first of those that remain.
+            *copy = RequestCopy::First;
             return;
         }
         if matches!(kind, LateRequestFaultKind::DelayForwarded | LateRequestFaultKind::DelayAndReset) {

@@ -23,9 +23,11 @@ pub(crate) const CONFIG: [(&str, &str); 2] =
 /// The longest that the schema registry clients may take to finish in a healthy cluster.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(40);
 
-/// The longest that a node may take to respond: the registry's documented timeout of 12 seconds, and the delay
-/// that the network and timers may add.
-const RESPONSE_TIME_MAX: Duration = Duration::from_millis(12_500);
+/// The registry's documented timeout.
+const CALL_TIMEOUT: Duration = Duration::from_secs(12);
+
+/// The longest that a node may take to respond, including the delay that the network and timers may add.
+const RESPONSE_TIME_MAX: Duration = CALL_TIMEOUT.saturating_add(Duration::from_millis(500));
 
 /// Starts a task for each simulated schema registry client in `actors`, which sends that client's requests to
 /// the cluster and checks the responses.
@@ -99,8 +101,8 @@ async fn reconnect_if_closed(
 
 /// Sends `call` to the node at `host`, and returns the response for the oracles.
 ///
-/// A node that has forwarded a change reports an unknown outcome while the change may still be on its way to the
-/// leader. Such a response promises no more than a missing one, so this function then returns `None`.
+/// A node that stops reports the unknown outcome of a forwarded change before the change has expired. Such a response
+/// promises no more than a missing one, so this function then returns `None`.
 async fn send_call(
     client: &SimClient,
     host: &str,
@@ -109,9 +111,11 @@ async fn send_call(
 ) -> Option<RegistryResponse> {
     let forwarded_count = || client.world.net.forwarded_registry_requests(host.parse().expect("an address"));
     let forwarded_before = forwarded_count();
+    let sent_at = client.world.now();
     let response = send(&client.world, connection, &call.request()).await;
     client.record(format_args!("{call:?}: {response:?}"));
     let may_be_in_transit = forwarded_count() > forwarded_before
+        && client.world.now() < sent_at + CALL_TIMEOUT
         && matches!(CallOutcome::from_response(response.as_ref()), CallOutcome::Unconfirmed);
     if may_be_in_transit { None } else { response }
 }

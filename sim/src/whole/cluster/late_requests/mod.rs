@@ -8,7 +8,7 @@
 //!   never overwrites a later change that the same node has acknowledged. The registry applies a deletion at most
 //!   once.
 //! - O97: a request whose timeout was reported does not overwrite a later change that another node has
-//!   acknowledged. The product does not ensure this, so only scenarios send changes to another node.
+//!   acknowledged.
 
 mod admin;
 mod registry;
@@ -16,7 +16,9 @@ mod round;
 
 use super::SimCluster;
 use crate::shared::rng::Rng;
-use crate::shared::scenario::{FollowUpNode, ForwardedChange, LateRequestFault, LateRequestFaultKind};
+use crate::shared::scenario::{
+    FollowUpNode, ForwardedChange, LateRequestFault, LateRequestFaultKind, RequestCopy,
+};
 use crate::whole::client::{SimClient, SimWorld};
 use crate::whole::workload::{RunningWorkload, acl_clients, schemas};
 use highwater_core::sync::Mutex;
@@ -105,12 +107,16 @@ impl LateRequestInjector {
         let active = cluster.active_machines();
         let mut due = self.due.lock();
         if due.is_empty() && !active.is_empty() {
+            let change = *self.rng.pick(&RANDOM_CHANGES);
+            // A node that stops reports the unknown outcome of a registry request at once, which O97 would reject.
+            let is_overtaken = change != ForwardedChange::DeleteSchema && self.rng.happens(500);
             due.push_back(LateRequestFault {
                 at_ms: now_ms,
                 kind: *self.rng.pick(&RANDOM_KINDS),
                 node: *self.rng.pick(&active) + 1,
-                change: *self.rng.pick(&RANDOM_CHANGES),
-                follow_up: FollowUpNode::Forwarder,
+                change,
+                copy: if self.rng.happens(200) { RequestCopy::First } else { RequestCopy::Second },
+                follow_up: if is_overtaken { FollowUpNode::Receiver } else { FollowUpNode::Forwarder },
             });
         }
     }

@@ -91,7 +91,7 @@ impl Round {
     pub(super) async fn with_fault<T>(&self, requests: impl Future<Output = Option<T>>) -> Option<T> {
         let world = &self.client.world;
         world.record_key_event(format_args!("{}: {:?} for {:?}", self.name, self.fault, self.duration));
-        world.net.arm_forwarding_fault(self.fault.kind, self.name.clone());
+        world.net.arm_forwarding_fault(self.fault.kind, self.fault.copy, self.name.clone());
         let (result, was_injected) = tokio::join!(requests, self.end_fault_when_due());
         tokio::time::sleep(DELIVERY_TIME).await;
         if was_injected { result } else { None }
