@@ -14,6 +14,11 @@ fn detects_removed_or_shortened_log_counting_as_complete() {
 }
 
 #[test]
+fn detects_shortened_segment_taken_for_compaction() {
+    found_by("SealedSegmentComplete", &scenario_plan("last-copy-lost"), &["O62"]);
+}
+
+#[test]
 fn detects_remounted_or_rolled_back_disk_counting_as_complete() {
     found_by("LostTailEndsLife", &scenario_plan("disk-remounted-after-a-kill"), &LOST_RECORDS);
     found_by("LostTailEndsLife", &scenario_plan("disk-rolled-back-after-a-kill"), &LOST_RECORDS);

@@ -162,7 +162,7 @@ impl Verify<'_> {
         let name = segment.path.display().to_string();
         let mut judged =
             LogVerdict { log: name, segments: 1, log_start_offset: segment.base.0, ..Default::default() };
-        self.segment(segment, true, &mut progress, &mut judged)?;
+        self.segment(segment, None, &mut progress, &mut judged)?;
         judged.log_end_offset = progress.next.unwrap_or(segment.base).0;
         Ok(Verdict { verdict: "", logs: vec![judged] }.judged())
     }
@@ -192,7 +192,8 @@ impl Verify<'_> {
             if !is_followed {
                 progress.next = None;
             }
-            is_followed = self.segment(segment, i + 1 == log.segments.len(), &mut progress, &mut judged)?;
+            let next_base = log.segments.get(i + 1).map(|next| next.base);
+            is_followed = self.segment(segment, next_base, &mut progress, &mut judged)?;
         }
         let start = log.segments.first().map_or(Offset::ZERO, |segment| segment.base);
         judged.log_start_offset = point.map_or(start, |point| point.log_start).0;
@@ -208,14 +209,15 @@ impl Verify<'_> {
         Ok((judged, topic_id))
     }
 
-    /// Follows one file. False if it could not be followed to its end.
+    /// Verifies one file, which the segment at `next_base` follows. Returns whether all of it could be read.
     fn segment(
         &self,
         segment: &Segment,
-        is_last: bool,
+        next_base: Option<Offset>,
         progress: &mut Progress,
         judged: &mut LogVerdict,
     ) -> Result<bool, CliError> {
+        let is_last = next_base.is_none();
         let failed = |error| CliError::new(format!("{} cannot be read: {error}", segment.path.display()));
         let mut walk = match Walk::open(&segment.path) {
             Ok(walk) => walk,
@@ -230,6 +232,12 @@ impl Verify<'_> {
             judged.find(true, &segment.path, 0, segment.base.0, cause);
         }
         let mut index = self.index(segment, is_last, progress, judged);
+        // A broker never seals an empty segment. A power loss can shorten only a segment that was not flushed.
+        let lost_until = next_base.filter(|end| {
+            let sealed_size = index.as_ref().and_then(|index| index.sealed_size(*end));
+            let is_flushed = progress.point.is_some_and(|point| *end <= point.flushed);
+            is_flushed && (walk.len == 0 || sealed_size.is_some_and(|size| size > walk.len))
+        });
         loop {
             let position = walk.position;
             let mut hold = |end: u64, header: Option<&BatchHeader>, next: Offset, judged: &mut LogVerdict| {
@@ -244,10 +252,15 @@ impl Verify<'_> {
                 }
             };
             let cause = match walk.next().map_err(failed)? {
-                Next::End => {
-                    hold(position, None, next, judged);
-                    break;
-                }
+                Next::End => match lost_until.filter(|end| next < *end) {
+                    Some(end) => {
+                        format!("the file was shortened, and has lost everything up to offset {end}")
+                    }
+                    None => {
+                        hold(position, None, next, judged);
+                        break;
+                    }
+                },
                 Next::Fault(cause) => cause,
                 Next::Batch(found) => match self.check(&found, next, progress.epoch) {
                     Some(cause) => cause,

@@ -19,8 +19,6 @@ pub enum DisasterKind {
     UnregisteredLeader,
     /// The only replica of a partition loses files, segments or batches while its node is down.
     LostLastCopy,
-    /// A sealed segment of the only replica is emptied while its node is down.
-    EmptiedSegment,
     /// A node that has the only replica of a partition loses the files that it can rebuild.
     DamagedDerivedFiles,
     /// The same replica loses a segment twice, while other replicas are intact.

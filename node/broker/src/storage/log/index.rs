@@ -306,6 +306,7 @@ pub struct IndexFile {
     seed: u32,
     entries: std::vec::IntoIter<IndexEntry>,
     check: Option<SpanCheck>,
+    last_entry: Option<IndexEntry>,
 }
 
 /// The result of matching an index file against the segment that it should belong to.
@@ -334,9 +335,16 @@ impl IndexFile {
         let entries = entries.as_chunks::<ENTRY_BYTES>().0.iter();
         // Stop at the first damaged entry, because the batches after it have no known start position.
         let entries: Vec<_> = entries.map_while(|entry| IndexEntry::decode(entry, seed)).collect();
+        let last_entry = entries.last().copied();
         let mut entries = entries.into_iter();
         let check = entries.next().map(|first| SpanCheck::new(seed, 0, &first));
-        IndexFileMatch::Own(Self { seed, entries, check })
+        IndexFileMatch::Own(Self { seed, entries, check, last_entry })
+    }
+
+    /// Returns the size that the segment had when it was sealed at the offset `end`, or `None` if the index has no
+    /// such seal.
+    pub fn sealed_size(&self, end: Offset) -> Option<u64> {
+        self.last_entry.filter(|seal| seal.base_offset == end).map(|seal| u64::from(seal.position))
     }
 
     /// Verifies a segment's batches against this index's checksums, one batch per call. Pass each batch's file

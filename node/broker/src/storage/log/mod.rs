@@ -42,6 +42,7 @@ mod data_dir;
 mod error;
 mod file;
 mod flush;
+mod gaps;
 mod identity;
 mod index;
 mod log_ends;

@@ -119,11 +119,11 @@ struct SegmentExtent {
 /// the defect that stopped it, if any.
 pub(super) struct SegmentScan {
     base: Offset,
-    index: SegmentIndex,
+    pub(super) index: SegmentIndex,
     pub(super) position: u64,
     pub(super) end: Offset,
     pub(super) epoch: LeaderEpoch,
-    fault: Option<BatchFault>,
+    pub(super) fault: Option<BatchFault>,
     bytes_read: u64,
 }
 
@@ -351,7 +351,11 @@ impl LogRecovery<'_> {
         while let Some((&base, &len)) = later.next() {
             let next_base = later.peek().map(|(next, _)| **next);
             let file = self.file(base, LOG_EXTENSION);
-            if let Some(segment) = self.open_trusted(base, len, next_base, point, &file) {
+            let sealed = match self.open_trusted(base, len, next_base, point, &file) {
+                None => self.open_shortened((base, len), next_base, point, &file, report)?,
+                trusted => trusted,
+            };
+            if let Some(segment) = sealed {
                 epoch = epoch.max(segment.index.epoch());
                 segments.push(segment);
                 continue;
@@ -429,30 +433,6 @@ impl LogRecovery<'_> {
         }
     }
 
-    /// Checks that no segment file is missing after a sealed segment below the recovery point, by comparing the
-    /// end offset in its index with the next segment's base offset. Passes if the index is missing or
-    /// incomplete, or if the gap has more offsets than one segment can span.
-    fn check_next_segment_exists(
-        &self,
-        (base, len): (Offset, u64),
-        next_base: Option<Offset>,
-        point: RecoveryPoint,
-    ) -> Result<(), LogError> {
-        let Some(next) = next_base.filter(|next| *next <= point.flushed) else { return Ok(()) };
-        let seal = self.load_index(base, len).and_then(|index| index.last());
-        let Some(seal) = seal.filter(|seal| u64::from(seal.position) == len && len > 0) else {
-            return Ok(());
-        };
-        // A log may legitimately skip more offsets than one segment can span.
-        let missing = next.0 - seal.base_offset.0;
-        if missing <= 0 || missing > i64::from(i32::MAX) {
-            return Ok(());
-        }
-        let path = self.dir.join(file_name(seal.base_offset, LOG_EXTENSION));
-        let cause = format!("the file is gone, and with it everything up to {next}");
-        Err(LogError::Corrupt(Corruption { path, position: 0, offset: seal.base_offset, cause }))
-    }
-
     /// Opens a sealed segment without reading its batches, if it is entirely below the recovery point and its
     /// index is complete. Otherwise returns `None`.
     fn open_trusted(
@@ -502,15 +482,18 @@ impl LogRecovery<'_> {
         self.check_index_owner(base)?;
         let had_index = index_tracker.is_expected || self.file(base, INDEX_EXTENSION).handle().is_ok();
         *index_tracker.rebuilt += usize::from(len > 0 && had_index);
-        let identity = Segment::identity(self.tp, base, 0);
-        let index = SegmentIndex::new(
+        self.scan_from_index(base, len, flushed, epoch, file, self.new_index(base))
+    }
+
+    /// Returns an empty index for the segment that starts at `base`. It replaces the index file when it is saved.
+    pub(super) fn new_index(&self, base: Offset) -> SegmentIndex {
+        SegmentIndex::new(
             self.context.disk.clone(),
             self.context.files.clone(),
             self.dir.join(file_name(base, INDEX_EXTENSION)),
-            identity,
+            Segment::identity(self.tp, base, 0),
             self.config.index_interval_bytes,
-        );
-        self.scan_from_index(base, len, flushed, epoch, file, index)
+        )
     }
 
     /// Returns whether everything that the previous process wrote is still present, because it shut down
@@ -565,7 +548,7 @@ impl LogRecovery<'_> {
         Err(LogError::Corrupt(self.corruption_at(&file, 0, base, cause)))
     }
 
-    fn scan_from_index(
+    pub(super) fn scan_from_index(
         &self,
         base: Offset,
         len: u64,
@@ -634,6 +617,7 @@ impl LogRecovery<'_> {
     /// Checks that the next segment starts where the valid batches of the scanned segment end, and returns the
     /// defect if it does not. Compaction can leave a gap between segments. A gap is therefore accepted if a
     /// crash cannot have caused it: it lies below the recovery point, or the page cache is intact.
+    /// The module [`gaps`](super::gaps) has already rejected the gaps that are known to be losses.
     fn check_gap(
         &self,
         scan: &SegmentScan,
@@ -641,10 +625,7 @@ impl LogRecovery<'_> {
         point: RecoveryPoint,
     ) -> Option<BatchFault> {
         let next = next_base?;
-        let is_gap_possible = next <= point.flushed || self.last_run.is_page_cache_intact;
-        // A cleaned segment may end before the next one starts. Such a gap is accepted wherever a crash cannot
-        // have lost data.
-        let is_contiguous = next == scan.end || (next > scan.end && is_gap_possible);
+        let is_contiguous = next == scan.end || (next > scan.end && self.is_preserved_below(next, point));
         (!is_contiguous).then_some(BatchFault::Discontinuous { base_offset: next, epoch: LeaderEpoch::NONE })
     }
 
@@ -690,7 +671,7 @@ impl LogRecovery<'_> {
         self.sync_dir()
     }
 
-    fn build_segment(
+    pub(super) fn build_segment(
         &self,
         base: Offset,
         end: Offset,
@@ -706,7 +687,7 @@ impl LogRecovery<'_> {
         Ok(segment)
     }
 
-    fn load_index(&self, base: Offset, len: u64) -> Option<SegmentIndex> {
+    pub(super) fn load_index(&self, base: Offset, len: u64) -> Option<SegmentIndex> {
         let (disk, files) = (self.context.disk.clone(), self.context.files.clone());
         let path = self.dir.join(file_name(base, INDEX_EXTENSION));
         SegmentIndex::load(disk, files, path, self.tp, base, self.config.index_interval_bytes, len)
@@ -733,7 +714,13 @@ impl LogRecovery<'_> {
         self.context.disk.sync_dir(&self.dir).now().map_err(LogError::io("sync", &self.dir))
     }
 
-    fn corruption_at(&self, file: &SegmentFile, position: u64, offset: Offset, cause: String) -> Corruption {
+    pub(super) fn corruption_at(
+        &self,
+        file: &SegmentFile,
+        position: u64,
+        offset: Offset,
+        cause: String,
+    ) -> Corruption {
         Corruption { path: file.path(), position, offset, cause }
     }
 }

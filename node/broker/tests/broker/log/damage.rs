@@ -1,4 +1,4 @@
-//! Tests of reads from a log that has a confirmed damaged range.
+//! Tests of logs with a damaged range.
 
 use super::{LogFixture, batch, fill, read_offsets, small_segments};
 use highwater_broker::storage::log::{Log, LogError};
@@ -41,4 +41,22 @@ fn a_read_ends_at_a_damaged_range_and_does_not_jump_to_the_next_segment() {
     assert_eq!(read_offsets(&log, 4, 1 << 20, 100), intact_rest);
     // The log skips the damaged range itself. The replica rejects a fetch that starts inside it.
     assert_eq!(read_offsets(&log, 2, 1 << 20, 100), intact_rest);
+}
+
+#[test]
+fn a_sealed_segment_that_was_truncated_between_two_batches_is_corrupt() {
+    let batch_bytes = batch(Offset(0), 0, &[0, 1], Codec::None).header.size_bytes() as u64;
+    for remaining_batches in [0, 2] {
+        let mut fixture = LogFixture::new(small_segments());
+        let (mut log, _) = fixture.open();
+        fill(&mut log, 100);
+        fixture.close(log);
+        let segment = std::fs::File::options().write(true).open(fixture.file("00000000000000000000.log"));
+        segment.unwrap().set_len(remaining_batches * batch_bytes).unwrap();
+
+        let Err(LogError::Corrupt(corruption)) = fixture.try_open() else {
+            panic!("the loss was not detected")
+        };
+        assert_eq!(corruption.offset, Offset(2 * remaining_batches as i64));
+    }
 }

@@ -114,7 +114,7 @@ impl<'a> LogFiles<'a> {
         Ok(sealed.collect())
     }
 
-    /// Removes a random segment whose absence the node can detect, and returns its base offset. The segment
+    /// Removes or empties a random segment whose absence the node can detect, and returns its base offset. The segment
     /// lies below the recovery point, and either contains the log start, or follows a segment whose index shows
     /// where it ends. Any other gap looks like the result of compaction.
     pub(super) fn remove_flushed_segment(&self, point: RecoveryPoint, rng: &mut Rng) -> io::Result<i64> {
@@ -128,7 +128,11 @@ impl<'a> LogFiles<'a> {
         };
         let candidates: Vec<_> = segments.iter().enumerate().filter(is_detectable).collect();
         let (_, segment) = pick(rng, &candidates)?;
-        self.remove_segment(segment)?;
+        if rng.happens(300) {
+            self.empty_segment(segment, rng)?;
+        } else {
+            self.remove_segment(segment)?;
+        }
         Ok(segment.offsets.start)
     }
 
@@ -143,7 +147,11 @@ impl<'a> LogFiles<'a> {
         edit::remove(self.disk, &segment.path)
     }
 
-    pub(super) fn empty_segment(&self, segment: &SealedSegment) -> io::Result<()> {
+    /// Empties `segment`, and sometimes removes its index.
+    pub(super) fn empty_segment(&self, segment: &SealedSegment, rng: &mut Rng) -> io::Result<()> {
+        if rng.happens(500) {
+            edit::remove_if_present(self.disk, &segment.path.with_extension(INDEX_EXTENSION))?;
+        }
         edit::truncate(self.disk, &segment.path, 0)
     }
 

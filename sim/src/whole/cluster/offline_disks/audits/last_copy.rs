@@ -26,18 +26,21 @@ enum LastCopyDamage {
     RemoveFirstSegment,
     RemoveMiddleSegment,
     EmptyMiddleSegment,
+    /// Truncates a sealed segment between two batches.
+    ShortenMiddleSegment,
     DamageUnindexedBatch,
     RaiseEpoch,
     MisplaceIndex,
 }
 
-/// The kinds of damage that a node handles.
-const HANDLED_DAMAGE: [LastCopyDamage; 8] = [
+const ALL_DAMAGE: [LastCopyDamage; 10] = [
     LastCopyDamage::RemoveLog,
     LastCopyDamage::Shorten,
     LastCopyDamage::ShortenIdleLog,
     LastCopyDamage::RemoveFirstSegment,
     LastCopyDamage::RemoveMiddleSegment,
+    LastCopyDamage::EmptyMiddleSegment,
+    LastCopyDamage::ShortenMiddleSegment,
     LastCopyDamage::DamageUnindexedBatch,
     LastCopyDamage::RaiseEpoch,
     LastCopyDamage::MisplaceIndex,
@@ -80,7 +83,7 @@ impl SurvivingLog {
 
 impl DisasterRun<'_> {
     pub(in crate::whole::cluster) async fn lose_last_copy_in_every_way(&mut self) -> Option<()> {
-        for damage in HANDLED_DAMAGE {
+        for damage in ALL_DAMAGE {
             self.lose_last_copy(damage).await?;
         }
         Some(())
@@ -88,14 +91,10 @@ impl DisasterRun<'_> {
 
     pub(super) async fn lose_last_copy_in_random_ways(&mut self) -> Option<()> {
         for _ in 0..RANDOM_ROUNDS {
-            let damage = *self.rng.pick(&HANDLED_DAMAGE);
+            let damage = *self.rng.pick(&ALL_DAMAGE);
             self.lose_last_copy(damage).await?;
         }
         Some(())
-    }
-
-    pub(in crate::whole::cluster) async fn empty_segment_of_last_copy(&mut self) -> Option<()> {
-        self.lose_last_copy(LastCopyDamage::EmptyMiddleSegment).await
     }
 
     async fn lose_last_copy(&mut self, damage: LastCopyDamage) -> Option<()> {
@@ -204,7 +203,14 @@ impl DisasterRun<'_> {
                 files.remove_segment(middle).map(|()| Offline { remaining_end: None })?
             }
             LastCopyDamage::EmptyMiddleSegment => {
-                files.empty_segment(middle).map(|()| Offline { remaining_end: None })?
+                files.empty_segment(middle, &mut self.rng)?;
+                Online(SurvivingLog::with_gap(middle.offsets.clone(), end))
+            }
+            LastCopyDamage::ShortenMiddleSegment => {
+                batches.retain(|batch| middle.offsets.contains(&batch.offsets.start));
+                let batch = edit::pick(&mut self.rng, &batches)?;
+                files.truncate_at(batch)?;
+                Online(SurvivingLog::with_gap(batch.offsets.start..middle.offsets.end, end))
             }
             LastCopyDamage::MisplaceIndex => {
                 files.misplace_index(&segments[0], middle).map(|()| Offline { remaining_end: None })?
