@@ -35,10 +35,7 @@ impl DisasterRun<'_> {
     }
 
     pub(super) fn check(&self, condition: bool, description: impl Display) -> Option<()> {
-        if !condition {
-            self.cluster.world.history().report_violation("O62", description);
-        }
-        condition.then_some(())
+        self.cluster.require("O62", condition, description)
     }
 
     /// Creates a single-partition topic on `replicas` consecutive nodes and writes to it. With `should_flush`,

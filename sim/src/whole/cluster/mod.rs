@@ -10,6 +10,7 @@ mod damage;
 mod days;
 mod disaster;
 mod disaster_run;
+mod expectations;
 mod faults;
 mod final_checks;
 mod late_requests;

@@ -14,7 +14,7 @@ pub(super) fn pick<'a, T>(rng: &mut Rng, candidates: &'a [T]) -> io::Result<&'a 
 }
 
 /// Returns the contents of a file. A missing file reads as empty.
-pub(super) fn read(disk: &SimDisk, path: &Path) -> Vec<u8> {
+pub(in crate::whole::cluster) fn read(disk: &SimDisk, path: &Path) -> Vec<u8> {
     let mut contents = Vec::new();
     disk.peek(path, &mut contents);
     contents
@@ -42,7 +42,7 @@ pub(super) fn write(disk: &SimDisk, path: &Path, contents: &[u8]) -> io::Result<
     sync_parent(disk, path)
 }
 
-pub(super) fn truncate(disk: &SimDisk, path: &Path, len: u64) -> io::Result<()> {
+pub(in crate::whole::cluster) fn truncate(disk: &SimDisk, path: &Path, len: u64) -> io::Result<()> {
     let file = disk.open(path, OpenMode::Write)?;
     file.truncate(len)?;
     file.sync_now()
@@ -54,7 +54,7 @@ pub(super) fn remove(disk: &SimDisk, path: &Path) -> io::Result<()> {
 }
 
 /// Removes a directory and the files in it.
-pub(super) fn remove_dir(disk: &SimDisk, dir: &Path) -> io::Result<()> {
+pub(in crate::whole::cluster) fn remove_dir(disk: &SimDisk, dir: &Path) -> io::Result<()> {
     for entry in disk.list(dir)? {
         disk.remove(&dir.join(entry.name))?;
     }
@@ -70,7 +70,12 @@ pub(super) fn remove_if_present(disk: &SimDisk, path: &Path) -> io::Result<()> {
 }
 
 /// Flips a random bit in the range `bytes` of a file. Fails with `NotFound` if the range is empty.
-pub(super) fn flip_bit(disk: &SimDisk, path: &Path, bytes: Range<u64>, rng: &mut Rng) -> io::Result<()> {
+pub(in crate::whole::cluster) fn flip_bit(
+    disk: &SimDisk,
+    path: &Path,
+    bytes: Range<u64>,
+    rng: &mut Rng,
+) -> io::Result<()> {
     if bytes.is_empty() {
         return Err(io::ErrorKind::NotFound.into());
     }

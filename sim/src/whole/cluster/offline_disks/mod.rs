@@ -10,14 +10,13 @@
 //! - a rollback that keeps the identity of the page cache;
 //! - a rollback of a voter to before a vote, or to before metadata that another node lacks;
 //! - a rollback of a compacted log to before tombstones that the other replicas drop;
-//! - a sealed segment that is truncated at a batch boundary;
 //! - a clone of a disk beside its running original.
 
 mod audits;
 mod capacity;
 mod data_dir;
 mod directories;
-mod edit;
+pub(super) mod edit;
 mod files;
 mod former_replicas;
 mod limits;

@@ -1,6 +1,7 @@
 //! Inspects and edits the data directory of a stopped node. Inspection never changes the disk.
 
 use crate::shared::disk::SimDisk;
+use crate::whole::cluster::offline_disks::edit;
 use crate::whole::machine::DATA_DIR;
 use bytes::Bytes;
 use highwater_broker::storage::disk::{Disk, EntryKind, SpareBytes};
@@ -92,9 +93,7 @@ pub(super) fn vote_file() -> PathBuf {
 
 /// Returns the contents of a file, which are empty if the file is missing.
 pub(super) fn read(disk: &SimDisk, path: &Path) -> Bytes {
-    let mut contents = Vec::new();
-    disk.peek(path, &mut contents);
-    contents.into()
+    edit::read(disk, path).into()
 }
 
 /// Lists the entries of `dir` whose names end with `suffix`, sorted by name.
@@ -128,9 +127,5 @@ pub(super) fn essential_files(disk: &SimDisk) -> SortedMap<PathBuf, Bytes> {
 
 /// Removes the directory of the metadata log, durably.
 pub(super) fn remove_metadata(disk: &SimDisk) {
-    let removed = files(disk, &metadata_dir(), "").iter().try_for_each(|path| disk.remove(path));
-    removed
-        .and_then(|()| disk.remove_dir(&metadata_dir()))
-        .and_then(|()| disk.sync_dir(Path::new(DATA_DIR)).now())
-        .expect("the disk has a metadata log and no faults");
+    edit::remove_dir(disk, &metadata_dir()).expect("the disk has a metadata log and no faults");
 }

@@ -122,10 +122,7 @@ impl SimCluster {
 
 impl RecoveryRun<'_> {
     fn check(&self, oracle: &'static str, condition: bool, description: impl Display) -> Option<()> {
-        if !condition {
-            self.cluster.world.history().report_violation(oracle, description);
-        }
-        (!self.cluster.world.is_stopping()).then_some(())
+        self.cluster.require(oracle, condition, description)
     }
 
     /// Polls the oracles until `condition` holds. Reports a violation of `oracle` after `STEP_TIMEOUT`.
@@ -135,14 +132,7 @@ impl RecoveryRun<'_> {
         expectation: &str,
         condition: impl Fn(&SimCluster) -> bool,
     ) -> Option<()> {
-        let deadline = tokio::time::Instant::now() + STEP_TIMEOUT;
-        while !condition(self.cluster) {
-            let is_in_time = tokio::time::Instant::now() < deadline;
-            self.check(oracle, is_in_time, format_args!("expected within {STEP_TIMEOUT:?}: {expectation}"))?;
-            tokio::time::sleep(POLL_INTERVAL).await;
-            self.cluster.poll_nodes();
-        }
-        (!self.cluster.world.is_stopping()).then_some(())
+        self.cluster.await_until(oracle, expectation, STEP_TIMEOUT, condition).await
     }
 
     /// Polls the oracles for `ms` milliseconds. Reports a violation of `oracle` if `condition` ever fails.

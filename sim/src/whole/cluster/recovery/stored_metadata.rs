@@ -4,7 +4,7 @@
 use super::disk::{self, SEGMENT_SUFFIX, SNAPSHOT_SUFFIX};
 use crate::shared::disk::SimDisk;
 use crate::shared::rng::Rng;
-use highwater_broker::storage::disk::{Disk, OpenMode};
+use crate::whole::cluster::offline_disks::edit;
 use highwater_core::batch::HEADER_BYTES;
 use highwater_core::cell::quorum::decode_records;
 use highwater_core::ids::Offset;
@@ -164,9 +164,7 @@ impl StoredMetadata {
             }
             MetadataDamage::BaseOffset => self.flip_bit(path, position + BASE_OFFSET_BYTE, rng),
             MetadataDamage::Truncation => {
-                let file = self.disk.open(path, OpenMode::Write);
-                file.and_then(|file| file.truncate(*position).and_then(|()| file.sync_now()))
-                    .expect("the file exists");
+                edit::truncate(&self.disk, path, *position).expect("the file exists")
             }
             _ => self.flip_bit(
                 path,
@@ -187,11 +185,7 @@ impl StoredMetadata {
     }
 
     fn flip_bit(&self, path: &Path, position: u64, rng: &mut Rng) {
-        // The sync keeps a later writeback of the original bytes from repairing the device.
-        let synced = self.disk.open(path, OpenMode::Write).and_then(|file| file.sync_now());
-        synced
-            .and_then(|()| self.disk.flip_bit(path, position, rng.below(8) as u32))
-            .expect("the file exists");
+        edit::flip_bit(&self.disk, path, position..position + 1, rng).expect("the file exists");
     }
 
     /// Flips a bit in the records of the newest snapshot, which must exist.

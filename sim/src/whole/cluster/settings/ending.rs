@@ -172,7 +172,7 @@ impl DisasterRun<'_> {
         self.cluster.crash(leader, CrashKind::Kill);
         self.cluster.start(follower).await;
         let has_settled = |cluster: &SimCluster| cluster.has_caught_up_with_leaders(follower);
-        self.cluster.await_condition("L2", "a restarted node does not catch up", has_settled).await?;
+        self.cluster.await_condition("L2", "a restarted node catches up", has_settled).await?;
         self.cluster.run_for(200).await;
         if let Some(elected) = self.cluster.current_leader(key) {
             let description =
@@ -197,9 +197,7 @@ impl DisasterRun<'_> {
             }
         }
         let is_elected = |cluster: &SimCluster| cluster.current_leader(key) == Some(BrokerId(follower_id));
-        self.cluster
-            .await_condition("O94", "unclean elections are allowed, but none happens", is_elected)
-            .await?;
+        self.cluster.await_condition("O94", "the allowed unclean election happens", is_elected).await?;
         writer = self.run_client(writer.write(3)).await?;
         self.cluster.start(leader).await;
         self.expect_recovery(writer).await

@@ -175,24 +175,15 @@ impl SimCluster {
         outcome.ok()?
     }
 
-    /// Polls the oracles until `condition` holds. If it does not within `STEP_TIMEOUT_MS`, reports `failure` as a
-    /// violation of `oracle`. Returns `None` after any violation.
+    /// Lets the last step take effect, and then waits for `condition` for at most `STEP_TIMEOUT_MS`.
     async fn await_condition(
         &mut self,
         oracle: &'static str,
-        failure: &str,
+        expectation: &str,
         condition: impl Fn(&Self) -> bool,
     ) -> Option<()> {
-        const POLL_MS: u64 = 50;
-        for _ in 0..STEP_TIMEOUT_MS / POLL_MS {
-            self.run_for(POLL_MS).await;
-            self.require_no_violation()?;
-            if condition(self) {
-                return Some(());
-            }
-        }
-        self.world.history().report_violation(oracle, failure);
-        None
+        self.run_for(50).await;
+        self.await_until(oracle, expectation, Duration::from_millis(STEP_TIMEOUT_MS), condition).await
     }
 
     fn require_no_violation(&self) -> Option<()> {

@@ -194,7 +194,7 @@ impl SimCluster {
                 .newest_image()
                 .is_some_and(|image| !oracle_state::is_active(&cluster.machines[index], &image))
         };
-        self.await_condition("O64", "a paused broker is never fenced", is_fenced).await?;
+        self.await_condition("O64", "a paused broker is fenced", is_fenced).await?;
         let outcome = self.submit_registration(id, late).await?;
         self.world.record_key_event(format_args!("a late registration of broker {id} gets {outcome:?}"));
         self.machines[index].resume();

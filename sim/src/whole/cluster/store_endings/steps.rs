@@ -48,7 +48,7 @@ impl StoreRun<'_> {
         condition: bool,
         description: impl Display,
     ) -> Option<()> {
-        if condition { Some(()) } else { self.fail(oracle, description) }
+        self.cluster.require(oracle, condition, description)
     }
 
     /// Reports a violation of `oracle`, and returns `None`.

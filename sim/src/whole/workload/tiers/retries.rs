@@ -3,7 +3,7 @@
 use crate::whole::client::SimClient;
 
 /// The number of failed attempts, up to 100 ms apart, that count as a violation.
-const FAILURES_MAX: usize = 500;
+const FAILURES_MAX: usize = 400;
 
 /// Counts the failed attempts of one step.
 #[derive(Debug)]

@@ -2,40 +2,28 @@
 //! `DisasterClient`. Each retries until it succeeds, unless it says otherwise.
 
 use crate::whole::client::{RequestTarget, SimClient, TopicInfo};
+use crate::whole::workload::tiers::Retries;
 use crate::whole::workload::{admin, reading, writing};
 use highwater_core::batch::{BatchBuilder, Codec};
+use highwater_core::metadata::resource_type::BROKER;
 use highwater_core::time::Timestamp;
 use highwater_protocol::messages as wire;
 use highwater_protocol::{ApiKey, ErrorCode};
-
-/// The resource type of brokers in configuration requests.
-const BROKER_RESOURCE: i8 = 4;
-
-/// The number of attempts, up to 100 ms apart, within which a healthy cluster must serve a request.
-const TRIES_MAX: usize = 400;
 
 /// A client for one step of an audit.
 pub(super) struct TopicClient {
     client: SimClient,
     topic: TopicInfo,
-    tries: usize,
+    retries: Retries,
 }
 
 impl TopicClient {
     pub(super) const fn new(client: SimClient, topic: TopicInfo) -> Self {
-        Self { client, topic, tries: 0 }
+        Self { client, topic, retries: Retries::new("L8") }
     }
 
-    /// Sleeps before the next attempt, and reports L8 after `TRIES_MAX` of them. Returns `None` if the run is
-    /// stopping.
     async fn back_off(&mut self, action: &str) -> Option<()> {
-        self.tries += 1;
-        if self.tries == TRIES_MAX {
-            self.client.world.history().report_violation("L8", format_args!("the cluster does not {action}"));
-        }
-        self.client.invalidate_routes();
-        self.client.sleep_between(50, 100).await;
-        (!self.client.world.is_stopping()).then_some(())
+        self.retries.wait(&mut self.client, &format!("the cluster does not {action}")).await
     }
 
     /// Returns a unique value, which the history lists as sent.
@@ -103,9 +91,7 @@ impl TopicClient {
     /// Changes a setting of all brokers.
     pub(super) async fn configure_brokers(mut self, name: &str, value: String) -> Option<()> {
         let settings = [(name, value.as_str())];
-        while admin::configure(&mut self.client, (BROKER_RESOURCE, ""), &settings).await
-            != Some(ErrorCode::None)
-        {
+        while admin::configure(&mut self.client, (BROKER, ""), &settings).await != Some(ErrorCode::None) {
             self.back_off("change a setting").await?;
         }
         Some(())

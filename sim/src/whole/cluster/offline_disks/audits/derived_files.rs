@@ -27,9 +27,9 @@ impl DisasterRun<'_> {
 
         let is_restored =
             edit::read(&disk, &path_of(OWNER_FILE)) == owner && DataDirFiles(&disk).has_current_owner_copy();
-        self.require("O92", is_restored, "meta.properties or its copy is not restored")?;
+        self.cluster.require("O92", is_restored, "meta.properties or its copy is not restored")?;
         self.expect_recovery(client).await?;
-        self.require(
+        self.cluster.require(
             "O92",
             self.damage_count(index) == 0,
             "a node counts damage although no record is damaged",
@@ -71,11 +71,11 @@ impl DisasterRun<'_> {
         let bounds = self.run_client(client.list_offsets(vec![EARLIEST, LATEST])).await?;
         let description =
             format_args!("a log from {start} to {end} is rebuilt as {bounds:?}, with {point:?}");
-        self.require("O92", bounds == [start, end] && point.flushed.0 == end, description)?;
+        self.cluster.require("O92", bounds == [start, end] && point.flushed.0 == end, description)?;
         let last_run = self.cluster.machines[index].node()?.data_dir().last_run();
         let description = format_args!("the recovery points were lost, but the node trusts {last_run:?}");
-        self.require("O92", !last_run.was_clean && last_run.broker_epoch.is_none(), description)?;
-        self.require(
+        self.cluster.require("O92", !last_run.was_clean && last_run.broker_epoch.is_none(), description)?;
+        self.cluster.require(
             "O92",
             self.damage_count(index) == 0,
             "a node counts damage although no record is damaged",

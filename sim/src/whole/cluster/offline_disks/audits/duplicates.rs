@@ -50,7 +50,7 @@ impl DisasterRun<'_> {
         }
         self.cluster.machine(host).reattach(own_storage);
         let description = format_args!("node {} is evicted by a second process ({disk:?})", node.id());
-        self.require("O92", !is_evicted, description)?;
+        self.cluster.require("O92", !is_evicted, description)?;
         self.cluster.start(host).await;
         self.cluster.await_health().await;
         (!self.cluster.world.is_stopping()).then_some(())

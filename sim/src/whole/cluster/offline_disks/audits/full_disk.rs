@@ -79,7 +79,11 @@ impl DisasterRun<'_> {
         let writer = self.topic_client(&client.topic);
         self.cluster.await_task(self.clients.spawn(writer.try_write(Vec::new()))).await?;
         let has_failed_log = self.cluster.machines[index].has_failed_log();
-        self.require("O93", !has_failed_log, "a log fails on a full disk although the node has spare space")
+        self.cluster.require(
+            "O93",
+            !has_failed_log,
+            "a log fails on a full disk although the node has spare space",
+        )
     }
 
     /// Checks that the only replica, whose disk is full, acknowledges no record and serves all earlier ones.
@@ -87,7 +91,7 @@ impl DisasterRun<'_> {
         for _ in 0..2 {
             let writer = self.topic_client(&client.topic);
             let offset = self.cluster.await_task(self.clients.spawn(writer.try_write(Vec::new()))).await?;
-            self.require(
+            self.cluster.require(
                 "O93",
                 offset.is_none(),
                 "a record is acknowledged although it does not fit on the disk",
@@ -118,7 +122,7 @@ impl DisasterRun<'_> {
             let state = oracle_state::partition_state(&image, key)?;
             let description =
                 format_args!("the disk of broker {broker} has a fault, but it delays {state:?}");
-            self.require("O93", !state.isr.contains(&broker), description)?;
+            self.cluster.require("O93", !state.isr.contains(&broker), description)?;
             self.cluster.run_for(30).await;
         }
         Some(())

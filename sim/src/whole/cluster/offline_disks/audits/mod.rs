@@ -19,14 +19,13 @@ use crate::whole::machine::CrashKind;
 use crate::whole::workload::disaster_client::DisasterClient;
 use client::TopicClient;
 use madsim::runtime::NodeHandle;
-use std::fmt::Display;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 const AUDIT_SALT: u64 = 0x4449_534b_4155_4449;
 
 /// The time, in milliseconds, within which a healthy cluster must reach a state that an audit expects.
-const WAIT_MS_MAX: u64 = 30_000;
-const POLL_INTERVAL_MS: u64 = 20;
+const WAIT_MAX: Duration = Duration::from_secs(30);
 
 impl SimCluster {
     /// Runs a random selection of the audits, if `plan` has operators' faults and names no ending. Returns
@@ -67,33 +66,19 @@ impl SimCluster {
 }
 
 impl DisasterRun<'_> {
-    /// Reports a violation of `oracle` and returns `None` unless `condition` holds.
-    fn require(&self, oracle: &'static str, condition: bool, description: impl Display) -> Option<()> {
-        if !condition {
-            self.cluster.world.history().report_violation(oracle, description);
-        }
-        condition.then_some(())
-    }
-
     /// Waits until `is_reached` returns `true`. Reports a violation of `oracle` and returns `None` if that
-    /// takes longer than `WAIT_MS_MAX`.
+    /// takes longer than `WAIT_MAX`.
     async fn wait_until(
         &mut self,
         oracle: &'static str,
         expectation: &str,
         is_reached: impl Fn(&SimCluster) -> bool,
     ) -> Option<()> {
-        for _ in 0..WAIT_MS_MAX / POLL_INTERVAL_MS {
-            self.cluster.check_leaders_have_healthy_disks();
-            if self.cluster.world.is_stopping() {
-                return None;
-            }
-            if is_reached(self.cluster) {
-                return Some(());
-            }
-            self.cluster.run_for(POLL_INTERVAL_MS).await;
-        }
-        self.require(oracle, false, format_args!("this does not happen in time: {expectation}"))
+        let poll = |cluster: &SimCluster| {
+            cluster.check_leaders_have_healthy_disks();
+            is_reached(cluster)
+        };
+        self.cluster.await_until(oracle, expectation, WAIT_MAX, poll).await
     }
 
     /// Creates the audit's topic, as [`DisasterRun::create_topic`] does. The object store is unreachable until

@@ -33,7 +33,7 @@ impl DisasterRun<'_> {
         self.cluster.await_health().await;
         self.cluster.machines[index].inject_disk_faults(DiskFaults::default());
         let is_retained = self.segments_in(index, &quarantine) == first_damaged;
-        self.require("O92", is_retained, "the log that is set aside differs from the damaged log")?;
+        self.cluster.require("O92", is_retained, "the log that is set aside differs from the damaged log")?;
 
         // The new replica may have fetched all earlier records into one segment.
         let client = self.run_client(client.write(15)).await?;
@@ -44,7 +44,11 @@ impl DisasterRun<'_> {
         let are_both_retained = self.segments_in(index, &quarantine) == first_damaged
             && self.segments_in(index, LogFiles::of_partition(&disk, &topic.name, 0).dir()) == second_damaged;
         let is_offline = self.replica(index, topic.key(0)).is_none();
-        self.require("O92", are_both_retained && is_offline, "a node discards or uses a second damaged log")?;
+        self.cluster.require(
+            "O92",
+            are_both_retained && is_offline,
+            "a node discards or uses a second damaged log",
+        )?;
 
         self.stop_or_kill(index).await;
         edit::remove_dir(self.cluster.machines[index].disk(), &quarantine).expect("the directory exists");
@@ -60,7 +64,11 @@ impl DisasterRun<'_> {
         self.stop_or_kill(index).await;
         let log = self.cluster.machines[index].logs_with_records().find(|log| log.key == topic.key(0))?;
         let removed = self.cluster.edit_log(index, &log, LogEdit::RemoveSegment, &mut self.rng);
-        self.require("O92", removed.is_ok(), "no sealed segment of an idle log is below its recovery point")?;
+        self.cluster.require(
+            "O92",
+            removed.is_ok(),
+            "no sealed segment of an idle log is below its recovery point",
+        )?;
         let disk = self.cluster.machines[index].disk();
         Some(self.segments_in(index, LogFiles::of_partition(disk, &topic.name, 0).dir()))
     }

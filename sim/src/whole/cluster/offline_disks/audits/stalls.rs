@@ -44,7 +44,11 @@ impl DisasterRun<'_> {
         self.stall_disk(index);
         self.cluster.run_for(STALL_LIMIT_MS * 9 / 10).await;
         let fault = self.cluster.newest_image()?.disk_fault(node.id());
-        self.require("O93", fault.is_none(), "a disk counts as stalled before highwater.disk.stall.ms")?;
+        self.cluster.require(
+            "O93",
+            fault.is_none(),
+            "a disk counts as stalled before highwater.disk.stall.ms",
+        )?;
         self.expect_disk_fault(index, Some(DiskFault::Stalled)).await?;
         self.expect_outside_isr(index, topic.key(0)).await?;
         let client = self.run_client(client.write(3)).await?;
@@ -97,7 +101,7 @@ impl DisasterRun<'_> {
             let writer = self.topic_client(topic);
             let written =
                 self.cluster.await_task(self.clients.spawn(writer.try_write(timestamps.clone()))).await?;
-            self.require("L8", written.is_some(), "a healthy partition rejects a batch")?;
+            self.cluster.require("L8", written.is_some(), "a healthy partition rejects a batch")?;
             records.extend(
                 (written?..).zip(timestamps).map(|(offset, timestamp)| StampedRecord { offset, timestamp }),
             );
@@ -126,6 +130,6 @@ impl DisasterRun<'_> {
         let found = self.run_client(reader.list_offsets(targets.clone())).await?;
         let description =
             format_args!("the log starts at {start}, and {targets:?} find {found:?} instead of {expected:?}");
-        self.require("O70", found == expected, description)
+        self.cluster.require("O70", found == expected, description)
     }
 }
