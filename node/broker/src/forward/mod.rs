@@ -17,6 +17,7 @@
 //! response reflects, so that the client's next request to this node sees the change.
 
 mod deadline;
+mod peer_responder;
 mod rejection;
 mod responder;
 
@@ -39,6 +40,7 @@ use highwater_core::transport::{
 use highwater_net_tcp::{ConnId, ConnInfo, RequestHeader};
 use highwater_protocol::messages::{MirrorRequest, RestoreRequest};
 use highwater_protocol::{ApiKey, RequestBody, ResponseHeader};
+use peer_responder::{PeerResponder, UnansweredRequests};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -211,6 +213,7 @@ pub struct Forwarder {
     /// The offset below which this node has applied the metadata.
     applied_offset: watch::Receiver<Offset>,
     handler: Weak<dyn ForwardedRequestHandler>,
+    unanswered: UnansweredRequests,
     cell: CellLock<ForwarderState>,
 }
 
@@ -244,6 +247,7 @@ impl Forwarder {
             controller,
             applied_offset,
             handler,
+            unanswered: UnansweredRequests::default(),
             cell: CellLock::new(ForwarderState {
                 pending: PendingRequests::new(seed),
                 deferred: Vec::new(),
@@ -459,13 +463,13 @@ impl Forwarder {
         deadline: Option<RemoteDeadline>,
         body: &Bytes,
     ) {
-        let (shell, view) = (self.shell.clone(), self.view.clone());
-        let peer = PeerResponder { shell, view, to: from, correlation: request.correlation };
+        let peer = PeerResponder::new(&self.shell, &self.view, &self.unanswered, from, request.correlation);
+        let Some(peer) = peer else { return };
         if !self.controller.is_active() {
             return peer.not_controller();
         }
         if let Some(Err(reading)) = deadline.map(|deadline| deadline.time_left(self.now())) {
-            return peer.send_reply(ForwardResult::Expired(reading), Vec::new());
+            return peer.expired(reading);
         }
         match responder_api_key(request.api_key) {
             Some(key) => {
@@ -520,8 +524,8 @@ impl PendingForward {
     fn time_out(self) {
         let reason = match self.sent_to {
             Some(controller) => format!(
-                "node {controller} got this as the active controller and has not answered within the time that the request \
-                 allows: see whether a majority of the controllers is up, and check whether it was done before you send it again"
+                "this was sent to the active controller, node {controller}, which has not answered within the time that the request \
+                 allows: see whether that node is reachable and a majority of the controllers is up, and check whether it was done before you send it again"
             ),
             None => {
                 "no active controller has answered in time: see whether a majority of the controllers is up"
@@ -532,39 +536,6 @@ impl PendingForward {
             true => self.responder.reject_all(&self.body, &RequestRejection::timed_out(&reason)),
             false => self.responder.reject(reason),
         }
-    }
-}
-
-/// Sends the reply to a forwarded request back to the node that forwarded it.
-#[derive(Debug)]
-pub(super) struct PeerResponder {
-    shell: Arc<PartitionShell>,
-    view: Arc<NodeView>,
-    to: BrokerId,
-    correlation: u64,
-}
-
-impl PeerResponder {
-    pub(super) fn send_response(self, response: Bytes, throttle: Duration) {
-        let throttle_ms = u32::try_from(throttle.as_millis()).unwrap_or(u32::MAX);
-        let offset = self.view.image().offset();
-        self.send_reply(ForwardResult::Response { throttle_ms, offset }, vec![response]);
-    }
-
-    pub(super) fn not_controller(self) {
-        self.send_reply(ForwardResult::NotController, Vec::new());
-    }
-
-    pub(super) fn reject(self, reason: String) {
-        self.send_reply(ForwardResult::Rejected { reason }, Vec::new());
-    }
-
-    fn send_reply(&self, outcome: ForwardResult, payload: Vec<Bytes>) {
-        let reply = ForwardReply { correlation: self.correlation, outcome };
-        let header = postcard::to_allocvec(&reply).expect("postcard can encode the header");
-        let frame = Frame::with_payload(FrameKind::ForwardReply, VERSION, header, payload);
-        // If the reply is lost, the forwarding node resends the request.
-        let _ = self.shell.peers.send(self.to, TrafficClass::Bulk, frame);
     }
 }
 
