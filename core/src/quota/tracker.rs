@@ -126,6 +126,13 @@ impl QuotaTracker {
         Some((limit.per_second * self.window.shortest_span().as_secs_f64()) as usize)
     }
 
+    /// Whether a fetch response of `bytes` must be sent although it exceeds the client's quota. That is the case for
+    /// a batch that no window could admit, if the client is within its quota so far.
+    pub fn admits_oversized_fetch(&mut self, now: Instant, client: QuotaClient<'_>, bytes: usize) -> bool {
+        let is_oversized = self.fetch_bytes_max(client).is_some_and(|bytes_max| bytes > bytes_max);
+        is_oversized && self.record(now, QuotaKind::Fetch, client, 0.0).is_zero()
+    }
+
     /// Cancels the usage recorded for a response that will not be sent, because a throttled fetch receives an
     /// empty response instead (KIP-219).
     pub fn unrecord(&mut self, now: Instant, kind: QuotaKind, client: QuotaClient<'_>, amount: f64) {
@@ -252,6 +259,15 @@ mod tests {
         assert_eq!(quotas.fetch_bytes_max(client("c")), Some(10_000));
         assert!(quotas.record(at(0), QuotaKind::Fetch, client("c"), 10_000.0).is_zero());
         assert!(!quotas.record(at(0), QuotaKind::Fetch, client("c"), 1.0).is_zero());
+    }
+
+    #[test]
+    fn an_oversized_batch_is_admitted_only_within_the_quota() {
+        let mut quotas = quotas(&[("client-id", Some("c"))], "consumer_byte_rate", 1000.0);
+        assert!(!quotas.admits_oversized_fetch(at(0), client("c"), 10_000));
+        assert!(quotas.admits_oversized_fetch(at(0), client("c"), 50_000));
+        assert_eq!(quotas.record(at(0), QuotaKind::Fetch, client("c"), 50_000.0), Duration::from_secs(40));
+        assert!(!quotas.admits_oversized_fetch(at(1000), client("c"), 50_000));
     }
 
     #[test]

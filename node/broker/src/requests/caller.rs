@@ -72,16 +72,18 @@ impl Caller {
     /// Returns the byte limit for the client's fetch responses: `broker_bytes_max`, or less if its quota would
     /// never admit a response of that size.
     pub(crate) fn fetch_bytes_max(&self, broker_bytes_max: usize) -> usize {
-        let quota_bytes_max =
-            self.throttles.fetch_bytes_max(self.quota_client()).filter(|_| !self.is_exempt());
-        quota_bytes_max.map_or(broker_bytes_max, |bytes| bytes.min(broker_bytes_max))
+        match self.throttles.fetch_bytes_max(self.quota_client()) {
+            Some(quota_bytes_max) if !self.is_exempt() => quota_bytes_max.min(broker_bytes_max),
+            _ => broker_bytes_max,
+        }
     }
 
     /// Charges the record bytes of a fetch response to the client's fetch quota, and returns the throttle time.
     /// The result is at least `handler_throttle`, the throttle time that the request quota has already imposed.
     ///
     /// A throttled client receives no records: `remove_records` removes them from the response, and their bytes
-    /// are refunded. Otherwise the bytes are added to `counters`.
+    /// are refunded. The exception is a batch that the quota could never admit. Bytes that are sent are added to
+    /// `counters`.
     pub(crate) fn charge_fetch(
         &self,
         bytes: usize,
@@ -89,8 +91,9 @@ impl Caller {
         counters: &NodeCounters,
         remove_records: impl FnOnce(),
     ) -> Duration {
+        let is_oversized = self.throttles.admits_oversized_fetch(self.quota_client(), bytes);
         let throttle = self.charge(QuotaKind::Fetch, bytes as u64).max(handler_throttle);
-        if throttle.is_zero() {
+        if throttle.is_zero() || is_oversized {
             counters.bytes_out.fetch_add(bytes as u64, Ordering::Relaxed);
         } else {
             self.refund(QuotaKind::Fetch, bytes as u64);

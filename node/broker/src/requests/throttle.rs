@@ -75,6 +75,11 @@ impl ClientThrottles {
         if self.has_quotas() { self.quotas.lock().fetch_bytes_max(client) } else { None }
     }
 
+    /// See [`QuotaTracker::admits_oversized_fetch`].
+    pub(super) fn admits_oversized_fetch(&self, client: QuotaClient<'_>, bytes: usize) -> bool {
+        self.has_quotas() && self.quotas.lock().admits_oversized_fetch(self.now(), client, bytes)
+    }
+
     /// Refunds to the client's quota bytes that were charged but then left out of the response.
     pub fn refund(&self, kind: QuotaKind, client: QuotaClient<'_>, bytes: u64) {
         #[allow(clippy::cast_precision_loss, reason = "as in bytes")]

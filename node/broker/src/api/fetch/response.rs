@@ -127,8 +127,8 @@ pub(super) fn send_error(responder: Responder, code: ErrorCode) {
     finish(responder, writer, Duration::ZERO);
 }
 
-/// Encodes and sends the fetch response. A throttled response is still sent immediately; the caller has removed
-/// its records, and the client fetches again after `throttle`.
+/// Encodes and sends the fetch response. A throttled response is still sent immediately; the caller has usually
+/// removed its records, and the client fetches again after `throttle`.
 pub(super) fn send(
     broker: &BrokerAccess,
     responder: Responder,

@@ -4,7 +4,7 @@
 use super::auditor::{AuditResult, Auditor, OK, TRIES_MAX, expect, required};
 use super::dead_letters::{DEAD_LETTER_TOPIC, DEAD_LETTERS_ENABLED};
 use super::share_member::{
-    ACCEPT, AuditedShareMember, GAP, REJECT, RELEASE, RENEW, acknowledgement, deliveries, heartbeat,
+    ACCEPT, AuditedShareMember, Delivery, GAP, REJECT, RELEASE, RENEW, acknowledgement, deliveries, heartbeat,
 };
 use crate::whole::client::RequestTarget;
 use crate::whole::workload::reading::LATEST;
@@ -176,28 +176,50 @@ async fn check_backoff(auditor: &mut Auditor, member: &mut AuditedShareMember) -
     expect(&format!("a retry in {:?} is on time", stats.next_retry), is_retry_due_on_time, true)
 }
 
-/// A quota withholds the records that a fetch has acquired. That attempt must not count as a delivery.
+/// A quota admits one batch that exceeds it, and then withholds the records that a fetch has acquired. That attempt
+/// must not count as a delivery.
 pub(super) async fn check_throttled_fetch(auditor: &mut Auditor) -> AuditResult {
     let topic = auditor.topic_with_records(1).await?;
     auditor.configure((GROUP, &topic.name), &[FROM_EARLIEST, LONG_LOCK]).await?;
+    let other_group = format!("{}-other", topic.name);
+    auditor.configure((GROUP, &other_group), &[FROM_EARLIEST, LONG_LOCK]).await?;
+    let mut other = AuditedShareMember::join(auditor, &other_group, "member", &topic).await?;
     let mut member = AuditedShareMember::join(auditor, &topic.name, "member", &topic).await?;
     set_fetch_quota(auditor, Some(1.0)).await?;
-    let result = fetch_until_throttled(auditor, &mut member).await;
-    // The throttled connection is muted, so the member opens its session again on a new one.
-    auditor.client.disconnect();
-    member.session_epoch = 0;
+    let result = async {
+        expect(
+            "the delivery of an oversized batch",
+            fetch_until_throttled(auditor, &mut other).await?,
+            vec![(0, 1)],
+        )?;
+        expect(
+            "the deliveries beyond a quota",
+            fetch_until_throttled(auditor, &mut member).await?,
+            Vec::new(),
+        )
+    }
+    .await;
     set_fetch_quota(auditor, None).await?;
     result?;
+    // The broker ends the session of a muted connection only when a new session replaces it.
+    other.fetch(auditor, 0).await?;
     expect("the first delivery after a throttled fetch", member.acquire(auditor).await?, vec![(0, 1)])
 }
 
-async fn fetch_until_throttled(auditor: &mut Auditor, member: &mut AuditedShareMember) -> AuditResult {
+/// Returns the deliveries of the first throttled response. No earlier response may have any.
+async fn fetch_until_throttled(
+    auditor: &mut Auditor,
+    member: &mut AuditedShareMember,
+) -> AuditResult<Vec<Delivery>> {
     for _ in 0..TRIES_MAX {
         let response = member.fetch(auditor, 50).await?;
-        expect("the deliveries beyond a quota", deliveries(&response), Vec::new())?;
         if response.throttle_time_ms > 0 {
-            return Ok(());
+            // The throttled connection is muted, so the member opens its session again on a new one.
+            auditor.client.disconnect();
+            member.session_epoch = 0;
+            return Ok(deliveries(&response));
         }
+        expect("the deliveries without a throttle", deliveries(&response), Vec::new())?;
         auditor.client.sleep_between(10, 10).await;
     }
     required("a throttled fetch", None)
