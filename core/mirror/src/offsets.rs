@@ -536,33 +536,12 @@ impl<'a> TargetOffsets<'a> {
     /// Returns the (group id, topic name) pairs for groups that have consumed records in the target which a
     /// planned `resume --truncate` drops permanently. `after` is the metadata with that plan applied.
     pub fn truncated_groups(&self, after: &MetadataImage) -> Vec<(String, String)> {
-        let is_dropped = |id: TopicPartition, offset: Offset| {
-            let (Some(old), Some(new)) =
-                (self.image.mirrors().topic(id.topic_id), after.mirrors().topic(id.topic_id))
-            else {
-                return false;
-            };
-            // If a partition stopped for a reason other than divergence, the mirror copies the same records
-            // again.
-            let has_diverged = self
-                .reports
-                .get(&id)
-                .is_some_and(|it| matches!(it.state, CopyState::Stopped(MirrorStop::Diverged(_))));
-            let is_truncated = new.truncations.iter().any(|truncation| {
-                truncation.partition == id.partition
-                    && truncation.end_offset < offset
-                    && !old.truncations.contains(truncation)
-            });
-            is_truncated && (has_diverged || old.source_id != new.source_id)
-        };
         let mut affected = Vec::new();
         for group in self.groups.values() {
             for (&topic_id, target_topic) in
                 group.topics.iter().filter(|(_, target_topic)| target_topic.is_active_locally)
             {
-                if target_topic.offsets.iter().any(|(&partition, (offset, _))| {
-                    is_dropped(TopicPartition { topic_id, partition }, *offset)
-                }) {
+                if self.is_ahead_of_truncation(after, topic_id, target_topic) {
                     affected.extend(
                         after.topic_by_id(topic_id).map(|topic| (group.id.clone(), topic.name.to_string())),
                     );
@@ -570,6 +549,52 @@ impl<'a> TargetOffsets<'a> {
             }
         }
         affected
+    }
+
+    /// Returns the commits that lower the copied offsets to the ends that a planned `resume --truncate` leaves.
+    /// The next comparison would correct them too, but a failover can come first, and the groups would then skip
+    /// records. `after` is the metadata with that plan applied.
+    pub fn offsets_to_rewind(&self, after: &MetadataImage) -> Vec<GroupOffsets> {
+        let rewind = |group: &MirroredGroupStatus| {
+            let mut offsets = Vec::new();
+            for (&topic_id, topic) in group.topics.iter() {
+                if topic.is_active_locally || !self.is_ahead_of_truncation(after, topic_id, topic) {
+                    continue;
+                }
+                for (&partition, (offset, metadata)) in topic.offsets.iter() {
+                    let id = TopicPartition { topic_id, partition };
+                    let end = self.dropped_from(after, id).unwrap_or(*offset);
+                    offsets.push((id, end.min(*offset), metadata.clone()));
+                }
+            }
+            GroupOffsets { group: group.id.clone(), is_share: group.is_share, offsets }
+        };
+        self.groups.values().map(rewind).filter(|group| !group.offsets.is_empty()).collect()
+    }
+
+    fn is_ahead_of_truncation(
+        &self,
+        after: &MetadataImage,
+        topic_id: TopicId,
+        topic: &MirroredGroupTopic,
+    ) -> bool {
+        topic.offsets.iter().any(|(&partition, (offset, _))| {
+            self.dropped_from(after, TopicPartition { topic_id, partition }).is_some_and(|end| end < *offset)
+        })
+    }
+
+    /// Returns the first offset whose record a planned `resume --truncate` drops permanently, if there is one.
+    fn dropped_from(&self, after: &MetadataImage, id: TopicPartition) -> Option<Offset> {
+        let (old, new) = (self.image.mirrors().topic(id.topic_id)?, after.mirrors().topic(id.topic_id)?);
+        // If a partition stopped for a reason other than divergence, the mirror copies the same records again.
+        let has_diverged = self
+            .reports
+            .get(&id)
+            .is_some_and(|it| matches!(it.state, CopyState::Stopped(MirrorStop::Diverged(_))));
+        let truncation = new.truncations.iter().find(|truncation| {
+            truncation.partition == id.partition && !old.truncations.contains(truncation)
+        })?;
+        (has_diverged || old.source_id != new.source_id).then_some(truncation.end_offset)
     }
 }
 

@@ -227,6 +227,13 @@ impl MirrorService {
         let reports = self.collect_reports(&scope.mirror).await;
         let truncation =
             catalog.as_ref().map(|catalog| TruncationContext { catalog, now: self.host.now().wall });
+        if should_truncate {
+            let image = self.host.image();
+            let after = image.replayed(&plan::resume(&image, scope, &reports, truncation)?.0);
+            let target =
+                TargetOffsets { image: &image, mirror: &run.name, reports: &reports, groups: &target_groups };
+            groups::rewind(&self, &target.offsets_to_rewind(&after)).await?;
+        }
         let notes = self.commit(|image| {
             let (mut records, mut notes) = plan::resume(image, scope, &reports, truncation)?;
             let target =

@@ -387,6 +387,20 @@ impl MirrorService {
     }
 }
 
+/// Commits the lowered offsets that must precede a truncation. Fails unless all coordinators confirm them.
+pub(crate) async fn rewind(
+    mirrors: &Arc<MirrorService>,
+    changes: &[GroupOffsets],
+) -> Result<(), MirrorRejection> {
+    let outcomes = send_to_coordinators(mirrors, changes, MirrorBrokerRequest::Offsets).await;
+    match outcomes {
+        Ok(outcomes) if outcomes.iter().all(|outcome| *outcome == GroupCommitOutcome::Committed) => Ok(()),
+        _ => Err(MirrorRejection::retriable(
+            "Nothing is dropped, because a coordinator has not lowered the copied offsets.",
+        )),
+    }
+}
+
 fn no_such_group_error(id: &str, is_selected: bool, findings: &[MirrorFinding]) -> MirrorRejection {
     MirrorRejection::invalid(match findings.iter().find(|finding| finding.verdict.blocks_promotion()) {
         _ if !is_selected => format!(

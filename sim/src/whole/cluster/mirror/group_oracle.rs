@@ -157,7 +157,9 @@ impl GroupOracle {
     fn check_skips_nothing(&self, fetched: &FetchedOffset) -> Result<(), OffsetViolation> {
         let registers = self.source_keys(fetched).filter_map(|key| self.commits.get(&key));
         let read_end = registers.flat_map(|it| it.sent.iter().copied()).max().unwrap_or(NO_OFFSET);
-        if fetched.offset > read_end {
+        // `resume --truncate` lowers a copied offset to 0, which skips no record.
+        let is_rewound = fetched.offset == 0 && fetched.source_ids.len() > 1;
+        if fetched.offset > read_end && !is_rewound {
             return violation("O82", format!("its largest commit in the copied topic is {read_end}"));
         }
         Ok(())
@@ -169,7 +171,7 @@ impl GroupOracle {
 
     /// Returns the source's partitions from which the offset may have been copied. After the cutover, that is
     /// only the partition whose records the target has. Until then an offset may stem from a replaced copy,
-    /// because `resume --truncate` leaves the offsets to the next sync round.
+    /// because the response may predate `resume --truncate`.
     fn source_keys(&self, fetched: &FetchedOffset) -> impl Iterator<Item = CommitKey> {
         let CommitKey { group, partition: (_, index), .. } = fetched.key;
         let cutover = self.cutover_before(fetched);

@@ -91,6 +91,8 @@ async fn recreate(session: &mut OperatorSession, partitions: i32, count: usize) 
 async fn replace_recreated_topic(session: &mut OperatorSession) -> Checked {
     session.commit(Target, MOVED_GROUP, (TOPIC, 0), 15).await?;
     let partition = session.await_caught_up(TOPIC).await?.partition;
+    session.commit(Source, FOLLOWING_GROUP, (TOPIC, 0), 15).await?;
+    session.verify().await?;
     if session.can_stop_node {
         let leader = session.image(Target).await.partition(partition).and_then(|state| state.leader);
         session.act(NodeAction::Stop(leader.map_or(1, |leader| leader.0 % NODES as i32 + 1))).await;
@@ -98,11 +100,15 @@ async fn replace_recreated_topic(session: &mut OperatorSession) -> Checked {
     recreate(session, 2, 15).await?;
     session.write((TOPIC, 0), 5).await?;
     session.findings.expect(Differs, RECREATED_FINDING);
+    session.findings.expect(Pending, format!("{FOLLOWING_GROUP} ... The partition is not being copied"));
     session.verify().await?;
     session.expect_refusal(session.promote_command(&[]), "Nothing is promoted. ... created again").await?;
 
     let note = format!("gap-a is copied anew ... would skip new ones: {MOVED_GROUP} in {TOPIC}.");
     session.command_with_note(truncate_command(session), &note).await?;
+    // A failover may follow at once, so the copied offset must not wait for the next sync round.
+    let copied_offset = session.fetch_offsets(FOLLOWING_GROUP, TOPIC).await?[0];
+    check_equal("whether a copied offset skips new records", copied_offset > 0, false)?;
     check_equal("the missed offsets of the new topic", session.await_copy(TOPIC).await?.missed, 0)?;
     session.act(NodeAction::Heal).await;
     check_replicas_span(session, partition, 20)?;
