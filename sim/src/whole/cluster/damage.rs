@@ -108,12 +108,11 @@ impl SimCluster {
         self.ever_damaged_replicas().any(|replica| replica == (node, key))
     }
 
-    /// Returns the node and partition of each log that was corrupted, removed or shortened in this run, or that
-    /// its node [may take for damaged](super::offline_disks::FormerReplicas).
+    /// Returns the node and partition of each log that was corrupted, removed or shortened in this run.
     pub(super) fn ever_damaged_replicas(&self) -> impl Iterator<Item = (i32, PartitionKey)> {
         let corrupted = self.damaged.iter().map(|log| (log.node, log.key));
         let lost = self.lost_logs.iter().map(|log| (log.node, log.key));
-        corrupted.chain(lost).chain(self.former_replicas.iter())
+        corrupted.chain(lost)
     }
 
     /// Returns the node and partition of each replica that still uses a corrupted file, or that has not been
@@ -136,9 +135,6 @@ impl SimCluster {
     /// contents.
     pub(super) fn update_damaged_logs(&mut self) {
         self.update_lost_logs();
-        if let Some(image) = self.oracle_state.newest_image() {
-            self.former_replicas.observe(image);
-        }
         if !self.damaged.is_empty() || !self.lost_logs.is_empty() {
             let damaged = self.damaged_replicas().collect();
             self.world.history().damaged_logs = damaged;

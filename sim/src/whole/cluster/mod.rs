@@ -72,7 +72,6 @@ pub struct SimCluster {
     damaged: Vec<DamagedLog>,
     /// Every log that was removed or shortened in this run, including those already replaced.
     lost_logs: Vec<offline_disks::LostLog>,
-    former_replicas: offline_disks::FormerReplicas,
     follower_log_starts: replicas::FollowerLogStarts,
     local_logs: tiers::LocalLogRanges,
     /// The oracle for the settings and the metadata level. `None` unless the run changes them.
@@ -103,7 +102,6 @@ impl SimCluster {
             budget,
             damaged: Vec::new(),
             lost_logs: Vec::new(),
-            former_replicas: offline_disks::FormerReplicas::default(),
             follower_log_starts: replicas::FollowerLogStarts::default(),
             local_logs: tiers::LocalLogRanges::default(),
             settings_oracle: None,

@@ -19,6 +19,7 @@ use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 /// The name of the recovery points file in the data directory.
 pub(crate) const RECOVERY_POINTS_FILE: &str = "recovery-points";
@@ -99,6 +100,8 @@ pub struct RecoveryPoints {
     /// The flushed offset of each log as last written to the file. The lock is held during a write, so that
     /// older content never replaces newer content.
     persisted_flushed: Mutex<SortedMap<TopicPartition, Offset>>,
+    /// Whether the file may still contain the recovery point of a deleted log.
+    has_unsaved_removal: AtomicBool,
     /// The end offsets that the logs are known to have reached, which may be after their recovery points.
     pub(super) log_ends: LogEnds,
 }
@@ -165,8 +168,15 @@ impl RecoveryPoints {
             content.page_cache_id.clone_from(&page_cache_id);
         }
         let content = Mutex::new(content);
-        let points =
-            Self { disk, path, page_cache_id, content, persisted_flushed: Mutex::default(), log_ends };
+        let points = Self {
+            disk,
+            path,
+            page_cache_id,
+            content,
+            persisted_flushed: Mutex::default(),
+            has_unsaved_removal: AtomicBool::new(false),
+            log_ends,
+        };
         points.write()?;
         Ok((Arc::new(points), last_run))
     }
@@ -218,8 +228,21 @@ impl RecoveryPoints {
 
     /// Removes the recovery point and the recorded end offset of a deleted log.
     pub fn remove(&self, tp: TopicPartition) {
-        self.content.lock().points.remove(&tp);
+        if self.content.lock().points.remove(&tp).is_some() {
+            self.has_unsaved_removal.store(true, SeqCst);
+        }
         self.log_ends.remove(tp);
+    }
+
+    /// Writes the file if it may still contain the recovery point of a deleted log. After a crash, such a point
+    /// would make a new, empty log of the same partition look corrupt. A full disk is no error, because deleting
+    /// logs must be able to free it.
+    pub(super) fn save_removals(&self) -> Result<(), LogError> {
+        if !self.has_unsaved_removal.swap(false, SeqCst) {
+            return Ok(());
+        }
+        let written = self.write().inspect_err(|_| self.has_unsaved_removal.store(true, SeqCst));
+        written.or_else(|error| if error.is_disk_full() { Ok(()) } else { Err(error) })
     }
 
     /// Replaces the file with the recovery points in memory. The file is durable on return.

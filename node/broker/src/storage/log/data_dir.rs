@@ -159,8 +159,6 @@ pub struct DataDir {
     last_run: LastRun,
     /// The deleted logs whose files still exist, and that [`DataDir::take_deleted`] has not returned yet.
     deleted: Mutex<Vec<DeletedLog>>,
-    /// The directories of the logs that the previous process deleted but whose files it did not remove.
-    previously_deleted: SortedSet<PathBuf>,
     /// The logs that this process wrote to and then [abandoned](DataDir::abandon_log) after a failure.
     abandoned: Mutex<SortedSet<TopicPartition>>,
     _lock: Box<dyn DirLock>,
@@ -229,7 +227,7 @@ impl DataDir {
         owner_copy::update(disk, &path);
         spare_space.restore();
         let available_bytes_min = config.available_bytes_min;
-        Ok(Self {
+        let data_dir = Self {
             context,
             spare_space,
             path,
@@ -241,11 +239,12 @@ impl DataDir {
             metadata_spare_bytes: config.spare_bytes.metadata,
             recovery_points,
             last_run,
-            previously_deleted: deleted.iter().map(|log| log.dir.clone()).collect(),
             deleted: Mutex::new(deleted),
             abandoned: Mutex::default(),
             _lock: lock,
-        })
+        };
+        data_dir.remove_stale_recovery_points().map_err(DataDirError::Corrupt)?;
+        Ok(data_dir)
     }
 
     /// Returns the path of the data directory.
@@ -434,7 +433,7 @@ impl DataDir {
             Err(e) => return Err(LogError::io("create", &dir)(e)),
         };
         if is_new {
-            self.remove_stale_recovery_point(tp)?;
+            self.recovery_points.save_removals()?;
         } else if topic == METADATA_TOPIC {
             self.repair_identity(topic, tp)?;
         }
@@ -443,19 +442,6 @@ impl DataDir {
             (&self.context, &self.recovery_points, &self.last_run_for(tp));
         LogRecovery { context, dir, tp, config, recovery_points, last_run, is_new, should_skip_damage, now }
             .open()
-    }
-
-    /// Removes the recovery point of `tp` if the previous process deleted that log. Such a point remains if the
-    /// process crashed before it wrote the recovery points file. If the replica is assigned to this node again,
-    /// the stale point would make its new, empty log look corrupt.
-    fn remove_stale_recovery_point(&self, tp: TopicPartition) -> Result<(), LogError> {
-        if self.recovery_points.point(tp).is_some()
-            && self.previously_deleted.contains(&self.path.join(identity::deleted_dir_name(tp)))
-        {
-            self.recovery_points.remove(tp);
-            self.recovery_points.write()?;
-        }
-        Ok(())
     }
 
     /// Checks that `partition.metadata` in `dir` contains this topic's id, not that of another topic of the

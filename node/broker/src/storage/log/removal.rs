@@ -17,6 +17,7 @@ use super::{Log, LogDirEntry};
 use crate::storage::disk::{Disk, EntryKind, copy_file};
 use highwater_core::ids::TopicPartition;
 use highwater_core::metadata::METADATA_TOPIC;
+use highwater_core::sorted::SortedSet;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -147,14 +148,35 @@ impl DataDir {
         std::mem::take(&mut self.newly_deleted())
     }
 
+    /// Removes the recovery points of the logs that the previous process deleted. They remain if that process
+    /// crashed before it wrote the recovery points file.
+    pub(super) fn remove_stale_recovery_points(&self) -> Result<(), LogError> {
+        let deleted: SortedSet<PathBuf> = self.newly_deleted().iter().map(|log| log.dir.clone()).collect();
+        let was_deleted = |tp: &TopicPartition| deleted.contains(&self.path().join(deleted_dir_name(*tp)));
+        let mut stale: SortedSet<_> =
+            self.recovery_points().all().into_iter().map(|(tp, _)| tp).filter(was_deleted).collect();
+        if stale.is_empty() {
+            return Ok(());
+        }
+        // The replica may have been assigned to this node again.
+        for LogDirEntry { partition, topic_id, .. } in self.logs()? {
+            stale.remove(&TopicPartition { topic_id: topic_id.unwrap_or_default(), partition });
+        }
+        stale.iter().for_each(|tp| self.recovery_points().remove(*tp));
+        Ok(())
+    }
+
     /// Removes the files and the directory of a deleted log.
     pub fn remove_deleted(&self, dir: &Path) -> Result<(), LogError> {
+        // Until now, the directory has shown the next process that the log's recovery point is stale.
+        self.recovery_points().save_removals()?;
         remove_dir(self.disk(), dir)
     }
 
     /// Deletes a log's files without renaming its directory, and then removes the directory if possible. A
     /// mount point stays, empty.
     fn delete_in_place(&self, dir: &Path) -> Result<(), LogError> {
+        self.recovery_points().save_removals()?;
         remove_files(self.disk(), dir)?;
         if let Err(error) = self.disk().remove_dir(dir) {
             tracing::warn!(dir = %dir.display(), %error, "failed to remove the empty directory of a deleted log");

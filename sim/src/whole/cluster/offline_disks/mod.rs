@@ -18,14 +18,12 @@ mod data_dir;
 mod directories;
 pub(super) mod edit;
 mod files;
-mod former_replicas;
 mod limits;
 mod lost_logs;
 mod metadata;
 mod opening;
 mod refusals;
 
-pub(super) use former_replicas::FormerReplicas;
 pub(super) use lost_logs::LostLog;
 
 use super::SimCluster;
