@@ -26,8 +26,8 @@ pub(super) struct SalvagedMetadata {
     pub(super) last_epoch: LeaderEpoch,
     /// The timestamp of the last replayed metadata batch; `None` if no batch was replayed.
     pub(super) changed_at: Option<Timestamp>,
-    /// The segment at which reading stopped because of damage or a gap, or an unreadable snapshot that is newer
-    /// than the salvaged metadata. `None` if no damage was found.
+    /// The segment at which reading stopped because of damage or a gap, a segment with a damaged epoch, or an
+    /// unreadable snapshot that is newer than the salvaged metadata. `None` if no damage was found.
     pub(super) damaged: Option<PathBuf>,
 }
 
@@ -61,7 +61,7 @@ pub(super) fn read_metadata(disk: &dyn Disk, dir: &Path) -> Result<SalvagedMetad
             continue;
         }
         let is_intact = match read_all(disk, path, SEGMENT_BYTES_MAX) {
-            Ok(bytes) => salvaged.replay_segment(&Bytes::from(bytes))?,
+            Ok(bytes) => salvaged.replay_segment(path, &Bytes::from(bytes))?,
             Err(_) => false,
         };
         if !is_intact {
@@ -78,7 +78,7 @@ pub(super) fn read_metadata(disk: &dyn Disk, dir: &Path) -> Result<SalvagedMetad
 impl SalvagedMetadata {
     /// Applies a segment's batches to the salvaged metadata image, skipping those that it already covers.
     /// Returns `false` if it stopped at an offset gap or at damage.
-    fn replay_segment(&mut self, bytes: &Bytes) -> Result<bool, MetadataError> {
+    fn replay_segment(&mut self, path: &Path, bytes: &Bytes) -> Result<bool, MetadataError> {
         let mut position = 0;
         for batch in LogBatch::split(bytes.clone()).map_while(Result::ok) {
             let header = &batch.header;
@@ -88,6 +88,10 @@ impl SalvagedMetadata {
             }
             if header.base_offset != self.image.offset() {
                 return Ok(false);
+            }
+            if header.leader_epoch < self.last_epoch {
+                // No checksum covers an epoch, so the records are intact. But opening the log could truncate them.
+                self.damaged = Some(path.to_owned());
             }
             self.replay_batch(&batch)?;
         }
