@@ -251,7 +251,7 @@ guards! {
     /// a replica whose files were removed or shortened does not count as complete (oracle O7: every replica
     /// that may be elected has all committed records).
     RecordedEndReached,
-    /// Checks that a sealed segment still has the size at which it was sealed, so that lost batches are not taken
+    /// Checks that no segment was shortened or removed since it was sealed, so that lost batches are not taken
     /// for a gap that compaction has left (oracle O62: a loss is reported).
     SealedSegmentComplete,
     /// Ensures that a node whose metadata are damaged takes a new directory id in the quorum, so it cannot vote

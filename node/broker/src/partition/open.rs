@@ -205,7 +205,7 @@ impl PartitionOpener<'_> {
         if let Some(truncation) = &report.truncated_tail {
             tracing::warn!(topic = %self.topic, partition = self.id.partition.0, "{truncation}");
         }
-        let (recovery, replayed_bytes) = loop {
+        let LogReplay { recovery, from, replayed_bytes } = loop {
             match replay(self.checkpoint.as_ref(), &mut log) {
                 Err(PartitionOpenError::Log(LogError::Corrupt(suspect))) if self.keep_damaged => {
                     // Record the damage, and replay again without the unreadable range.
@@ -225,6 +225,9 @@ impl PartitionOpener<'_> {
         let producer_snapshot =
             self.pointer.filter(ManifestPointer::is_tiered).and_then(|_| log.producer_snapshot_file().read());
         let mut state = LockedPartitionState::new(replica, log, self.coordinators);
+        if report.lost.iter().any(|damage| damage.next_offset > from) {
+            state.disable_checkpoints();
+        }
         if let Some(pointer) = self.pointer {
             state.cell.handle_input(now, ReplicaInput::Pointer(pointer));
         }
@@ -250,12 +253,16 @@ impl PartitionOpener<'_> {
     }
 }
 
-/// Rebuilds the replica's state from the checkpoint and the log. Also returns the total size of the replayed
-/// batches.
-fn replay(
-    checkpoint: Option<&ReplicaCheckpoint>,
-    log: &mut Log,
-) -> Result<(ReplicaRecovery, u64), PartitionOpenError> {
+/// The state that a replay of a log has rebuilt.
+struct LogReplay {
+    recovery: ReplicaRecovery,
+    /// The offset at which the replay started. A checkpoint supplied the state before it.
+    from: Offset,
+    replayed_bytes: u64,
+}
+
+/// Rebuilds the replica's state from the checkpoint and the log.
+fn replay(checkpoint: Option<&ReplicaCheckpoint>, log: &mut Log) -> Result<LogReplay, PartitionOpenError> {
     let (mut recovery, from) = start_recovery(checkpoint, log);
     let mut replayed_bytes = 0;
     if from < log.end() {
@@ -263,11 +270,17 @@ fn replay(
             let mut header = batch?.header;
             header.producer_id =
                 planted!(ProducersRebuilt, highwater_core::ids::ProducerId::NONE, header.producer_id);
-            recovery.observe(&header, log.content_of(&header)?).map_err(PartitionOpenError::Corrupt)?;
+            if let Err(inconsistency) = recovery.observe(&header, log.content_of(&header)?) {
+                // This batch or the one before it may be damaged. Reading them locates the damage, so that the
+                // last copy of a log can skip it.
+                log.read_batch(header.base_offset.plus(-1))?;
+                log.read_batch(header.base_offset)?;
+                return Err(PartitionOpenError::Corrupt(inconsistency));
+            }
             replayed_bytes += header.size_bytes() as u64;
         }
     }
-    Ok((recovery, replayed_bytes))
+    Ok(LogReplay { recovery, from, replayed_bytes })
 }
 
 /// Derives the producer state by scanning the entire log. A replica's producer state must always match such a
@@ -396,6 +409,9 @@ mod tests {
         );
         assert_eq!(producers.first_unstable_offset(), Some(Offset(5)));
         assert_eq!(scan_producers(&log).unwrap(), producers);
-        assert_eq!(replay(None, &mut log).unwrap().0.finish(log.end(), log.end()).producers, producers);
+        assert_eq!(
+            replay(None, &mut log).unwrap().recovery.finish(log.end(), log.end()).producers,
+            producers
+        );
     }
 }

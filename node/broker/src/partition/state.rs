@@ -23,6 +23,7 @@ pub(super) struct LockedPartitionState {
     pub(super) storage: PartitionStorage,
     /// The log end offset at the last checkpoint, or −1 to force a new checkpoint.
     checkpoint_end: Offset,
+    are_checkpoints_enabled: bool,
     /// The ranges of lost offsets that were last reported to the node.
     lost: Vec<LostRange>,
 }
@@ -30,7 +31,13 @@ pub(super) struct LockedPartitionState {
 impl LockedPartitionState {
     pub(super) fn new(replica: Replica, log: Log, coordinators: Coordinators<()>) -> Self {
         let cell = PartitionCell::new(replica, coordinators);
-        Self { cell, storage: PartitionStorage::new(log), checkpoint_end: Offset(-1), lost: Vec::new() }
+        Self {
+            cell,
+            storage: PartitionStorage::new(log),
+            checkpoint_end: Offset(-1),
+            are_checkpoints_enabled: true,
+            lost: Vec::new(),
+        }
     }
 
     /// Returns the number of requests that wait for a reply, and the number of fetches that wait for a wake-up.
@@ -99,13 +106,22 @@ impl LockedPartitionState {
         Some(&self.lost)
     }
 
+    /// Prevents checkpoints, because the replica's state was rebuilt without some lost batches. If an operator
+    /// restores them, the next start must replay them: they may have aborted a transaction.
+    pub(super) const fn disable_checkpoints(&mut self) {
+        self.are_checkpoints_enabled = false;
+    }
+
     /// Builds a checkpoint of the producer state and leader epochs at the log end offset. Returns `None` while
     /// an append is in flight, if the replica is permanently offline, if no batch ends at the log end offset,
-    /// or if disk I/O for the checkpoint fails.
+    /// if checkpoints are disabled, or if disk I/O for the checkpoint fails.
     ///
     /// If the log has grown enough, also saves the checkpoint to a snapshot file, from which the producer state
     /// can be rebuilt after a truncation.
     pub(super) fn checkpoint(&mut self) -> Option<open::ReplicaCheckpoint> {
+        if !self.are_checkpoints_enabled {
+            return None;
+        }
         let replica = self.cell.replica();
         let producers = replica.producers_snapshot()?;
         let end = replica.log_end();

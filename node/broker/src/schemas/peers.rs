@@ -158,7 +158,8 @@ impl SchemaRegistryService {
     ) {
         let ForwardedCallHeader { correlation, method, target, principal, host, timeout_ms } = header;
         let call = SchemaCall { method, target, body, principal: principal.into(), host };
-        let (now, timeout) = (self.clock.mono(), Duration::from_millis(timeout_ms.into()));
+        let now = self.clock.mono();
+        let timeout = Duration::from_millis(timeout_ms.into());
         let time_left = remote_deadline.map_or(Ok(timeout), |deadline| deadline.time_left(now));
         let attempt = match time_left {
             Ok(time_left) => self.parse_and_serve(&call, now + time_left).await,

@@ -218,6 +218,8 @@ impl Verify<'_> {
         judged: &mut LogVerdict,
     ) -> Result<bool, CliError> {
         let is_last = next_base.is_none();
+        // The broker no longer reads a segment below the log start, and is about to remove it.
+        let is_deleted = next_base.zip(progress.point).is_some_and(|(end, point)| end <= point.log_start);
         let failed = |error| CliError::new(format!("{} cannot be read: {error}", segment.path.display()));
         let mut walk = match Walk::open(&segment.path) {
             Ok(walk) => walk,
@@ -232,12 +234,10 @@ impl Verify<'_> {
             judged.find(true, &segment.path, 0, segment.base.0, cause);
         }
         let mut index = self.index(segment, is_last, progress, judged);
-        // A broker never seals an empty segment. A power loss can shorten only a segment that was not flushed.
-        let lost_until = next_base.filter(|end| {
-            let sealed_size = index.as_ref().and_then(|index| index.sealed_size(*end));
-            let is_flushed = progress.point.is_some_and(|point| *end <= point.flushed);
-            is_flushed && (walk.len == 0 || sealed_size.is_some_and(|size| size > walk.len))
-        });
+        // A power loss can shorten a segment that was not flushed.
+        let flushed_end = next_base.filter(|end| progress.point.is_none_or(|point| *end <= point.flushed));
+        let loss =
+            flushed_end.and_then(|end| Some((IndexFile::find_loss(index.as_ref(), walk.len, end)?, end)));
         loop {
             let position = walk.position;
             let mut hold = |end: u64, header: Option<&BatchHeader>, next: Offset, judged: &mut LogVerdict| {
@@ -252,15 +252,15 @@ impl Verify<'_> {
                 }
             };
             let cause = match walk.next().map_err(failed)? {
-                Next::End => match lost_until.filter(|end| next < *end) {
-                    Some(end) => {
-                        format!("the file was shortened, and has lost everything up to offset {end}")
-                    }
-                    None => {
+                Next::End => {
+                    let Some((loss, end)) = loss.filter(|(_, end)| next < *end && !is_deleted) else {
                         hold(position, None, next, judged);
                         break;
-                    }
-                },
+                    };
+                    let lost = loss.to_corruption(&segment.path, position, next, end);
+                    judged.find(true, &lost.path, lost.position, next.0, lost.cause);
+                    return Ok(false);
+                }
                 Next::Fault(cause) => cause,
                 Next::Batch(found) => match self.check(&found, next, progress.epoch) {
                     Some(cause) => cause,
@@ -283,7 +283,7 @@ impl Verify<'_> {
             let is_corruption = !is_last || was_flushed;
             progress.next = Some(next);
             // A running broker is just writing there.
-            if is_corruption || !self.is_live {
+            if !is_deleted && (is_corruption || !self.is_live) {
                 judged.find(is_corruption, &segment.path, position, next.0, cause);
             }
             return Ok(false);

@@ -69,21 +69,24 @@ impl Log {
     }
 
     /// Loads the `.txnindex` files that [`Log::save_aborted`] wrote, except those whose abort markers are all
-    /// below the log start offset. Returns `None` if a needed file or its segment is missing, or if the file is
-    /// unreadable or does not match its checksum.
+    /// below the log start offset. Returns `None` if a needed file is missing, is unreadable or does not match
+    /// its checksum.
     pub(crate) fn load_aborted(&mut self, files: &[TxnIndexChecksum]) -> Option<AbortedIndex> {
         let mut entries = Vec::new();
         for expected in files.iter().filter(|file| file.marker_last >= self.log_start) {
-            let segment_index =
-                self.segments.binary_search_by_key(&expected.segment, |segment| segment.base).ok()?;
             let path = self.dir.join(file_name(expected.segment, ABORTED_EXTENSION));
             let file = self.context.disk.open(&path, OpenMode::Read).ok()?;
             let file_len = file.len().ok()?;
             let mut bytes =
                 vec![0; expected.entries.checked_mul(ENTRY_BYTES).filter(|len| *len as u64 <= file_len)?];
             read_exact_at(&*file, &mut bytes, 0).ok()?;
-            self.segments[segment_index].aborted =
-                Some((crc32c(&bytes) == expected.crc).then_some(*expected)?);
+            if crc32c(&bytes) != expected.crc {
+                return None;
+            }
+            // If the segment's file is lost, its entries still keep aborted records from consumers.
+            if let Ok(index) = self.segments.binary_search_by_key(&expected.segment, |segment| segment.base) {
+                self.segments[index].aborted = Some(*expected);
+            }
             entries.extend(bytes.as_chunks().0.iter().map(decode));
         }
         Some(entries.into())

@@ -1,96 +1,99 @@
-//! Detects the records that are missing between two segments when a log is opened.
+//! Detects the records that are missing between two segments, for recovery and for `highwater log verify`.
 //!
 //! A gap in the offsets proves no loss, because a follower copies the gaps of a compacted log, and can be
-//! truncated into one. The evidence is the last entry of a sealed segment's index, the *seal*, which records the
-//! segment's size and end offset.
+//! truncated into one. The evidence is the last entry of a sealed segment's index, which records the segment's size
+//! and end offset. An index is never guaranteed to be current, so callers also check that the segment's batches end
+//! before the next segment starts.
 
 use super::LogDamage;
-use super::checkpoint::RecoveryPoint;
 use super::error::{Corruption, LogError};
 use super::file::SegmentFile;
-use super::recovery::{LogRecovery, RecoveryReport};
-use super::segment::{LOG_EXTENSION, Segment, file_name};
-use super::verification::DamagedRange;
+use super::index::IndexEntry;
+use super::recovery::{LogRecovery, RecoveryReport, SegmentScan};
+use super::segment::{LOG_EXTENSION, file_name};
+use super::verification::{DamagedRange, hole_at};
 use highwater_core::guard;
-use highwater_core::ids::{LeaderEpoch, Offset};
-use std::sync::Arc;
+use highwater_core::ids::Offset;
+use std::path::Path;
+
+/// The way in which the records before a segment were lost.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SegmentLoss {
+    /// The previous segment's file was emptied or truncated.
+    Shortened,
+    /// At least one segment file was removed.
+    Removed,
+}
+
+impl SegmentLoss {
+    /// Looks for a loss between a segment of `len` bytes, whose index ends with `last_entry`, and the segment that
+    /// starts at `next_base`.
+    pub(super) fn detect(len: u64, last_entry: Option<IndexEntry>, next_base: Offset) -> Option<Self> {
+        // A log never seals an empty segment.
+        if len == 0 {
+            return Some(Self::Shortened);
+        }
+        let entry = last_entry?;
+        let indexed_len = u64::from(entry.position);
+        let missing = next_base.0 - entry.base_offset.0;
+        // A log may legitimately skip more offsets than one segment can span.
+        let could_be_a_segment = (1..=i64::from(i32::MAX)).contains(&missing);
+        if indexed_len > len && missing >= 0 {
+            Some(Self::Shortened)
+        } else {
+            (indexed_len == len && could_be_a_segment).then_some(Self::Removed)
+        }
+    }
+
+    /// Describes the loss of the offsets from `offset` up to `next_base`. They follow the `len` bytes of the segment
+    /// file at `path`.
+    pub fn to_corruption(self, path: &Path, len: u64, offset: Offset, next_base: Offset) -> Corruption {
+        let (path, position, what) = match self {
+            Self::Shortened => (path.to_owned(), len, "was shortened"),
+            Self::Removed => (path.with_file_name(file_name(offset, LOG_EXTENSION)), 0, "is missing"),
+        };
+        let cause = format!("the file {what}, so the records before offset {next_base} are lost");
+        Corruption { path, position, offset, cause }
+    }
+}
 
 impl LogRecovery<'_> {
-    /// Whether everything below the segment that starts at `next_base` has survived the last stop, so that a crash
-    /// cannot explain a gap before that segment.
-    pub(super) fn is_preserved_below(&self, next_base: Offset, point: RecoveryPoint) -> bool {
-        next_base <= point.flushed || self.last_run.is_page_cache_intact
+    /// Returns the loss that the index shows between the segment at `base` and the one at `next_base`.
+    pub(super) fn find_loss(&self, (base, len): (Offset, u64), next_base: Offset) -> Option<SegmentLoss> {
+        // Stale entries may follow the index's real end, so also try the last entry within the file.
+        let loss = [u64::MAX, len].into_iter().find_map(|position_max| {
+            let last_entry = self.load_index(base, position_max).and_then(|index| index.last());
+            SegmentLoss::detect(len, last_entry, next_base)
+        });
+        if guard!(SealedSegmentComplete, loss.is_none()) { None } else { loss }
     }
 
-    /// Checks that no segment file is missing after a sealed segment below the recovery point, by comparing the
-    /// end offset in its index with the next segment's base offset. Passes if the index is missing or
-    /// incomplete, or if the gap has more offsets than one segment can span.
-    pub(super) fn check_next_segment_exists(
-        &self,
-        (base, len): (Offset, u64),
-        next_base: Option<Offset>,
-        point: RecoveryPoint,
-    ) -> Result<(), LogError> {
-        let Some(next) = next_base.filter(|next| *next <= point.flushed) else { return Ok(()) };
-        let seal = self.load_index(base, len).and_then(|index| index.last());
-        let Some(seal) = seal.filter(|seal| u64::from(seal.position) == len && len > 0) else {
-            return Ok(());
-        };
-        // A log may legitimately skip more offsets than one segment can span.
-        let missing = next.0 - seal.base_offset.0;
-        if missing <= 0 || missing > i64::from(i32::MAX) {
-            return Ok(());
-        }
-        let path = self.dir.join(file_name(seal.base_offset, LOG_EXTENSION));
-        let cause = format!("the file is gone, and with it everything up to {next}");
-        Err(LogError::Corrupt(Corruption { path, position: 0, offset: seal.base_offset, cause }))
-    }
-
-    /// Handles a sealed segment that was emptied or truncated between two batches. Returns `None` for any other
-    /// segment; the ordinary scan finds a truncation inside a batch.
+    /// Handles `loss` after `scan` has reached the end of the segment in `file`.
     ///
     /// # Errors
-    /// [`LogError::Corrupt`] for such a segment, unless the caller chose to skip damage. In that case the lost
-    /// offsets are added to `report`, and readers of the returned segment get an error for them.
-    pub(super) fn open_shortened(
+    /// [`LogError::Corrupt`] if records are missing, unless the caller chose to skip damage. In that case the lost
+    /// offsets are added to `report`, and `scan` ends with a damaged range that stands for them.
+    pub(super) fn confirm_loss(
         &self,
-        (base, len): (Offset, u64),
-        next_base: Option<Offset>,
-        point: RecoveryPoint,
-        file: &Arc<SegmentFile>,
+        loss: SegmentLoss,
+        next_base: Offset,
+        file: &SegmentFile,
+        scan: &mut SegmentScan,
         report: &mut RecoveryReport,
-    ) -> Result<Option<Segment>, LogError> {
-        let Some(next) = next_base.filter(|next| self.is_preserved_below(*next, point)) else {
-            return Ok(None);
-        };
-        if guard!(SealedSegmentComplete, !self.was_longer((base, len), next)) {
-            return Ok(None);
+    ) -> Result<(), LogError> {
+        let len = scan.position;
+        let is_already_reported = hole_at(&file.verification().holes(), len.saturating_sub(1)).is_some();
+        if scan.end >= next_base || is_already_reported {
+            return Ok(());
         }
-        // Confirm the loss in the segment itself, because an index is never guaranteed to be current.
-        let index = self.new_index(base);
-        let scan = self.scan_from_index(base, len, point.flushed, LeaderEpoch::NONE, file, index)?;
-        if scan.fault.is_some() || scan.end >= next {
-            return Ok(None);
-        }
-        let cause = format!("the file was shortened, and has lost everything up to offset {next}");
-        let corruption = self.corruption_at(file, len, scan.end, cause);
+        let corruption = loss.to_corruption(&file.path(), len, scan.end, next_base);
         if !self.should_skip_damage {
             return Err(LogError::Corrupt(corruption));
         }
-        report.lost.push(LogDamage { corruption, next_offset: next });
-        // One damaged byte beyond the file's end stands for the lost batches. The new seal includes that byte, so
-        // the next recovery finds the loss again.
-        let size = len + 1;
-        file.verification().add_hole(DamagedRange { from: len, to: size });
-        self.build_segment(base, next, size, file.clone(), scan.index, true).map(Some)
-    }
-
-    /// Whether the segment that ends at `next_base` had more than `len` bytes when it was sealed. A log never
-    /// seals an empty segment.
-    fn was_longer(&self, (base, len): (Offset, u64), next_base: Offset) -> bool {
-        let last_entry = || self.load_index(base, u64::MAX)?.last();
-        len == 0
-            || last_entry()
-                .is_some_and(|seal| seal.base_offset == next_base && u64::from(seal.position) > len)
+        report.lost.push(LogDamage { corruption, next_offset: next_base });
+        // Reads stop only at a damaged range, so the segment gets one of a single byte beyond its file's end.
+        scan.position = len + 1;
+        file.verification().add_hole(DamagedRange { from: len, to: scan.position });
+        Ok(())
     }
 }

@@ -21,6 +21,7 @@ mod lookup;
 
 use super::error::LogError;
 use super::file::{OpenFiles, SegmentFile};
+use super::gaps::SegmentLoss;
 use crate::storage::disk::{Disk, read_exact_at};
 use highwater_core::batch::{BatchHeader, crc32c};
 use highwater_core::guard;
@@ -341,10 +342,10 @@ impl IndexFile {
         IndexFileMatch::Own(Self { seed, entries, check, last_entry })
     }
 
-    /// Returns the size that the segment had when it was sealed at the offset `end`, or `None` if the index has no
-    /// such seal.
-    pub fn sealed_size(&self, end: Offset) -> Option<u64> {
-        self.last_entry.filter(|seal| seal.base_offset == end).map(|seal| u64::from(seal.position))
+    /// Looks for records that are missing between a segment of `len` bytes, whose index is `index`, and the segment
+    /// that starts at `next_base`. They are lost if the segment's batches end before `next_base`.
+    pub fn find_loss(index: Option<&Self>, len: u64, next_base: Offset) -> Option<SegmentLoss> {
+        SegmentLoss::detect(len, index.and_then(|index| index.last_entry), next_base)
     }
 
     /// Verifies a segment's batches against this index's checksums, one batch per call. Pass each batch's file
@@ -378,6 +379,8 @@ pub(super) struct SegmentIndex {
     file: Option<Arc<SegmentFile>>,
     /// Whether entries were saved since the last call of [`SegmentIndex::take_unsynced`].
     is_unsynced: bool,
+    /// Whether the unsaved entries must stay in memory; see [`SegmentIndex::keep_in_memory`].
+    is_memory_only: bool,
     identity: IndexIdentity,
     seed: u32,
     interval_bytes: u32,
@@ -417,6 +420,7 @@ impl SegmentIndex {
             path,
             file: None,
             is_unsynced: false,
+            is_memory_only: false,
             identity,
             seed,
             interval_bytes,
@@ -560,9 +564,15 @@ impl SegmentIndex {
         self.unsaved.len() >= UNSAVED_ENTRIES_MAX
     }
 
+    /// Stops writing entries to the index file, because they describe a damaged segment. Recovery then scans that
+    /// segment at each start.
+    pub(super) const fn keep_in_memory(&mut self) {
+        self.is_memory_only = true;
+    }
+
     /// Writes the unsaved index entries. The first write creates the file.
     pub(super) fn save(&mut self) -> Result<(), LogError> {
-        if self.unsaved.is_empty() {
+        if self.unsaved.is_empty() || self.is_memory_only {
             return Ok(());
         }
         self.write_unsaved().map_err(LogError::io("write", &self.path))
@@ -627,6 +637,8 @@ impl SegmentIndex {
     /// Drops the index entries at or after `position`, without changing the file. The caller must then pass the
     /// batches from [`SegmentIndex::resume_position`] on to [`SegmentIndex::observe`] again.
     pub(super) fn truncate(&mut self, position: u64) {
+        // The segment will get other batches, which the old index file does not describe.
+        self.is_memory_only = false;
         while self.unsaved.last().is_some_and(|e| u64::from(e.position) >= position) {
             self.unsaved.pop();
         }

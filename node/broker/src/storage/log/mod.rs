@@ -79,6 +79,7 @@ pub use file::{FileRegion, OpenFiles, SegmentFile};
 pub use flush::{FlushJob, FlushScope, FlushTicket, LogStartTicket, SyncTarget};
 pub(crate) use markers::CleanerTransactionState;
 // This export is for the command line, which is not part of a simulated node.
+pub use gaps::SegmentLoss;
 pub use index::{IndexFile, IndexFileMatch};
 
 pub(crate) use identity::parse_topic_id;

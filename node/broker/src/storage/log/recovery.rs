@@ -22,6 +22,7 @@ use super::checkpoint::{LastRun, RecoveryPoint, RecoveryPoints, RecoveryPosition
 use super::error::{Corruption, LogError};
 use super::file::SegmentFile;
 use super::flush::FlushState;
+use super::gaps::SegmentLoss;
 use super::index::{HEADER_BYTES, IndexFile, IndexFileMatch, SegmentIndex};
 use super::rewrite::BatchRewriter;
 use super::scan::{BatchFault, BatchScanner, HeaderIter, ScannedBatch, find_next_intact_batch};
@@ -113,17 +114,19 @@ struct SegmentExtent {
     len: u64,
     next_base: Option<Offset>,
     later_bytes: u64,
+    /// The loss that the index shows before the next segment, which the scan has yet to confirm.
+    loss: Option<SegmentLoss>,
 }
 
 /// The result of scanning a segment's batches: the position, offset and epoch at which the scan stopped, and
 /// the defect that stopped it, if any.
 pub(super) struct SegmentScan {
     base: Offset,
-    pub(super) index: SegmentIndex,
+    index: SegmentIndex,
     pub(super) position: u64,
     pub(super) end: Offset,
     pub(super) epoch: LeaderEpoch,
-    pub(super) fault: Option<BatchFault>,
+    fault: Option<BatchFault>,
     bytes_read: u64,
 }
 
@@ -351,18 +354,15 @@ impl LogRecovery<'_> {
         while let Some((&base, &len)) = later.next() {
             let next_base = later.peek().map(|(next, _)| **next);
             let file = self.file(base, LOG_EXTENSION);
-            let sealed = match self.open_trusted(base, len, next_base, point, &file) {
-                None => self.open_shortened((base, len), next_base, point, &file, report)?,
-                trusted => trusted,
-            };
-            if let Some(segment) = sealed {
+            if let Some(segment) = self.open_trusted(base, len, next_base, point, &file) {
                 epoch = epoch.max(segment.index.epoch());
                 segments.push(segment);
                 continue;
             }
-            self.check_next_segment_exists((base, len), next_base, point)?;
+            let preserved_end = next_base.filter(|next| self.is_preserved_below(*next, point));
+            let loss = preserved_end.and_then(|next| self.find_loss((base, len), next));
             let later_bytes: u64 = later.clone().map(|(_, len)| *len).sum();
-            let extent = SegmentExtent { len, next_base, later_bytes };
+            let extent = SegmentExtent { len, next_base, later_bytes, loss };
             let (scan, fault) = self.scan_and_classify(base, &extent, point, epoch, &file, report)?;
             epoch = scan.epoch;
             match fault {
@@ -409,17 +409,27 @@ impl LogRecovery<'_> {
         file: &Arc<SegmentFile>,
         report: &mut RecoveryReport,
     ) -> Result<(SegmentScan, Option<BatchFault>), LogError> {
-        let SegmentExtent { len, next_base, later_bytes } = *extent;
+        let SegmentExtent { len, next_base, later_bytes, loss } = *extent;
         let required_end = next_base.map_or(point.flushed, |next| next.min(point.flushed));
         loop {
             let index_tracker = IndexRebuildTracker {
                 is_expected: next_base.is_some(),
                 rebuilt: &mut report.indexes_rebuilt,
             };
-            let scan =
-                self.scan_segment((base, len), (point.flushed, required_end), epoch, file, index_tracker)?;
+            let mut scan = match loss {
+                // The index file is the evidence of the loss, so this scan must not modify it.
+                Some(_) => {
+                    self.scan_from_index(base, len, point.flushed, epoch, file, self.new_index(base))?
+                }
+                None => {
+                    self.scan_segment((base, len), (point.flushed, required_end), epoch, file, index_tracker)?
+                }
+            };
             report.bytes_read += scan.bytes_read;
             let Some(fault) = scan.fault.clone().or_else(|| self.check_gap(&scan, next_base, point)) else {
+                if let Some((loss, next_base)) = loss.zip(next_base) {
+                    self.confirm_loss(loss, next_base, file, &mut scan, report)?;
+                }
                 return Ok((scan, None));
             };
             match self.check_torn_tail(&scan, &fault, len, later_bytes, point, file) {
@@ -486,7 +496,7 @@ impl LogRecovery<'_> {
     }
 
     /// Returns an empty index for the segment that starts at `base`. It replaces the index file when it is saved.
-    pub(super) fn new_index(&self, base: Offset) -> SegmentIndex {
+    fn new_index(&self, base: Offset) -> SegmentIndex {
         SegmentIndex::new(
             self.context.disk.clone(),
             self.context.files.clone(),
@@ -548,7 +558,7 @@ impl LogRecovery<'_> {
         Err(LogError::Corrupt(self.corruption_at(&file, 0, base, cause)))
     }
 
-    pub(super) fn scan_from_index(
+    fn scan_from_index(
         &self,
         base: Offset,
         len: u64,
@@ -617,7 +627,7 @@ impl LogRecovery<'_> {
     /// Checks that the next segment starts where the valid batches of the scanned segment end, and returns the
     /// defect if it does not. Compaction can leave a gap between segments. A gap is therefore accepted if a
     /// crash cannot have caused it: it lies below the recovery point, or the page cache is intact.
-    /// The module [`gaps`](super::gaps) has already rejected the gaps that are known to be losses.
+    /// The module [`gaps`](super::gaps) finds the losses among the accepted gaps.
     fn check_gap(
         &self,
         scan: &SegmentScan,
@@ -627,6 +637,12 @@ impl LogRecovery<'_> {
         let next = next_base?;
         let is_contiguous = next == scan.end || (next > scan.end && self.is_preserved_below(next, point));
         (!is_contiguous).then_some(BatchFault::Discontinuous { base_offset: next, epoch: LeaderEpoch::NONE })
+    }
+
+    /// Whether everything below the segment that starts at `next_base` has survived the last stop, so that a crash
+    /// cannot explain a gap before that segment.
+    fn is_preserved_below(&self, next_base: Offset, point: RecoveryPoint) -> bool {
+        next_base <= point.flushed || self.last_run.is_page_cache_intact
     }
 
     /// Checks that a crash can explain `fault`, so that the log may be truncated there. Otherwise returns a
@@ -671,7 +687,7 @@ impl LogRecovery<'_> {
         self.sync_dir()
     }
 
-    pub(super) fn build_segment(
+    fn build_segment(
         &self,
         base: Offset,
         end: Offset,
@@ -682,6 +698,10 @@ impl LogRecovery<'_> {
     ) -> Result<Segment, LogError> {
         let mut segment = Segment::with_files(base, end, size, file, index, self.now);
         if is_sealed {
+            if !segment.file.verification().holes().is_empty() {
+                // The old index still fits the intact file, which an operator may put back.
+                segment.index.keep_in_memory();
+            }
             segment.seal(end)?;
         }
         Ok(segment)
@@ -714,13 +734,7 @@ impl LogRecovery<'_> {
         self.context.disk.sync_dir(&self.dir).now().map_err(LogError::io("sync", &self.dir))
     }
 
-    pub(super) fn corruption_at(
-        &self,
-        file: &SegmentFile,
-        position: u64,
-        offset: Offset,
-        cause: String,
-    ) -> Corruption {
+    fn corruption_at(&self, file: &SegmentFile, position: u64, offset: Offset, cause: String) -> Corruption {
         Corruption { path: file.path(), position, offset, cause }
     }
 }

@@ -60,3 +60,22 @@ fn a_sealed_segment_that_was_truncated_between_two_batches_is_corrupt() {
         assert_eq!(corruption.offset, Offset(2 * remaining_batches as i64));
     }
 }
+
+#[test]
+fn a_log_that_was_deleted_before_a_crash_can_be_created_again() {
+    for is_removed_before_the_crash in [false, true] {
+        let mut fixture = LogFixture::new(small_segments());
+        let (mut log, _) = fixture.open();
+        fill(&mut log, 10);
+        fixture.close(log);
+        let (mut log, _) = fixture.open();
+        fixture.dir().delete_log(&mut log).unwrap();
+        if is_removed_before_the_crash {
+            let deleted = fixture.dir().take_deleted();
+            fixture.dir().remove_deleted(&deleted[0].dir).unwrap();
+        }
+        fixture.crash(log);
+
+        assert_eq!(fixture.open().0.end(), Offset(0));
+    }
+}

@@ -56,6 +56,31 @@ async fn the_index_of_aborted_transactions_is_built_again() {
     }
 }
 
+#[tokio::test]
+async fn an_abort_marker_counts_again_when_its_lost_segment_is_put_back() {
+    let root = tempfile::tempdir().unwrap();
+    let serve = small(Serve::at(root.path())).set("highwater.segment.bytes.min=1024");
+    let broker = serve.start();
+    let client = Client::connect(broker.address()).await;
+    // Each batch gets a segment of its own.
+    client.create_topic(TOPIC, 1, &[("segment.bytes", "1024")]).await;
+    let mut writer = Writer::new(&client, "writer").await;
+    let visible = "c".repeat(1000);
+    writer.transact(&"a".repeat(1000), false).await;
+    writer.transact(&visible, true).await;
+    until("the commit is visible", async || committed(&broker) == visible).await;
+    broker.stop_cleanly();
+
+    let marker_segment = root.path().join("words-0/00000000000000000001.log");
+    let intact = std::fs::read(&marker_segment).unwrap();
+    std::fs::remove_file(&marker_segment).unwrap();
+    std::fs::remove_file(marker_segment.with_extension("txnindex")).unwrap();
+    serve.start().stop_cleanly();
+
+    std::fs::write(&marker_segment, intact).unwrap();
+    assert_eq!(committed(&serve.start()), visible);
+}
+
 /// redpanda#15672, redpanda#4824
 #[tokio::test]
 async fn compaction_drops_aborted_records_and_then_the_markers_without_records() {

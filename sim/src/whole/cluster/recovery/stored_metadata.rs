@@ -164,7 +164,7 @@ impl StoredMetadata {
             }
             MetadataDamage::BaseOffset => self.flip_bit(path, position + BASE_OFFSET_BYTE, rng),
             MetadataDamage::Truncation => {
-                edit::truncate(&self.disk, path, *position).expect("the file exists")
+                edit::truncate(&self.disk, path, *position).expect("the file exists");
             }
             _ => self.flip_bit(
                 path,

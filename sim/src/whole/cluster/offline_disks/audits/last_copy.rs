@@ -14,7 +14,7 @@ use crate::whole::workload::disaster_client::DisasterClient;
 use highwater_core::sorted::SortedMap;
 use std::io;
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// A way in which the only replica is damaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +31,12 @@ enum LastCopyDamage {
     DamageUnindexedBatch,
     RaiseEpoch,
     MisplaceIndex,
+}
+
+impl LastCopyDamage {
+    const fn affects_middle_segment(self) -> bool {
+        matches!(self, Self::RemoveMiddleSegment | Self::EmptyMiddleSegment | Self::ShortenMiddleSegment)
+    }
 }
 
 const ALL_DAMAGE: [LastCopyDamage; 10] = [
@@ -81,6 +87,10 @@ impl SurvivingLog {
     }
 }
 
+fn is_segment(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension == "log")
+}
+
 impl DisasterRun<'_> {
     pub(in crate::whole::cluster) async fn lose_last_copy_in_every_way(&mut self) -> Option<()> {
         for damage in ALL_DAMAGE {
@@ -122,12 +132,16 @@ impl DisasterRun<'_> {
         let damaged_files = self.log_contents(index, &client);
         self.start_and_register(index).await?;
 
-        // Without a usable checkpoint, the node meets the raised epoch while it replays the log, and gives up.
-        let has_given_up =
-            damage == LastCopyDamage::RaiseEpoch && self.replica(index, topic.key(0)).is_none();
-        let outcome = if has_given_up { ExpectedOutcome::Offline { remaining_end: None } } else { outcome };
         let (client, log) = match outcome {
-            ExpectedOutcome::Online(log) => (self.expect_survivors(index, client, &log).await?, log),
+            ExpectedOutcome::Online(log) => {
+                let client = self.expect_survivors(index, client, &log).await?;
+                if damage.affects_middle_segment() && self.rng.happens(500) {
+                    self.put_segments_back(index, &intact_files).await?;
+                    (client, SurvivingLog::ending_at(log.end))
+                } else {
+                    (client, log)
+                }
+            }
             ExpectedOutcome::Offline { remaining_end } => {
                 self.expect_offline(index, &client, &damaged_files).await?;
                 if damage == LastCopyDamage::MisplaceIndex {
@@ -200,7 +214,8 @@ impl DisasterRun<'_> {
                 Online(SurvivingLog::with_gap(segments[0].offsets.clone(), end))
             }
             LastCopyDamage::RemoveMiddleSegment => {
-                files.remove_segment(middle).map(|()| Offline { remaining_end: None })?
+                files.remove_segment(middle)?;
+                Online(SurvivingLog::with_gap(middle.offsets.clone(), end))
             }
             LastCopyDamage::EmptyMiddleSegment => {
                 files.empty_segment(middle, &mut self.rng)?;
@@ -275,8 +290,7 @@ impl DisasterRun<'_> {
         self.check(is_offline, "a log that lacks flushed records is in use, and nothing marks the gap")?;
         self.check(self.damage_count(index) > 0, "a log is offline, but no damage is counted")?;
         let files = self.log_contents(index, client);
-        let mut segments =
-            damaged_files.iter().filter(|(path, _)| path.extension().is_some_and(|it| it == "log"));
+        let mut segments = damaged_files.iter().filter(|(path, _)| is_segment(path));
         let is_unchanged = segments.all(|(path, contents)| files.get(path) == Some(contents));
         self.check(is_unchanged, "a node has changed a segment of the last copy that it does not open")
     }
@@ -306,6 +320,20 @@ impl DisasterRun<'_> {
         };
         self.start_and_register(index).await?;
         Some(SurvivingLog::ending_at(end))
+    }
+
+    /// Restarts the node at `index` with the intact segment files, but with the indexes that it has now.
+    async fn put_segments_back(
+        &mut self,
+        index: usize,
+        intact_files: &SortedMap<PathBuf, Vec<u8>>,
+    ) -> Option<()> {
+        self.cluster.stop(index).await;
+        let disk = self.cluster.machines[index].disk();
+        for (path, bytes) in intact_files.iter().filter(|(path, _)| is_segment(path)) {
+            edit::write(disk, path, bytes).expect("the log's directory exists");
+        }
+        self.start_and_register(index).await
     }
 
     /// Checks that a further restart changes nothing about `log`, and that new records continue at its end.
