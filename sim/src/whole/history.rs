@@ -6,11 +6,12 @@ use crate::shared::check::sharing::{LeaderTerm, ShareHistory};
 use crate::whole::client::TopicInfo;
 use bytes::Bytes;
 use highwater_broker::node::Node;
+use highwater_broker::partition::Partition;
 use highwater_core::ids::{ProducerId, Sequence};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_protocol::Uuid;
 use std::fmt::Display;
-use std::sync::Weak;
+use std::sync::{Arc, Weak};
 
 /// The maximum number of acknowledged batches that wait in `RunHistory::unchecked_acks` for the replication
 /// check. Further ones are not checked, but fewer than this arrive between two polls of the oracles.
@@ -377,6 +378,8 @@ pub struct RunHistory {
     pub leader_terms: SortedMap<PartitionKey, LeaderTerm>,
     /// The nodes that have started, keyed by node id.
     pub nodes: SortedMap<i32, Weak<Node>>,
+    /// The opened replicas that [`RunHistory::instance_number`] has numbered.
+    pub(crate) replica_instances: Vec<Weak<Partition>>,
     /// The logs that the simulator has corrupted on disk and that are not yet repaired, as pairs of node id and
     /// partition. The oracles do not check their contents.
     pub damaged_logs: SortedSet<(i32, PartitionKey)>,
@@ -408,6 +411,16 @@ pub struct RunHistory {
 }
 
 impl RunHistory {
+    /// Returns a number that distinguishes `replica` from other replicas, and from itself after it is reopened.
+    pub(crate) fn instance_number(&mut self, replica: &Arc<Partition>) -> u64 {
+        let replica = Arc::downgrade(replica);
+        let known = self.replica_instances.iter().position(|other| other.ptr_eq(&replica));
+        known.unwrap_or_else(|| {
+            self.replica_instances.push(replica);
+            self.replica_instances.len() - 1
+        }) as u64
+    }
+
     /// Reports a violation of `oracle`. Only the first violation of a run is retained.
     pub fn report_violation(&mut self, oracle: &'static str, description: impl Display) {
         self.violation

@@ -133,13 +133,14 @@ impl CommittedLog {
 
     /// Checks that a backup of this compacted log that ends at offset `end` has, for each key, the newest
     /// record committed before `end` or a later one (O75). A key may be missing if that record is a tombstone,
-    /// or precedes a gap in this log.
+    /// or precedes a gap in this log. Records in the ranges `lost` were damaged before their upload.
     ///
     /// `copy` maps each key to the offset of its newest committed record in the backup, including tombstones.
     pub(crate) fn check_values_at(
         &self,
         end: i64,
         copy: &SortedMap<bytes::Bytes, i64>,
+        lost: &[Range<Offset>],
     ) -> Result<(), String> {
         let mut newest = SortedMap::new();
         for batch in self.batches_within(0..end).iter().filter(|batch| self.is_visible(batch) == Some(true)) {
@@ -150,7 +151,11 @@ impl CommittedLog {
             let copy_offset = copy.get(key);
             // A gap may contain a newer record, or the tombstone of a key that the copy lacks.
             let may_be_absent = copy_offset.is_none() && (is_tombstone || offset < self.contiguous_from);
-            if !may_be_absent && copy_offset.is_none_or(|copy_offset| *copy_offset < offset) {
+            let is_marked_lost = lost.iter().any(|range| range.contains(&Offset(offset)));
+            if !may_be_absent
+                && !is_marked_lost
+                && copy_offset.is_none_or(|copy_offset| *copy_offset < offset)
+            {
                 return Err(format!(
                     "it ends at {end}, where the newest record of key {key:?} is at offset {offset}, and it has {copy_offset:?}"
                 ));

@@ -139,9 +139,14 @@ impl RunStore {
             .map_err(|description| ("O72", description))?;
         match log {
             Some(log) if is_compacted && pointer.has_records() => {
-                log.check_values_at(pointer.end.0, &stored.newest_offsets_by_key(id)).map_err(|description| {
-                    ("O75", format!("version {} of its backup: {description}", pointer.version))
-                })
+                let lost = Vec::from_iter(
+                    manifest.chunks.iter().filter_map(|chunk| chunk.lost_offsets(pointer.start)),
+                );
+                log.check_values_at(pointer.end.0, &stored.newest_offsets_by_key(id), &lost).map_err(
+                    |description| {
+                        ("O75", format!("version {} of its backup: {description}", pointer.version))
+                    },
+                )
             }
             _ => Ok(()),
         }

@@ -208,14 +208,14 @@ impl ShareGroupMember {
     }
 
     /// Returns the leader epoch of each assigned partition that `broker` currently leads, read directly from
-    /// the broker's replicas.
-    fn leader_epochs(&self, broker: i32) -> SortedMap<i32, i32> {
+    /// the broker's replicas, and the number of the replica's instance.
+    fn leader_epochs(&self, broker: i32) -> SortedMap<i32, (i32, u64)> {
         let node = self.client.world.history().nodes.get(&broker).and_then(Weak::upgrade);
         let epoch = |index: &i32| {
             let partition =
                 node.as_ref()?.partition_table().find(TopicRef::Id(self.topic.id), *index).ok()?;
             let epoch = partition.inspect(|replica, _| replica.leader_epoch()).ok()??;
-            Some((*index, epoch.0))
+            Some((*index, (epoch.0, self.client.world.history().instance_number(&partition))))
         };
         self.assigned.iter().filter_map(epoch).collect()
     }
@@ -269,11 +269,12 @@ impl ShareGroupMember {
         for data in partition_responses() {
             self.client.invalidate_routes_on_error(data.error_code);
             let partition = data.partition_index;
-            // A leader that was re-elected during the request may not know the delivery count of a record.
+            // A leader that was re-elected, or has reopened its log after a full disk, may not know the delivery count of a record.
             let epoch = epochs.get(&partition).filter(|epoch| epochs_before.get(&partition) == Some(*epoch));
             let leadership = leaderships.get(&self.topic.key(partition)).zip(epoch);
-            let leadership =
-                leadership.map(|(leadership, epoch)| LeaderTerm { epoch: *epoch, ..*leadership });
+            let leadership = leadership.map(|(leadership, &(epoch, instance))| {
+                LeaderTerm { epoch, ..*leadership }.with_incarnation(instance)
+            });
             let exchange = ShareExchange {
                 member: self.number,
                 broker,

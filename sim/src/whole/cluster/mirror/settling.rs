@@ -190,11 +190,13 @@ impl ClusterPair {
     /// compacted topic, compares only the last committed record of each key.
     fn check_equal(&self, topic_partition: MirrorPartition) -> Result<(), String> {
         let source_log = self.source.leader_log(topic_partition)?;
+        // A new leader of the source may not know of a deletion that made the mirror skip records.
+        let deleted_before = self.migration.copy_oracle().source_start(topic_partition);
         for replica in self.target.replicas_of(topic_partition)? {
             let verdict = if topic_partition.0 == COMPACTED {
                 check_same_keys(&replica.log, &source_log)
             } else {
-                check_same_batches(&replica.log, &source_log)
+                check_same_batches(&replica.log, &source_log, deleted_before)
             };
             verdict.map_err(|reason| format!("node {}: {reason}", replica.node))?;
         }
@@ -217,9 +219,9 @@ fn has_batch(log: &LogDump, batch: &DumpedBatch) -> bool {
     log.batches_within(offset..offset + 1).iter().any(|other| other.header.crc == batch.header.crc)
 }
 
-/// Checks that two logs contain the same batches, starting at the larger of their start offsets.
-fn check_same_batches(target: &LogDump, source: &LogDump) -> Result<(), String> {
-    let common_range = target.start.max(source.start)..i64::MAX;
+/// Checks that two logs contain the same batches, starting at the largest of `from` and their start offsets.
+fn check_same_batches(target: &LogDump, source: &LogDump, from: i64) -> Result<(), String> {
+    let common_range = target.start.max(source.start).max(from)..i64::MAX;
     for (log, other, name) in [(target, source, "the source"), (source, target, "the copy")] {
         if let Some(batch) =
             log.batches_within(common_range.clone()).iter().find(|batch| !has_batch(other, batch))

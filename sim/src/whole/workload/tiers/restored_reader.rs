@@ -205,6 +205,6 @@ impl RestoredRecords {
             return Ok(());
         }
         let keys = self.records.iter().filter_map(|(offset, record)| Some((record.key.clone()?, *offset)));
-        lost.check_values_at(end, &keys.collect())
+        lost.check_values_at(end, &keys.collect(), &[])
     }
 }
