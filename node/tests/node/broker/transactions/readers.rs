@@ -65,8 +65,8 @@ async fn an_abort_marker_counts_again_when_its_lost_segment_is_put_back() {
     // Each batch gets a segment of its own.
     client.create_topic(TOPIC, 1, &[("segment.bytes", "1024")]).await;
     let mut writer = Writer::new(&client, "writer").await;
-    let visible = "c".repeat(1000);
-    writer.transact(&"a".repeat(1000), false).await;
+    let visible = "c".repeat(900);
+    writer.transact(&"a".repeat(900), false).await;
     writer.transact(&visible, true).await;
     until("the commit is visible", async || committed(&broker) == visible).await;
     broker.stop_cleanly();
