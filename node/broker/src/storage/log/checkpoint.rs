@@ -245,6 +245,12 @@ impl RecoveryPoints {
         written.or_else(|error| if error.is_disk_full() { Ok(()) } else { Err(error) })
     }
 
+    /// Like [`RecoveryPoints::save_removals`], but only if the file contains a recovery point of `tp`.
+    pub(super) fn save_removal_of(&self, tp: TopicPartition) -> Result<(), LogError> {
+        let is_in_file = self.persisted_flushed.lock().contains_key(&tp);
+        if is_in_file { self.save_removals() } else { Ok(()) }
+    }
+
     /// Replaces the file with the recovery points in memory. The file is durable on return.
     pub fn write(&self) -> Result<(), LogError> {
         self.write_locked(&mut self.persisted_flushed.lock())

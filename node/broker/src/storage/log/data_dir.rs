@@ -433,7 +433,7 @@ impl DataDir {
             Err(e) => return Err(LogError::io("create", &dir)(e)),
         };
         if is_new {
-            self.recovery_points.save_removals()?;
+            self.recovery_points.save_removal_of(tp)?;
         } else if topic == METADATA_TOPIC {
             self.repair_identity(topic, tp)?;
         }
