@@ -266,9 +266,11 @@ impl Quorum {
                     (self.log.end, self.config.fetch_wait_max, self.lease_duration());
                 let QuorumRole::Leader(state) = &mut self.role else { return };
                 state.record_fetch(from, request.offset, log_end, now.mono, lease_duration);
-                state
-                    .parked_fetches
-                    .insert(from, ParkedFetch { request: request.clone(), deadline: now.mono + wait });
+                // A replica that searches for the leader repeats its fetch more often than `wait`. If each
+                // repetition postponed the reply, an idle leader would never send one.
+                let deadline =
+                    state.parked_fetches.get(&from).map_or(now.mono + wait, |replaced| replaced.deadline);
+                state.parked_fetches.insert(from, ParkedFetch { request: request.clone(), deadline });
                 self.advance_high_watermark(now, out);
                 self.serve_parked_fetches(now, out);
                 self.promote_joining_voter(now, out);

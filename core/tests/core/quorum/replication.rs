@@ -202,6 +202,17 @@ fn a_sole_voter_sends_observers_only_flushed_records() {
 }
 
 #[test]
+fn an_observer_finds_an_idle_sole_voter_again() {
+    let (mut cluster, leader) = cluster_with_leader(1, 1);
+    isolate(&mut cluster, 2);
+    cluster.run(SECOND * 10);
+    assert_eq!(cluster.machine(2).leader(), None);
+    cluster.disconnected.clear();
+    cluster.run(SECOND * 2);
+    assert_eq!(cluster.machine(2).leader().map(|key| key.id), Some(BrokerId(leader)));
+}
+
+#[test]
 fn a_voter_searching_for_a_leader_acknowledges_only_flushed_records() {
     let (mut cluster, leader) = cluster_with_leader(2, 0);
     let follower = BrokerId(3 - leader);
