@@ -77,9 +77,9 @@ pub use data_dir::{DataDir, DataDirConfig, DataDirError, LogDirEntry};
 pub use error::{Corruption, LogError};
 pub use file::{FileRegion, OpenFiles, SegmentFile};
 pub use flush::{FlushJob, FlushScope, FlushTicket, LogStartTicket, SyncTarget};
+pub use gaps::SegmentLoss;
 pub(crate) use markers::CleanerTransactionState;
 // This export is for the command line, which is not part of a simulated node.
-pub use gaps::SegmentLoss;
 pub use index::{IndexFile, IndexFileMatch};
 
 pub(crate) use identity::parse_topic_id;

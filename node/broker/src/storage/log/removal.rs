@@ -152,6 +152,9 @@ impl DataDir {
     /// crashed before it wrote the recovery points file.
     pub(super) fn remove_stale_recovery_points(&self) -> Result<(), LogError> {
         let deleted: SortedSet<PathBuf> = self.newly_deleted().iter().map(|log| log.dir.clone()).collect();
+        if deleted.is_empty() {
+            return Ok(());
+        }
         let was_deleted = |tp: &TopicPartition| deleted.contains(&self.path().join(deleted_dir_name(*tp)));
         let mut stale: SortedSet<_> =
             self.recovery_points().all().into_iter().map(|(tp, _)| tp).filter(was_deleted).collect();
