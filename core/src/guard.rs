@@ -254,6 +254,9 @@ guards! {
     /// Checks that no segment was shortened or removed since it was sealed, so that lost batches are not taken
     /// for a gap that compaction has left (oracle O62: a loss is reported).
     SealedSegmentComplete,
+    /// Ensures that a transaction whose marker may be among lost records neither stays open nor takes the outcome of
+    /// a later one (oracle O62: a loss is reported, and nothing wrong is served).
+    UndecidedAtLoss,
     /// Ensures that a node whose metadata are damaged takes a new directory id in the quorum, so it cannot vote
     /// for a leader that lacks records which it has acknowledged (oracle O39: the quorum follows Raft's rules).
     DamagedVoterReplaced,

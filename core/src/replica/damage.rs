@@ -8,9 +8,12 @@
 //! records before and after the damage, and accepts new records. It goes offline as soon as another replica is
 //! in sync.
 //!
+//! A damaged range may contain a transaction's marker. Unless a checkpoint has recorded the outcome, the batches of a
+//! transaction that was open at the damage are *undecided*: they count as lost for readers of committed records only.
+//!
 //! The shell detects the damaged bytes when it reads them. This module deals only in offsets.
 
-use super::{FetchBounds, OfflineReason, Replica, ReplicaEffect, ReplicaRole};
+use super::{FetchBounds, Isolation, OfflineReason, Replica, ReplicaEffect, ReplicaRole};
 use crate::error_code::ErrorCode;
 use crate::ids::Offset;
 use crate::machine::Outbox;
@@ -41,25 +44,26 @@ impl LostOffsets {
 
     /// Returns the range of damaged offsets that contains `offset`, if any.
     pub fn range_containing(&self, offset: Offset) -> Option<LostRange> {
-        self.0.iter().copied().find(|range| range.first <= offset && offset < range.next)
+        self.first_range_from(offset).filter(|range| range.first <= offset)
     }
 
-    /// Returns the first offset of the next damaged range that starts after `offset`, if any.
-    fn next_range_start(&self, offset: Offset) -> Option<Offset> {
-        self.0.iter().map(|range| range.first).find(|first| *first > offset)
+    /// Returns the range that contains `offset`, or else the next range after it.
+    pub fn first_range_from(&self, offset: Offset) -> Option<LostRange> {
+        self.0.get(self.0.partition_point(|range| range.next <= offset)).copied()
     }
 
-    /// Adds a range of damaged offsets, merging it with all overlapping and adjacent ranges.
-    fn add(&mut self, LostRange { mut first, mut next }: LostRange) {
-        self.0.retain(|existing| {
-            let is_separate = existing.next < first || existing.first > next;
-            if !is_separate {
-                (first, next) = (first.min(existing.first), next.max(existing.next));
-            }
-            is_separate
+    /// Adds a range of damaged offsets, merging it with all overlapping and adjacent ranges. Ignores an empty range.
+    pub fn add(&mut self, range: LostRange) {
+        if range.first >= range.next {
+            return;
+        }
+        let touching = self.0.partition_point(|existing| existing.next < range.first)
+            ..self.0.partition_point(|existing| existing.first <= range.next);
+        let merged = self.0[touching.clone()].iter().fold(range, |merged, existing| LostRange {
+            first: merged.first.min(existing.first),
+            next: merged.next.max(existing.next),
         });
-        let index = self.0.partition_point(|existing| existing.first < first);
-        self.0.insert(index, LostRange { first, next });
+        self.0.splice(touching, [merged]);
     }
 
     /// Drops the damaged ranges that are entirely outside the log's current offsets, `start..end`.
@@ -80,11 +84,28 @@ impl Replica {
         &self.lost
     }
 
+    /// Returns the first range at or after `offset` that a reader with `isolation` cannot read from this log. For
+    /// `ReadCommitted`, that includes the batches of undecided transactions.
+    pub fn first_unreadable_range(&self, offset: Offset, isolation: Isolation) -> Option<LostRange> {
+        let damaged = self.lost.first_range_from(offset);
+        if isolation == Isolation::ReadUncommitted {
+            return damaged;
+        }
+        // The object store has its own record of the outcomes below the local start.
+        let undecided = self.producers.undecided().first_range_from(offset.max(self.log.local_start));
+        damaged.into_iter().chain(undecided).min_by_key(|range| range.first)
+    }
+
+    /// Returns the range that contains `offset`, if a reader with `isolation` cannot read that offset.
+    pub fn unreadable_range_at(&self, offset: Offset, isolation: Isolation) -> Option<LostRange> {
+        self.first_unreadable_range(offset, isolation).filter(|range| range.first <= offset)
+    }
+
     /// Records a range of damaged offsets, unless the range is empty or the replica is permanently offline.
     /// [`Replica::go_offline_if_replaceable`], which runs after every input, decides whether the replica stays
     /// online.
     pub(super) fn record_damage(&mut self, range: LostRange) {
-        if !self.is_terminated() && range.first < range.next {
+        if !self.is_terminated() {
             self.lost.add(range);
         }
     }
@@ -107,18 +128,19 @@ impl Replica {
         }
     }
 
-    /// Limits the `bounds` of a read from `offset` so that the read stops before the next damaged range. Fails
-    /// with `CorruptMessage` if `offset` itself is damaged.
+    /// Limits the `bounds` of a read from `offset` so that the read stops before the next unreadable range. Fails
+    /// with `CorruptMessage` if `offset` itself is unreadable.
     pub(super) fn limit_to_intact_records(
         &self,
         offset: Offset,
+        isolation: Isolation,
         bounds: FetchBounds,
     ) -> Result<FetchBounds, ErrorCode> {
-        if self.lost.range_containing(offset).is_some() {
-            return Err(ErrorCode::CorruptMessage);
+        match self.first_unreadable_range(offset, isolation) {
+            None => Ok(bounds),
+            Some(range) if range.first <= offset => Err(ErrorCode::CorruptMessage),
+            Some(range) => Ok(FetchBounds { end: range.first.min(bounds.end), ..bounds }),
         }
-        let end = self.lost.next_range_start(offset).map_or(bounds.end, |gap| gap.min(bounds.end));
-        Ok(FetchBounds { end, ..bounds })
     }
 
     pub(super) fn assert_lost_invariants(&self) {

@@ -4,6 +4,7 @@
 //! snapshot plus the batches after it gives the same result as reading the entire log. Only the leader
 //! validates new batches against it.
 
+use super::damage::{LostOffsets, LostRange};
 use super::mirror::{FAILOVER_COORDINATOR, is_promoted};
 use super::transactions::{AbortedIndex, AbortedTxn};
 use crate::batch::{BatchContent, BatchHeader, TransactionMarker, TransactionNumber};
@@ -148,6 +149,8 @@ pub struct Producers {
     open: SortedSet<Offset>,
     markers: SortedMap<ProducerId, LastMarker>,
     aborted: AbortedIndex,
+    /// The batches of the transactions whose marker may have been lost. A snapshot does not include them.
+    undecided: LostOffsets,
     /// Whether the log belongs to a former mirror topic that now accepts writes, and the state of the producers
     /// copied from the source cluster has been discarded.
     is_promoted: bool,
@@ -324,6 +327,27 @@ impl Producers {
         &mut self.aborted
     }
 
+    /// Returns the offsets of the batches whose transaction has an unknown outcome, because its marker may be among
+    /// lost records.
+    pub const fn undecided(&self) -> &LostOffsets {
+        &self.undecided
+    }
+
+    /// Records `batch` as undecided if it belongs to an open transaction.
+    pub(super) fn mark_undecided_if_open(&mut self, batch: &BatchHeader) {
+        let open_since = self.get(batch.producer_id).and_then(|producer| producer.open_transaction);
+        if batch.attributes.is_transactional() && open_since.is_some_and(|first| first <= batch.base_offset) {
+            self.undecided.add(LostRange { first: batch.base_offset, next: batch.next_offset() });
+        }
+    }
+
+    /// Closes all open transactions without an outcome, so that they no longer hold back the last stable offset,
+    /// and no later marker applies to their batches.
+    pub(super) fn abandon_open_transactions(&mut self) {
+        self.open.clear();
+        self.producers.values_mut().for_each(|producer| producer.open_transaction = None);
+    }
+
     /// Updates the producer state with a batch of the log. Callers must pass each batch once, in log order.
     ///
     /// If the batch is the marker of a transaction that wrote to this partition, returns that transaction.
@@ -373,10 +397,11 @@ impl Producers {
     }
 
     /// Discards the producers copied from a mirror's source, because local producers use the same ids. The
-    /// index of aborted transactions is retained.
+    /// aborted and undecided transactions are retained.
     pub(super) fn discard_copied(&mut self) {
         if planted!(CopiedProducersForgotten, false, true) {
-            *self = Self { aborted: std::mem::take(&mut self.aborted), ..Self::default() };
+            let Self { aborted, undecided, .. } = std::mem::take(self);
+            *self = Self { aborted, undecided, ..Self::default() };
         }
         self.is_promoted = true;
     }
@@ -458,6 +483,7 @@ impl Producers {
         // The producer of an aborted transaction may have expired.
         self.last_offsets().any(|last| last >= offset)
             || !self.aborted.with_marker_in(offset, Offset(i64::MAX)).is_empty()
+            || self.undecided.first_range_from(offset).is_some()
     }
 
     /// Returns the first offset of the oldest open transaction, or `None` if no transaction is open.
@@ -517,7 +543,7 @@ impl Producers {
         }
         let producers: SortedMap<_, _> = snapshot.producers.into_iter().collect();
         let open = producers.values().filter_map(|producer| producer.open_transaction).collect();
-        Ok((Self { producers, open, markers, aborted: AbortedIndex::default(), is_promoted }, snapshot.end))
+        Ok((Self { producers, open, markers, is_promoted, ..Self::default() }, snapshot.end))
     }
 
     /// Panics if a producer's retained batches or the set of open transactions are inconsistent.

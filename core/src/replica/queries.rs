@@ -248,7 +248,7 @@ impl Replica {
         if params.offset < self.log.start || params.offset > self.log.end {
             return Err(ErrorCode::OffsetOutOfRange);
         }
-        self.limit_to_intact_records(params.offset, bounds)
+        self.limit_to_intact_records(params.offset, params.isolation, bounds)
     }
 
     /// Resolves a ListOffsets query for a timestamp or for a special value such as earliest or latest. Fails if
@@ -393,7 +393,8 @@ impl Replica {
             log_start,
             diverging: None,
         };
-        self.limit_to_intact_records(position.offset, bounds).map_err(FetchOutcome::rejected)
+        self.limit_to_intact_records(position.offset, Isolation::ReadUncommitted, bounds)
+            .map_err(FetchOutcome::rejected)
     }
 
     /// Whether a follower's log is empty and starts after the leader's log start, so that the follower would

@@ -93,6 +93,28 @@ impl ReplicaRecovery {
         Ok(())
     }
 
+    /// Returns the first offset of the oldest transaction that is open after the batches observed so far.
+    pub fn first_open_offset(&self) -> Option<Offset> {
+        self.producers.first_unstable_offset()
+    }
+
+    /// Applies a range of lost offsets that follows the batches observed so far. The range may have contained the
+    /// marker of any open transaction, so their batches become undecided. `earlier_batches` must yield the log's
+    /// batches from [`Self::first_open_offset`] up to the loss.
+    ///
+    /// # Errors
+    /// Returns the first error of `earlier_batches`.
+    pub fn observe_loss<E>(
+        &mut self,
+        earlier_batches: impl Iterator<Item = Result<BatchHeader, E>>,
+    ) -> Result<(), E> {
+        for batch in earlier_batches {
+            self.producers.mark_undecided_if_open(&batch?);
+        }
+        self.producers.abandon_open_transactions();
+        Ok(())
+    }
+
     /// Returns the log end offset according to the checkpoint and the batches observed so far.
     pub const fn log_end(&self) -> Offset {
         self.log_end

@@ -103,6 +103,7 @@ const EXEMPT_GUARDS: &[ExemptionGroup] = &[
             Guard::ReadEndsWithAbortedList,
             Guard::RecordedEndReached,
             Guard::SealedSegmentComplete,
+            Guard::UndecidedAtLoss,
             Guard::ForwardedBeforeDeadline,
             Guard::DamagedVoterReplaced,
             Guard::SearchFromLogStart,

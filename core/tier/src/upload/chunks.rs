@@ -4,7 +4,7 @@
 //! of the new records. Otherwise a tombstone may be missing whose key is still in the store. In that case the
 //! job re-uploads the entire log, and changes the pointer once at the end.
 
-use super::damage::may_have_other_copy;
+use super::damage::{first_lost_range, may_have_other_copy};
 use super::proposal::{VersionWriter, decode_manifest, manifest_read_task};
 use super::{JobStep, UploaderContext, UploaderError, UploaderJob, UploaderTask};
 use crate::chunk::Chunk;
@@ -146,7 +146,7 @@ impl UploadJob {
         if from >= until || !should_continue {
             return self.write_manifest(context);
         }
-        let lost = context.replica.lost_offsets().ranges().iter().copied().find(|lost| lost.next > from);
+        let lost = first_lost_range(context.replica, from);
         match lost {
             Some(lost) if lost.first <= from => self.handle_lost_range(context, lost),
             _ => {

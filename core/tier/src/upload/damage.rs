@@ -2,27 +2,38 @@
 //!
 //! The leader uploads the records before the damage, marks the damaged offsets as lost in the store, and
 //! continues after them. It waits at the damage for as long as another replica may have an intact copy.
+//!
+//! The store holds only transactions whose outcome is known, so an upload treats undecided batches as damaged.
 
 use super::first_offset_to_upload;
 use highwater_core::ids::Offset;
-use highwater_core::replica::{Replica, ReplicaRole};
+use highwater_core::replica::{Isolation, LostRange, Replica, ReplicaRole};
+
+/// Returns the first range at or after `offset` whose records cannot be uploaded.
+pub(super) fn first_lost_range(replica: &Replica, offset: Offset) -> Option<LostRange> {
+    replica.first_unreadable_range(offset, Isolation::ReadCommitted)
+}
 
 /// Returns whether another replica may have the record at `offset`. That is the case unless this replica leads,
 /// and every follower has reported in this leader epoch that its log ends at or before `offset`. A follower
 /// cannot copy a damaged record, so waiting for such a follower would stop the uploads indefinitely.
 pub(super) fn may_have_other_copy(replica: &Replica, offset: Offset) -> bool {
     let ReplicaRole::Leader(leader) = replica.role() else { return true };
+    // A copy of an undecided batch helps only if it includes the damaged range that follows.
+    let offset =
+        replica.lost_offsets().first_range_from(offset).map_or(offset, |lost| lost.first.max(offset));
     leader.followers_without_fetch().next().is_some() || leader.follower_ends().any(|(_, end)| end > offset)
 }
 
 /// Returns whether the next record to upload is damaged, and the upload must wait for another replica's copy.
 pub(super) fn is_upload_blocked_by_damage(replica: &Replica) -> bool {
     let from = first_offset_to_upload(replica);
-    replica.lost_offsets().range_containing(from).is_some() && may_have_other_copy(replica, from)
+    first_lost_range(replica, from).is_some_and(|lost| lost.first <= from)
+        && may_have_other_copy(replica, from)
 }
 
 /// Returns whether `offset` is within a damaged range or directly after one. An upload that ended there was cut
 /// short by the damage, so the remaining records have already waited for the upload interval.
 pub(super) fn is_at_damage(replica: &Replica, offset: Offset) -> bool {
-    replica.lost_offsets().ranges().iter().any(|lost| (lost.first..=lost.next).contains(&offset))
+    first_lost_range(replica, offset.plus(-1)).is_some_and(|lost| lost.first <= offset)
 }

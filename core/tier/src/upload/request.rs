@@ -1,7 +1,7 @@
 //! Explicit upload requests, such as those of an on-demand backup, and the reasons why a replica may fulfil one
 //! only partially.
 
-use super::damage::is_upload_blocked_by_damage;
+use super::damage::{first_lost_range, is_upload_blocked_by_damage};
 use super::{LocalLog, first_offset_to_upload};
 use highwater_core::ids::Offset;
 use highwater_core::replica::Replica;
@@ -103,5 +103,5 @@ pub(super) fn has_all_uploaded_records(replica: &Replica) -> bool {
 
 /// Returns whether the local disk has lost records at or after `from` that were already uploaded.
 pub(super) fn has_lost_uploaded_records_from(replica: &Replica, from: Offset) -> bool {
-    replica.lost_offsets().ranges().iter().any(|lost| lost.next > from && lost.first < replica.pointer().end)
+    first_lost_range(replica, from).is_some_and(|lost| lost.first < replica.pointer().end)
 }

@@ -8,9 +8,9 @@
 
 use super::{OFFLINE, Partition};
 use crate::storage::log::{Corruption, Log, LogDamage, LogError, ReadPlan};
-use highwater_core::ids::Offset;
+use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::planted;
-use highwater_core::replica::{LostRange, ReplicaInput};
+use highwater_core::replica::{Isolation, LostOffsets, ReplicaInput};
 use highwater_protocol::ErrorCode;
 use std::sync::atomic::Ordering::Relaxed;
 
@@ -69,8 +69,7 @@ impl Partition {
                 return;
             }
             let Some(damage) = state.storage.log.confirm_damage(suspect) else { return };
-            let range = LostRange { first: damage.corruption.offset, next: damage.next_offset };
-            state.cell.handle_input(now, ReplicaInput::Damaged(range));
+            state.cell.handle_input(now, ReplicaInput::Damaged(damage.offsets()));
             if state.cell.is_damaged() {
                 state.storage.log.retire(&damage.to_string());
             }
@@ -104,7 +103,7 @@ impl Partition {
             tracing::error!(
                 %topic, partition, %file, position, first, last, %cause,
                 "records are damaged, and no other replica in sync has them: offsets {first} to {last} cannot be read. \
-                 All other offsets are readable, and new records are accepted. A follower cannot copy past the damage, so it stays out of \
+                 The other records are intact, and new records are accepted. A follower cannot copy past the damage, so it stays out of \
                  sync until `highwater topic trim` deletes the records up to there. If no intact record follows the damage when the node next \
                  starts, the partition stays offline. If the records were uploaded to an object store, `highwater restore --topic \
                  TOPIC --as NEW` restores them"
@@ -112,11 +111,12 @@ impl Partition {
         }
     }
 
-    /// If the record at `offset` is lost on disk, or a read from the object store has just found it damaged or
-    /// lost, returns the next readable offset. Otherwise returns `None`.
+    /// If the record at `offset` is lost on disk or undecided, or a read from the object store has just found it
+    /// damaged or lost, returns the next readable offset. Otherwise returns `None`.
     pub(crate) fn readable_from(&self, offset: Offset) -> Option<Offset> {
-        let lost =
-            self.with_replica_and_log(|replica, _| replica.lost_offsets().range_containing(offset)).ok()?;
+        let lost = self
+            .with_replica_and_log(|replica, _| replica.unreadable_range_at(offset, Isolation::ReadCommitted))
+            .ok()?;
         let on_disk = lost.map(|lost| planted!(ReadableBehindDamage, lost.next.plus(1), lost.next));
         on_disk.or_else(|| self.shell.cold.with_reads(|reads, _| reads.next_readable_offset(self.id, offset)))
     }
@@ -151,15 +151,11 @@ impl Partition {
     ) -> Result<Option<ReadPlan>, Box<dyn std::error::Error>> {
         let plan = self.read_with_retry(|| {
             self.with_replica_and_log(|replica, log| {
-                if replica.lost_offsets().range_containing(*offset).is_some() {
+                let lost = replica.first_unreadable_range(*offset, Isolation::ReadCommitted);
+                let gap = lost.map(|lost| lost.first);
+                if gap.is_some_and(|gap| gap <= *offset) {
                     return Ok(None);
                 }
-                let gap = replica
-                    .lost_offsets()
-                    .ranges()
-                    .iter()
-                    .map(|lost| lost.first)
-                    .find(|first| first > offset);
                 log.read(*offset, log.config().step_bytes, gap.unwrap_or(end).min(end), true).map(Some)
             })
             .map(|plan| plan.and_then(|plan| plan.iter().try_for_each(ReadPlan::check).map(|()| plan)))
@@ -171,7 +167,7 @@ impl Partition {
             return Ok(Some(plan));
         }
         let lost = self.with_replica_and_log(|replica, _| {
-            replica.lost_offsets().ranges().iter().copied().find(|lost| lost.next > *offset)
+            replica.first_unreadable_range(*offset, Isolation::ReadCommitted)
         })?;
         let Some(lost) = lost else { return Ok(Some(ReadPlan::default())) };
         tracing::error!(
@@ -182,4 +178,19 @@ impl Partition {
         *offset = planted!(LoadBehindDamage, end, lost.next);
         Ok(None)
     }
+}
+
+/// Logs an error if the replay of a log has left batches `undecided`.
+pub(super) fn report_undecided(topic: &str, id: TopicPartition, undecided: &LostOffsets) {
+    let (Some(oldest), Some(newest)) = (undecided.ranges().first(), undecided.ranges().last()) else {
+        return;
+    };
+    let first = oldest.first.0;
+    let last = newest.next.0 - 1;
+    tracing::error!(
+        %topic, partition = id.partition.0, first, last,
+        "the outcome of transactions with records between offsets {first} and {last} is unknown, because their markers may be \
+         among the damaged records. A read_committed consumer gets CORRUPT_MESSAGE at those transactions, and a read_uncommitted \
+         consumer can still read them. To recover the outcome, stop the node and put the intact segment files back"
+    );
 }

@@ -11,6 +11,7 @@ mod grown;
 mod open;
 mod read;
 mod recheck;
+mod replay;
 mod replicate;
 mod rolled;
 pub mod settings;

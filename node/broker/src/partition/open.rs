@@ -1,16 +1,18 @@
 //! Opens a partition from its log directory. Recovery replays the log to rebuild the replica's state, and a
 //! checkpoint shortens the replay.
 
+use super::damage::report_undecided;
+use super::replay::replay_batches;
 use super::state::LockedPartitionState;
 use super::{Partition, PartitionShell};
 use crate::partition::settings;
 use crate::runtime::cell::CellLock;
-use crate::storage::log::{DataDir, Log, LogError, RecoveryReport, TxnIndexChecksum};
+use crate::storage::log::{DataDir, Log, LogDamage, LogError, RecoveryReport, TxnIndexChecksum};
 use highwater_core::config::{BrokerConfig, TopicConfig};
 use highwater_core::coordinator::Coordinators;
 use highwater_core::ids::{BrokerId, Offset, TopicPartition};
 use highwater_core::replica::{
-    CorruptLog, EpochStart, LeaderEpochIndex, LostRange, Producers, Replica, ReplicaInput, ReplicaRecovery,
+    CorruptLog, EpochStart, LeaderEpochIndex, LostOffsets, Producers, Replica, ReplicaInput, ReplicaRecovery,
 };
 use highwater_core::sync::RwLock;
 use highwater_core::tier::ManifestPointer;
@@ -206,7 +208,7 @@ impl PartitionOpener<'_> {
             tracing::warn!(topic = %self.topic, partition = self.id.partition.0, "{truncation}");
         }
         let LogReplay { recovery, from, replayed_bytes } = loop {
-            match replay(self.checkpoint.as_ref(), &mut log) {
+            match replay(self.checkpoint.as_ref(), &mut log, &report.lost) {
                 Err(PartitionOpenError::Log(LogError::Corrupt(suspect))) if self.keep_damaged => {
                     // Record the damage, and replay again without the unreadable range.
                     let Some(damage) = log.confirm_damage(&suspect) else {
@@ -220,6 +222,7 @@ impl PartitionOpener<'_> {
         let mut recovered = recovery.finish(log.flushed_through(), log.log_start());
         // Compaction may have removed the last batches, so only the log knows its end offset (ST-10).
         recovered.log_end = log.end();
+        report_undecided(&self.topic, self.id, recovered.producers.undecided());
         let settings = settings::replica_settings(&self.config, &self.broker_config);
         let replica = Replica::new(self.id, self.broker, settings, recovered);
         let producer_snapshot =
@@ -235,8 +238,7 @@ impl PartitionOpener<'_> {
             state.cell.handle_input(now, ReplicaInput::ProducerSnapshot(Arc::new(producer_snapshot)));
         }
         for damage in &report.lost {
-            let range = LostRange { first: damage.corruption.offset, next: damage.next_offset };
-            state.cell.handle_input(now, ReplicaInput::Damaged(range));
+            state.cell.handle_input(now, ReplicaInput::Damaged(damage.offsets()));
         }
         let partition = Arc::new_cyclic(|me| Partition {
             id: self.id,
@@ -261,39 +263,17 @@ struct LogReplay {
     replayed_bytes: u64,
 }
 
-/// Rebuilds the replica's state from the checkpoint and the log.
-fn replay(checkpoint: Option<&ReplicaCheckpoint>, log: &mut Log) -> Result<LogReplay, PartitionOpenError> {
+/// Rebuilds the replica's state from the checkpoint and the log, in which `damage` is unreadable.
+fn replay(
+    checkpoint: Option<&ReplicaCheckpoint>,
+    log: &mut Log,
+    damage: &[LogDamage],
+) -> Result<LogReplay, PartitionOpenError> {
+    let mut lost = LostOffsets::default();
+    damage.iter().for_each(|damage| lost.add(damage.offsets()));
     let (mut recovery, from) = start_recovery(checkpoint, log);
-    let mut replayed_bytes = 0;
-    if from < log.end() {
-        for batch in log.verified_batches_from(from) {
-            let mut header = batch?.header;
-            header.producer_id =
-                planted!(ProducersRebuilt, highwater_core::ids::ProducerId::NONE, header.producer_id);
-            if let Err(inconsistency) = recovery.observe(&header, log.content_of(&header)?) {
-                // This batch or the one before it may be damaged. Reading them locates the damage, so that the
-                // last copy of a log can skip it.
-                log.read_batch(header.base_offset.plus(-1))?;
-                log.read_batch(header.base_offset)?;
-                return Err(PartitionOpenError::Corrupt(inconsistency));
-            }
-            replayed_bytes += header.size_bytes() as u64;
-        }
-    }
+    let replayed_bytes = replay_batches(&mut recovery, log, from, &lost)?;
     Ok(LogReplay { recovery, from, replayed_bytes })
-}
-
-/// Derives the producer state by scanning the entire log. A replica's producer state must always match such a
-/// replay (O15).
-pub(super) fn scan_producers(log: &Log) -> Result<Producers, PartitionOpenError> {
-    let mut recovery = ReplicaRecovery::from_log_start(log.log_start());
-    if log.log_start() < log.end() {
-        for batch in log.verified_batches_from(log.log_start()) {
-            let header = batch?.header;
-            recovery.observe(&header, log.content_of(&header)?).map_err(PartitionOpenError::Corrupt)?;
-        }
-    }
-    Ok(recovery.finish(log.flushed_through(), log.log_start()).producers)
 }
 
 /// Returns the initial recovery state and the offset at which replay starts: the end of the checkpoint if it
@@ -337,6 +317,7 @@ fn matches_log(checkpoint: &ReplicaCheckpoint, log: &Log) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::partition::replay::scan_producers;
     use crate::storage::disk::Submitted;
     use crate::storage::log::LogConfig;
     use highwater_core::batch::{BatchBuilder, Codec, TransactionMarker, stamp};
@@ -408,9 +389,9 @@ mod tests {
             [(7, 3..=6, TransactionMarker::Abort), (8, 4..=7, TransactionMarker::Commit)]
         );
         assert_eq!(producers.first_unstable_offset(), Some(Offset(5)));
-        assert_eq!(scan_producers(&log).unwrap(), producers);
+        assert_eq!(scan_producers(&log, &LostOffsets::default()).unwrap(), producers);
         assert_eq!(
-            replay(None, &mut log).unwrap().recovery.finish(log.end(), log.end()).producers,
+            replay(None, &mut log, &[]).unwrap().recovery.finish(log.end(), log.end()).producers,
             producers
         );
     }

@@ -10,7 +10,7 @@ use highwater_core::cell::{LogResult, PartitionCell, ReplicateOutcome};
 use highwater_core::coordinator::Coordinators;
 use highwater_core::ids::Offset;
 use highwater_core::replica::{
-    LeaderFetchResult, LostRange, OfflineReason, Replica, ReplicaInput, ReplicaRole, is_promoted,
+    LeaderFetchResult, LostOffsets, LostRange, OfflineReason, Replica, ReplicaInput, ReplicaRole, is_promoted,
 };
 use highwater_core::time::Now;
 use std::io;
@@ -24,8 +24,6 @@ pub(super) struct LockedPartitionState {
     /// The log end offset at the last checkpoint, or −1 to force a new checkpoint.
     checkpoint_end: Offset,
     are_checkpoints_enabled: bool,
-    /// The ranges of lost offsets that were last reported to the node.
-    lost: Vec<LostRange>,
 }
 
 impl LockedPartitionState {
@@ -36,7 +34,6 @@ impl LockedPartitionState {
             storage: PartitionStorage::new(log),
             checkpoint_end: Offset(-1),
             are_checkpoints_enabled: true,
-            lost: Vec::new(),
         }
     }
 
@@ -98,12 +95,12 @@ impl LockedPartitionState {
         // The replica is removed before its log is deleted, and no further step may follow the deletion.
         let is_removed = matches!(replica.role(), ReplicaRole::Offline(OfflineReason::Deleted));
         let is_served = !self.cell.has_failed() && !is_removed && !self.storage.log.is_deleted();
-        let lost = if is_served { replica.lost_offsets().ranges() } else { &[] };
-        if lost == self.lost {
+        let lost = if is_served { replica.lost_offsets() } else { &LostOffsets::default() };
+        if *lost == self.storage.lost {
             return None;
         }
-        self.lost = lost.to_vec();
-        Some(&self.lost)
+        self.storage.lost = lost.clone();
+        Some(self.storage.lost.ranges())
     }
 
     /// Prevents checkpoints, because the replica's state was rebuilt without some lost batches. If an operator
@@ -119,10 +116,11 @@ impl LockedPartitionState {
     /// If the log has grown enough, also saves the checkpoint to a snapshot file, from which the producer state
     /// can be rebuilt after a truncation.
     pub(super) fn checkpoint(&mut self) -> Option<open::ReplicaCheckpoint> {
-        if !self.are_checkpoints_enabled {
+        let replica = self.cell.replica();
+        // A checkpoint has no field for undecided batches, so the next start would serve them as committed.
+        if !self.are_checkpoints_enabled || !replica.producers().undecided().is_empty() {
             return None;
         }
-        let replica = self.cell.replica();
         let producers = replica.producers_snapshot()?;
         let end = replica.log_end();
         let tail = open::BatchFingerprint::ending_at(&self.storage.log, end)?;

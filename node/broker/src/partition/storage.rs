@@ -7,7 +7,7 @@ use crate::storage::log::{AppendInfo, FlushJob, FlushScope, Log, LogError, LogSt
 use highwater_core::batch::StampedBatch;
 use highwater_core::cell::{self, LogResult};
 use highwater_core::ids::Offset;
-use highwater_core::replica::{Producers, TruncationReason};
+use highwater_core::replica::{LostOffsets, Producers, TruncationReason};
 use highwater_core::time::Now;
 use std::io;
 
@@ -23,6 +23,8 @@ use super::truncation::{self, TruncationSnapshots};
 #[derive(Debug)]
 pub(super) struct PartitionStorage {
     pub(super) log: Log,
+    /// The offsets that the replica counted as lost after its last step.
+    pub(super) lost: LostOffsets,
     /// An append that the disk has not completed, and that no task is awaiting yet.
     pending_append: Option<OpId>,
     /// A flush of the entire log was requested and has not been passed to the flusher yet.
@@ -65,6 +67,7 @@ impl PartitionStorage {
             grown_bytes: log.unflushed_regions().iter().map(|region| region.len as u64).sum(),
             truncation_snapshots: TruncationSnapshots::new(&log),
             log,
+            lost: LostOffsets::default(),
             pending_append: None,
             is_flush_requested: false,
             is_sealed_flush_requested: false,
@@ -226,8 +229,9 @@ impl cell::PartitionLog for PartitionStorage {
         let truncated = self.log.truncate_to(to, now.wall).map_err(PartitionOpenError::Log);
         self.truncation_snapshots.invalidate(&self.log);
         let truncated = truncated.and_then(|end| {
-            let producers =
-                rebuild_producers.then(|| truncation::rebuild_producers(&mut self.log)).transpose()?;
+            let producers = rebuild_producers
+                .then(|| truncation::rebuild_producers(&mut self.log, &self.lost))
+                .transpose()?;
             Ok((end, producers))
         });
         match truncated {

@@ -7,9 +7,10 @@
 //! neither copy matches the log, the entire log is read.
 
 use super::open::{self, BatchFingerprint, PartitionOpenError, ReplicaCheckpoint};
+use super::replay::scan_producers;
 use crate::storage::log::Log;
 use highwater_core::ids::Offset;
-use highwater_core::replica::{LeaderEpochIndex, Producers};
+use highwater_core::replica::{LeaderEpochIndex, LostOffsets, Producers};
 
 /// The log growth, in bytes, after which a partition saves another snapshot of its producer state for use after
 /// a truncation. The segment size applies instead if it is smaller. Smaller logs have no snapshot files.
@@ -81,7 +82,7 @@ fn read_valid_snapshot(log: &Log, slot: usize) -> Option<ReplicaCheckpoint> {
 /// Rebuilds the producer state at the log end offset, from the newest snapshot that matches the log. Scans the
 /// entire log if no snapshot matches, or if the replay after the snapshot fails. Either way, the result must
 /// match a replay of the entire log (O15).
-pub(super) fn rebuild_producers(log: &mut Log) -> Result<Producers, PartitionOpenError> {
+pub(super) fn rebuild_producers(log: &mut Log, lost: &LostOffsets) -> Result<Producers, PartitionOpenError> {
     let newest = [0, 1]
         .into_iter()
         .filter_map(|slot| read_valid_snapshot(log, slot))
@@ -89,7 +90,7 @@ pub(super) fn rebuild_producers(log: &mut Log) -> Result<Producers, PartitionOpe
     match newest.and_then(|snapshot| replay_after_snapshot(&snapshot, log)) {
         Some(producers) => Ok(producers),
         // The full scan also reports any damage.
-        None => open::scan_producers(log),
+        None => scan_producers(log, lost),
     }
 }
 
@@ -151,7 +152,7 @@ mod tests {
     }
 
     fn save_snapshot(snapshots: &mut TruncationSnapshots, log: &mut Log, high_watermark: i64) {
-        let (mut producers, end) = (open::scan_producers(log).unwrap(), log.end());
+        let (mut producers, end) = (scan_producers(log, &LostOffsets::default()).unwrap(), log.end());
         let mut builder =
             BatchBuilder::new(Codec::None).idempotent(SENTINEL_PRODUCER, ProducerEpoch(0), Sequence(0));
         builder.push(NOW, None, None, &[]);
@@ -171,7 +172,9 @@ mod tests {
     /// Returns whether rebuilding the producer state used a snapshot, and asserts that the state equals that of
     /// a full log scan.
     fn uses_snapshot(log: &mut Log) -> bool {
-        let (rebuilt, scanned) = (rebuild_producers(log).unwrap(), open::scan_producers(log).unwrap());
+        let lost = LostOffsets::default();
+        let (rebuilt, scanned) =
+            (rebuild_producers(log, &lost).unwrap(), scan_producers(log, &lost).unwrap());
         assert!(
             rebuilt.iter().filter(|(id, _)| *id != SENTINEL_PRODUCER).eq(scanned.iter()),
             "at {}",

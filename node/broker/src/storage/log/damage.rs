@@ -8,6 +8,7 @@ use super::scan::{BatchScanner, LocatedBatch, ScannedBatch, find_next_intact_bat
 use super::segment::Segment;
 use super::verification::{DamagedRange, RangeCheck};
 use highwater_core::ids::{LeaderEpoch, Offset};
+use highwater_core::replica::LostRange;
 use std::fmt;
 
 /// A range of unreadable records in one segment file of a log.
@@ -18,6 +19,13 @@ pub struct LogDamage {
     /// The offset at which readers resume after the damage. This is the segment's end offset if the damage
     /// extends to the end of the segment.
     pub next_offset: Offset,
+}
+
+impl LogDamage {
+    /// Returns the offsets that cannot be read.
+    pub(crate) const fn offsets(&self) -> LostRange {
+        LostRange { first: self.corruption.offset, next: self.next_offset }
+    }
 }
 
 impl fmt::Display for LogDamage {

@@ -206,7 +206,8 @@ impl Log {
     }
 
     /// Like [`Log::batches_from`], but skips batches whose offsets are corrupt on disk. The first reader of
-    /// such a batch reports the damage.
+    /// such a batch reports the damage. A corrupt control batch is an error instead, because its transaction would
+    /// stay open and keep readers from reaching the damage.
     ///
     /// Only a batch whose offsets are not contiguous with its neighbours is read and verified. Such a gap alone
     /// proves nothing, because compaction also leaves gaps.
@@ -228,9 +229,17 @@ impl Log {
                     .map_or(self.end(), |next| next.header.base_offset);
                 let is_contiguous =
                     located.header.base_offset == expected && located.header.next_offset() == next;
-                if is_contiguous || segment.file.check(&(located.position..located.end())).is_ok() {
-                    expected = located.header.next_offset();
-                    return Some(batch);
+                let checked = match is_contiguous {
+                    true => Ok(()),
+                    false => segment.file.check(&(located.position..located.end())),
+                };
+                match checked {
+                    Ok(()) => {
+                        expected = located.header.next_offset();
+                        return Some(batch);
+                    }
+                    Err(error) if located.header.attributes.is_control() => return Some(Err(error)),
+                    Err(_) => {}
                 }
             }
         })

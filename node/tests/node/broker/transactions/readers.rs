@@ -1,7 +1,9 @@
 //! What readers of committed records get: beside open transactions, after restarts, after compaction.
 
+use super::super::dead_letters::highwater;
 use super::{Client, OK, Serve, TOPIC, Writer, committed, small, start, until};
 use highwater_protocol::messages::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
+use std::path::{Path, PathBuf};
 
 /// nisshi#689
 #[tokio::test]
@@ -56,10 +58,9 @@ async fn the_index_of_aborted_transactions_is_built_again() {
     }
 }
 
-#[tokio::test]
-async fn an_abort_marker_counts_again_when_its_lost_segment_is_put_back() {
-    let root = tempfile::tempdir().unwrap();
-    let serve = small(Serve::at(root.path())).set("highwater.segment.bytes.min=1024");
+/// Writes an aborted and a committed transaction, stops the node, and removes the segment of the abort marker with
+/// its index of aborted transactions. Returns the committed value, and the segment's path and contents.
+async fn lose_abort_marker(serve: &Serve, root: &Path) -> (String, PathBuf, Vec<u8>) {
     let broker = serve.start();
     let client = Client::connect(broker.address()).await;
     // Each batch gets a segment of its own.
@@ -71,14 +72,50 @@ async fn an_abort_marker_counts_again_when_its_lost_segment_is_put_back() {
     until("the commit is visible", async || committed(&broker) == visible).await;
     broker.stop_cleanly();
 
-    let marker_segment = root.path().join("words-0/00000000000000000001.log");
-    let intact = std::fs::read(&marker_segment).unwrap();
-    std::fs::remove_file(&marker_segment).unwrap();
-    std::fs::remove_file(marker_segment.with_extension("txnindex")).unwrap();
-    serve.start().stop_cleanly();
+    let segment = root.join("words-0/00000000000000000001.log");
+    let intact = std::fs::read(&segment).unwrap();
+    std::fs::remove_file(&segment).unwrap();
+    std::fs::remove_file(segment.with_extension("txnindex")).unwrap();
+    (visible, segment, intact)
+}
 
-    std::fs::write(&marker_segment, intact).unwrap();
+#[tokio::test]
+async fn a_transaction_with_a_lost_marker_is_unreadable_until_the_segment_is_put_back() {
+    let root = tempfile::tempdir().unwrap();
+    let serve = small(Serve::at(root.path())).set("highwater.segment.bytes.min=1024");
+    let (visible, segment, intact) = lose_abort_marker(&serve, root.path()).await;
+
+    let broker = serve.start();
+    broker.says("the outcome of transactions with records between offsets 0 and 0 is unknown");
+    let consume = ["consume", TOPIC, "--from", "earliest", "--isolation-level"];
+    let (code, output) = highwater(&broker, &[&consume[..], &["read_committed"]].concat());
+    assert!(code == Some(1) && !output.contains("aaa"), "{code:?}: {output}");
+    let (code, output) = highwater(&broker, &[&consume[..], &["read_committed", "--skip-lost"]].concat());
+    assert!(code == Some(0) && output.contains(&visible) && !output.contains("aaa"), "{code:?}: {output}");
+    let (_, output) = highwater(&broker, &[&consume[..], &["read_uncommitted"]].concat());
+    assert!(output.contains("aaa"), "{output}");
+    broker.stop_cleanly();
+
+    std::fs::write(&segment, intact).unwrap();
     assert_eq!(committed(&serve.start()), visible);
+}
+
+#[tokio::test]
+async fn a_backup_omits_a_transaction_with_a_lost_marker() {
+    let (root, store) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let serve = small(Serve::at(root.path())).set("highwater.segment.bytes.min=1024");
+    let (visible, ..) = lose_abort_marker(&serve, root.path()).await;
+
+    let url = format!("file://{}", store.path().display());
+    let broker =
+        serve.set(&format!("highwater.tiering.url={url}")).set("highwater.tiering.backup=true").start();
+    let is_backed_up = async || highwater(&broker, &["backup", "now", "--skip-lost"]).0 == Some(0);
+    until("the backup is complete", is_backed_up).await;
+    broker.command(&format!("restore {url} --topic {TOPIC} --as copy"));
+    let consume =
+        ["consume", "copy", "--from", "earliest", "--isolation-level", "read_committed", "--skip-lost"];
+    let (code, output) = highwater(&broker, &consume);
+    assert!(code == Some(0) && output.contains(&visible) && !output.contains("aaa"), "{code:?}: {output}");
 }
 
 /// redpanda#15672, redpanda#4824
