@@ -2,6 +2,7 @@
 //! clients of a run share.
 
 use crate::shared::rng::Rng;
+use crate::whole::audit_log::AuditLog;
 use crate::whole::history::{PartitionKey, RunHistory};
 use crate::whole::network::{NetFaults, SimDial};
 use crate::whole::store::RunStore;
@@ -47,6 +48,7 @@ pub struct SimWorld {
     pub is_durable: bool,
     /// The handle that advances the clocks of all nodes at once, so that a run can skip hours or days.
     pub fast_forward: FastForward,
+    pub(crate) audit_log: Mutex<AuditLog>,
     store: OnceLock<RunStore>,
     have_faults_ended: AtomicBool,
     is_stopping: AtomicBool,
@@ -91,6 +93,7 @@ impl SimWorld {
             net,
             is_durable,
             fast_forward: FastForward::default(),
+            audit_log: Mutex::default(),
             store: OnceLock::new(),
             have_faults_ended: AtomicBool::new(false),
             is_stopping: AtomicBool::new(false),

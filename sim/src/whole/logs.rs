@@ -1,6 +1,8 @@
-//! Copies the nodes' log messages, such as elections, truncations and storage failures, into the run's trace.
+//! Copies the nodes' log messages, such as elections, truncations and storage failures, into the run's trace, and
+//! passes their audit lines to the oracles.
 
 use crate::whole::run::WorldSlot;
+use highwater_broker::audit;
 use std::fmt::{Debug, Write};
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
@@ -18,14 +20,18 @@ struct NodeLogSubscriber {
 
 impl Subscriber for NodeLogSubscriber {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.is_event() && *metadata.level() <= Level::INFO && metadata.target().starts_with("highwater")
+        let is_node_log = metadata.is_event() && metadata.target().starts_with("highwater");
+        *metadata.level() <= Level::INFO && (is_node_log || metadata.target() == audit::TARGET)
     }
 
     fn event(&self, event: &Event<'_>) {
-        let mut line = LogLine::default();
-        event.record(&mut line);
         let world = self.world_slot.lock().clone();
         let Some(world) = world else { return };
+        if event.metadata().target() == audit::TARGET {
+            return world.audit_log.lock().record(event);
+        }
+        let mut line = LogLine::default();
+        event.record(&mut line);
         // The brokers' madsim nodes are created first, in order of id. Higher numbers belong to clients.
         let node: u64 = madsim::plugin::node().to_string().parse().unwrap_or_default();
         if node <= world.hosts.len() as u64 {

@@ -4,6 +4,7 @@
 //! simulated host, `workload` contains the clients, `history` records what they observed, and `sweep` runs many
 //! seeds.
 
+mod audit_log;
 pub mod client;
 pub mod cluster;
 pub mod history;

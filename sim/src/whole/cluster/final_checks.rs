@@ -8,7 +8,9 @@ use crate::whole::client::{SimClient, TopicInfo};
 use crate::whole::workload::last_member::LeavingMember;
 use crate::whole::workload::share_group::{SHARE_GROUP, ShareGroupMember};
 use crate::whole::workload::tools::{self, AdminTool};
-use crate::whole::workload::{self, deadlines, failing_clients, mixed_topic, stale_requests};
+use crate::whole::workload::{
+    self, audited_requests, deadlines, failing_clients, mixed_topic, stale_requests,
+};
 use madsim::runtime::NodeHandle;
 use std::time::Duration;
 
@@ -34,6 +36,7 @@ const EXPIRY_CHECK_PERMILLE: u32 = 500;
 
 /// These salts give the audits their own random generators, like those in `run`.
 const AUDIT_SALT: u64 = 0x4155_4449_5453_0000;
+const AUDIT_LOG_SALT: u64 = 0x4155_4449_544c_4f47;
 const STORE_AUDIT_SALT: u64 = 0x4255_434b_4554_0000;
 
 /// Runs the checks after the faults: groups stabilise, clients finish, and all acknowledged data is present.
@@ -171,6 +174,8 @@ async fn run_idle_audits(
                 clients.spawn(tools::maintenance::run(AdminTool::new(client("tool"), orders_topic.clone()))),
             )
             .await?;
+        let requests = audited_requests::audit(world.clone(), Rng::new(plan.seed ^ AUDIT_LOG_SALT));
+        cluster.await_task(clients.spawn(requests)).await?;
     }
     Some(())
 }

@@ -291,6 +291,10 @@ impl SimCluster {
             }
         }
         self.poll_mirror_oracle();
+        let audit_defect = self.world.audit_log.lock().take_defect();
+        if let Some(defect) = audit_defect {
+            self.world.history().report_violation("O98", defect);
+        }
         if !self.world.history().are_oracles_disabled {
             self.oracle_state.poll(&self.world, &self.machines, self.min_isr());
             self.follower_log_starts.poll(&self.world, &self.machines);

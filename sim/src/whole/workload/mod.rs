@@ -4,6 +4,7 @@
 mod acknowledgements;
 pub mod acl_clients;
 pub mod admin;
+pub(crate) mod audited_requests;
 pub mod consumer;
 mod dead_letters;
 pub mod deadlines;
