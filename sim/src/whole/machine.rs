@@ -6,6 +6,7 @@
 
 mod offline;
 mod settings;
+mod sources;
 mod start_options;
 
 pub(crate) use offline::{MachineSnapshot, StoppedLog};
@@ -37,10 +38,10 @@ use highwater_core::replica::{OfflineReason, ReplicaRole};
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
 use highwater_core::transport::PeerAddress;
-use highwater_mirror_link::{OpenSource, SourceDial};
 use highwater_protocol::Uuid;
 use madsim::runtime::{Handle, NodeHandle};
 use madsim::task::{JoinError, JoinHandle};
+use sources::SourceClients;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -109,6 +110,7 @@ pub struct SimMachine {
     wall_error: WallClockOffset,
     logs: Arc<NodeLogReaders>,
     start_options: StartOptions,
+    source_clients: SourceClients,
 }
 
 /// The readers through which the oracles read the partition logs and the metadata log of one node process. Each
@@ -187,6 +189,7 @@ impl SimMachine {
             peer_port: PEER_PORT,
             wall_error: WallClockOffset::default(),
             start_options: StartOptions::default(),
+            source_clients: SourceClients::default(),
         }
     }
 
@@ -267,6 +270,11 @@ impl SimMachine {
         &self.logs
     }
 
+    /// Returns the number of clients that the current process has for the source clusters of mirrors.
+    pub(crate) fn source_client_count(&self) -> usize {
+        self.source_clients.count()
+    }
+
     /// Replaces the disk's fault settings. The default value clears all faults.
     pub fn inject_disk_faults(&self, faults: DiskFaults) {
         if faults == DiskFaults::default() {
@@ -292,6 +300,9 @@ impl SimMachine {
         let move_door = self.apply_start_options(&mut config);
         self.logs = NodeLogReaders::new(&disk);
         let logs = self.logs.clone();
+        self.source_clients = SourceClients::default();
+        let dial = SimDial { faults: self.world.net.clone(), local_ip: self.ip, disk: Some(disk.clone()) };
+        let open_source = self.source_clients.opener(dial.clone());
         let (meta, wall_error) = (self.meta.clone(), self.wall_error.clone());
         let (is_single_node, peer_port) = (self.controllers.is_empty(), self.peer_port);
         let (ip, world, start_outcome, previous) =
@@ -305,13 +316,10 @@ impl SimMachine {
                 true => highwater_broker::peers::alone(),
                 false => {
                     let listener = listen(ip, peer_port, &world, &disk).await;
-                    let dial = SimDial { faults: world.net.clone(), local_ip: ip, disk: Some(disk.clone()) };
                     highwater_broker::peers::over(dial, listener)
                 }
             };
             let open_store = crate::whole::store::open_store(&world, config.node_id.0, &disk);
-            let dial = SimDial { faults: world.net.clone(), local_ip: ip, disk: Some(disk.clone()) };
-            let open_source: OpenSource = Arc::new(move |_| Ok(SourceDial::new(dial.clone())));
             let connectors =
                 ExternalConnectors { open_store, open_source: Some(open_source), open_registry: None };
             let platform = Platform {

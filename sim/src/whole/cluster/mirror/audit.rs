@@ -24,6 +24,7 @@ impl ClusterPair {
         }
         self.await_condition("O81", &Self::check_no_transaction_is_open).await?;
         self.target.compare_logs();
+        self.target.await_idle().await;
         (0..NODES).for_each(|index| self.target.crash_if_running(index, CrashKind::Kill));
         self.heal_target().await?;
         self.await_condition("O81", &Self::check_no_transaction_is_open).await?;

@@ -10,7 +10,9 @@ use highwater_core::config::ConfigMap;
 use highwater_core::metadata::{Mirror, MirrorOptions};
 use highwater_mirror::catalog::{SourceCatalog, SourceTopic};
 use highwater_mirror::finding::FindingVerdict::Note;
-use highwater_mirror::message::{MirrorControlReply, MirrorControlRequest, MirrorScope};
+use highwater_mirror::message::{
+    MirrorControlReply, MirrorControlRequest, MirrorScope, encode_client_settings,
+};
 use highwater_mirror::status::CopyState;
 
 const PAUSED: &str = "cmd-a";
@@ -30,6 +32,7 @@ pub(super) async fn run(session: &mut OperatorSession) -> Checked {
     preview(session).await?;
     session.define().await?;
     session.command_with_note(session.define_command(), "exists already, with these options").await?;
+    inherit_client_settings(session).await?;
     pause_and_resume(session).await?;
     limit_mirror_count(session).await
 }
@@ -100,6 +103,26 @@ async fn preview(session: &mut OperatorSession) -> Checked {
         !image.mirrors().is_empty() || image.topic(PAUSED).is_some(),
         false,
     )
+}
+
+/// A definition without client settings retains the mirror's, which may be secrets, but only for the same addresses.
+async fn inherit_client_settings(session: &mut OperatorSession) -> Checked {
+    let bare = session.mirror.clone();
+    let settings = encode_client_settings(&ConfigMap::from([("request.timeout.ms".into(), "20000".into())]));
+    let first_address = bare.bootstrap.split(',').next().unwrap_or_default().to_owned();
+    for (definition, expected) in [
+        (Mirror { client: settings.clone(), ..bare.clone() }, &settings),
+        (bare.clone(), &settings),
+        (Mirror { bootstrap: first_address, ..bare.clone() }, &bare.client),
+        (bare.clone(), &bare.client),
+    ] {
+        session.mirror = definition;
+        session.define().await?;
+        let image = session.image(Target).await;
+        let stored = image.mirrors().get(session.name).map(|mirror| &mirror.client);
+        check_equal("the mirror's client settings", stored, Some(expected))?;
+    }
+    Ok(())
 }
 
 async fn pause_and_resume(session: &mut OperatorSession) -> Checked {

@@ -6,7 +6,7 @@ use super::session::OperatorSession;
 use super::{Checked, check_equal};
 use crate::whole::client::RequestTarget;
 use crate::whole::workload::group::commit_request;
-use bytes::BufMut;
+use bytes::{BufMut, Bytes};
 use highwater_protocol::{ApiKey, ErrorCode, messages as wire};
 
 /// The offset that OffsetFetch returns if the group has none.
@@ -132,15 +132,23 @@ impl OperatorSession {
         subscription.put_i16(topic.len() as i16);
         subscription.put_slice(topic.as_bytes());
         subscription.put_i32(-1);
+        self.join_with_protocol(group, "consumer", subscription.into()).await
+    }
+
+    /// Makes a member join a classic group in the target with any protocol type. Returns the request with which it
+    /// leaves.
+    pub(super) async fn join_with_protocol(
+        &mut self,
+        group: &str,
+        protocol_type: &str,
+        metadata: Bytes,
+    ) -> Checked<wire::LeaveGroupRequest> {
         let request = wire::JoinGroupRequest {
             group_id: group.to_owned(),
             session_timeout_ms: SESSION_TIMEOUT_MS,
             rebalance_timeout_ms: SESSION_TIMEOUT_MS,
-            protocol_type: "consumer".to_owned(),
-            protocols: vec![wire::JoinGroupRequestProtocol {
-                name: "range".to_owned(),
-                metadata: subscription.into(),
-            }],
+            protocol_type: protocol_type.to_owned(),
+            protocols: vec![wire::JoinGroupRequestProtocol { name: "range".to_owned(), metadata }],
             ..Default::default()
         };
         // These versions admit a member in one request, and identify one leaving member.

@@ -34,6 +34,7 @@ pub(super) async fn run(session: &mut OperatorSession) -> Checked {
     attach(session).await?;
     run_members_in_both_clusters(session).await?;
     keep_offsets_of_idle_members(session).await?;
+    spare_unknown_subscription(session).await?;
     promote_during_transaction(session).await?;
     follow_after_promotion(session).await
 }
@@ -192,6 +193,20 @@ async fn keep_offsets_of_idle_members(session: &mut OperatorSession) -> Checked 
         session.check_offsets(group, TOPIC, &[offset, NO_OFFSET]).await?;
     }
     session.heartbeat(Target, "grp-elsewhere", "another-topic", LEAVE).await
+}
+
+/// A member whose subscription the coordinator cannot decode may read any topic, so its offsets do not follow.
+async fn spare_unknown_subscription(session: &mut OperatorSession) -> Checked {
+    const OPAQUE: &str = "grp-opaque";
+    session.commit(Source, OPAQUE, (TOPIC, 0), 6).await?;
+    session.verify().await?;
+    let leave = session.join_with_protocol(OPAQUE, "connect", "opaque".into()).await?;
+    session.commit(Source, OPAQUE, (TOPIC, 0), 8).await?;
+    session.compare().await?;
+    session.check_offsets(OPAQUE, TOPIC, &[6, NO_OFFSET]).await?;
+    session.execute(Target, RequestTarget::Coordinator(OPAQUE), &leave, |it| it.error_code).await?;
+    session.delete_group(Source, OPAQUE).await?;
+    session.delete_group(Target, OPAQUE).await
 }
 
 /// A promotion waits for a transaction that holds a group's next offset, and then copies that offset.

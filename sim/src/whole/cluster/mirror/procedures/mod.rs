@@ -27,6 +27,7 @@ use super::{ClusterPair, NODES};
 use crate::shared::scenario::MirrorProcedure;
 use crate::whole::machine::CrashKind;
 use highwater_core::sync::Mutex;
+use highwater_mirror::message::MirrorControlRequest;
 use session::OperatorSession;
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -92,9 +93,28 @@ impl ClusterPair {
             self.heal_target().await?;
             self.target.world.record_key_event(format_args!("procedure {procedure:?}"));
             self.run_procedure(procedure).await?;
+            self.target.await_idle().await;
             self.migration.update_totals(|totals| totals.procedures += 1);
         }
-        Some(())
+        self.delete_all_mirrors().await
+    }
+
+    /// Deletes the remaining mirrors, and checks that no node retains a client of the source, as a leaked task would
+    /// (O43).
+    async fn delete_all_mirrors(&mut self) -> Option<()> {
+        for (name, _) in self.target.newest_image()?.mirrors().iter() {
+            self.run_command(MirrorControlRequest::Delete { name: name.to_owned(), delete_topics: true })
+                .await?;
+        }
+        let has_no_client =
+            |pair: &Self| match pair.target.machines.iter().find(|machine| machine.source_client_count() > 0)
+            {
+                Some(machine) => {
+                    Err(format!("no mirror remains, but node {} has a client of the source", machine.id()))
+                }
+                None => Ok(()),
+            };
+        self.await_condition("O43", &has_no_client).await
     }
 
     async fn run_procedure(&mut self, procedure: MirrorProcedure) -> Option<()> {
