@@ -35,6 +35,18 @@ pub(super) fn read_tree(disk: &SimDisk, dir: &Path) -> SortedMap<PathBuf, Vec<u8
     files
 }
 
+/// Makes all files and directories below `dir` durable.
+pub(in crate::whole::cluster) fn sync_tree(disk: &SimDisk, dir: &Path) -> io::Result<()> {
+    for entry in disk.list(dir)? {
+        let path = dir.join(entry.name);
+        match entry.kind {
+            EntryKind::Dir => sync_tree(disk, &path)?,
+            _ => disk.open(&path, OpenMode::Write)?.sync_now()?,
+        }
+    }
+    disk.sync_dir(dir).now()
+}
+
 pub(super) fn write(disk: &SimDisk, path: &Path, contents: &[u8]) -> io::Result<()> {
     let file = disk.open(path, OpenMode::CreateEmpty)?;
     file.write_now(0, contents)?;

@@ -17,6 +17,9 @@ use highwater_core::batch::crc32c;
 use highwater_core::ids::{BrokerId, DirectoryId, Offset};
 use std::sync::Arc;
 
+/// The number of records at the end of a metadata log that usually lie above its stored recovery point.
+const TAIL_RECORDS: i64 = 8;
+
 /// The result of one run of `recover-quorum`.
 #[derive(Debug)]
 pub(super) struct CommandOutcome {
@@ -222,7 +225,11 @@ impl RecoveryRun<'_> {
             let survivor = self.damage(index, &copy, *damage, Offset::ZERO);
             self.execute(index, &copy, RescueMode::Force, &survivor, lost).await?;
         }
-        Some(())
+        // After a reboot, opening the log would take a damaged epoch near its end for a torn write.
+        let copy = disk::reboot_without_loss(&self.copy_disk(&self.disk(index)));
+        let tail_start = self.inspect(index, &copy).metadata.image.offset().plus(-TAIL_RECORDS);
+        let survivor = self.damage(index, &copy, MetadataDamage::LeaderEpoch, tail_start);
+        self.execute(index, &copy, RescueMode::Force, &survivor, lost).await.map(drop)
     }
 
     /// Returns the number of disk operations of a recovery on the machine at `index`.

@@ -79,6 +79,12 @@ pub(super) fn copy(disk: &SimDisk, seed: u64) -> SimDisk {
     SimDisk::new(seed).roll_back(&disk.snapshot())
 }
 
+/// Syncs all files of the data directory, and then cuts the power. Returns the handle for the next boot.
+pub(super) fn reboot_without_loss(disk: &SimDisk) -> SimDisk {
+    edit::sync_tree(disk, Path::new(DATA_DIR)).expect("the disk has no faults");
+    disk.power_cut()
+}
+
 pub(super) fn log_dir(topic: &str, partition: PartitionIndex) -> PathBuf {
     Path::new(DATA_DIR).join(dir_name(topic, partition))
 }
