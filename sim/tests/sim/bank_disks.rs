@@ -19,6 +19,11 @@ fn detects_shortened_segment_taken_for_compaction() {
 }
 
 #[test]
+fn detects_transaction_with_a_lost_marker_taking_a_later_outcome() {
+    found_by("UndecidedAtLoss", &scenario_plan("marker-of-the-last-copy-lost"), &["O62", "O75"]);
+}
+
+#[test]
 fn detects_remounted_or_rolled_back_disk_counting_as_complete() {
     found_by("LostTailEndsLife", &scenario_plan("disk-remounted-after-a-kill"), &LOST_RECORDS);
     found_by("LostTailEndsLife", &scenario_plan("disk-rolled-back-after-a-kill"), &LOST_RECORDS);

@@ -24,6 +24,8 @@ pub struct DiskFaults {
     /// Whether renaming fails for the directories that exist at injection time, as it does for a container
     /// image's directories on overlayfs.
     pub has_unrenamable_dirs: bool,
+    /// Whether removing a directory fails, as it does on NFS while another process has a deleted file in it open.
+    pub has_unremovable_dirs: bool,
 }
 
 /// The free space that a disk reports when it is set to be low: far below the default of

@@ -574,7 +574,7 @@ impl Disk for SimDisk {
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
         self.mutate(DiskOperation::Remove, |state| {
             let dir = state.contents.dir(path)?;
-            if !state.contents.dirs[&dir].visible.is_empty() {
+            if state.faults.has_unremovable_dirs || !state.contents.dirs[&dir].visible.is_empty() {
                 return Err(io::ErrorKind::DirectoryNotEmpty.into());
             }
             let (parent, name) = state.contents.parent(path)?;

@@ -19,6 +19,10 @@ pub enum DisasterKind {
     UnregisteredLeader,
     /// The only replica of a partition loses files, segments or batches while its node is down.
     LostLastCopy,
+    /// The only replica of a partition loses a segment with transaction markers, together with their index.
+    LostMarker,
+    /// A node cannot remove the directory of a deleted log for a while.
+    FailedRemoval,
     /// A node that has the only replica of a partition loses the files that it can rebuild.
     DamagedDerivedFiles,
     /// The same replica loses a segment twice, while other replicas are intact.

@@ -46,6 +46,8 @@ impl SimCluster {
             DisasterKind::DamagedOffsets => disaster_run.damage_offsets().await,
             DisasterKind::Blackout => disaster_run.blackout().await,
             DisasterKind::LostLastCopy => disaster_run.lose_last_copy_in_every_way().await,
+            DisasterKind::LostMarker => disaster_run.audit_lost_marker().await,
+            DisasterKind::FailedRemoval => disaster_run.audit_failed_removal().await,
             DisasterKind::DamagedDerivedFiles => disaster_run.audit_derived_files().await,
             DisasterKind::RepeatedDamage => disaster_run.audit_quarantine().await,
             DisasterKind::FullDisk => disaster_run.audit_full_disk_in_every_way().await,

@@ -7,7 +7,7 @@ use crate::shared::rng::Rng;
 use crate::whole::machine::DATA_DIR;
 use highwater_broker::storage::disk::Disk;
 use highwater_broker::storage::log::{METADATA_FILE, RecoveryPoint, dir_name};
-use highwater_core::batch::HEADER_BYTES;
+use highwater_core::batch::{BatchHeader, HEADER_BYTES};
 use highwater_core::ids::PartitionIndex;
 use highwater_core::metadata::METADATA_TOPIC;
 use highwater_core::quorum::LogBatch;
@@ -18,6 +18,7 @@ use std::path::{Path, PathBuf};
 const SEGMENT_SUFFIX: &str = ".log";
 const SNAPSHOT_SUFFIX: &str = ".checkpoint";
 const INDEX_EXTENSION: &str = "index";
+const ABORTED_INDEX_EXTENSION: &str = "txnindex";
 
 /// The suffixes of the files that a node can rebuild from a log's segments or from the object store.
 const DERIVED_SUFFIXES: [&str; 4] = [".index", ".txnindex", ".snapshot", ".border"];
@@ -48,7 +49,7 @@ struct NumberedFile {
 
 /// A segment other than the last one of its log.
 pub(super) struct SealedSegment {
-    path: PathBuf,
+    pub(super) path: PathBuf,
     len: u64,
     pub(super) offsets: Range<i64>,
 }
@@ -56,6 +57,7 @@ pub(super) struct SealedSegment {
 /// The location of a batch in a log's files.
 pub(super) struct StoredBatch {
     pub(super) offsets: Range<i64>,
+    pub(super) header: BatchHeader,
     pub(super) path: PathBuf,
     bytes: Range<u64>,
 }
@@ -89,7 +91,7 @@ impl<'a> LogFiles<'a> {
         const TAIL_BATCHES: usize = 5;
         let batches = self.batches()?;
         let first = if rng.happens(500) { batches.len().saturating_sub(TAIL_BATCHES) } else { 0 };
-        let StoredBatch { offsets, path, bytes } = pick(rng, &batches[first..])?;
+        let StoredBatch { offsets, path, bytes, .. } = pick(rng, &batches[first..])?;
         let len = if rng.happens(500) { bytes.start } else { rng.within(bytes.start, bytes.end - 1) };
         for later in self.files("")?.iter().filter(|file| file.offset > offsets.start) {
             edit::remove(self.disk, &later.path)?;
@@ -145,6 +147,15 @@ impl<'a> LogFiles<'a> {
 
     pub(super) fn remove_segment(&self, segment: &SealedSegment) -> io::Result<()> {
         edit::remove(self.disk, &segment.path)
+    }
+
+    pub(super) fn has_aborted_index(&self, segment: &SealedSegment) -> bool {
+        !edit::read(self.disk, &segment.path.with_extension(ABORTED_INDEX_EXTENSION)).is_empty()
+    }
+
+    pub(super) fn remove_segment_with_aborted_index(&self, segment: &SealedSegment) -> io::Result<()> {
+        self.remove_segment(segment)?;
+        edit::remove(self.disk, &segment.path.with_extension(ABORTED_INDEX_EXTENSION))
     }
 
     /// Empties `segment`, and sometimes removes its index.
@@ -222,7 +233,12 @@ impl<'a> LogFiles<'a> {
                 let bytes = position..position + batch.bytes.len() as u64;
                 position = bytes.end;
                 let offsets = batch.header.base_offset.0..batch.header.next_offset().0;
-                batches.push(StoredBatch { offsets, path: segment.path.clone(), bytes });
+                batches.push(StoredBatch {
+                    offsets,
+                    header: batch.header,
+                    path: segment.path.clone(),
+                    bytes,
+                });
             }
         }
         Ok(batches)

@@ -115,6 +115,22 @@ impl Ledger {
         client: &mut SimClient,
         cut_outcome: TransactionMarker,
     ) -> Option<CutTransaction> {
+        let [mut first, mut second] = self.write_rounds(client).await?;
+        self.append(client, &mut first, 2).await?;
+        self.append(client, &mut second, 1).await?;
+        let cut = CutTransaction { producer_id: first.producer.id, stable_end: second.offsets[0] };
+        self.append(client, &mut first, 1).await?;
+        self.end_transaction(client, &mut first, cut_outcome).await?;
+        Some(cut)
+    }
+
+    /// Writes overlapping transactions of two producers with random outcomes, and leaves none open.
+    pub(crate) async fn write_ended_transactions(&mut self, client: &mut SimClient) -> Option<()> {
+        self.write_rounds(client).await.map(drop)
+    }
+
+    /// Completes `TRANSACTION_ROUNDS` pairs of overlapping transactions, and returns their two producers.
+    async fn write_rounds(&mut self, client: &mut SimClient) -> Option<[TransactionalProducer; 2]> {
         // In these versions a Produce request adds its partition to the transaction (KIP-890).
         client.set_version_range(ApiKey::EndTxn, 5, i16::MAX);
         let mut first = TransactionalProducer::init(client, "first-clerk").await?;
@@ -131,12 +147,7 @@ impl Ledger {
             let outcome = *client.rng.pick(&outcomes);
             self.end_transaction(client, &mut second, outcome).await?;
         }
-        self.append(client, &mut first, 2).await?;
-        self.append(client, &mut second, 1).await?;
-        let cut = CutTransaction { producer_id: first.producer.id, stable_end: second.offsets[0] };
-        self.append(client, &mut first, 1).await?;
-        self.end_transaction(client, &mut first, cut_outcome).await?;
-        Some(cut)
+        Some([first, second])
     }
 
     /// Adds `count` records to the transaction of `writer`.
@@ -209,6 +220,17 @@ impl Ledger {
         }
         self.end = offset + 1;
         self.records.insert(offset, LedgerRecord { value, is_visible, span: offset..offset + 1 });
+    }
+
+    /// Returns the acknowledged records that a `read_committed` consumer receives, by offset.
+    pub(crate) fn committed_values(&self) -> SortedMap<i64, Bytes> {
+        let visible = self.records.iter().filter(|(_, record)| record.is_visible);
+        visible.map(|(offset, record)| (*offset, record.value.clone())).collect()
+    }
+
+    /// Whether `value` was sent without an acknowledgement, so that the log may or may not contain it.
+    pub(crate) fn is_unconfirmed(&self, value: &Bytes) -> bool {
+        self.unconfirmed.contains(value)
     }
 
     /// Compares `values`, the records that a `read_committed` consumer found, with the model, and describes the

@@ -6,7 +6,9 @@ mod derived_files;
 mod duplicates;
 mod full_disk;
 mod last_copy;
+mod lost_marker;
 mod quarantine;
+mod removal;
 mod stalls;
 
 use crate::shared::rng::Rng;
@@ -60,6 +62,12 @@ impl SimCluster {
         }
         if plan.has_disasters && run.rng.happens(500) {
             run.lose_last_copy_in_random_ways().await?;
+        }
+        if plan.has_disasters && plan.has_transactions && run.rng.happens(500) {
+            run.audit_lost_marker().await?;
+        }
+        if run.rng.happens(100) {
+            run.audit_failed_removal().await?;
         }
         Some(())
     }

@@ -2,12 +2,14 @@
 //! searches by timestamp must not return deleted records (O70).
 
 use crate::shared::disk::DiskFaults;
-use crate::whole::client::TopicInfo;
+use crate::whole::client::{SimClient, TopicInfo};
 use crate::whole::cluster::disaster_run::DisasterRun;
+use crate::whole::workload::admin;
 use crate::whole::workload::reading::{EARLIEST, MAX_TIMESTAMP};
 use highwater_broker::runtime::clock::Clock;
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::DiskFault;
+use highwater_protocol::messages::CreatableTopic;
 
 /// The audit's value of `highwater.disk.stall.ms`, which is that setting's minimum.
 const STALL_LIMIT_MS: u64 = 1000;
@@ -52,6 +54,7 @@ impl DisasterRun<'_> {
         self.expect_disk_fault(index, Some(DiskFault::Stalled)).await?;
         self.expect_outside_isr(index, topic.key(0)).await?;
         let client = self.run_client(client.write(3)).await?;
+        let spread_topic = self.expect_placement_avoids(index).await?;
         self.wait_until("O93", "a node with a stalled disk resigns as the active controller", |cluster| {
             let mut others = cluster.machines.iter().filter(|other| BrokerId(other.id()) != node.id());
             others.any(|other| other.node().is_some_and(|other| other.controller().is_active()))
@@ -62,7 +65,31 @@ impl DisasterRun<'_> {
         drop(blocked_sync);
         self.expect_disk_fault(index, None).await?;
         self.expect_recovery(client).await?;
+        self.delete_topic(&spread_topic).await?;
         self.delete_topic(&topic).await
+    }
+
+    /// Creates a topic with one unreplicated partition for each node, and checks that the node at `index`, whose disk
+    /// has a fault, receives none of them. Returns the topic.
+    async fn expect_placement_avoids(&mut self, index: usize) -> Option<TopicInfo> {
+        let partitions = self.cluster.len() as i32;
+        let topic = CreatableTopic {
+            name: "spread".into(),
+            num_partitions: partitions,
+            replication_factor: 1,
+            ..Default::default()
+        };
+        let mut client = SimClient::new(&self.cluster.world, self.rng.fork(), "disk-auditor");
+        let topic =
+            self.run_client(async move { admin::create_with(&mut client, topic, partitions).await }).await?;
+        let broker = BrokerId(self.cluster.machines[index].id());
+        for partition in 0..partitions {
+            let replicas = self.partition_state(topic.key(partition))?.replicas;
+            let description =
+                format_args!("a new partition is placed on broker {broker}, whose disk has a fault");
+            self.cluster.require("O93", !replicas.contains(&broker), description)?;
+        }
+        Some(topic)
     }
 
     /// Deletes records while an append is pending, so that the log's files cannot apply the deletion yet, and
