@@ -27,6 +27,7 @@ pub mod group;
 pub mod hosted;
 pub mod internal_topics;
 mod log_entry;
+pub mod lost_markers;
 mod plan;
 mod request;
 pub mod schemas;

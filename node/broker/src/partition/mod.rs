@@ -51,10 +51,12 @@ use crate::storage::integrity::IntegrityStats;
 use crate::storage::log::{FlushJob, FlushTicket, Log, LogAccess, LogStartTicket};
 use crate::tiering::UploadQueue;
 use highwater_core::batch::ValidBatch;
+use highwater_core::batch::complete_batches;
 use highwater_core::cell::PartitionCell;
 use highwater_core::config::{BrokerConfig, TopicConfig};
 use highwater_core::coordinator::group::GroupCoordinator;
 use highwater_core::coordinator::hosted::decode_log_entries;
+use highwater_core::coordinator::lost_markers::LoadingTransactions;
 use highwater_core::coordinator::{
     Coordinator, CoordinatorRequest, CoordinatorShard, Coordinators, LogLoadId,
 };
@@ -584,9 +586,18 @@ impl Partition {
 
     fn read_for_load(&self, load_id: LogLoadId) -> Result<(), Box<dyn std::error::Error>> {
         let (mut offset, end) = self.with_log(|log| (log.log_start(), log.end()))?;
+        let mut transactions = LoadingTransactions::default();
         while offset < end {
-            let Some(plan) = self.plan_load(&mut offset, end)? else { continue };
-            let (records, next) = decode_log_entries(&self.read_verified(&plan.regions)?, offset)?;
+            let Some(plan) = self.plan_load(&mut offset, end)? else {
+                self.step(|state, now| {
+                    let markers = transactions.take_markers(state.cell.replica().producers());
+                    state.cell.coordinators_mut().load(now, load_id, markers);
+                })?;
+                continue;
+            };
+            let batches = self.read_verified(&plan.regions)?;
+            complete_batches(batches.clone()).for_each(|(header, _)| transactions.observe(&header));
+            let (records, next) = decode_log_entries(&batches, offset)?;
             if next <= offset {
                 // A coordinator that served from a partly loaded log would report to consumers that they have
                 // no committed offsets (OF-04).

@@ -1,11 +1,12 @@
 //! A group's offsets in transactions.
 
-use super::{Client, OK, Serve, TOPIC, Writer, small, start};
+use super::{Client, OK, Serve, TOPIC, Writer, small, start, until};
 use crate::broker::client::Membership;
 use highwater_client::{
     Cluster, ClusterOptions, Consumer, ConsumerOptions, MembershipOptions, ProducerOptions, Reset, TcpDial,
     TransactionOptions, TransactionalProducer,
 };
+use highwater_core::batch::{BatchHeader, complete_batches};
 use highwater_core::client::producer::NewRecord;
 use highwater_protocol::ErrorCode::{self, IllegalGeneration, UnstableOffsetCommit};
 use highwater_protocol::messages::{
@@ -75,6 +76,38 @@ async fn the_commit_that_was_sent_later_wins_also_after_a_crash() {
     );
     Writer::new(&client, "a").await;
     assert_eq!(stable(&client).await, Ok(5), "the offsets of a dead producer are released");
+}
+
+#[tokio::test]
+async fn offsets_keep_the_outcome_of_their_transaction_if_its_marker_is_damaged() {
+    for (is_committed, expected) in [(true, 50), (false, 5)] {
+        let root = tempfile::tempdir().unwrap();
+        let serve = small(Serve::at(root.path()));
+        let broker = serve.start();
+        let client = Client::connect(broker.address()).await;
+        client.create_topic(TOPIC, 1, &[]).await;
+        let member = client.join(GROUP).await;
+        client.commit(&member, TOPIC, 0, 5).await.unwrap();
+        let mut writer = Writer::new(&client, "a").await;
+        assert_eq!([writer.hold(&member, 50).await, writer.end(is_committed).await], [OK; 2]);
+        until("the marker is written", async || stable(&client).await == Ok(expected)).await;
+        // A log whose last batch is damaged stays offline.
+        client.commit(&client.join("other").await, TOPIC, 0, 1).await.unwrap();
+        broker.stop_cleanly();
+
+        let segment = root.path().join("__consumer_offsets-0/00000000000000000000.log");
+        let mut bytes = std::fs::read(&segment).unwrap();
+        let batches = Vec::from_iter(complete_batches(bytes.clone().into()).map(|(header, _)| header));
+        let marker = batches.iter().position(|header| header.attributes.is_control()).unwrap();
+        let marker_end: usize = batches[..=marker].iter().map(BatchHeader::size_bytes).sum();
+        bytes[marker_end - 1] ^= 1;
+        std::fs::write(&segment, bytes).unwrap();
+
+        let broker = serve.start();
+        let client = Client::connect(broker.address()).await;
+        assert_eq!(client.committed(GROUP, TOPIC, 0).await, expected);
+        assert_eq!(stable(&client).await, Ok(expected), "no offset is pending");
+    }
 }
 
 #[tokio::test]
