@@ -484,6 +484,13 @@ impl PartitionCopier {
         data: &PartitionData,
     ) -> usize {
         let (Some(position), Some(previous)) = (self.position(logs), self.source) else { return 0 };
+        if data.error_code == ErrorCode::CorruptMessage {
+            self.stop_copying(
+                now,
+                MirrorStop::Unreadable(offset, "the source reports it as damaged".to_owned()),
+            );
+            return 0;
+        }
         if data.error_code.is_error() {
             self.fail(now, &to_source_error(data.error_code));
             return 0;

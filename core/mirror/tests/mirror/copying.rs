@@ -207,6 +207,19 @@ pub(crate) fn a_copy_keeps_its_records_when_the_source_topic_is_deleted_or_recre
 }
 
 #[test]
+fn records_that_the_source_reports_as_damaged_stop_the_partition() {
+    let mut source = source_with_batches(1, 4);
+    source.logs[0].lost_offset = Some(0);
+    let mut fixture = caught_up_mirror(source);
+    let reason = "the source reports it as damaged".to_owned();
+    assert_eq!(fixture.state(0), CopyState::Stopped(MirrorStop::Unreadable(Offset(0), reason)));
+    fixture.source.logs[0].lost_offset = None;
+    fixture.resume(false);
+    fixture.run(100);
+    fixture.assert_matches_source(0);
+}
+
+#[test]
 fn a_corrupt_batch_stops_only_its_own_partition() {
     let mut source = source_with_batches(2, 4);
     source.logs[0].batches[2].1[70] ^= 1;

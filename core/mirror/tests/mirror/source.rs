@@ -37,6 +37,8 @@ pub(crate) fn marker(marker: TransactionMarker, producer: i64, coordinator_epoch
 
 #[derive(Clone, Default)]
 pub(crate) struct ModelLog {
+    /// The offset at which a fetch fails with `CORRUPT_MESSAGE`.
+    pub(crate) lost_offset: Option<i64>,
     pub(crate) start: i64,
     pub(crate) end: i64,
     pub(crate) epoch: i32,
@@ -66,6 +68,9 @@ impl ModelLog {
         data.error_code = self.check_epoch(requested.current_leader_epoch);
         if !data.error_code.is_error() && !(self.start..=self.end).contains(&requested.fetch_offset) {
             data.error_code = ErrorCode::OffsetOutOfRange;
+        }
+        if self.lost_offset == Some(requested.fetch_offset) {
+            data.error_code = ErrorCode::CorruptMessage;
         }
         if data.error_code.is_error() {
             return data;
