@@ -3,6 +3,7 @@
 //! - If another replica can take over, this replica becomes `Offline(Damaged)`. The failure is reported, and
 //!   the log is replicated again.
 //! - Otherwise the replica stays online, and reads inside the damaged range fail with `CORRUPT_MESSAGE`.
+//!   Consumers of a tiered log read the uploaded part of that range from the object store.
 //!
 //! The last complete replica stays online because its log may hold the only remaining copy. It serves the
 //! records before and after the damage, and accepts new records. It goes offline as soon as another replica is
@@ -99,6 +100,15 @@ impl Replica {
     /// Returns the range that contains `offset`, if a reader with `isolation` cannot read that offset.
     pub fn unreadable_range_at(&self, offset: Offset, isolation: Isolation) -> Option<LostRange> {
         self.first_unreadable_range(offset, isolation).filter(|range| range.first <= offset)
+    }
+
+    /// If `offset` is unreadable on the disk, but this log is tiered and has uploaded it, returns the offset up to
+    /// which a consumer reads from the object store instead.
+    pub fn store_fallback_end(&self, offset: Offset, isolation: Isolation) -> Option<Offset> {
+        let range = self.unreadable_range_at(offset, isolation)?;
+        let pointer = self.pointer();
+        let is_uploaded = pointer.is_tiered() && (pointer.start..pointer.end).contains(&offset);
+        is_uploaded.then(|| range.next.min(pointer.end))
     }
 
     /// Records a range of damaged offsets, unless the range is empty or the replica is permanently offline.

@@ -248,6 +248,9 @@ impl Replica {
         if params.offset < self.log.start || params.offset > self.log.end {
             return Err(ErrorCode::OffsetOutOfRange);
         }
+        if let Some(end) = self.store_fallback_end(params.offset, params.isolation) {
+            return Ok(FetchBounds { end: end.min(bounds.end), ..bounds });
+        }
         self.limit_to_intact_records(params.offset, params.isolation, bounds)
     }
 

@@ -67,7 +67,7 @@ impl fmt::Display for LostRecords {
         let (topic, partition, last) = (&lane.topic, lane.partition, next.plus(-1));
         write!(
             f,
-            "offsets {first} to {last} of partition {partition} of topic {topic} are lost: the broker's disk has damaged them, or its object store"
+            "offsets {first} to {last} of partition {partition} of topic {topic} are lost: they or their transaction's marker are damaged on the broker's disk or in its object store"
         )
     }
 }

@@ -45,7 +45,7 @@ use bytes::Bytes;
 use highwater_core::config::TieringConfig;
 use highwater_core::fetch::ReadLimit;
 use highwater_core::ids::{Offset, TopicPartition};
-use highwater_core::replica::{AbortedTxn, Isolation, Replica};
+use highwater_core::replica::{AbortedTxn, ConsumerFetchParams, Isolation, Replica};
 use highwater_core::tier::ManifestPointer;
 use highwater_core::time::Timestamp;
 
@@ -100,7 +100,7 @@ pub struct ColdLog {
     /// The log start offset.
     pub start: Offset,
     /// The exclusive end of the offsets that exist only in the object store. This is the first offset on the
-    /// local disk.
+    /// local disk, or the end of a range that is unreadable there.
     pub end: Offset,
 }
 
@@ -111,6 +111,21 @@ impl ColdLog {
         let start = replica.log_start();
         let pointer = replica.cold_pointer(start)?;
         Some(Self { partition: replica.partition(), pointer, start, end: replica.local_start() })
+    }
+
+    /// Returns the range from which the object store serves a consumer's `fetch`, or `None` if the local disk serves
+    /// it. The store also replaces records that are unreadable on the disk.
+    pub fn for_fetch(replica: &Replica, fetch: ConsumerFetchParams) -> Option<Self> {
+        if replica.cold_pointer(fetch.offset).is_some() {
+            return Self::from_replica(replica);
+        }
+        let end = replica.store_fallback_end(fetch.offset, fetch.isolation)?;
+        Some(Self {
+            partition: replica.partition(),
+            pointer: *replica.pointer(),
+            start: replica.log_start(),
+            end,
+        })
     }
 }
 

@@ -105,8 +105,8 @@ impl Partition {
                 "records are damaged, and no other replica in sync has them: offsets {first} to {last} cannot be read. \
                  The other records are intact, and new records are accepted. A follower cannot copy past the damage, so it stays out of \
                  sync until `highwater topic trim` deletes the records up to there. If no intact record follows the damage when the node next \
-                 starts, the partition stays offline. If the records were uploaded to an object store, `highwater restore --topic \
-                 TOPIC --as NEW` restores them"
+                 starts, the partition stays offline. Consumers of a tiered topic receive the uploaded records from the object \
+                 store. If a backup has the records, `highwater restore --topic TOPIC --as NEW` restores them"
             );
         }
     }
@@ -114,9 +114,11 @@ impl Partition {
     /// If the record at `offset` is lost on disk or undecided, or a read from the object store has just found it
     /// damaged or lost, returns the next readable offset. Otherwise returns `None`.
     pub(crate) fn readable_from(&self, offset: Offset) -> Option<Offset> {
-        let lost = self
-            .with_replica_and_log(|replica, _| replica.unreadable_range_at(offset, Isolation::ReadCommitted))
-            .ok()?;
+        let lost = self.with_replica_and_log(|replica, _| {
+            let is_read_from_store = replica.store_fallback_end(offset, Isolation::ReadCommitted).is_some();
+            replica.unreadable_range_at(offset, Isolation::ReadCommitted).filter(|_| !is_read_from_store)
+        });
+        let lost = lost.ok()?;
         let on_disk = lost.map(|lost| planted!(ReadableBehindDamage, lost.next.plus(1), lost.next));
         on_disk.or_else(|| self.shell.cold.with_reads(|reads, _| reads.next_readable_offset(self.id, offset)))
     }

@@ -124,11 +124,8 @@ impl Partition {
             return Ok(Ok(PlannedFetch::empty(bounds)));
         }
         let replica = state.cell.replica();
-        if params.offset < replica.local_start() {
-            return Ok(Ok(PlannedFetch {
-                cold: ColdLog::from_replica(replica).map(Box::new),
-                ..PlannedFetch::empty(bounds)
-            }));
+        if let Some(log) = ColdLog::for_fetch(replica, params) {
+            return Ok(Ok(PlannedFetch { cold: Some(Box::new(log)), ..PlannedFetch::empty(bounds) }));
         }
         let (end, aborted) = replica.read_end_and_aborted(params, &bounds);
         let mut plan = state.storage.log.read(params.offset, bytes_max, end, at_least_one_batch);

@@ -57,6 +57,28 @@ async fn consume_reports_the_loss_and_can_skip_it() {
     assert!(output.contains("offsets 1 to 1 of partition 0 of topic orders are lost"), "{output}");
 }
 
+#[tokio::test]
+async fn the_object_store_replaces_the_damaged_records_of_a_tiered_topic() {
+    let data = tempfile::tempdir().unwrap();
+    let store = tempfile::tempdir().unwrap();
+    let serve =
+        Serve::at(data.path()).set(&format!("highwater.tiering.url=file://{}", store.path().display()));
+    let broker = serve.start();
+    create_orders(&broker).await;
+    Retry::within(PATIENCE).until("the records are not uploaded", || {
+        let settings = ["--config", "remote.storage.enable=true", "--config", "retention.ms=-1"];
+        highwater(&broker, &[&["topic", "alter", "orders"][..], &settings].concat());
+        highwater(&broker, &["backup", "now"]).0 == Some(0) && any_file_contains(store.path(), b"third")
+    });
+    broker.stop_cleanly();
+    overwrite_value(&data.path().join("orders-0"), b"second");
+
+    let broker = serve.start();
+    let consumed = highwater(&broker, &["consume", "orders", "--from", "earliest"]);
+    assert_eq!(consumed, (Some(0), "first\nsecond\nthird\n".to_owned()));
+    broker.says(LOSS_REPORT);
+}
+
 /// The Java consumer does not fetch a corrupt batch again. It stays connected, or its application exits.
 #[tokio::test]
 async fn a_single_fetch_reveals_damage_if_the_consumer_stalls_or_disconnects() {

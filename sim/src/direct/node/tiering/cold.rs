@@ -55,9 +55,9 @@ impl SimPartitionCell {
         limit: ReadLimit,
     ) -> Option<Result<(FetchedPartition, Vec<AbortedTxn>), ErrorCode>> {
         let replica = self.replica();
-        replica.cold_pointer(from.offset)?;
+        let log = ColdLog::for_fetch(replica, from)?;
         let bounds = replica.fetch_bounds(from).ok().filter(|bounds| bounds.diverging.is_none())?;
-        let (log, tier) = (ColdLog::from_replica(replica)?, self.tier.as_ref()?);
+        let tier = self.tier.as_ref()?;
         let read = tier.cold.borrow_mut().fetch(env.clock().mono, reader.id(), &log, (from, bounds), limit);
         let PartitionRead { bounds, records: read, bytes, bytes_available, preferred_replica, source } =
             match read {
