@@ -90,6 +90,16 @@ impl RecoveryRun<'_> {
         Some(ledger)
     }
 
+    pub(super) async fn delete_ledger(&mut self, ledger: Ledger) -> Option<()> {
+        let topics = vec![wire::DeleteTopicState { name: None, topic_id: ledger.topic.id }];
+        let request = wire::DeleteTopicsRequest { topics, timeout_ms: 2000, ..Default::default() };
+        self.request("delete a topic", RequestTarget::Controller, request, |mut response| {
+            let code = response.responses.pop()?.error_code;
+            matches!(code, ErrorCode::None | ErrorCode::UnknownTopicId).then_some(())
+        })
+        .await
+    }
+
     /// Writes a few records to `ledger`, each in its own batch.
     pub(super) async fn write(&mut self, ledger: &mut Ledger) -> Option<()> {
         const RECORDS: usize = 4;

@@ -232,6 +232,18 @@ impl RecoveryRun<'_> {
         self.execute(index, &copy, RescueMode::Force, &survivor, lost).await.map(drop)
     }
 
+    /// Recovers the quorum on a copy of each disk at `indexes`, whose metadata are damaged at or after `from`. The
+    /// disk's logs are then newer than its readable metadata.
+    pub(super) async fn audit_forgotten_changes(&mut self, indexes: &[usize], from: Offset) -> Option<()> {
+        let lost = self.observe_quorum();
+        for index in indexes {
+            let copy = self.copy_disk(&self.disk(*index));
+            let survivor = self.damage(*index, &copy, MetadataDamage::Records, from);
+            self.execute(*index, &copy, RescueMode::Force, &survivor, &lost).await?;
+        }
+        Some(())
+    }
+
     /// Returns the number of disk operations of a recovery on the machine at `index`.
     pub(super) async fn count_operations(&mut self, index: usize) -> u64 {
         let copy = self.copy_disk(&self.disk(index));

@@ -62,9 +62,14 @@ impl RecoveryRun<'_> {
     }
 
     /// Creates the topic that the ending watches on the running `brokers`, with records, a committed offset, a
-    /// setting and an ACL. Then tries recoveries on copies of the brokers' disks.
+    /// setting and an ACL. The topic replaces one of the same name. Then tries recoveries on copies of the brokers' disks.
     pub(super) async fn prepare_ledger(&mut self, brokers: &[usize]) -> Option<Ledger> {
+        let predecessor = self.create_ledger("ledger", brokers).await?;
+        let deleted_at = self.image().offset();
+        self.delete_ledger(predecessor).await?;
         let ledger = self.create_ledger("ledger", brokers).await?;
+        self.await_until("L2", "all replicas are in sync", SimCluster::is_in_sync).await?;
+        self.audit_forgotten_changes(brokers, deleted_at).await?;
         self.commit(GROUP, &ledger.topic, COMMITTED_OFFSET).await?;
         self.change_settings(&ledger.topic).await?;
         self.expect_new_producer_id(None).await?;

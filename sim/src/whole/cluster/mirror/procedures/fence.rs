@@ -47,7 +47,12 @@ pub(super) async fn run(session: &mut OperatorSession) -> Checked {
     session.write((FENCED, 0), 2).await?;
     session.findings.expect(Differs, "fence-a has 2 offsets at the source that came too late");
     let growth = Vec::from_iter(session.verify().await?.topics.iter().map(|topic| topic.source_growth));
-    check_equal("the growth of the source's topics", growth, [2, 0])
+    check_equal("the growth of the source's topics", growth, [2, 0])?;
+
+    // Deleting the source's topic destroys those records, so it must not end the report.
+    session.delete_topic(Source, FENCED).await?;
+    let growth = Vec::from_iter(session.compare().await?.topics.iter().map(|topic| topic.source_growth));
+    check_equal("the growth after the deletion of the source's topic", growth, [2, 0])
 }
 
 async fn refuse_to_fence(session: &mut OperatorSession) -> Checked {

@@ -29,6 +29,7 @@ pub(super) async fn run(session: &mut OperatorSession) -> Checked {
     session.select_mirror("grp");
     session.define().await?;
     session.await_copy(TOPIC).await?;
+    ignore_unselected_group(session).await?;
     follow_source(session).await?;
     return_after_trial(session).await?;
     attach(session).await?;
@@ -67,6 +68,14 @@ pub(super) fn attach_command(session: &OperatorSession, group: &str) -> MirrorCo
         groups: vec![group.to_owned()],
         execute: true,
     }
+}
+
+async fn ignore_unselected_group(session: &mut OperatorSession) -> Checked {
+    const UNSELECTED: &str = "unselected";
+    session.commit(Source, UNSELECTED, (TOPIC, 0), 3).await?;
+    session.compare().await?;
+    session.check_offsets(UNSELECTED, TOPIC, &[NO_OFFSET, NO_OFFSET]).await?;
+    session.delete_group(Source, UNSELECTED).await
 }
 
 async fn follow_source(session: &mut OperatorSession) -> Checked {

@@ -10,6 +10,7 @@ use highwater_broker::runtime::clock::Clock;
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::DiskFault;
 use highwater_protocol::messages::CreatableTopic;
+use std::sync::atomic::Ordering::Relaxed;
 
 /// The audit's value of `highwater.disk.stall.ms`, which is that setting's minimum.
 const STALL_LIMIT_MS: u64 = 1000;
@@ -52,6 +53,8 @@ impl DisasterRun<'_> {
             "a disk counts as stalled before highwater.disk.stall.ms",
         )?;
         self.expect_disk_fault(index, Some(DiskFault::Stalled)).await?;
+        let is_reported = || node.counters().is_disk_stalled.load(Relaxed);
+        self.cluster.require("O93", is_reported(), "a node's metrics do not report its stalled disk")?;
         self.expect_outside_isr(index, topic.key(0)).await?;
         let client = self.run_client(client.write(3)).await?;
         let spread_topic = self.expect_placement_avoids(index).await?;
@@ -64,6 +67,7 @@ impl DisasterRun<'_> {
         self.cluster.machines[index].inject_disk_faults(DiskFaults::default());
         drop(blocked_sync);
         self.expect_disk_fault(index, None).await?;
+        self.cluster.require("O93", !is_reported(), "a node's metrics report a stall that has ended")?;
         self.expect_recovery(client).await?;
         self.delete_topic(&spread_topic).await?;
         self.delete_topic(&topic).await
