@@ -12,7 +12,7 @@
 //! that position for followers, for recovery and for the object store.
 
 use super::exchange::TruncationReason;
-use super::{Replica, ReplicaEffect, ReplicaRole};
+use super::{Isolation, LostRange, Replica, ReplicaEffect, ReplicaRole};
 use crate::batch::{BatchContent, StampedBatch, TransactionMarker, TransactionNumber, ValidBatch, stamp};
 use crate::error_code::ErrorCode;
 use crate::ids::{LeaderEpoch, Offset};
@@ -97,6 +97,8 @@ pub struct CopyPosition {
     pub is_settled: bool,
     /// Whether the target partition's log contains records of a transaction that has no marker yet.
     pub has_open_transaction: bool,
+    /// The first range of copied records that are unreadable on the leader's disk, and that no other replica replaces.
+    pub first_lost: Option<LostRange>,
 }
 
 impl Replica {
@@ -123,6 +125,7 @@ impl Replica {
             last_epoch: last_epoch.unwrap_or(LeaderEpoch::NONE),
             is_settled: self.is_settled(),
             has_open_transaction: self.producers.first_unstable_offset().is_some(),
+            first_lost: self.first_unreadable_range(start, Isolation::ReadCommitted),
         })
     }
 

@@ -235,7 +235,7 @@ impl MirrorCopier {
                 record_idle_fetch(link, *id, copier);
                 in_flight_since = link.in_flight.as_ref().map(|in_flight| in_flight.sent_at);
             }
-            let Some(mut report) = copier.report(logs) else { continue };
+            let Some(mut report) = copier.report(now, logs) else { continue };
             if let Some(since) = in_flight_since.filter(|since| now.wall.ms_since(*since) > SLOW_REQUEST_MS)
                 && matches!(report.state, CopyState::Copying | CopyState::Starting)
             {

@@ -18,7 +18,7 @@ use crate::status::{CopyState, MirrorStop, OngoingFailure, PartitionReport, Sour
 use highwater_core::batch::{self, BatchBuilder, ForeignBatches, StampedBatch};
 use highwater_core::guard;
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, TopicId};
-use highwater_core::replica::{CopyChange, CopyPosition, CopyRequest};
+use highwater_core::replica::{CopyChange, CopyPosition, CopyRequest, LostRange};
 use highwater_core::time::{Instant, Now, Timestamp};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{FetchPartition, MetadataResponseTopic, PartitionData};
@@ -88,6 +88,8 @@ pub(super) struct PartitionCopier {
     last_epoch: LeaderEpoch,
     source: Option<SourceLogStatus>,
     failure: Option<OngoingFailure>,
+    /// The time at which this leader first reported that the copy has unreadable records.
+    damaged_since: Option<Timestamp>,
     failure_count: u32,
     retry_at: Instant,
     poll_count: u32,
@@ -141,6 +143,7 @@ impl PartitionCopier {
             last_epoch: LeaderEpoch::NONE,
             source: None,
             failure: None,
+            damaged_since: None,
             failure_count: 0,
             retry_at: Instant::ZERO,
             poll_count: 0,
@@ -642,9 +645,12 @@ impl PartitionCopier {
         }
     }
 
-    pub(super) fn report(&self, logs: &dyn TargetLogs) -> Option<PartitionReport> {
+    pub(super) fn report(&mut self, now: Now, logs: &dyn TargetLogs) -> Option<PartitionReport> {
         let position = self.position(logs)?;
-        let state = match (&self.stage, &self.failure) {
+        self.damaged_since = position.first_lost.and(self.damaged_since.or(Some(now.wall)));
+        let damage =
+            position.first_lost.zip(self.damaged_since).map(|(lost, since)| damage_failure(lost, since));
+        let state = match (&self.stage, damage.as_ref().or(self.failure.as_ref())) {
             (CopyStage::Stopped(stop), _) => CopyState::Stopped(stop.clone()),
             _ if !self.desired.is_active => CopyState::Paused,
             (_, Some(failure)) => CopyState::Waiting(failure.clone()),
@@ -669,4 +675,16 @@ impl PartitionCopier {
             open_transactions: if is_open { logs.open_transactions(self.desired.id) } else { Vec::new() },
         })
     }
+}
+
+/// Describes the `lost` records of a copy. Copying continues, but a promotion must wait, because the operator would
+/// then retire the only intact log.
+fn damage_failure(lost: LostRange, since: Timestamp) -> OngoingFailure {
+    let reason = format!(
+        "offsets {} to {} of the copy are lost on this cluster's disk. Put the files back, or run `highwater topic \
+         delete`, after which the mirror copies the topic anew. `highwater mirror failover` accepts the loss",
+        lost.first,
+        lost.next.plus(-1)
+    );
+    OngoingFailure { since, reason }
 }

@@ -3,9 +3,10 @@
 use crate::fixture::{CONTEXT, MIRROR_NAME, MirrorFixture, all_topics, mirror, time_at};
 use crate::source::{ModelLog, ModelSource, build_batch, idempotent_builder, marker, plain_batch};
 use highwater_core::batch::{BatchBuilder, TransactionMarker, records, stamp};
-use highwater_core::ids::{Offset, TopicId};
+use highwater_core::ids::{Offset, PartitionIndex, TopicId};
 use highwater_core::metadata::Mirror;
 use highwater_core::random::SplitMix64;
+use highwater_core::replica::{LostRange, ReplicaInput};
 use highwater_mirror::plan;
 use highwater_mirror::status::{CopyState, MirrorStop};
 
@@ -217,6 +218,18 @@ fn records_that_the_source_reports_as_damaged_stop_the_partition() {
     fixture.resume(false);
     fixture.run(100);
     fixture.assert_matches_source(0);
+}
+
+#[test]
+fn a_copy_with_lost_records_continues_but_is_not_ready_for_a_promotion() {
+    let mut fixture = caught_up_mirror(source_with_batches(2, 4));
+    let damage = ReplicaInput::Damaged(LostRange { first: Offset(3), next: Offset(6) });
+    fixture.replicas.0.borrow_mut().get_mut(&PartitionIndex(0)).unwrap().input(damage);
+    let CopyState::Waiting(failure) = fixture.state(0) else { panic!("the damage is not reported") };
+    assert!(failure.reason.starts_with("offsets 3 to 5 of the copy are lost"), "{failure:?}");
+    fixture.run(100);
+    assert_eq!(fixture.state(0), CopyState::Waiting(failure), "the failure keeps its start time");
+    assert_eq!(fixture.state(1), CopyState::Copying);
 }
 
 #[test]

@@ -442,6 +442,7 @@ mod tests {
             last_epoch: LeaderEpoch(batch_epoch),
             is_settled: true,
             has_open_transaction: false,
+            first_lost: None,
         };
         copy.check_and_advance(position, Some(LeaderEpoch(batch_epoch)))
     }
