@@ -53,7 +53,8 @@ impl fmt::Display for MirrorStop {
             Self::Recreated => write!(f, "the topic was deleted and created again at the source; {RESTART_ADVICE}"),
             Self::Unreadable(offset, reason) => write!(
                 f,
-                "the batch at offset {offset} of the source cannot be copied: {reason}; `highwater mirror resume` tries again"
+                "the batch at offset {offset} of the source cannot be copied: {reason}; `highwater mirror resume` tries again \
+                 once the source is repaired, or has deleted its records up to that batch"
             ),
             Self::Outdated(offset) => write!(
                 f,

@@ -97,8 +97,14 @@ pub(super) fn resume(args: &ResumeArgs, output: Output) -> Result<(), CliError> 
     if args.truncate && !args.execute {
         let status =
             args.connect.run(|client| async move { controller::status(&client, "resume", scope).await })?;
-        output.print(&Preview { would_drop: cuts(&status), mirror: status.name }, preview)?;
-        note("nothing has changed yet; --execute drops these records and resumes");
+        let would_drop = cuts(&status);
+        let effect = if would_drop.is_empty() {
+            "only resumes"
+        } else {
+            "drops these records and resumes. It also lowers the copied group offsets to the new end"
+        };
+        output.print(&Preview { would_drop, mirror: status.name }, preview)?;
+        note(format!("nothing has changed yet; --execute {effect}"));
         return Ok(());
     }
     let command = MirrorControlRequest::Resume { scope: scope.clone(), truncate: args.truncate };
