@@ -34,9 +34,10 @@ impl LoadingTransactions {
             let is_open = open_since.is_some_and(|first| first <= batch.base_offset);
             if !is_open {
                 let aborted = producers.aborted().overlapping(batch.base_offset, batch.next_offset());
-                let outcome = match AbortedBatches::from_transactions(&aborted).contains(batch) {
-                    true => TransactionMarker::Abort,
-                    false => TransactionMarker::Commit,
+                let outcome = if AbortedBatches::from_transactions(&aborted).contains(batch) {
+                    TransactionMarker::Abort
+                } else {
+                    TransactionMarker::Commit
                 };
                 let producer = ProducerIdAndEpoch { id: *id, epoch: batch.producer_epoch };
                 markers.push(CoordinatorLogEntry::Marker(outcome, producer));

@@ -111,6 +111,24 @@ impl Replica {
         is_uploaded.then(|| range.next.min(pointer.end))
     }
 
+    /// Returns the end of the last damaged range of a tiered log, as far as it is uploaded. A search by time must use
+    /// the object store up to that offset.
+    pub fn uploaded_damage_end(&self) -> Option<Offset> {
+        let pointer = self.pointer();
+        let last =
+            self.lost.ranges().iter().rfind(|range| pointer.is_tiered() && range.first < pointer.end)?;
+        Some(last.next.min(pointer.end))
+    }
+
+    /// Returns the offset that a search by time reports, if the first match on the disk is at `found`. Lost records
+    /// directly before that offset may match too, so the result is then their start. A consumer that seeks there
+    /// gets an error, instead of skipping them unnoticed.
+    pub fn search_result_for(&self, found: Offset) -> Offset {
+        let unsearched_from = self.uploaded_damage_end().unwrap_or(self.log.start).max(self.log.start);
+        let lost = self.lost.range_containing(found.plus(-1));
+        lost.map_or(found, |lost| lost.first.max(unsearched_from).min(found))
+    }
+
     /// Records a range of damaged offsets, unless the range is empty or the replica is permanently offline.
     /// [`Replica::go_offline_if_replaceable`], which runs after every input, decides whether the replica stays
     /// online.

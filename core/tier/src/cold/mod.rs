@@ -113,19 +113,25 @@ impl ColdLog {
         Some(Self { partition: replica.partition(), pointer, start, end: replica.local_start() })
     }
 
+    /// Returns the range that a search by time must read from the object store, or `None` if the local disk suffices.
+    pub fn for_search(replica: &Replica) -> Option<Self> {
+        match replica.uploaded_damage_end().filter(|end| *end > replica.local_start()) {
+            Some(end) => Some(Self::ending_at(replica, end)),
+            None => Self::from_replica(replica),
+        }
+    }
+
     /// Returns the range from which the object store serves a consumer's `fetch`, or `None` if the local disk serves
     /// it. The store also replaces records that are unreadable on the disk.
     pub fn for_fetch(replica: &Replica, fetch: ConsumerFetchParams) -> Option<Self> {
         if replica.cold_pointer(fetch.offset).is_some() {
             return Self::from_replica(replica);
         }
-        let end = replica.store_fallback_end(fetch.offset, fetch.isolation)?;
-        Some(Self {
-            partition: replica.partition(),
-            pointer: *replica.pointer(),
-            start: replica.log_start(),
-            end,
-        })
+        replica.store_fallback_end(fetch.offset, fetch.isolation).map(|end| Self::ending_at(replica, end))
+    }
+
+    fn ending_at(replica: &Replica, end: Offset) -> Self {
+        Self { partition: replica.partition(), pointer: *replica.pointer(), start: replica.log_start(), end }
     }
 }
 

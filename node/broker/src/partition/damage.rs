@@ -116,7 +116,11 @@ impl Partition {
     pub(crate) fn readable_from(&self, offset: Offset) -> Option<Offset> {
         let lost = self.with_replica_and_log(|replica, _| {
             let is_read_from_store = replica.store_fallback_end(offset, Isolation::ReadCommitted).is_some();
-            replica.unreadable_range_at(offset, Isolation::ReadCommitted).filter(|_| !is_read_from_store)
+            if is_read_from_store {
+                None
+            } else {
+                replica.unreadable_range_at(offset, Isolation::ReadCommitted)
+            }
         });
         let lost = lost.ok()?;
         let on_disk = lost.map(|lost| planted!(ReadableBehindDamage, lost.next.plus(1), lost.next));

@@ -10,7 +10,7 @@ use highwater_core::cell::{PartitionRead, WatchCondition};
 use highwater_core::fetch::ReadLimit;
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, Token};
 use highwater_core::replica::{
-    AbortedTxn, ConsumerFetchParams, FetchBounds, Isolation, ListedOffset, ReplicaInput,
+    AbortedTxn, ConsumerFetchParams, FetchBounds, Isolation, ListedOffset, Replica, ReplicaInput,
 };
 use highwater_core::time::Timestamp;
 use highwater_protocol::ErrorCode;
@@ -272,7 +272,7 @@ impl Partition {
             let inspected = self.inspect(|replica, _| {
                 (
                     replica.list_offset(timestamp, isolation, current_leader_epoch),
-                    ColdLog::from_replica(replica),
+                    ColdLog::for_search(replica),
                 )
             });
             let (listed, cold) = inspected.map_err(ErrorCode::from)?;
@@ -286,8 +286,13 @@ impl Partition {
             let found = self.find_record(time, cold.as_ref(), search)?;
             // If the partition panicked during the search, the search saw no further segments, which does not
             // mean that no record matches. The search also missed any segments that were removed from the disk
-            // while it ran.
-            let cold_end = self.cold_log()?.map(|log| log.end);
+            // while it ran, and any damaged records that it has found.
+            let inspected = self.inspect(|replica, _| {
+                let found =
+                    found.map(|found| if time.is_some() { include_lost(replica, found) } else { found });
+                (found, ColdLog::for_search(replica).map(|log| log.end))
+            });
+            let (found, cold_end) = inspected.map_err(ErrorCode::from)?;
             let is_cold = found.is_some_and(|found| cold.is_some_and(|log| found.offset < log.end));
             if (is_cold && time.is_some()) || cold_end <= cold.map(|log| log.end) {
                 return Ok(match found.filter(|found| found.offset < end) {
@@ -332,5 +337,19 @@ impl Partition {
         let local = on_disk()?;
         let local_timestamp = local.map_or(Timestamp::NONE, |record| record.timestamp);
         Ok(search.max_timestamp_record(log, local_timestamp, find)?.or(local))
+    }
+}
+
+/// Moves the result of a search by time to the start of any lost records that directly precede it. It keeps the
+/// timestamp of `found`, because theirs are unknown.
+fn include_lost(replica: &Replica, found: TimedRecord) -> TimedRecord {
+    let offset = replica.search_result_for(found.offset);
+    if offset == found.offset {
+        return found;
+    }
+    TimedRecord {
+        offset,
+        leader_epoch: replica.epochs().epoch_of(offset).unwrap_or(LeaderEpoch::NONE),
+        ..found
     }
 }

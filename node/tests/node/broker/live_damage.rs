@@ -5,7 +5,10 @@ use super::dead_letters::highwater;
 use super::harness::{Broker, PATIENCE, Serve};
 use super::sharing::{Member, REJECT, configure};
 use crate::retry::Retry;
+use highwater_core::batch::{BatchBuilder, Codec};
+use highwater_core::time::Timestamp;
 use highwater_protocol::ErrorCode;
+use highwater_protocol::messages::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
@@ -42,6 +45,15 @@ async fn create_orders(broker: &Broker) -> Client {
     client
 }
 
+/// Makes `orders` a tiered topic, and waits until `store` has its records.
+fn upload_orders(broker: &Broker, store: &Path) {
+    Retry::within(PATIENCE).until("the records are not uploaded", || {
+        let settings = ["--config", "remote.storage.enable=true", "--config", "retention.ms=-1"];
+        highwater(broker, &[&["topic", "alter", "orders"][..], &settings].concat());
+        highwater(broker, &["backup", "now"]).0 == Some(0) && any_file_contains(store, b"third")
+    });
+}
+
 #[tokio::test]
 async fn consume_reports_the_loss_and_can_skip_it() {
     let data = tempfile::tempdir().unwrap();
@@ -65,11 +77,7 @@ async fn the_object_store_replaces_the_damaged_records_of_a_tiered_topic() {
         Serve::at(data.path()).set(&format!("highwater.tiering.url=file://{}", store.path().display()));
     let broker = serve.start();
     create_orders(&broker).await;
-    Retry::within(PATIENCE).until("the records are not uploaded", || {
-        let settings = ["--config", "remote.storage.enable=true", "--config", "retention.ms=-1"];
-        highwater(&broker, &[&["topic", "alter", "orders"][..], &settings].concat());
-        highwater(&broker, &["backup", "now"]).0 == Some(0) && any_file_contains(store.path(), b"third")
-    });
+    upload_orders(&broker, store.path());
     broker.stop_cleanly();
     overwrite_value(&data.path().join("orders-0"), b"second");
 
@@ -77,6 +85,43 @@ async fn the_object_store_replaces_the_damaged_records_of_a_tiered_topic() {
     let consumed = highwater(&broker, &["consume", "orders", "--from", "earliest"]);
     assert_eq!(consumed, (Some(0), "first\nsecond\nthird\n".to_owned()));
     broker.says(LOSS_REPORT);
+}
+
+#[tokio::test]
+async fn a_search_by_time_does_not_skip_damaged_records() {
+    const NOW: i64 = 1_700_000_000_000;
+    for is_tiered in [false, true] {
+        let data = tempfile::tempdir().unwrap();
+        let store = tempfile::tempdir().unwrap();
+        let serve =
+            Serve::at(data.path()).set(&format!("highwater.tiering.url=file://{}", store.path().display()));
+        let broker = serve.start();
+        let client = Client::connect(broker.address()).await;
+        client.create_topic("orders", 1, &[("retention.ms", "-1")]).await;
+        for (timestamp, value) in (NOW..).zip(["first", "second", "third", "fourth"]) {
+            let mut batch = BatchBuilder::new(Codec::None);
+            batch.push(Timestamp(timestamp), None, Some(value.as_bytes()), &[]);
+            client.produce("orders", 0, batch.build().bytes().clone()).await.unwrap();
+        }
+        if is_tiered {
+            upload_orders(&broker, store.path());
+        }
+        broker.stop_cleanly();
+        overwrite_value(&data.path().join("orders-0"), b"second");
+
+        let broker = serve.start();
+        let client = Client::connect(broker.address()).await;
+        let mut found = Vec::new();
+        for timestamp in NOW..NOW + 4 {
+            let partitions = vec![ListOffsetsPartition { timestamp, ..Default::default() }];
+            let topics = vec![ListOffsetsTopic { name: "orders".to_owned(), partitions }];
+            let request =
+                ListOffsetsRequest { replica_id: -1, topics, timeout_ms: 30_000, ..Default::default() };
+            found.push(client.connection.send(&request).await.unwrap().topics[0].partitions[0].offset);
+        }
+        // Without the store, the timestamp of offset 1 is unknown.
+        assert_eq!(found, [0, 1, if is_tiered { 2 } else { 1 }, 3]);
+    }
 }
 
 /// The Java consumer does not fetch a corrupt batch again. It stays connected, or its application exits.

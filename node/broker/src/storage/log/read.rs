@@ -229,9 +229,10 @@ impl Log {
                     .map_or(self.end(), |next| next.header.base_offset);
                 let is_contiguous =
                     located.header.base_offset == expected && located.header.next_offset() == next;
-                let checked = match is_contiguous {
-                    true => Ok(()),
-                    false => segment.file.check(&(located.position..located.end())),
+                let checked = if is_contiguous {
+                    Ok(())
+                } else {
+                    segment.file.check(&(located.position..located.end()))
                 };
                 match checked {
                     Ok(()) => {
