@@ -24,6 +24,7 @@ mod progress;
 mod session;
 mod set;
 mod slot_watches;
+mod turns;
 mod wait;
 mod watch;
 
@@ -36,5 +37,6 @@ pub use session::{
 pub use set::{FetchPartition, FetchSet, FetchSlot, PARTITIONS_MAX, PartitionFetchResult, TopicKey};
 pub(crate) use slot_watches::SlotWatches;
 pub use slot_watches::WatchNumber;
+pub use turns::QuotaTurns;
 pub use wait::FetchWait;
 pub use watch::PartitionWatches;

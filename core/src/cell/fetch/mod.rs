@@ -42,6 +42,9 @@ pub trait FetchHost {
     /// Looks up a partition that the client requested. The error becomes that partition's error in the reply.
     fn find(&self, requested: &FetchPartition) -> Result<Self::Partition, ErrorCode>;
 
+    /// May change the order of `reads`, in which the first partitions get most of the response's capacity.
+    fn order_reads(&self, _reads: &mut [(FetchSlot, FetchPartition)]) {}
+
     /// Returns a replica that contains `offset` and is closer to the client, if there is one (KIP-392).
     fn preferred_replica(&self, partition: &Self::Partition, offset: Offset) -> Option<BrokerId>;
 
@@ -250,6 +253,7 @@ impl<S: SessionLock, R: Default> FetchCell<S, R> {
         let (mut dirty, count) = scope.with_current_cell(|cell| (cell.set.take_dirty(), cell.set.len()))?;
         let mut this_fetch = Some(this_fetch);
         loop {
+            host.order_reads(&mut dirty);
             let mut candidates = progress.read(host, std::mem::take(&mut dirty), count);
             let is_due = progress.is_due(host.now());
             if is_due {

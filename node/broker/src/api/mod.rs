@@ -47,8 +47,10 @@ use crate::node::Node;
 use crate::requests::caller::Caller;
 use crate::runtime::latency::Stopwatch;
 use crate::security::{ConnectionPermissions, STALE_METADATA_REASON, SaslSession, UiUser};
+use highwater_core::fetch::QuotaTurns;
 use highwater_core::security::{ANONYMOUS, NODE};
 use highwater_core::share::ShareSessionKey;
+use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use highwater_core::transport::PEER_LISTENER;
 use highwater_net_tcp::{
@@ -95,6 +97,8 @@ pub struct ConnState {
     fetches: Vec<Arc<fetch::PendingFetch>>,
     /// Notices when the connection's consumer does not advance. `None` until its first fetch.
     fetch_progress: Option<Arc<fetch::FetchProgressMonitor>>,
+    /// The order in which fetches read their partitions while a quota limits the responses.
+    quota_turns: Option<Arc<Mutex<QuotaTurns>>>,
     /// The connection's waiting ShareFetch requests, which are cancelled when the connection closes.
     share_fetches: Vec<Arc<share::PendingShareFetch>>,
     /// The share sessions that end when this connection closes.
@@ -115,6 +119,7 @@ impl Default for ConnState {
             produces: produce::ProduceQueue::default(),
             fetches: Vec::new(),
             fetch_progress: None,
+            quota_turns: None,
             share_fetches: Vec::new(),
             share_sessions: Vec::new(),
         }

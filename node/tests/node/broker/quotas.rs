@@ -1,12 +1,13 @@
-//! Quotas that are not of bytes: handler time (KIP-124) and new connections (KIP-612).
+//! Quotas of handler time (KIP-124) and of new connections (KIP-612), and how partitions share a fetch quota.
 
-use super::client::Client;
+use super::client::{Client, FETCH_VERSION};
 use super::harness::{PATIENCE, Serve};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
-    AlterClientQuotasRequest, AlterClientQuotasRequestEntryData, EntityData, HeartbeatRequest,
-    MetadataRequest, OpData,
+    AlterClientQuotasRequest, AlterClientQuotasRequestEntryData, EntityData, FetchPartition, FetchRequest,
+    FetchTopic, HeartbeatRequest, MetadataRequest, OpData,
 };
+use std::collections::BTreeSet;
 use std::time::Instant;
 
 /// Sets a quota for the default entity of a type, or removes it.
@@ -67,4 +68,34 @@ async fn a_limit_of_connections_follows_its_setting_while_the_broker_runs() {
         assert!(Instant::now() < deadline, "the limit stays");
     }
     broker.stop_cleanly();
+}
+
+#[tokio::test]
+async fn the_partitions_of_a_throttled_consumer_take_turns() {
+    let broker = Serve::ephemeral().set("quota.window.num=2").start();
+    let client = Client::connect(broker.address()).await;
+    client.create_topic("orders", 3, &[]).await;
+    for partition in 0..3 {
+        client.append("orders", partition, &[&[b'x'; 1500]]).await.unwrap();
+    }
+    // A response has room for one batch.
+    set_default(&client, "client-id", "consumer_byte_rate", Some(2000.0)).await;
+    let requested =
+        |partition| FetchPartition { partition, partition_max_bytes: 1 << 20, ..Default::default() };
+    let topic = FetchTopic {
+        topic: "orders".to_owned(),
+        partitions: [0, 1, 2].map(requested).into(),
+        ..Default::default()
+    };
+    let request = FetchRequest { min_bytes: 1, topics: vec![topic], ..Default::default() };
+    let deadline = Instant::now() + PATIENCE;
+    let mut served = BTreeSet::new();
+    while served.len() < 3 {
+        assert!(Instant::now() < deadline, "only the partitions {served:?} deliver records");
+        let response = client.send_in(&request, FETCH_VERSION).await.unwrap();
+        let mut partitions = response.responses[0].partitions.clone();
+        partitions.retain(|data| data.records.as_ref().is_some_and(|records| !records.is_empty()));
+        assert!(partitions.len() <= 1, "the quota limits a response");
+        served.extend(partitions.iter().map(|data| data.partition_index));
+    }
 }

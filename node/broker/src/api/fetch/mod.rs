@@ -73,7 +73,9 @@ pub(super) fn handle(call: RequestCall<'_>, request: &FetchView) {
         deadline: call.deadline(request.max_wait_ms),
         store_deadline: now + config.tiering.fetch_wait_max,
     };
+    let is_limited_by_quota = params.broker_bytes_max < call.broker.fetch_bytes_max();
     let client = FetchClient {
+        quota_turns: is_limited_by_quota.then(|| call.conn.state.quota_turns.get_or_insert_default().clone()),
         caller: call.caller,
         rack,
         reader: highwater_tier::cold::ReaderId::Client(call.conn.info.id.0),

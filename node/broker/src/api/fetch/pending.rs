@@ -17,7 +17,7 @@ use highwater_core::cell::{
     ClientFetchReply, FetchCell, FetchHost, FetchParams, FetchScope, FetchStepOutput, PartitionRead,
     SessionLock, WatchRequest,
 };
-use highwater_core::fetch::{FetchPartition, FetchSlot, ReadLimit, WatchNumber};
+use highwater_core::fetch::{FetchPartition, FetchSlot, QuotaTurns, ReadLimit, WatchNumber};
 use highwater_core::ids::{BrokerId, Offset};
 use highwater_core::replica::{ConsumerFetchParams, FetchBounds};
 use highwater_core::sync::Mutex;
@@ -40,6 +40,8 @@ pub(super) struct FetchClient {
     /// Identifies the client's connection to the cache of reads from the object store.
     pub(super) reader: ReaderId,
     pub(super) progress: Arc<FetchProgressMonitor>,
+    /// The connection's read order, if the client's quota limits the size of this response.
+    pub(super) quota_turns: Option<Arc<Mutex<QuotaTurns>>>,
 }
 
 /// A fetch request whose response has not been sent yet. Its connection keeps it alive; partitions and timers
@@ -174,11 +176,13 @@ impl PendingFetch {
 
     fn send(&self, responder: Responder, mut reply: ClientFetchReply<FetchedBatches>) {
         let bytes = reply.results.iter().flat_map(|(_, outcome)| outcome).map(|read| read.bytes).sum();
+        let mut is_delivered = true;
         let throttle = self.client.caller.charge_fetch(
             bytes,
             responder.handler_throttle(),
             self.broker.counters(),
             || {
+                is_delivered = false;
                 reply
                     .results
                     .iter_mut()
@@ -186,6 +190,11 @@ impl PendingFetch {
                     .for_each(|read| read.records = FetchedBatches::default());
             },
         );
+        if is_delivered && let Some(turns) = &self.client.quota_turns {
+            let with_records =
+                reply.results.iter().filter(|(_, outcome)| matches!(outcome, Ok(read) if read.bytes > 0));
+            turns.lock().advance(with_records.map(|(requested, _)| requested));
+        }
         self.client.progress.record_response(&reply);
         if self.cold_bytes.load(Relaxed) > 0 {
             let reads = reply.results.iter_mut().flat_map(|(_, outcome)| outcome);
@@ -247,6 +256,12 @@ impl FetchHost for &PendingFetch {
 
     fn now(&self) -> Instant {
         self.broker.clock().mono()
+    }
+
+    fn order_reads(&self, reads: &mut [(FetchSlot, FetchPartition)]) {
+        if let Some(turns) = &self.client.quota_turns {
+            turns.lock().sort(reads);
+        }
     }
 
     fn find(&self, requested: &FetchPartition) -> Result<Arc<Partition>, ErrorCode> {
