@@ -4,6 +4,7 @@
 use crate::finding::{FindingVerdict, MirrorFinding};
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, ProducerId, TopicPartition};
 use highwater_core::metadata::{Mirror, MirrorOptions, MirrorPhase};
+use highwater_core::replica::LostRange;
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -193,7 +194,28 @@ pub struct OngoingFailure {
     pub reason: String,
 }
 
+/// The end of the reason for a copy's lost records. It identifies such a failure, because a report's encoding, which
+/// older releases must decode, has no field for it.
+const LOST_RECORDS_ADVICE: &str = ". Put the files back, or run `highwater topic delete`, after which the mirror copies \
+                                   the topic anew. `highwater mirror failover` accepts the loss";
+
 impl OngoingFailure {
+    /// Describes the `lost` records of a copy. Copying continues, but a promotion must wait, because the operator would
+    /// then retire the only intact log.
+    pub(crate) fn lost_records(lost: LostRange, since: Timestamp) -> Self {
+        let last = lost.next.plus(-1);
+        let reason = format!(
+            "offsets {} to {last} of the copy are lost on this cluster's disk{LOST_RECORDS_ADVICE}",
+            lost.first
+        );
+        Self { since, reason }
+    }
+
+    /// Returns the description of the copy's lost records, without the advice, if they are the cause of this failure.
+    pub fn loss(&self) -> Option<&str> {
+        self.reason.strip_suffix(LOST_RECORDS_ADVICE)
+    }
+
     /// Records another failed attempt in `failure`, keeping the time of the first attempt. Returns `true` if
     /// this attempt is the first to fail.
     pub fn record(failure: &mut Option<Self>, now: Timestamp, reason: String) -> bool {

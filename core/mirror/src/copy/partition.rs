@@ -18,7 +18,7 @@ use crate::status::{CopyState, MirrorStop, OngoingFailure, PartitionReport, Sour
 use highwater_core::batch::{self, BatchBuilder, ForeignBatches, StampedBatch};
 use highwater_core::guard;
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, TopicId};
-use highwater_core::replica::{CopyChange, CopyPosition, CopyRequest, LostRange};
+use highwater_core::replica::{CopyChange, CopyPosition, CopyRequest};
 use highwater_core::time::{Instant, Now, Timestamp};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{FetchPartition, MetadataResponseTopic, PartitionData};
@@ -648,8 +648,10 @@ impl PartitionCopier {
     pub(super) fn report(&mut self, now: Now, logs: &dyn TargetLogs) -> Option<PartitionReport> {
         let position = self.position(logs)?;
         self.damaged_since = position.first_lost.and(self.damaged_since.or(Some(now.wall)));
-        let damage =
-            position.first_lost.zip(self.damaged_since).map(|(lost, since)| damage_failure(lost, since));
+        let damage = position
+            .first_lost
+            .zip(self.damaged_since)
+            .map(|(lost, since)| OngoingFailure::lost_records(lost, since));
         let state = match (&self.stage, damage.as_ref().or(self.failure.as_ref())) {
             (CopyStage::Stopped(stop), _) => CopyState::Stopped(stop.clone()),
             _ if !self.desired.is_active => CopyState::Paused,
@@ -675,16 +677,4 @@ impl PartitionCopier {
             open_transactions: if is_open { logs.open_transactions(self.desired.id) } else { Vec::new() },
         })
     }
-}
-
-/// Describes the `lost` records of a copy. Copying continues, but a promotion must wait, because the operator would
-/// then retire the only intact log.
-fn damage_failure(lost: LostRange, since: Timestamp) -> OngoingFailure {
-    let reason = format!(
-        "offsets {} to {} of the copy are lost on this cluster's disk. Put the files back, or run `highwater topic \
-         delete`, after which the mirror copies the topic anew. `highwater mirror failover` accepts the loss",
-        lost.first,
-        lost.next.plus(-1)
-    );
-    OngoingFailure { since, reason }
 }

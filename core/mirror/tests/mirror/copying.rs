@@ -226,7 +226,7 @@ fn a_copy_with_lost_records_continues_but_is_not_ready_for_a_promotion() {
     let damage = ReplicaInput::Damaged(LostRange { first: Offset(3), next: Offset(6) });
     fixture.replicas.0.borrow_mut().get_mut(&PartitionIndex(0)).unwrap().input(damage);
     let CopyState::Waiting(failure) = fixture.state(0) else { panic!("the damage is not reported") };
-    assert!(failure.reason.starts_with("offsets 3 to 5 of the copy are lost"), "{failure:?}");
+    assert_eq!(failure.loss(), Some("offsets 3 to 5 of the copy are lost on this cluster's disk"));
     fixture.run(100);
     assert_eq!(fixture.state(0), CopyState::Waiting(failure), "the failure keeps its start time");
     assert_eq!(fixture.state(1), CopyState::Copying);

@@ -80,9 +80,28 @@ pub(super) fn run(args: &FailoverArgs, output: Output) -> Result<(), CliError> {
     let MirrorControlReply::FailedOver(status) = answer else { return Err(controller::unexpected()) };
     let findings = findings::within(&before.findings(), &scope.topics);
     let mut found = Found::of(&Vec::from_iter(findings.into_iter().map(MirrorFinding::after_failover)));
+    found.notes.extend(damaged_copies(&before));
     found.notes.extend(how_to_rewind(&before));
     found.notes.extend(last_complete(&before));
     output.print(&FailedOver::of(&status, found), |done| human(done) + &done.found.human())
+}
+
+/// Names the records that the copy had, but has lost. `Loss` counts only those that it never received.
+fn damaged_copies(status: &MirrorStatus) -> Vec<String> {
+    let mut notes = Vec::new();
+    for topic in &status.topics {
+        for partition in &topic.partitions {
+            if let Some(CopyState::Waiting(failure)) = partition.report.as_ref().map(|report| &report.state)
+                && let Some(loss) = failure.loss()
+            {
+                notes.push(format!(
+                    "{} partition {}: {loss}. KNOWN MISSING does not count them. Keep the source's data if it has them.",
+                    topic.name, partition.index
+                ));
+            }
+        }
+    }
+    notes
 }
 
 /// The source does not tell which group wrote which records. A reset to a time is no remedy: it moves a lagging group forward.
