@@ -58,7 +58,8 @@ impl LocalReplicas {
                 partition,
                 leader = leader.0,
                 set_aside = %dir.display(),
-                "a corrupt log is set aside and its replica is fetched again; check the disk, then remove the directory"
+                "a corrupt log is set aside and its replica is fetched again; check the disk, wait until the replica is \
+                 in sync again, then remove the directory"
             ),
             Err(error) => {
                 tracing::error!(
