@@ -67,6 +67,8 @@ struct OpenTransaction {
     producer: ProducerIdAndEpoch,
     first_offset: Offset,
     marker: TransactionMarker,
+    /// The offset of the original abort marker, if a chunk's footer records one.
+    aborted_at: Option<Offset>,
 }
 
 impl PartitionRestoreJob<'_> {
@@ -174,7 +176,8 @@ impl PartitionExamination<'_> {
     /// the records of an internal topic into its coordinator state.
     ///
     /// A broker would wait forever to download a damaged chunk, so if the partition will be downloaded, each
-    /// damaged chunk is replaced with a placeholder in the manifest. In a tiered partition, damaged chunks
+    /// damaged chunk is replaced with a placeholder in the manifest, and so is a chunk of lost records at which a
+    /// transaction is open. In a tiered partition, damaged chunks
     /// stay: readers receive an error only for those offsets, and an operator may put the object back.
     async fn read_all(&mut self, manifest: &mut Manifest) -> Result<(), StoreError> {
         let is_downloaded = self.job.kind == PointerKind::Restoring;
@@ -195,6 +198,10 @@ impl PartitionExamination<'_> {
             } else {
                 None
             };
+            // The cluster had already lost such a chunk's records, which may include markers.
+            let may_lack_marker = entry.lost_offsets(self.saved.start).is_some()
+                && producer_snapshot.producers.first_unstable_offset().is_some();
+            let chunk = if is_downloaded && may_lack_marker { None } else { chunk };
             match chunk {
                 Some(batches) => {
                     self.replay_chunk(&entry, &batches, &mut producer_snapshot);
@@ -235,18 +242,21 @@ impl PartitionExamination<'_> {
         for (id, producer) in producers.iter().collect::<Vec<_>>() {
             let Some(first_offset) = producer.open_transaction else { continue };
             let last_record = producer.batches.back().map_or(first_offset, |batch| batch.last_offset);
-            let is_committed = self.reader.footer_at(entries, last_record).await?.is_some_and(|footer| {
-                let is_aborted = footer
-                    .aborted
-                    .iter()
-                    .any(|range| range.producer_id == id && range.last_offset >= footer.end);
-                !is_aborted && !footer.is_lost()
+            let footer =
+                self.reader.footer_at(entries, last_record).await?.filter(|footer| !footer.is_lost());
+            let aborted_at = footer.as_ref().and_then(|footer| {
+                let mut ranges = footer.aborted.iter();
+                ranges
+                    .find(|range| range.producer_id == id && range.last_offset >= footer.end)
+                    .map(|range| range.last_offset)
             });
+            let is_committed = footer.is_some() && aborted_at.is_none();
             let marker = if is_committed { TransactionMarker::Commit } else { TransactionMarker::Abort };
             open.push(OpenTransaction {
                 producer: ProducerIdAndEpoch { id, epoch: producer.epoch },
                 first_offset,
                 marker,
+                aborted_at,
             });
         }
         Ok(open)
@@ -279,7 +289,11 @@ impl PartitionExamination<'_> {
         mut open: Vec<OpenTransaction>,
         producer_snapshot: &mut ProducerSnapshot,
     ) -> ManifestEntry {
-        // The damaged chunk cannot have contained more markers than offsets.
+        // The damaged chunk cannot have contained more markers than offsets. An abort marker after it still exists,
+        // so that transaction needs a replacement least, and the other aborted ones need it most.
+        open.sort_by_key(|open| {
+            (open.aborted_at.is_some_and(|at| at >= damaged.end), open.marker == TransactionMarker::Commit)
+        });
         open.truncate(usize::try_from(damaged.end.0 - damaged.start.0).unwrap_or(usize::MAX));
         if open.is_empty() {
             return self.add_chunk(Chunk::lost(damaged.start, damaged.end));

@@ -58,8 +58,8 @@ async fn the_index_of_aborted_transactions_is_built_again() {
     }
 }
 
-/// Writes an aborted and a committed transaction, stops the node, and removes the segment of the abort marker with
-/// its index of aborted transactions. Returns the committed value, and the segment's path and contents.
+/// Writes an aborted and a committed transaction, stops the node, and removes the segment of the abort marker.
+/// Returns the committed value, and the segment's path and contents.
 async fn lose_abort_marker(serve: &Serve, root: &Path) -> (String, PathBuf, Vec<u8>) {
     let broker = serve.start();
     let client = Client::connect(broker.address()).await;
@@ -75,7 +75,6 @@ async fn lose_abort_marker(serve: &Serve, root: &Path) -> (String, PathBuf, Vec<
     let segment = root.join("words-0/00000000000000000001.log");
     let intact = std::fs::read(&segment).unwrap();
     std::fs::remove_file(&segment).unwrap();
-    std::fs::remove_file(segment.with_extension("txnindex")).unwrap();
     (visible, segment, intact)
 }
 
@@ -84,6 +83,7 @@ async fn a_transaction_with_a_lost_marker_is_unreadable_until_the_segment_is_put
     let root = tempfile::tempdir().unwrap();
     let serve = small(Serve::at(root.path())).set("highwater.segment.bytes.min=1024");
     let (visible, segment, intact) = lose_abort_marker(&serve, root.path()).await;
+    std::fs::remove_file(segment.with_extension("txnindex")).unwrap();
 
     let broker = serve.start();
     broker.says("the outcome of transactions with records between offsets 0 and 0 is unknown");
@@ -101,21 +101,30 @@ async fn a_transaction_with_a_lost_marker_is_unreadable_until_the_segment_is_put
 }
 
 #[tokio::test]
-async fn a_backup_omits_a_transaction_with_a_lost_marker() {
-    let (root, store) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
-    let serve = small(Serve::at(root.path())).set("highwater.segment.bytes.min=1024");
-    let (visible, ..) = lose_abort_marker(&serve, root.path()).await;
+async fn a_restore_never_commits_a_transaction_whose_abort_marker_is_lost() {
+    for is_outcome_known in [false, true] {
+        let root = tempfile::tempdir().unwrap();
+        let store = tempfile::tempdir().unwrap();
+        let serve = small(Serve::at(root.path())).set("highwater.segment.bytes.min=1024");
+        let (visible, segment, _) = lose_abort_marker(&serve, root.path()).await;
+        if !is_outcome_known {
+            std::fs::remove_file(segment.with_extension("txnindex")).unwrap();
+        }
 
-    let url = format!("file://{}", store.path().display());
-    let broker =
-        serve.set(&format!("highwater.tiering.url={url}")).set("highwater.tiering.backup=true").start();
-    let is_backed_up = async || highwater(&broker, &["backup", "now", "--skip-lost"]).0 == Some(0);
-    until("the backup is complete", is_backed_up).await;
-    broker.command(&format!("restore {url} --topic {TOPIC} --as copy"));
-    let consume =
-        ["consume", "copy", "--from", "earliest", "--isolation-level", "read_committed", "--skip-lost"];
-    let (code, output) = highwater(&broker, &consume);
-    assert!(code == Some(0) && output.contains(&visible) && !output.contains("aaa"), "{code:?}: {output}");
+        let url = format!("file://{}", store.path().display());
+        let broker =
+            serve.set(&format!("highwater.tiering.url={url}")).set("highwater.tiering.backup=true").start();
+        let is_backed_up = async || highwater(&broker, &["backup", "now", "--skip-lost"]).0 == Some(0);
+        until("the backup is complete", is_backed_up).await;
+        for (name, flags) in [("tiered", ""), ("downloaded", " --download --skip-damaged")] {
+            broker.command(&format!("restore {url} --topic {TOPIC} --as {name}{flags}"));
+            let consume =
+                ["consume", name, "--from", "earliest", "--isolation-level", "read_committed", "--skip-lost"];
+            let (code, output) = highwater(&broker, &consume);
+            let is_correct = code == Some(0) && output.contains(&visible) && !output.contains("aaa");
+            assert!(is_correct, "{name}, {is_outcome_known}: {code:?}: {output}");
+        }
+    }
 }
 
 /// redpanda#15672, redpanda#4824
