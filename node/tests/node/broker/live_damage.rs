@@ -124,6 +124,29 @@ async fn a_search_by_time_does_not_skip_damaged_records() {
     }
 }
 
+#[tokio::test]
+async fn a_segment_can_be_put_back_after_the_index_before_it_was_rebuilt() {
+    let data = tempfile::tempdir().unwrap();
+    let serve = Serve::at(data.path()).set("highwater.segment.bytes.min=1024");
+    let broker = serve.start();
+    let client = Client::connect(broker.address()).await;
+    client.create_topic("orders", 1, &[("segment.bytes", "1024"), ("retention.ms", "-1")]).await;
+    for _ in 0..3 {
+        client.append("orders", 0, &[&[b'x'; 900]]).await.unwrap();
+    }
+    broker.stop_cleanly();
+    let segment = data.path().join("orders-0/00000000000000000001.log");
+    let intact = std::fs::read(&segment).unwrap();
+    std::fs::remove_file(&segment).unwrap();
+    std::fs::remove_file(data.path().join("orders-0/00000000000000000000.index")).unwrap();
+    serve.start().stop_cleanly();
+
+    std::fs::write(&segment, intact).unwrap();
+    let broker = serve.start();
+    let client = Client::connect(broker.address()).await;
+    assert_eq!(client.read_all("orders", 0).await.len(), 3);
+}
+
 /// The Java consumer does not fetch a corrupt batch again. It stays connected, or its application exits.
 #[tokio::test]
 async fn a_single_fetch_reveals_damage_if_the_consumer_stalls_or_disconnects() {

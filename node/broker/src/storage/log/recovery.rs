@@ -410,7 +410,6 @@ impl LogRecovery<'_> {
         report: &mut RecoveryReport,
     ) -> Result<(SegmentScan, Option<BatchFault>), LogError> {
         let SegmentExtent { len, next_base, later_bytes, loss } = *extent;
-        let required_end = next_base.map_or(point.flushed, |next| next.min(point.flushed));
         loop {
             let index_tracker = IndexRebuildTracker {
                 is_expected: next_base.is_some(),
@@ -421,9 +420,7 @@ impl LogRecovery<'_> {
                 Some(_) => {
                     self.scan_from_index(base, len, point.flushed, epoch, file, self.new_index(base))?
                 }
-                None => {
-                    self.scan_segment((base, len), (point.flushed, required_end), epoch, file, index_tracker)?
-                }
+                None => self.scan_segment(base, extent, point.flushed, epoch, file, index_tracker)?,
             };
             report.bytes_read += scan.bytes_read;
             let Some(fault) = scan.fault.clone().or_else(|| self.check_gap(&scan, next_base, point)) else {
@@ -464,16 +461,22 @@ impl LogRecovery<'_> {
     }
 
     /// Scans a segment's batches, starting near the recovery point if the segment has a usable index. If that
-    /// scan does not reach `required_end`, rescans from the segment's start and rebuilds the index.
+    /// scan ends before the recovery point and the next segment, rescans from the segment's start and rebuilds the index.
     fn scan_segment(
         &self,
-        (base, len): (Offset, u64),
-        (flushed, required_end): (Offset, Offset),
+        base: Offset,
+        &SegmentExtent { len, next_base, .. }: &SegmentExtent,
+        flushed: Offset,
         epoch: LeaderEpoch,
         file: &Arc<SegmentFile>,
         index_tracker: IndexRebuildTracker<'_>,
     ) -> Result<SegmentScan, LogError> {
-        if let Some(mut index) = self.load_index(base, len) {
+        let required_end = next_base.map_or(flushed, |next| next.min(flushed));
+        // An index that was rebuilt while the next segment was missing extends over that segment's offsets.
+        let fits = |index: &SegmentIndex| {
+            index.last().zip(next_base).is_none_or(|(last, next)| last.base_offset <= next)
+        };
+        if let Some(mut index) = self.load_index(base, len).filter(fits) {
             // Index entries above the recovery point may be stale.
             let position = index.position_of_offset(Offset(flushed.0 - 1));
             index.truncate(position + 1);
