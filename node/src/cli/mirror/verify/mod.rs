@@ -374,7 +374,13 @@ impl Verified {
             let standstill = standstill(status, &pair.lane).filter(|_| not_copied > 0 && !is_named);
             let left = standstill
                 .map(|why| Mismatch::Differs(format!("{not_copied} offsets are not copied, and {why}")));
-            if let Some(mismatch) = outcome.mismatch.or(left) {
+            let damage = match copy_state(status, &pair.lane) {
+                Some(CopyState::Waiting(failure)) if failure.loss().is_some() => {
+                    Some(Mismatch::Differs(failure.reason.clone()))
+                }
+                _ => None,
+            };
+            if let Some(mismatch) = damage.or(outcome.mismatch).or(left) {
                 self.note(&pair.lane.topic, &place(&pair.lane), mismatch);
             }
         }
@@ -384,6 +390,12 @@ impl Verified {
             counts.not_copied = counts.not_copied.max(topic.source_growth);
         }
     }
+}
+
+fn copy_state<'a>(status: &'a MirrorStatus, lane: &Lane) -> Option<&'a CopyState> {
+    let topic = status.topics.iter().find(|topic| *topic.name == *lane.topic)?;
+    let partition = topic.partitions.iter().find(|it| it.index == lane.partition)?;
+    partition.report.as_ref().map(|report| &report.state)
 }
 
 /// Why a partition will not get the rest of the source's records by itself.
