@@ -95,8 +95,9 @@ fn damaged_copies(status: &MirrorStatus) -> Vec<String> {
                 && let Some(loss) = failure.loss()
             {
                 notes.push(format!(
-                    "{} partition {}: {loss}. KNOWN MISSING does not count them. Keep the source's data if it has them.",
-                    topic.name, partition.index
+                    "{name} partition {}: {loss}, and later ones may be too. KNOWN MISSING does not count them. Keep the \
+                     source's data until `highwater consume {name} --from earliest --skip-lost` has named them all.",
+                    partition.index, name = topic.name
                 ));
             }
         }

@@ -160,6 +160,12 @@ async fn fetch_once(
         // The batch may have to come from an object store.
         ErrorCode::None => Err(SourceError::Unavailable("the leader sends nothing".to_owned())),
         ErrorCode::OffsetOutOfRange => Ok(Fetched::OutOfRange),
+        // The protocol calls this error retriable, but a fetch gets it only for records that are lost.
+        ErrorCode::CorruptMessage => Err(SourceError::Unusable(format!(
+            "the records there are damaged, so the later ones are not read either. `highwater consume {} --from earliest \
+             --skip-lost` names all lost offsets",
+            lane.topic
+        ))),
         code if code.is_retriable() => Err(SourceError::Unavailable(format!("the leader answers {code}"))),
         code => Err(SourceError::Unusable(format!("the leader answers {code}"))),
     }

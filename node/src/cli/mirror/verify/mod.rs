@@ -374,13 +374,14 @@ impl Verified {
             let standstill = standstill(status, &pair.lane).filter(|_| not_copied > 0 && !is_named);
             let left = standstill
                 .map(|why| Mismatch::Differs(format!("{not_copied} offsets are not copied, and {why}")));
-            let damage = match copy_state(status, &pair.lane) {
-                Some(CopyState::Waiting(failure)) if failure.loss().is_some() => {
-                    Some(Mismatch::Differs(failure.reason.clone()))
-                }
-                _ => None,
-            };
-            if let Some(mismatch) = damage.or(outcome.mismatch).or(left) {
+            // A tiered copy may have served all its records from the object store.
+            if outcome.mismatch.is_some()
+                && let Some(CopyState::Waiting(failure)) = copy_state(status, &pair.lane)
+                && failure.loss().is_some()
+            {
+                self.note(&pair.lane.topic, &place(&pair.lane), Mismatch::Differs(failure.reason.clone()));
+            }
+            if let Some(mismatch) = outcome.mismatch.or(left) {
                 self.note(&pair.lane.topic, &place(&pair.lane), mismatch);
             }
         }
@@ -401,8 +402,7 @@ fn copy_state<'a>(status: &'a MirrorStatus, lane: &Lane) -> Option<&'a CopyState
 /// Why a partition will not get the rest of the source's records by itself.
 fn standstill(status: &MirrorStatus, lane: &Lane) -> Option<String> {
     let topic = status.topics.iter().find(|topic| *topic.name == *lane.topic)?;
-    let report = topic.partitions.iter().find(|it| it.index == lane.partition)?.report.as_ref();
-    match report.map(|report| &report.state) {
+    match copy_state(status, lane) {
         _ if topic.phase.is_writable() => Some("the topic takes writes here".to_owned()),
         Some(CopyState::Stopped(stop)) => Some(format!("the copy has stopped: {stop}")),
         _ if topic.is_paused => Some("the copy is paused; `highwater mirror resume` goes on".to_owned()),
