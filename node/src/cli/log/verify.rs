@@ -8,7 +8,8 @@ use super::walk::{Next, Walk};
 use clap::Args;
 use highwater_broker::storage::disk::RealDisk;
 use highwater_broker::storage::log::{
-    IndexFile, IndexFileMatch, METADATA_FILE, RecoveryPoint, RecoveryPoints, decode_partition_metadata,
+    IndexFile, IndexFileMatch, METADATA_FILE, RecoveryPoint, RecoveryPoints, SegmentLoss,
+    decode_partition_metadata,
 };
 use highwater_cli_common::Output;
 use highwater_cli_common::output::{align_right, bytes, count, progress, table, text};
@@ -234,10 +235,17 @@ impl Verify<'_> {
             judged.find(true, &segment.path, 0, segment.base.0, cause);
         }
         let mut index = self.index(segment, is_last, progress, judged);
+        let id = progress.id;
         // A power loss can shorten a segment that was not flushed.
         let flushed_end = next_base.filter(|end| progress.point.is_none_or(|point| *end <= point.flushed));
-        let loss =
-            flushed_end.and_then(|end| Some((IndexFile::find_loss(index.as_ref(), walk.len, end)?, end)));
+        let loss = flushed_end.and_then(|end| {
+            let loss = if self.is_live {
+                find_lasting_loss(segment, id?, walk.len, end)
+            } else {
+                IndexFile::find_loss(index.as_ref(), walk.len, end)
+            };
+            Some((loss?, end))
+        });
         loop {
             let position = walk.position;
             let mut hold = |end: u64, header: Option<&BatchHeader>, next: Offset, judged: &mut LogVerdict| {
@@ -427,4 +435,35 @@ fn human(path: &Path, verdict: &Verdict) -> String {
         ),
     });
     out
+}
+
+/// Looks for records that are missing between `segment`, which had `len` bytes when it was opened, and the segment at
+/// `next_base`, while a broker is running. Its compaction also removes segments for a moment, so a loss counts only if
+/// the files show it before and after a listing in which no replacement is in progress.
+fn find_lasting_loss(
+    segment: &Segment,
+    id: TopicPartition,
+    len: u64,
+    next_base: Offset,
+) -> Option<SegmentLoss> {
+    let find_loss = || {
+        let bytes = std::fs::read(segment.path.with_extension("index")).unwrap_or_default();
+        let index = match IndexFile::parse(&bytes, id, segment.base) {
+            IndexFileMatch::Own(index) => Some(index),
+            IndexFileMatch::Foreign(_) | IndexFileMatch::Missing => None,
+        };
+        let is_same_file = std::fs::metadata(&segment.path).is_ok_and(|file| file.len() == len);
+        if is_same_file { IndexFile::find_loss(index.as_ref(), len, next_base) } else { None }
+    };
+    find_loss()?;
+    let mut has_next = false;
+    for entry in std::fs::read_dir(segment.path.parent()?).ok()?.flatten() {
+        let name = entry.file_name().to_string_lossy().into_owned();
+        let base = name.strip_suffix(".log").and_then(|base| base.parse().ok()).map(Offset);
+        if name.ends_with(".swap") || base.is_some_and(|base| segment.base < base && base < next_base) {
+            return None;
+        }
+        has_next |= base == Some(next_base);
+    }
+    if has_next { find_loss() } else { None }
 }

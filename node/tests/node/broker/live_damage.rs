@@ -147,6 +147,29 @@ async fn a_segment_can_be_put_back_after_the_index_before_it_was_rebuilt() {
     assert_eq!(client.read_all("orders", 0).await.len(), 3);
 }
 
+#[tokio::test]
+async fn log_verify_finds_a_removed_segment_while_the_node_runs() {
+    let data = tempfile::tempdir().unwrap();
+    let serve = Serve::at(data.path()).set("highwater.segment.bytes.min=1024");
+    let broker = serve.start();
+    let client = Client::connect(broker.address()).await;
+    client.create_topic("orders", 1, &[("segment.bytes", "1024"), ("retention.ms", "-1")]).await;
+    for _ in 0..3 {
+        client.append("orders", 0, &[&[b'x'; 900]]).await.unwrap();
+    }
+    broker.stop_cleanly();
+    let _broker = serve.start();
+    let verify = || {
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_highwater"));
+        command.args(["log", "verify", "--live"]).arg(data.path()).output().unwrap()
+    };
+    assert!(verify().status.success());
+    std::fs::remove_file(data.path().join("orders-0/00000000000000000001.log")).unwrap();
+    let output = verify();
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(!output.status.success() && text.contains("the records before offset 2 are lost"), "{text}");
+}
+
 /// The Java consumer does not fetch a corrupt batch again. It stays connected, or its application exits.
 #[tokio::test]
 async fn a_single_fetch_reveals_damage_if_the_consumer_stalls_or_disconnects() {
