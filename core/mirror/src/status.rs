@@ -196,8 +196,9 @@ pub struct OngoingFailure {
 
 /// The end of the reason for a copy's lost records. It identifies such a failure, because a report's encoding, which
 /// older releases must decode, has no field for it.
-const LOST_RECORDS_ADVICE: &str = ". Put the files back, or run `highwater topic delete`, after which the mirror copies \
-                                   the topic anew. `highwater mirror failover` accepts the loss";
+const LOST_RECORDS_ADVICE: &str = ". Put the files back, or accept the loss with `highwater mirror failover`. If the source \
+                                   still has every record that you need, `highwater topic delete` drops this entire copy, \
+                                   and the mirror copies the topic anew";
 
 impl OngoingFailure {
     /// Describes the `lost` records of a copy. Copying continues, but a promotion must wait, because the operator would

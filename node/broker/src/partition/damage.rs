@@ -104,11 +104,11 @@ impl Partition {
                 %topic, partition, %file, position, first, last, %cause,
                 "records are damaged, and no other replica in sync has them: offsets {first} to {last} cannot be read from this \
                  disk. Consumers of a tiered topic that is not compacted receive the uploaded ones from the object store. Otherwise, \
-                 if the store has them, `highwater restore --topic TOPIC --as NEW` restores them. The other records are intact, and \
-                 new records are accepted. \
-                 A follower cannot copy past the damage, so it stays out of sync until retention or `highwater topic trim` \
-                 deletes the records up to there. If no intact record follows the damage when the node next starts, the partition \
-                 stays offline"
+                 if the store has them, `highwater restore --topic TOPIC --as NEW` restores them. Uploads skip the damage, so run \
+                 `highwater backup now TOPIC --anew` directly after a repair of the files. The other records are intact, and new \
+                 records are accepted. A follower cannot copy past the damage, so it stays out of sync until retention or \
+                 `highwater topic trim` deletes the records up to there. If no intact record follows the damage when the node next \
+                 starts, the partition stays offline"
             );
         }
     }
@@ -180,8 +180,8 @@ impl Partition {
         let Some(lost) = lost else { return Ok(Some(ReadPlan::default())) };
         tracing::error!(
             topic = %self.topic, partition = self.id.partition.0, first = lost.first.0, last = lost.next.0 - 1,
-            "committed offsets or other group state in these records are lost: the records are damaged on disk, and no other \
-             replica in sync has them"
+            "the offsets, schemas or other coordinator state in these records are lost: the records are damaged on disk, and \
+             no other replica in sync has them"
         );
         *offset = planted!(LoadBehindDamage, end, lost.next);
         Ok(None)
@@ -198,7 +198,7 @@ pub(super) fn report_undecided(topic: &str, id: TopicPartition, undecided: &Lost
     tracing::error!(
         %topic, partition = id.partition.0, first, last,
         "the outcome of transactions with records between offsets {first} and {last} is unknown, because their markers may be \
-         among the damaged records. A read_committed consumer gets CORRUPT_MESSAGE at those transactions, and a read_uncommitted \
-         consumer can still read them. To recover the outcome, stop the node and put the intact segment files back"
+         among the damaged records. Unless the object store serves them, a read_committed consumer gets CORRUPT_MESSAGE at \
+         those transactions, and a read_uncommitted consumer can still read them. To recover the outcome, stop the node and put the intact segment files back"
     );
 }
