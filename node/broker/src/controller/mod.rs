@@ -14,6 +14,7 @@
 //! [`highwater_core::cell::quorum`] decides what to do about each event. This module performs the I/O:
 //!
 //! - `state`: the state under the lock
+//! - `inputs`: deadlines, frames and link events
 //! - `files`: access to the metadata log
 //! - `recovery`: opening the log at startup
 //! - `vote_file`: the persisted vote
@@ -28,6 +29,7 @@ mod disk_worker;
 mod error;
 mod event_log;
 mod files;
+mod inputs;
 mod reachability;
 mod recovery;
 mod repair;
@@ -50,12 +52,9 @@ pub(crate) use snapshot_schedule::SnapshotConfig;
 pub(crate) use vote_file::QUORUM_STATE_FILE;
 
 use crate::partition::PartitionShell;
-use crate::peers::{FrameHandler, LinkWatcher};
 use crate::runtime::background::WorkerNotifier;
 use crate::runtime::cell::{CellLock, assert_held};
-use crate::runtime::timers::DeadlineHandler;
 use crate::storage::log::{DataDir, FlushScope, Log, LogError};
-use bytes::{Bytes, BytesMut};
 use disk_worker::QuorumDiskWork;
 use event_log::{CommittedBy, HistoryBoundary};
 use highwater_core::cell::quorum::SnapshotToWrite;
@@ -67,10 +66,8 @@ use highwater_core::quorum::{
     MESSAGE_VERSION, Quorum, QuorumConfig, QuorumEvent, QuorumInput, QuorumMessage, QuorumStatus, ReplicaKey,
     SnapshotChunk, Voter, VoterChangeError, VoterSet,
 };
-use highwater_core::time::{Instant, Now};
-use highwater_core::transport::{
-    Frame, FrameKind, LinkEvent, PEER_LISTENER, PeerAddress, PeerIdentity, TrafficClass,
-};
+use highwater_core::time::Now;
+use highwater_core::transport::{Frame, FrameKind, PEER_LISTENER, PeerAddress, TrafficClass};
 use state::{ControllerState, ControllerStepOutput};
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
@@ -734,64 +731,6 @@ impl ControllerCell {
         tracing::error!(why = reason, "the metadata log failed; stopping the node");
         if let Some(host) = self.host.upgrade() {
             host.halt(format!("the metadata log failed: {reason}"));
-        }
-    }
-}
-
-impl DeadlineHandler for ControllerCell {
-    fn on_deadline(&self, deadline: Instant) {
-        self.run_step(|state, now| {
-            state.alarm.on_fired(deadline);
-            state.on_deadline(now)
-        });
-    }
-}
-
-impl FrameHandler for ControllerCell {
-    fn received(&self, from: &PeerIdentity, frame: Frame) {
-        let message =
-            (frame.version == MESSAGE_VERSION).then(|| QuorumMessage::decode(&frame.header)).flatten();
-        let Some(message) = message else {
-            let (from, version) = (from.id.0, frame.version);
-            return tracing::warn!(
-                from,
-                version,
-                "dropping a metadata quorum message that cannot be decoded"
-            );
-        };
-        let payload = concat_payload(frame.payload);
-        let from = ReplicaKey { id: from.id, directory_id: DirectoryId(from.directory_id) };
-        self.run_step(|state, now| state.step(now, QuorumInput::Received { from, message, payload }));
-    }
-}
-
-/// Concatenates the parts of a payload. A single part is returned without copying.
-fn concat_payload(mut payload: Vec<Bytes>) -> Bytes {
-    if payload.len() <= 1 {
-        return payload.pop().unwrap_or_default();
-    }
-    let mut all = BytesMut::with_capacity(payload.iter().map(Bytes::len).sum());
-    for part in payload {
-        all.extend_from_slice(&part);
-    }
-    all.freeze()
-}
-
-impl LinkWatcher for ControllerCell {
-    fn link_changed(&self, peer: BrokerId, link: LinkEvent) {
-        self.run_step(|state, now| match link {
-            LinkEvent::Up => state.on_link_up(now, peer),
-            LinkEvent::Reset => {
-                state.cell.handle_link_reset(peer);
-                ControllerStepOutput::default()
-            }
-            LinkEvent::Refused => state.on_link_refused(now, peer),
-        });
-    }
-
-    fn peer_connected(&self, peer: BrokerId, from: &PeerAddress) {
-        if self.is_active() {
-            self.update_voter_address(peer, from);
         }
     }
 }

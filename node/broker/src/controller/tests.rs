@@ -5,6 +5,7 @@ use crate::storage::log::LogConfig;
 use highwater_core::batch::{BatchBuilder, Codec, stamp};
 use highwater_core::ids::{PartitionIndex, TopicId, TopicPartition};
 use highwater_core::metadata::{METADATA_TOPIC, Record};
+use highwater_core::time::Instant;
 use highwater_core::time::Timestamp;
 use std::io;
 use std::path::Path;
