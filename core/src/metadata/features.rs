@@ -55,8 +55,20 @@ pub(crate) const FORMAT_MIRROR_OPTIONS: i16 = 7;
 /// It suffices that the broker supports this level; the level need not be finalized.
 const FORMAT_CALLS: i16 = 7;
 
+/// The first metadata format level in which the cluster compares copies before it discards one, and in which
+/// the controller restores the redundancy of voters and replicas.
+pub const FORMAT_REDUNDANCY: i16 = 8;
+
 /// The newest metadata format level that this release supports.
-pub const FORMAT_NEWEST: i16 = FORMAT_DISK_HEALTH;
+pub const FORMAT_NEWEST: i16 = FORMAT_REDUNDANCY;
+
+impl super::MetadataImage {
+    /// Whether the cluster has finalized [`FORMAT_REDUNDANCY`], so that every node can decode the records and
+    /// requests of that level.
+    pub fn supports_redundancy(&self) -> bool {
+        self.feature_level(FORMAT_FEATURE) >= FORMAT_REDUNDANCY
+    }
+}
 
 impl super::BrokerRegistration {
     /// Whether the broker accepts requests that other nodes forward from their HTTP ports. A broker of an older

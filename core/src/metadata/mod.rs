@@ -44,8 +44,8 @@ pub use describe::{
 };
 pub use disks::DiskFault;
 pub use features::{
-    FORMAT_FEATURE, FORMAT_MIRRORS, FORMAT_NEWEST, FORMAT_REPLICA_HEALTH, FORMAT_SCHEMAS, FORMAT_SECURITY,
-    FORMAT_TIERING,
+    FORMAT_FEATURE, FORMAT_MIRRORS, FORMAT_NEWEST, FORMAT_REDUNDANCY, FORMAT_REPLICA_HEALTH, FORMAT_SCHEMAS,
+    FORMAT_SECURITY, FORMAT_TIERING,
 };
 pub use following::{MetadataChanges, ReplicaHost};
 pub use image::{MetadataImage, Topic};
