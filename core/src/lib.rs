@@ -39,6 +39,7 @@
 pub mod ageing;
 pub mod cell;
 pub mod client;
+pub mod cluster_control;
 pub mod config;
 pub mod coordinator;
 pub mod error_code;

@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 use highwater_protocol::API_TABLE;
-use highwater_protocol::messages::{MirrorRequest, RestoreRequest, SchemaRegistryRequest};
+use highwater_protocol::messages::EXTENSION_API_KEYS;
 
 /// The supported and advertised versions of one Kafka API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,9 +79,8 @@ impl ApiTable {
     /// that lists the supported Kafka APIs, so that the client can retry with another version (KIP-511).
     pub(crate) fn unsupported_version_response(&self, correlation_id: i32) -> Bytes {
         // Highwater's own APIs are advertised only to Highwater's own clients.
-        let internal_keys = [SchemaRegistryRequest::KEY, RestoreRequest::KEY, MirrorRequest::KEY];
         let listed =
-            Vec::from_iter(self.ranges.iter().filter(|range| !internal_keys.contains(&range.api_key)));
+            Vec::from_iter(self.ranges.iter().filter(|range| !EXTENSION_API_KEYS.contains(&range.api_key)));
         let mut response = BytesMut::with_capacity(10 + 6 * listed.len());
         response.put_i32(correlation_id);
         response.put_i16(UNSUPPORTED_VERSION);

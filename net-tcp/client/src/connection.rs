@@ -8,10 +8,11 @@ use super::{ClientError, ClientFuture, Dial, Login};
 use crate::frames::FrameReader;
 use crate::stream::Stream;
 use bytes::Bytes;
+use highwater_core::cluster_control::{self, ControlOperation};
 use highwater_core::sync::{Mutex, MutexGuard};
 use highwater_protocol::messages::{
-    ApiVersionsRequest, MirrorRequest, MirrorResponse, RestoreRequest, RestoreResponse,
-    SchemaRegistryRequest, SchemaRegistryResponse,
+    ApiVersionsRequest, ClusterControlRequest, ClusterControlResponse, MirrorRequest, MirrorResponse,
+    RestoreRequest, RestoreResponse, SchemaRegistryRequest, SchemaRegistryResponse,
 };
 use highwater_protocol::{ApiKey, EncodeError, ErrorCode, Message, Request, decode_response, request_frame};
 use std::collections::{BTreeMap, VecDeque};
@@ -310,6 +311,33 @@ impl Connection {
         let frame = |correlation_id, client_id: &str| request.frame(correlation_id, client_id);
         let pending: Pending<()> = self.start_request(None, MirrorRequest::VERSION, frame).await?;
         Ok(MirrorResponse::from_frame(&pending.response.frame().await?)?)
+    }
+
+    /// Executes one operation of the ClusterControl API, and returns its result.
+    ///
+    /// Fails with `UNSUPPORTED_VERSION` if the broker lacks the operation, as with Kafka or an older Highwater.
+    #[doc(hidden)]
+    pub async fn control<O: ControlOperation + Sync>(&self, operation: &O) -> Result<O::Output, ClientError> {
+        let unsupported = || {
+            let message = format!(
+                "this broker lacks the operation {}: it is not Highwater, or another release",
+                O::NAME
+            );
+            ClientError::Kafka(ErrorCode::UnsupportedVersion, Some(message))
+        };
+        if !self.versions.contains_key(&ClusterControlRequest::KEY) {
+            return Err(unsupported());
+        }
+        let arguments = cluster_control::encode(operation);
+        let request = ClusterControlRequest { operation: O::NAME.to_owned(), arguments };
+        let frame = |correlation_id, client_id: &str| request.frame(correlation_id, client_id);
+        let pending: Pending<()> = self.start_request(None, ClusterControlRequest::VERSION, frame).await?;
+        let response = ClusterControlResponse::from_frame(&pending.response.frame().await?)?;
+        if response.error_code.is_error() {
+            let message = String::from_utf8_lossy(&response.result).into_owned();
+            return Err(ClientError::Kafka(response.error_code, Some(message)));
+        }
+        cluster_control::decode(&response.result).ok_or_else(unsupported)
     }
 
     /// Waits until the connection is below its limit of in-flight requests, and then queues the frame that

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use highwater_core::sorted::SortedMap;
 use highwater_protocol::field::Format;
-use highwater_protocol::messages::{MirrorRequest, RestoreRequest, SchemaRegistryRequest};
+use highwater_protocol::messages::EXTENSION_API_KEYS;
 use highwater_protocol::schema::{FieldSchema, Type};
 use highwater_protocol::{API_TABLE, Api, ApiKey, DecodeError, Length, Reader, RequestHeader};
 
@@ -48,8 +48,7 @@ impl RequestCoverage {
             let frame = frames.take_shared(length)?;
             // Skip Highwater's own requests, which are not Kafka APIs. They have one version and no optional
             // fields.
-            let extension_keys = [SchemaRegistryRequest::KEY, RestoreRequest::KEY, MirrorRequest::KEY];
-            if extension_keys.iter().any(|key| frame.starts_with(&key.to_be_bytes())) {
+            if EXTENSION_API_KEYS.iter().any(|key| frame.starts_with(&key.to_be_bytes())) {
                 continue;
             }
             let mut r = Reader::new(&frame);

@@ -6,7 +6,8 @@
 
 use bytes::Bytes;
 
-use crate::{DecodeError, EncodeError, ErrorCode, Length, Message, Reader, Writer};
+use super::extension;
+use crate::{DecodeError, EncodeError, ErrorCode, Message};
 
 /// Carries an encoded command of `highwater mirror`, which changes or queries a mirror: the continuous copying
 /// of topics from another cluster.
@@ -34,16 +35,7 @@ impl MirrorRequest {
 
     /// Encodes the request as a complete frame, including the length prefix and the header.
     pub fn frame(&self, correlation_id: i32, client_id: &str) -> Result<Bytes, EncodeError> {
-        let mut w = Writer::with_capacity(self.command.len() + 64);
-        w.put_i32(0);
-        w.put_i16(Self::KEY);
-        w.put_i16(Self::VERSION);
-        w.put_i32(correlation_id);
-        w.put_length(Length::Short, Some(client_id.len()));
-        w.put(client_id.as_bytes());
-        self.encode(&mut w, Self::VERSION);
-        w.patch_frame_length(0);
-        w.finish()
+        extension::request_frame(Self::KEY, self, correlation_id, client_id)
     }
 }
 
@@ -55,18 +47,11 @@ impl MirrorResponse {
 
     /// Encodes the response as a complete frame, including the length prefix and the header.
     pub fn frame(&self, correlation_id: i32) -> Result<Bytes, EncodeError> {
-        let mut w = Writer::with_capacity(self.answer.len() + 64);
-        w.put_i32(0);
-        w.put_i32(correlation_id);
-        self.encode(&mut w, MirrorRequest::VERSION);
-        w.patch_frame_length(0);
-        w.finish()
+        extension::response_frame(self, correlation_id)
     }
 
     /// Decodes a response frame whose length prefix has been removed.
     pub fn from_frame(frame: &Bytes) -> Result<Self, DecodeError> {
-        let mut r = Reader::new(frame);
-        let _correlation_id = r.i32()?;
-        Self::decode(&mut r, MirrorRequest::VERSION)
+        extension::decode_response(frame)
     }
 }

@@ -6,7 +6,8 @@
 
 use bytes::Bytes;
 
-use crate::{DecodeError, EncodeError, ErrorCode, Length, Message, Reader, Writer};
+use super::extension;
+use crate::{DecodeError, EncodeError, ErrorCode, Message};
 
 /// The request that the commands `highwater restore` and `highwater backup` send to the active controller.
 /// Depending on the payload in `restoration`, the controller does one of the following:
@@ -52,16 +53,7 @@ impl RestoreRequest {
 
     /// Encodes the request as a complete frame, including the length prefix and the header.
     pub fn frame(&self, correlation_id: i32, client_id: &str) -> Result<Bytes, EncodeError> {
-        let mut w = Writer::with_capacity(self.restoration.len() + 64);
-        w.put_i32(0);
-        w.put_i16(Self::KEY);
-        w.put_i16(Self::VERSION);
-        w.put_i32(correlation_id);
-        w.put_length(Length::Short, Some(client_id.len()));
-        w.put(client_id.as_bytes());
-        self.encode(&mut w, Self::VERSION);
-        w.patch_frame_length(0);
-        w.finish()
+        extension::request_frame(Self::KEY, self, correlation_id, client_id)
     }
 }
 
@@ -73,18 +65,11 @@ impl RestoreResponse {
 
     /// Encodes the response as a complete frame, including the length prefix and the header.
     pub fn frame(&self, correlation_id: i32) -> Result<Bytes, EncodeError> {
-        let mut w = Writer::with_capacity(self.survey.len() + 64);
-        w.put_i32(0);
-        w.put_i32(correlation_id);
-        self.encode(&mut w, RestoreRequest::VERSION);
-        w.patch_frame_length(0);
-        w.finish()
+        extension::response_frame(self, correlation_id)
     }
 
     /// Decodes a response frame whose length prefix has been removed.
     pub fn from_frame(frame: &Bytes) -> Result<Self, DecodeError> {
-        let mut r = Reader::new(frame);
-        let _correlation_id = r.i32()?;
-        Self::decode(&mut r, RestoreRequest::VERSION)
+        extension::decode_response(frame)
     }
 }

@@ -8,7 +8,8 @@
 
 use bytes::Bytes;
 
-use crate::{DecodeError, EncodeError, ErrorCode, Length, Message, Reader, Writer};
+use super::extension;
+use crate::{DecodeError, EncodeError, ErrorCode, Message, Writer};
 
 /// An HTTP request to the schema registry, which runs with the permissions of the connection's principal.
 #[derive(Clone, Debug, PartialEq, Message)]
@@ -47,16 +48,7 @@ impl SchemaRegistryRequest {
 
     /// Encodes the request as a complete frame, including the length prefix and the header.
     pub fn frame(&self, correlation_id: i32, client_id: &str) -> Result<Bytes, EncodeError> {
-        let mut w = Writer::with_capacity(128);
-        w.put_i32(0);
-        w.put_i16(Self::KEY);
-        w.put_i16(Self::VERSION);
-        w.put_i32(correlation_id);
-        w.put_length(Length::Short, Some(client_id.len()));
-        w.put(client_id.as_bytes());
-        self.encode(&mut w, Self::VERSION);
-        w.patch_frame_length(0);
-        w.finish()
+        extension::request_frame(Self::KEY, self, correlation_id, client_id)
     }
 }
 
@@ -71,8 +63,6 @@ impl SchemaRegistryResponse {
 
     /// Decodes a frame that [`SchemaRegistryResponse::frame`] encoded.
     pub fn from_frame(frame: &Bytes) -> Result<Self, DecodeError> {
-        let mut r = Reader::new(frame);
-        let _correlation_id = r.i32()?;
-        Self::decode(&mut r, SchemaRegistryRequest::VERSION)
+        extension::decode_response(frame)
     }
 }

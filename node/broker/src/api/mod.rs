@@ -7,6 +7,7 @@
 
 mod authorization;
 mod cluster;
+pub(crate) mod cluster_control;
 mod configs;
 mod delete_records;
 mod disk_usage;
@@ -58,7 +59,8 @@ use highwater_net_tcp::{
     RequestFilter, RequestHeader, Service, ServiceRequest,
 };
 use highwater_protocol::messages::{
-    ApiVersionsRequest, MirrorRequest, RestoreRequest, SchemaRegistryRequest,
+    ApiVersionsRequest, ClusterControlRequest, EXTENSION_API_KEYS, MirrorRequest, RestoreRequest,
+    SchemaRegistryRequest,
 };
 use highwater_protocol::{
     ApiKey, BrokerFeatures, ErrorCode, Reader, RequestBody, ResponseHeader, api_versions_response,
@@ -227,6 +229,7 @@ impl NodeService {
             schemas::RANGE,
             restore::RANGE,
             mirror::RANGE,
+            cluster_control::RANGE,
         ]));
         Self { node, table: Arc::new(table) }
     }
@@ -334,6 +337,7 @@ fn serve(
     let name = match raw.header.api_key {
         RestoreRequest::KEY => "Restore",
         MirrorRequest::KEY => "Mirror",
+        ClusterControlRequest::KEY => "ClusterControl",
         _ => key.name(),
     };
     let broker = &BrokerAccess::new(node.clone(), name, conn.state.permissions.clone());
@@ -341,6 +345,7 @@ fn serve(
     match raw.header.api_key {
         RestoreRequest::KEY => return restore::handle(call),
         MirrorRequest::KEY => return mirror::handle(call),
+        ClusterControlRequest::KEY => return cluster_control::handle(call),
         _ => {}
     }
     if security::tokens::is_forbidden(&call) {
@@ -390,7 +395,7 @@ impl Service for NodeService {
     }
 
     fn barrier(&self, api_key: i16) -> RequestBarrier {
-        if [SchemaRegistryRequest::KEY, RestoreRequest::KEY, MirrorRequest::KEY].contains(&api_key) {
+        if EXTENSION_API_KEYS.contains(&api_key) {
             return RequestBarrier::AllRequests;
         }
         ApiKey::from_code(api_key).map_or(RequestBarrier::None, ordering_barrier)
@@ -569,7 +574,12 @@ fn api_versions(call: RequestCall<'_>, request: ApiVersionsRequest) {
     }
     let mut response = api_versions_response(version, &call.broker.features());
     if is_highwater_client {
-        response.api_keys.extend([schemas::ADVERTISED, restore::ADVERTISED, mirror::ADVERTISED]);
+        response.api_keys.extend([
+            schemas::ADVERTISED,
+            restore::ADVERTISED,
+            mirror::ADVERTISED,
+            cluster_control::ADVERTISED,
+        ]);
     }
     call.responder.send(&response);
 }

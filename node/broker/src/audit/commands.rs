@@ -6,7 +6,9 @@ use bytes::Bytes;
 use highwater_core::metadata::Mirror;
 use highwater_core::metadata::restoration::RestorePayload;
 use highwater_mirror::message as mirror;
-use highwater_protocol::messages::{MirrorRequest, MirrorResponse, RestoreRequest, RestoreResponse};
+use highwater_protocol::messages::{
+    ClusterControlResponse, MirrorRequest, MirrorResponse, RestoreRequest, RestoreResponse,
+};
 use highwater_protocol::{ErrorCode, Message};
 use highwater_tier::control as backup;
 use serde_json::{Value, json};
@@ -105,6 +107,11 @@ pub(super) fn mirror_outcome(frame: &Bytes) -> Option<Result<AuditOutcome, Error
         },
         code => Err(code),
     })
+}
+
+pub(super) fn cluster_control_outcome(frame: &Bytes) -> Option<Result<AuditOutcome, ErrorCode>> {
+    let code = ClusterControlResponse::from_frame(frame).ok()?.error_code;
+    Some(if code.is_error() { Err(code) } else { Ok(AuditOutcome::Done) })
 }
 
 pub(super) fn restore_outcome(frame: &Bytes) -> Option<Result<AuditOutcome, ErrorCode>> {

@@ -6,7 +6,9 @@ use crate::forward::RawRequest;
 use bytes::Bytes;
 use highwater_core::metadata::MetadataImage;
 use highwater_core::time::Instant;
-use highwater_protocol::messages::{LeaveGroupRequest, MirrorRequest, OffsetCommitRequest, RestoreRequest};
+use highwater_protocol::messages::{
+    ClusterControlRequest, LeaveGroupRequest, MirrorRequest, OffsetCommitRequest, RestoreRequest,
+};
 use highwater_protocol::{Api, ApiKey, ErrorCode, Length, Message, Reader};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
@@ -106,6 +108,11 @@ impl ConnectionAuditState {
             RestoreRequest::KEY => {
                 ("Restore", commands::describe_restore_request(&raw.body)?, ResponseFormat::Restore)
             }
+            ClusterControlRequest::KEY => (
+                "ClusterControl",
+                crate::api::cluster_control::describe_change(&raw.body)?,
+                ResponseFormat::ClusterControl,
+            ),
             code => return self.start_kafka_line(actor, Api::for_key(ApiKey::from_code(code)?)?, raw, image),
         };
         let command_hash = digest(&raw.body);
@@ -193,6 +200,7 @@ enum ResponseFormat {
     Kafka(&'static Api, i16),
     Mirror,
     Restore,
+    ClusterControl,
 }
 
 /// An audit line that waits for the response to its request.
@@ -225,6 +233,7 @@ impl PendingAuditLine {
         let progress = match self.response_format {
             ResponseFormat::Mirror => commands::mirror_outcome(frame)?,
             ResponseFormat::Restore => commands::restore_outcome(frame)?,
+            ResponseFormat::ClusterControl => commands::cluster_control_outcome(frame)?,
             ResponseFormat::Kafka(api, version) => {
                 let response = MessageTranscript::from_response(api, version, frame).ok()?;
                 return Some(self.record_response(api.key, response));

@@ -38,7 +38,7 @@ use highwater_core::transport::{
     ClockReading, Frame, FrameKind, LinkEvent, PeerIdentity, PendingRequests, RemoteDeadline, TrafficClass,
 };
 use highwater_net_tcp::{ConnId, ConnInfo, RequestHeader};
-use highwater_protocol::messages::{MirrorRequest, RestoreRequest};
+use highwater_protocol::messages::{ClusterControlRequest, MirrorRequest, RestoreRequest};
 use highwater_protocol::{ApiKey, RequestBody, ResponseHeader};
 use peer_responder::{PeerResponder, UnansweredRequests};
 use serde::{Deserialize, Serialize};
@@ -140,11 +140,12 @@ pub(crate) const fn is_for_controller(key: ApiKey) -> bool {
 
 /// Returns the [`ApiKey`] under which a [`Responder`] tracks a request, or `None` for an unknown API.
 ///
-/// Restore and Mirror are Highwater's own APIs and have no [`ApiKey`], so they borrow the key of Envelope. No
+/// Restore, Mirror and ClusterControl have no [`ApiKey`], so they borrow the key of Envelope. No
 /// body is ever decoded or encoded under that key: their handlers build their own frames, and if no controller
 /// is available, the connection is closed.
 pub(crate) fn responder_api_key(api_key: i16) -> Option<ApiKey> {
-    let is_highwater_api = [RestoreRequest::KEY, MirrorRequest::KEY].contains(&api_key);
+    let is_highwater_api =
+        [RestoreRequest::KEY, MirrorRequest::KEY, ClusterControlRequest::KEY].contains(&api_key);
     if is_highwater_api { Some(ApiKey::Envelope) } else { ApiKey::from_code(api_key) }
 }
 

@@ -98,6 +98,8 @@ pub(crate) fn codecs() -> Vec<MessageCodec> {
         MessageCodec::of::<ConsumerProtocolAssignment>(None, false),
         MessageCodec::of::<TransactionLogKey>(None, false),
         MessageCodec::of::<TransactionLogValue>(None, false),
+        MessageCodec::of::<ClusterControlRequest>(None, false),
+        MessageCodec::of::<ClusterControlResponse>(None, false),
         MessageCodec::of::<MirrorRequest>(None, false),
         MessageCodec::of::<MirrorResponse>(None, false),
         MessageCodec::of::<RestoreRequest>(None, false),
