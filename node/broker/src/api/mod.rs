@@ -7,7 +7,7 @@
 
 mod authorization;
 mod cluster;
-pub(crate) mod cluster_control;
+mod cluster_control;
 mod configs;
 mod delete_records;
 mod disk_usage;
@@ -300,8 +300,13 @@ impl NodeService {
         let raw = RawRequest { header, body };
         if conn.state.audit.should_audit(key, &raw, received_at) {
             let actor = conn.state.actor(&conn.info, &raw.header);
-            responder =
-                responder.with_audit(conn.state.audit.start_line(actor, &raw, Some(&self.node.image())));
+            let line = if raw.header.api_key == ClusterControlRequest::KEY {
+                cluster_control::describe_change(&raw.body)
+                    .and_then(|change| conn.state.audit.start_cluster_control_line(actor, &change))
+            } else {
+                conn.state.audit.start_line(actor, &raw, Some(&self.node.image()))
+            };
+            responder = responder.with_audit(line);
         }
         serve(&self.node, conn, caller, &raw, received_at, responder);
         if let Some(handler_timer) = handler_timer {

@@ -6,9 +6,7 @@ use crate::forward::RawRequest;
 use bytes::Bytes;
 use highwater_core::metadata::MetadataImage;
 use highwater_core::time::Instant;
-use highwater_protocol::messages::{
-    ClusterControlRequest, LeaveGroupRequest, MirrorRequest, OffsetCommitRequest, RestoreRequest,
-};
+use highwater_protocol::messages::{LeaveGroupRequest, MirrorRequest, OffsetCommitRequest, RestoreRequest};
 use highwater_protocol::{Api, ApiKey, ErrorCode, Length, Message, Reader};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
@@ -108,11 +106,6 @@ impl ConnectionAuditState {
             RestoreRequest::KEY => {
                 ("Restore", commands::describe_restore_request(&raw.body)?, ResponseFormat::Restore)
             }
-            ClusterControlRequest::KEY => (
-                "ClusterControl",
-                crate::api::cluster_control::describe_change(&raw.body)?,
-                ResponseFormat::ClusterControl,
-            ),
             code => return self.start_kafka_line(actor, Api::for_key(ApiKey::from_code(code)?)?, raw, image),
         };
         let command_hash = digest(&raw.body);
@@ -125,6 +118,24 @@ impl ConnectionAuditState {
             is_repeated,
             is_auto_create: false,
         }))
+    }
+
+    /// Starts the audit line for a ClusterControl request, whose handler describes the `change`. Returns `None`
+    /// if auditing is disabled.
+    pub(crate) fn start_cluster_control_line(
+        &self,
+        actor: AuditActor,
+        change: &serde_json::Value,
+    ) -> Option<Box<PendingAuditLine>> {
+        super::is_enabled().then(|| {
+            Box::new(PendingAuditLine {
+                line: AuditLine::new(actor, "ClusterControl", change.to_string()),
+                response_format: ResponseFormat::ClusterControl,
+                is_dry_run: false,
+                is_repeated: false,
+                is_auto_create: false,
+            })
+        })
     }
 
     /// Starts the audit line for the automatic creation of a topic. Returns `None` if auditing is disabled.

@@ -96,7 +96,7 @@ pub(super) fn handle(call: RequestCall<'_>) {
 
 /// Returns the audit log's JSON for a request, or `None` if the request cannot change anything. A node neither
 /// executes nor forwards an operation that it cannot decode.
-pub(crate) fn describe_change(body: &bytes::Bytes) -> Option<Value> {
+pub(super) fn describe_change(body: &bytes::Bytes) -> Option<Value> {
     let request = ClusterControlRequest::from_bytes(body, VERSION).ok()?;
     (OperationEntry::find(&request.operation)?.describe_change)(&request.arguments)
 }
