@@ -21,6 +21,7 @@ mod authority;
 mod blocking;
 mod certificate;
 mod dial;
+mod expiry;
 mod http;
 mod jwt;
 mod mapping;

@@ -219,17 +219,18 @@ impl TlsContext {
     }
 
     /// Returns a description of this endpoint's certificate and its expiry time in seconds since the Unix
-    /// epoch, or `None` if there is no certificate.
+    /// epoch, or `None` if there is no certificate. If an issuer expires earlier, its time counts.
     pub fn certificate_summary(&self) -> Option<(String, i64)> {
-        let expires = parse(self.own_certificate()?).ok()?.validity().not_after;
-        Some((
-            format!(
-                "{}, valid until {}",
-                describe_certificate(self.own_certificate()?),
-                format_time(expires)
-            ),
-            expires.timestamp(),
-        ))
+        let (key, _) = self.identity.as_ref()?;
+        let own = self.own_certificate()?;
+        let (first, expires) = crate::expiry::first_to_expire(&key.cert, &self.authorities)?;
+        let cause = if first == own {
+            String::new()
+        } else {
+            format!(", when its issuer {} expires", describe_certificate(first))
+        };
+        let summary = format!("{}, valid until {}{cause}", describe_certificate(own), format_time(expires));
+        Some((summary, expires.timestamp()))
     }
 
     fn resolver(&self) -> Option<Arc<SingleCertAndKey>> {
