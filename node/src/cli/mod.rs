@@ -5,6 +5,7 @@ mod backup;
 mod cluster;
 mod completions;
 mod config;
+mod default_data_dir;
 mod demo;
 mod dev;
 mod dlq;

@@ -34,6 +34,9 @@ pub(crate) struct SettingsArgs {
     /// Keep the data in this directory [default: ./highwater-data]
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
+    /// Keep the data here if log.dirs is not set, or if this directory already has the node's data
+    #[arg(long, value_name = "DIR", conflicts_with = "data_dir")]
+    pub(crate) default_data_dir: Option<String>,
     /// Listen for clients here [default: 127.0.0.1:9092]; port 0 takes a free one
     #[arg(long, value_name = "HOST:PORT")]
     pub(crate) listen: Option<String>,
@@ -66,6 +69,14 @@ pub(crate) struct SettingsArgs {
 /// Reads settings from everywhere. A node whose id nobody sets has the one in its data directory.
 pub(crate) fn load(args: &SettingsArgs) -> Result<NodeConfig, CliError> {
     let collected = collect(args)?;
+    let Some(default) = &args.default_data_dir else { return finish(collected) };
+    let (collected, warning) = super::default_data_dir::apply(collected, default)?;
+    let mut config = finish(collected)?;
+    config.warnings.extend(warning);
+    Ok(config)
+}
+
+fn finish(collected: ConfigLoader) -> Result<NodeConfig, CliError> {
     let config = collected.clone().finish().map_err(CliError::usage)?;
     if ["node.id", "broker.id"].iter().any(|name| config.origins.contains_key(*name)) {
         return Ok(config);

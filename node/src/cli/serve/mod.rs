@@ -87,7 +87,7 @@ pub struct ServeArgs {
     settings: SettingsArgs,
     /// Remove all data when the broker ends. It also ends with the process that started it, unless it runs
     /// in the background (&, nohup, setsid)
-    #[arg(long, conflicts_with = "data_dir")]
+    #[arg(long, conflicts_with_all = ["data_dir", "default_data_dir"])]
     ephemeral: bool,
     /// Controllers of the cluster. For a new cluster give every node the same list, for an existing one any of its
     /// nodes [default: those that its directory was formatted with, or this node alone]
@@ -133,6 +133,9 @@ fn run_logged(args: &ServeArgs, log: &LogOutput) -> Result<(), CliError> {
         given.data_dir = Some(std::env::temp_dir().join("highwater"));
     }
     let config = settings::load(&given)?;
+    if given.default_data_dir.is_some() {
+        super::default_data_dir::check_writable(&config.data_dir)?;
+    }
     for warning in &config.warnings {
         tracing::warn!("{warning}");
     }
