@@ -24,6 +24,7 @@
 //! | [`metadata`] | topics, brokers, settings, and which broker leads which partition |
 //! | [`quorum`] | which controller is active, and which metadata are committed |
 //! | [`registration`] | how a broker joins and leaves its cluster |
+//! | [`healing`] | which replicas move, so that partitions regain their redundancy |
 //! | [`config`] | the effective value of each setting |
 //! | [`quota`], [`retention`] | how long a client is throttled, and which segments are deleted |
 //! | [`tier`] | which parts of a partition are in the object store |
@@ -45,6 +46,7 @@ pub mod coordinator;
 pub mod error_code;
 pub mod fetch;
 pub mod guard;
+pub mod healing;
 pub mod log_limiter;
 pub mod machine;
 pub mod metadata;

@@ -3,6 +3,7 @@
 //! The settings can be resolved again whenever one of them changes at runtime. Listeners, directories and the
 //! node id are not included: the node reads them once at startup.
 
+use super::healing::HealingConfig;
 use super::layers::{ConfigLayers, ConfigMap};
 use super::schema::split_listener_setting;
 use super::share::ShareLimits;
@@ -123,6 +124,8 @@ pub struct BrokerConfig {
     pub maintenance: MaintenanceConfig,
     /// The settings of tiered storage and backups, including the object store.
     pub tiering: TieringConfig,
+    /// The settings with which the cluster restores its redundancy.
+    pub healing: HealingConfig,
     /// `producer.id.expiration.ms`: how long a partition retains the state of an inactive producer.
     pub producer_id_expiration_ms: i32,
     /// `producer.id.expiration.check.interval.ms`: the interval between checks for expired producer ids.
@@ -355,6 +358,7 @@ impl BrokerConfig {
             scrub_bytes_per_second: reader.long("highwater.scrub.bytes.per.second"),
             maintenance: MaintenanceConfig::resolve(&reader),
             tiering: TieringConfig::resolve(&reader),
+            healing: HealingConfig::resolve(layers),
             producer_id_expiration_ms: reader.int("producer.id.expiration.ms"),
             producer_id_check_interval_ms: reader.int("producer.id.expiration.check.interval.ms"),
             group: GroupLimits::resolve(&reader),
@@ -399,6 +403,7 @@ impl BrokerConfig {
                 group.session_timeout_ms_min, group.session_timeout_ms_max
             )));
         }
+        HealingConfig::validate(layers)?;
         TieringConfig::validate(&reader)
     }
 }

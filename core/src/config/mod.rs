@@ -17,6 +17,7 @@ mod assigned;
 mod broker;
 mod client_match;
 mod definition;
+mod healing;
 mod layers;
 pub mod properties;
 mod schema;
@@ -36,6 +37,7 @@ pub use broker::{
     QuotaWindow, TransactionsConfig,
 };
 pub use definition::{Importance, SettingDefinition, SettingType, SupportLevel, UpdateMode, ValidValues};
+pub use healing::HealingConfig;
 pub use layers::{ConfigLayers, ConfigMap, ConfigSource, ConfigSynonym, ResolvedValue};
 pub(crate) use layers::{client_metrics, client_metrics_synonyms};
 pub use schema::{BROKER, CLIENT_METRICS, ConfigSchema, GROUP, TOPIC, UnknownSetting};

@@ -129,7 +129,7 @@ impl MetadataImage {
     /// Returns a node's `static_config` with the cluster-wide values applied. Some settings, such as
     /// `min.insync.replicas`, must have one value across the cluster. For those, the safest value that the
     /// brokers have announced can override the node's own.
-    pub(super) fn with_agreed_values<'a>(&self, static_config: &'a ConfigMap) -> Cow<'a, ConfigMap> {
+    pub(crate) fn with_agreed_values<'a>(&self, static_config: &'a ConfigMap) -> Cow<'a, ConfigMap> {
         let mut settings = Cow::Borrowed(static_config);
         for setting in AGREED_SETTINGS.iter().filter(|setting| self.can_apply(setting, static_config)) {
             if let Some(agreed) = self.override_for(setting, &setting.static_value(static_config)) {

@@ -7,6 +7,7 @@ use super::failures::{ReplicaFailures, ReportedHealth};
 use super::features::{
     FORMAT_CLIENT_METRICS, FORMAT_FEATURE, FORMAT_REPLICA_HEALTH, FORMAT_SCHEMAS, FORMAT_TIERING,
 };
+use super::healing::HealingImage;
 use super::mirrors::MirrorsImage;
 use super::records::{
     BrokerRegistration, BrokerState, ConfigResource, PartitionState, QuotaEntity, Record, topic_partition,
@@ -71,6 +72,7 @@ pub struct MetadataImage {
     restored_generation: u32,
     store_lease: Arc<super::StoreLease>,
     mirrors: MirrorsImage,
+    healing: HealingImage,
 }
 
 /// The empty configuration that is returned for resources without settings.
@@ -235,6 +237,11 @@ impl MetadataImage {
         &self.mirrors
     }
 
+    /// Returns the marks of the controller's own reassignments, and the default healing mode.
+    pub const fn healing(&self) -> &HealingImage {
+        &self.healing
+    }
+
     /// Iterates over the finalized features and their levels (KIP-584).
     pub fn features(&self) -> impl Iterator<Item = (&str, i16)> {
         self.features.iter().map(|(name, level)| (name.as_str(), *level))
@@ -351,6 +358,7 @@ impl MetadataImage {
             Record::DiskHealth { broker, epoch, fault } => self.replay_disk_health(*broker, *epoch, *fault),
             Record::Security(record) => self.security.replay(record),
             Record::Mirror(record) => self.mirrors.replay(record),
+            Record::Healing(record) => self.healing.replay(record),
             Record::Pointer { partition, pointer } => {
                 assert!(self.partition(*partition).is_some(), "{partition:?} does not exist");
                 self.pointers.insert(*partition, *pointer);
@@ -432,6 +440,7 @@ impl MetadataImage {
             records.push(Record::ProducerIds { next: self.next_producer_id });
         }
         records.extend(self.store_ownership_changes_since(&Self::default()));
+        records.extend(self.healing.changes_since(&HealingImage::default()));
         records.extend(self.failures.snapshot());
         records.extend(self.disks.changes_since(&DiskFaults::default()));
         records.extend(
@@ -486,6 +495,10 @@ impl MetadataImage {
             assert!(self.partition(partition).is_some(), "a pointer belongs to a partition");
             assert!(pointer.is_consistent(), "the pointer of {partition:?} is inconsistent");
         }
+        for (partition, _) in self.healing.marks() {
+            let state = self.partition(partition).expect("a healing mark belongs to a partition");
+            assert!(state.is_reassigning() || !self.healing.is_moving(partition), "a marked move is ongoing");
+        }
         self.mirrors.assert_invariants(|id| self.names.contains_key(&id));
         for resource in self.config_resources() {
             if let ConfigResource::Topic(id) = resource {
@@ -518,6 +531,7 @@ impl MetadataImage {
         let topic = self.topics.remove(&name).expect("every known topic id has a topic");
         for (index, _) in topic.partitions.iter() {
             self.pointers.remove(&topic_partition(id, index.0));
+            self.healing.remove(topic_partition(id, index.0));
         }
         self.configs.remove(&ConfigResource::Topic(id));
         self.failures.remove_topic(id);
@@ -536,6 +550,7 @@ impl MetadataImage {
         );
         assert!(before.leader_epoch <= state.leader_epoch, "the leader epoch of {partition:?} decreased");
         *before = state.clone();
+        self.healing.update_partition(partition, state);
         self.failures.retain_replicas(partition, &state.replicas);
     }
 

@@ -19,6 +19,7 @@ mod disks;
 mod failures;
 mod features;
 mod following;
+mod healing;
 mod image;
 mod mirror_stop;
 mod mirrors;
@@ -48,6 +49,7 @@ pub use features::{
     FORMAT_SECURITY, FORMAT_TIERING,
 };
 pub use following::{MetadataChanges, ReplicaHost};
+pub use healing::{HealingImage, HealingMark, HealingRecord, MoveReason};
 pub use image::{MetadataImage, Topic};
 pub use mirror_stop::MirrorStop;
 pub use mirrors::{

@@ -7,6 +7,7 @@
 //! Version 1 appended fields to the records that contain a [`PartitionState`] or a [`BrokerRegistration`].
 
 use super::disks::DiskFault;
+use super::healing::HealingRecord;
 use super::mirrors::MirrorRecord;
 use super::store_lease::StoreLease;
 use crate::ids::{
@@ -139,6 +140,9 @@ pub enum Record {
     /// Replaces the state of the lease that permits this cluster to write to its object store. Requires
     /// metadata level 7.
     StoreLease(StoreLease),
+    /// Marks a reassignment as the controller's own, or changes the default healing mode. Requires metadata
+    /// level [`FORMAT_REDUNDANCY`](super::FORMAT_REDUNDANCY).
+    Healing(HealingRecord),
 }
 
 /// A partition's replica assignment, ISR, leader and epochs, as stored in the metadata.
@@ -386,7 +390,9 @@ pub(super) const fn topic_partition(topic_id: TopicId, partition: i32) -> TopicP
 mod tests {
     use super::*;
     use crate::ids::Offset;
-    use crate::metadata::{CopiedRule, Mirror, MirrorPhase, MirrorTopic, MirrorTruncation};
+    use crate::metadata::{
+        CopiedRule, HealingMark, Mirror, MirrorPhase, MirrorTopic, MirrorTruncation, MoveReason,
+    };
     use crate::tier::{ObjectId, OldestChunk, PointerKind};
     use crate::time::Timestamp;
 
@@ -448,6 +454,11 @@ mod tests {
                 tokens: vec![5],
                 holder_epoch: Some(LeaderEpoch(3)),
                 url_checksum: Some(9),
+            }),
+            Record::Healing(HealingRecord::AdviseByDefault),
+            Record::Healing(HealingRecord::Mark {
+                partition: topic_partition(id, 3),
+                mark: Some(HealingMark::Moving(MoveReason::SharedRack)),
             }),
         ]
     }
@@ -545,6 +556,8 @@ mod tests {
         "011102016d 0100016b 01",
         "0112020a0101",
         "0113 0105 0106 0109",
+        "011400",
+        "011401{7}06 010002",
     ];
 
     /// Expands a golden line to plain hex: removes spaces, and replaces a placeholder such as `{7}` with 16

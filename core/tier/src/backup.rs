@@ -222,6 +222,7 @@ fn can_replay(image: &MetadataImage, record: &Record) -> bool {
         | Record::Security(_)
         | Record::Mirror(_)
         | Record::StoreLease(_)
+        | Record::Healing(_)
         | Record::Restored { .. } => true,
     }
 }

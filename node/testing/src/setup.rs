@@ -15,8 +15,10 @@ const FIRST_NODE_ID_MAX: i32 = 10_000;
 const FILE_BYTES_MAX: usize = 1 << 20;
 const DEFAULT_PARTITIONS: &str = "num.partitions";
 
-/// Waits that protect a large cluster and only slow a test down.
-const SHORT_WAITS: [(&str, &str); 12] = [
+/// The defaults of a test cluster: replicas stay where the test put them, and waits that only protect a large
+/// cluster are short.
+const TEST_DEFAULTS: [(&str, &str); 13] = [
+    ("highwater.healing", "advise"),
     ("controller.quorum.election.timeout.ms", "200"),
     ("replica.fetch.backoff.ms", "50"),
     ("group.initial.rebalance.delay.ms", "0"),
@@ -227,6 +229,6 @@ impl Setup {
             ("transaction.state.log.min.isr", in_sync),
         ];
         let sizes = sizes.into_iter().map(|(name, value)| (name.to_owned(), value.to_string()));
-        sizes.chain(SHORT_WAITS.map(|(name, value)| (name.to_owned(), value.to_owned()))).collect()
+        sizes.chain(TEST_DEFAULTS.map(|(name, value)| (name.to_owned(), value.to_owned()))).collect()
     }
 }

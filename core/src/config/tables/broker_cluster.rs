@@ -93,6 +93,16 @@ definitions! {
     "highwater.broker.replacing", Boolean, Some("false"), ValidValues::Any, Low, PerBroker, Implemented,
         "Whether the node's vote is on its way from a lost disk to a new one. The controller sets it, \
          and clears it when the node votes again. `highwater cluster remove-voter` clears it, too.";
+    "highwater.healing", String, None, ValidValues::OneOf(&["on", "advise", "off"]), High, ClusterWide, Implemented,
+        "Whether the controller restores lost replicas and voters. With 'advise' it only reports what it \
+         would do. Unless you set this, a new cluster has 'on', and an upgraded or restored one 'advise'.";
+    "highwater.healing.bytes.per.second", Long, Some("50000000"),
+        ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
+        "Bytes per second at which each broker copies existing records to restore replicas. Records \
+         that producers write meanwhile do not count.";
+    "highwater.healing.delay.ms", Long, Some("900000"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
+        "Milliseconds for which a node may be down before the controller recreates its replicas and its \
+         vote elsewhere. It must be at least ten times broker.session.timeout.ms.";
     "initial.broker.registration.timeout.ms", Int, Some("60000"), ValidValues::Any, Medium, ReadOnly, Accepted,
         "Milliseconds after which a Kafka broker gives up its start if no controller has registered \
          it.";

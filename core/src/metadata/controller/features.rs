@@ -1,7 +1,8 @@
 //! Plans changes to the cluster's finalized feature levels (KIP-584, KIP-1022).
 
 use super::{ApiError, Controller, Plan};
-use crate::metadata::features::FORMAT_FEATURE;
+use crate::metadata::features::{FORMAT_FEATURE, FORMAT_REDUNDANCY};
+use crate::metadata::healing::HealingRecord;
 use crate::metadata::records::Record;
 use crate::sorted::SortedMap;
 use highwater_protocol::ErrorCode;
@@ -43,9 +44,13 @@ impl Controller {
         if request.validate_only {
             return Plan { records: Vec::new(), response };
         }
+        // An upgrade must not start to move replicas that the operator has placed.
+        let enables_healing = !self.latest.supports_redundancy()
+            && levels.get(FORMAT_FEATURE).is_some_and(|level| *level >= FORMAT_REDUNDANCY);
+        let healing_default = enables_healing.then_some(Record::Healing(HealingRecord::AdviseByDefault));
         let changed = levels.into_iter().filter(|(name, level)| self.latest.feature_level(name) != *level);
         let records = changed.map(|(name, level)| Record::Feature { name: name.to_owned(), level });
-        Plan { records: records.collect(), response }
+        Plan { records: records.chain(healing_default).collect(), response }
     }
 
     fn check_update(&self, update: &FeatureUpdateKey) -> Result<i16, ApiError> {

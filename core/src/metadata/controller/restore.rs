@@ -147,6 +147,9 @@ impl RestorePlanner<'_> {
         self.notes.append(&mut comparison.notes);
         let topics = self.preserve_retention(&restoration.topics, &comparison, &restoration.conditions)?;
         self.add_topics(&topics)?;
+        if restoration.generation.is_some() && self.controller.latest.supports_redundancy() {
+            self.add([Record::Healing(crate::metadata::HealingRecord::AdviseByDefault)]);
+        }
         self.add(restoration.generation.map(|generation| Record::Restored { generation }));
 
         let bytes: usize =

@@ -1,0 +1,115 @@
+//! The part of the metadata that [healing](crate::healing) persists: the default mode, and a mark on each
+//! partition that the controller is moving or whose move an operator has cancelled. No plan is stored.
+
+use super::cow_map::CowMap;
+use super::records::{PartitionState, Record};
+use crate::ids::TopicPartition;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// The reason why the controller moves a partition, most urgent first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum MoveReason {
+    /// A replica is on a node that has been down for the healing delay.
+    NodeDown,
+    /// An internal topic has fewer replicas than its setting asks for.
+    TooFewReplicas,
+    /// Two replicas share a rack while another rack has none.
+    SharedRack,
+}
+
+impl fmt::Display for MoveReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::NodeDown => "node down",
+            Self::TooFewReplicas => "too few replicas",
+            Self::SharedRack => "shared rack",
+        })
+    }
+}
+
+/// The healing state of one partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HealingMark {
+    /// The controller started the partition's ongoing reassignment. The mark ends with the reassignment.
+    Moving(MoveReason),
+    /// An operator cancelled the controller's move. The controller removes the mark after a pause.
+    Cancelled,
+}
+
+/// A change to the healing metadata.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum HealingRecord {
+    /// Makes `advise` the default of `highwater.healing`, because the cluster was upgraded or restored.
+    AdviseByDefault,
+    /// Sets or removes a partition's mark. It follows the `PartitionChange` that it describes.
+    Mark { partition: TopicPartition, mark: Option<HealingMark> },
+}
+
+/// The healing metadata of a [`MetadataImage`](super::MetadataImage).
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct HealingImage {
+    is_advising_by_default: bool,
+    marks: CowMap<TopicPartition, HealingMark>,
+}
+
+impl HealingImage {
+    /// Whether the cluster only advises unless `highwater.healing` is set.
+    pub const fn is_advising_by_default(&self) -> bool {
+        self.is_advising_by_default
+    }
+
+    /// Returns a partition's mark.
+    pub fn mark(&self, partition: TopicPartition) -> Option<HealingMark> {
+        self.marks.get(&partition).copied()
+    }
+
+    /// Whether the partition has an ongoing reassignment that the controller started.
+    pub fn is_moving(&self, partition: TopicPartition) -> bool {
+        matches!(self.mark(partition), Some(HealingMark::Moving(_)))
+    }
+
+    /// Iterates over the marked partitions.
+    pub fn marks(&self) -> impl Iterator<Item = (TopicPartition, HealingMark)> {
+        self.marks.iter().map(|(partition, mark)| (*partition, *mark))
+    }
+
+    pub(super) fn replay(&mut self, record: &HealingRecord) {
+        match *record {
+            HealingRecord::AdviseByDefault => self.is_advising_by_default = true,
+            HealingRecord::Mark { partition, mark: Some(mark) } => {
+                self.marks.insert(partition, mark);
+            }
+            HealingRecord::Mark { partition, mark: None } => self.remove(partition),
+        }
+    }
+
+    /// Removes the mark of a move that has ended with the partition's new `state`.
+    pub(super) fn update_partition(&mut self, partition: TopicPartition, state: &PartitionState) {
+        if !state.is_reassigning() && self.is_moving(partition) {
+            self.remove(partition);
+        }
+    }
+
+    pub(super) fn remove(&mut self, partition: TopicPartition) {
+        self.marks.remove(&partition);
+    }
+
+    /// Returns the records that transform `before` into `self`. They must follow the partitions' records.
+    pub(super) fn changes_since(&self, before: &Self) -> Vec<Record> {
+        let mut records = Vec::new();
+        if self.is_advising_by_default && !before.is_advising_by_default {
+            records.push(HealingRecord::AdviseByDefault);
+        }
+        for (partition, _) in before.marks().filter(|(partition, _)| self.mark(*partition).is_none()) {
+            records.push(HealingRecord::Mark { partition, mark: None });
+        }
+        for (partition, mark) in
+            self.marks().filter(|(partition, mark)| before.mark(*partition) != Some(*mark))
+        {
+            records.push(HealingRecord::Mark { partition, mark: Some(mark) });
+        }
+        records.into_iter().map(Record::Healing).collect()
+    }
+}
