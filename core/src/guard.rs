@@ -93,6 +93,8 @@ guards! {
     /// Ensures that a replica uses the configured value of `min.insync.replicas` (oracle O14: enough replicas
     /// hold each acknowledged record).
     MinIsrAsSet,
+    /// Ensures that the health assessment does not rely on a voter that is down or lags (oracle O112).
+    RisksCountMissingVoters,
     /// Checks that a produce with acks=all succeeds only if enough replicas are still in sync when the leader
     /// responds (KAFKA-1555).
     AckMinIsr,

@@ -25,6 +25,7 @@
 //! | [`quorum`] | which controller is active, and which metadata are committed |
 //! | [`registration`] | how a broker joins and leaves its cluster |
 //! | [`healing`] | which replicas move, so that partitions regain their redundancy |
+//! | [`health`] | what stops, and what is lost, if a node or a rack fails |
 //! | [`config`] | the effective value of each setting |
 //! | [`quota`], [`retention`] | how long a client is throttled, and which segments are deleted |
 //! | [`tier`] | which parts of a partition are in the object store |
@@ -47,6 +48,7 @@ pub mod error_code;
 pub mod fetch;
 pub mod guard;
 pub mod healing;
+pub mod health;
 pub mod log_limiter;
 pub mod machine;
 pub mod metadata;

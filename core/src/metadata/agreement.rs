@@ -191,7 +191,7 @@ impl MetadataImage {
     /// Returns the `min.insync.replicas` that `leader` applies to a topic. The calling node's static
     /// configuration has no influence. A leader of an earlier release uses its own static value, which other
     /// nodes do not know, so this function assumes that it may be 1.
-    pub(super) fn effective_insync_replicas_min(&self, leader: BrokerId, topic: TopicId) -> i32 {
+    pub(crate) fn effective_insync_replicas_min(&self, leader: BrokerId, topic: TopicId) -> i32 {
         const UNKNOWN: &ConfigMap = &ConfigMap::new();
         let follows_agreement = self.broker(leader).is_some_and(|broker| broker.has_announced_settings());
         let static_config: &ConfigMap = if follows_agreement { &self.agreed } else { UNKNOWN };

@@ -10,6 +10,7 @@ mod coordinators;
 mod fetch;
 mod fetcher;
 mod group_coordinator;
+mod health;
 mod hello;
 mod producers;
 mod quorum;

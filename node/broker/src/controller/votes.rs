@@ -2,14 +2,10 @@
 //! node is safe only if no vote is missing.
 
 use super::ControllerCell;
+use highwater_core::health::VOTER_LAG_MAX;
 use highwater_core::ids::BrokerId;
 use highwater_core::quorum::{ReplicaKey, ReplicaStatus};
 use highwater_core::sorted::SortedSet;
-use std::time::Duration;
-
-/// The time after which the active controller regards a voter that has not caught up with the metadata log as
-/// unable to vote. A healthy voter catches up several times a second.
-const VOTER_LAG_MAX: Duration = Duration::from_secs(2);
 
 impl ControllerCell {
     /// Returns this node's identity in the metadata quorum, or `None` if a panic has poisoned the controller's

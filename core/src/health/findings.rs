@@ -1,0 +1,68 @@
+//! Problems of single nodes that need an operator, and that the metadata do not show.
+
+use crate::ids::BrokerId;
+use serde::{Deserialize, Serialize};
+
+/// The category of a [`NodeFinding`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FindingKind {
+    /// The node's wall clock is far from the clocks of the other nodes.
+    ClockSkew,
+    /// Another node cannot connect to the node's advertised peer address.
+    PeerAddressUnreachable,
+    /// A second process uses the node's id, and was refused.
+    DuplicateNode,
+    /// The node has set aside logs that the metadata do not explain.
+    SetAsideLogs,
+    /// The node refuses to follow a quorum that lacks committed metadata.
+    HistoryRefused,
+    /// A command cannot reach the node at its advertised client address.
+    ClientAddressUnreachable,
+}
+
+impl FindingKind {
+    /// The kinds that nodes detect. They cannot test a client address, which may belong to another network.
+    pub const DETECTED_BY_NODES: [Self; 5] = [
+        Self::ClockSkew,
+        Self::PeerAddressUnreachable,
+        Self::DuplicateNode,
+        Self::SetAsideLogs,
+        Self::HistoryRefused,
+    ];
+
+    /// Returns the stable name that JSON and metric labels use.
+    pub const fn name(self) -> &'static str {
+        match self {
+            Self::ClockSkew => "clock_skew",
+            Self::PeerAddressUnreachable => "peer_address_unreachable",
+            Self::DuplicateNode => "duplicate_node",
+            Self::SetAsideLogs => "set_aside_logs",
+            Self::HistoryRefused => "history_refused",
+            Self::ClientAddressUnreachable => "client_address_unreachable",
+        }
+    }
+}
+
+/// A problem of one node. Its texts must name no topic, because no topic ACL filters them.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct NodeFinding {
+    /// The node that has the problem. Another node may have detected it.
+    pub node: BrokerId,
+    /// A [`FindingKind::name`]. It is a string so that commands can display the kinds of later releases.
+    pub kind: String,
+    /// A clause that follows "node 4: ".
+    pub problem: String,
+    /// What the operator can do, in complete sentences.
+    pub remedy: String,
+}
+
+impl NodeFinding {
+    pub fn new(
+        node: BrokerId,
+        kind: FindingKind,
+        problem: impl Into<String>,
+        remedy: impl Into<String>,
+    ) -> Self {
+        Self { node, kind: kind.name().to_owned(), problem: problem.into(), remedy: remedy.into() }
+    }
+}

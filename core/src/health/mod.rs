@@ -1,0 +1,17 @@
+//! Decides whether the cluster survives its next failure.
+//!
+//! [`assess`] determines what stops and what is lost if one node or one rack fails now. The commands, the
+//! metrics and the web UI all display its result, and the simulator checks it (O112). A [`NodeFinding`] is a
+//! problem that the metadata do not show, such as a wrong clock.
+
+mod assessment;
+mod findings;
+mod operations;
+mod quorum;
+mod risk;
+
+pub use assessment::{Assessment, assess};
+pub use findings::{FindingKind, NodeFinding};
+pub use operations::{AssessRisks, DescribeControllerHealth, DescribeNodeHealth, NodeHealth};
+pub use quorum::{QuorumHealth, VOTER_LAG_MAX};
+pub use risk::{Cause, Consequence, FailureDomain, Risk};
