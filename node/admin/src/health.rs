@@ -133,7 +133,7 @@ fn membership(node: &Node) -> Result<(), String> {
 }
 
 /// `Ok` if the node is ready and everything it has a replica of is complete on all brokers that are to have it, the
-/// metadata included, so that any one of them may be restarted.
+/// metadata included. Containers use this as a probe, so it ignores the lasting risks that `/riskz` reports.
 pub(crate) fn sync(stage: &Stage) -> Result<(), String> {
     readiness(stage)?;
     let Stage::Ready(Running { node, .. }) = stage else { return Ok(()) };
@@ -148,7 +148,7 @@ pub(crate) fn sync(stage: &Stage) -> Result<(), String> {
         }
     }
     match (leaderless, incomplete, node.partition_table().counts().1) {
-        (0, 0, 0) => all_votes(node),
+        (0, 0, 0) => missing_vote(node).map_or(Ok(()), Err),
         (_, _, failed) => Err(format!(
             "restart no broker now: of {all} partitions with a replica here {leaderless} have no leader, {incomplete} \
              are under-replicated, and the logs of {failed} are offline here"
@@ -156,10 +156,10 @@ pub(crate) fn sync(stage: &Stage) -> Result<(), String> {
     }
 }
 
-/// `Ok` if the quorum survives the stop of as many voters as it was made to.
-fn all_votes(node: &Node) -> Result<(), String> {
-    let Some(id) = node.controller().missing_votes().into_iter().next() else { return Ok(()) };
-    Err(format!(
+/// Describes a voter that cannot vote, if this node knows of one.
+fn missing_vote(node: &Node) -> Option<String> {
+    let id = node.controller().missing_votes().into_iter().next()?;
+    Some(format!(
         "restart no node now: the quorum lacks the vote of node {id}, which is down, or has a new disk and is catching up. If it \
          is gone for good, run `highwater cluster remove-voter {id}`"
     ))

@@ -15,6 +15,7 @@ mod metrics;
 pub mod page;
 mod port;
 mod process;
+mod risks;
 mod scrape;
 
 pub use page::PageSettings;
@@ -39,6 +40,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 
@@ -58,6 +60,8 @@ struct Inner {
     stage: Mutex<Stage>,
     doors: Mutex<ListenerAccessTable>,
     scrapes: Scrapes,
+    /// Locked for the duration of a collection.
+    health_report: tokio::sync::Mutex<Option<risks::CachedReport>>,
 }
 
 /// Where the broker is in its life.
@@ -101,6 +105,7 @@ impl Admin {
                 stage: Mutex::new(Stage::Starting),
                 doors: Mutex::default(),
                 scrapes: Scrapes::new(),
+                health_report: tokio::sync::Mutex::default(),
             }),
             keys: Arc::default(),
             other_registry: None,
@@ -182,6 +187,7 @@ impl Admin {
             .route("/readyz", get(ready_page))
             .route("/readyz/http", get(http_ready_page))
             .route("/syncz", get(sync_page))
+            .route("/riskz", get(risk_page))
             .with_state(self.clone())
     }
 
@@ -265,6 +271,14 @@ async fn http_ready_page(State(admin): State<Admin>) -> Response {
 
 async fn sync_page(State(admin): State<Admin>) -> Response {
     contain_task(PAGE, async { told(health::sync(&admin.stage())) }).await
+}
+
+async fn risk_page(State(admin): State<Admin>) -> Response {
+    // The route needs no authentication, so it names no topic of a secured cluster.
+    let is_secured = admin.doors().ui_needs_password;
+    let summary = contain_task(PAGE, admin.health_summary(Duration::ZERO, |_| !is_secured)).await;
+    let status = if summary.is_clear() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    (status, page::json(&summary)).into_response()
 }
 
 fn told(health: Result<(), String>) -> Response {

@@ -1,6 +1,7 @@
 //! The figures of `/metrics`, read from their owners when somebody asks. What users name (topics, groups) has a line
 //! each up to a limit, so that a page does not grow with them.
 
+mod health;
 mod http;
 mod latency;
 mod mirrors;
@@ -88,6 +89,8 @@ impl Collector for Metrics {
                 let Some(Running { node, .. }) = self.stage.running() else { return Ok(()) };
                 page.node(node)?;
                 page.quorum(node)?;
+                page.risks(node)?;
+                page.findings(node)?;
                 page.topics(node)?;
                 page.replication(node)?;
                 page.groups(node)?;

@@ -5,6 +5,7 @@
 //! marker), the metadata log, this broker's registration, the partitions, and the workers. Clients are accepted
 //! only after that.
 
+mod health;
 mod startup;
 
 pub use crate::start::setup::{ExternalConnectors, NodeSetup, OpenMetaStore, Platform, StartError};

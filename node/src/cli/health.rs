@@ -8,6 +8,7 @@ use highwater_cli_common::Output;
 use highwater_cli_common::connect::block_on;
 use highwater_platform::NodeCredentials;
 use highwater_report::CliError;
+use highwater_report::health::{COLLECTION_TIME_MAX, HealthSummary};
 use highwater_security::{MaybeTlsStream, TlsContext};
 use serde::Serialize;
 use std::io;
@@ -20,8 +21,8 @@ use tokio::net::TcpStream;
 /// How long a node may take to answer. A check that is given up by its runner says nothing.
 const ANSWER_MAX: Duration = Duration::from_secs(4);
 
-/// The longest answer that is read.
-const ANSWER_BYTES_MAX: u64 = 64 << 10;
+/// The size limit of a response. That of `/riskz` grows with the number of nodes.
+const ANSWER_BYTES_MAX: u64 = 16 << 20;
 
 /// Flags of `highwater health`.
 #[derive(Debug, Args)]
@@ -31,9 +32,11 @@ const ANSWER_BYTES_MAX: u64 = 64 << 10;
   highwater health --config /etc/highwater/server.properties
       finds the node by the settings that it was started with; variables such as HIGHWATER_LISTENERS count as well
   highwater health --sync
-      exits with 0 if any one broker may be restarted now
+      exits with 0 if the node's partitions and the voters are in sync; also prints what the next failure would stop
+  highwater health --strict
+      exits with 0 only if the cluster also survives the loss of any one node or rack, and no node reports a problem
 
-The node answers at its admin port: at /readyz, or at /livez and /syncz.")]
+The node answers at its admin port: at /readyz, or at /livez, /syncz and /riskz.")]
 pub(super) struct HealthArgs {
     /// The same as --config FILE
     #[arg(value_name = "FILE", conflicts_with = "config")]
@@ -43,9 +46,12 @@ pub(super) struct HealthArgs {
     /// Ask only whether the process answers
     #[arg(long, conflicts_with = "sync")]
     live: bool,
-    /// Ask whether all replicas are complete, so that any one broker may be restarted
+    /// Check that all replicas are in sync, and print the cluster's risks
     #[arg(long)]
     sync: bool,
+    /// Like --sync, but also fail on any risk or finding, or if they are unknown
+    #[arg(long, conflicts_with = "live")]
+    strict: bool,
 }
 
 #[derive(Serialize)]
@@ -53,6 +59,9 @@ struct Health<'a> {
     healthy: bool,
     /// What the node says.
     answer: &'a str,
+    /// Present with `--sync` and `--strict`.
+    #[serde(flatten)]
+    summary: Option<HealthSummary>,
 }
 
 /// Asks the node.
@@ -64,12 +73,13 @@ pub(super) fn run(args: &HealthArgs, output: Output) -> Result<(), CliError> {
     let tls = NodeCredentials::load_admin_tls(&config)
         .map_err(CliError::usage)?
         .map(|own| own.tls.current().loopback_client());
-    let path = match (args.live, args.sync) {
+    let checks_sync = args.sync || args.strict;
+    let path = match (args.live, checks_sync) {
         (true, _) => "/livez",
         (_, true) => "/syncz",
         _ => "/readyz",
     };
-    let asked = block_on(async { Ok(tokio::time::timeout(ANSWER_MAX, ask(&at, tls, path)).await) })?
+    let asked = block_on(async { Ok(tokio::time::timeout(ANSWER_MAX, ask(&at, tls.clone(), path)).await) })?
         .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
     let (status, answer) = asked.map_err(|error| {
         CliError::new(format!("no node answers at {at}: {error}\n  --admin HOST:PORT names another address"))
@@ -80,11 +90,33 @@ pub(super) fn run(args: &HealthArgs, output: Output) -> Result<(), CliError> {
             "another program answers at {at}: HTTP status {status} for {path}\n  --admin HOST:PORT names the node's admin port"
         )));
     }
-    let (healthy, answer) = (status == 200, answer.trim());
-    if healthy || output.is_json() {
-        output.print(&Health { healthy, answer }, |health| health.answer.to_owned())?;
+    let summary =
+        if checks_sync { Some(block_on(async { Ok(fetch_summary(&at, tls).await) })?) } else { None };
+    let mut health = Health { healthy: status == 200, answer: answer.trim(), summary };
+    if args.strict && health.healthy && !health.summary.as_ref().is_some_and(HealthSummary::is_clear) {
+        health.healthy = false;
+        health.answer = "the cluster has risks or findings, or they are unknown";
     }
-    if healthy { Ok(()) } else { Err(CliError::new(answer)) }
+    output.print(&health, human)?;
+    if health.healthy { Ok(()) } else { Err(CliError::new(health.answer)) }
+}
+
+/// Omits the reason for a failure, which goes to standard error.
+fn human(health: &Health<'_>) -> String {
+    let summary = health.summary.as_ref().map(ToString::to_string).unwrap_or_default();
+    if health.healthy { format!("{}\n{summary}", health.answer) } else { summary }
+}
+
+async fn fetch_summary(at: &HostPort, tls: Option<Arc<TlsContext>>) -> HealthSummary {
+    match tokio::time::timeout(COLLECTION_TIME_MAX + ANSWER_MAX, ask(at, tls, "/riskz")).await {
+        Ok(Ok((status, body))) => serde_json::from_str(&body).unwrap_or_else(|_| {
+            HealthSummary::unavailable(format!(
+                "/riskz has no report (HTTP status {status}); the node may run an older release"
+            ))
+        }),
+        Ok(Err(error)) => HealthSummary::unavailable(error),
+        Err(_) => HealthSummary::unavailable("the node did not respond in time"),
+    }
 }
 
 /// Where the node with these settings tells how it is.

@@ -11,6 +11,7 @@ mod cluster;
 mod decoding;
 mod groups;
 mod guard;
+mod health;
 mod late;
 mod letters;
 mod live;
@@ -68,6 +69,7 @@ pub(super) fn routes(admin: Admin, settings: PageSettings, listens_at: SocketAdd
         .route("/", get(|| async { assets::asset("index.html") }))
         .route("/page/{name}", get(|Path(name): Path<String>| async move { assets::asset(&name) }))
         .route("/api/overview", get(overview))
+        .route("/api/health", get(cluster_health))
         .route("/api/topics", get(topics))
         .route("/api/topic", get(topic))
         .route("/api/groups", get(group_list))
@@ -178,6 +180,14 @@ async fn doors(State(admin): State<Admin>, Looking(viewer): Looking) -> Response
 
 async fn overview(Looking(viewer): Looking, headers: HeaderMap) -> Response {
     live::show(&headers, overview::Overview::new(viewer)).await
+}
+
+async fn cluster_health(
+    State(admin): State<Admin>,
+    Looking(viewer): Looking,
+    headers: HeaderMap,
+) -> Response {
+    live::show(&headers, health::HealthView::new(admin, viewer)).await
 }
 
 async fn topics(

@@ -250,7 +250,7 @@ impl Viewer {
     }
 
     /// The same with connections of its own.
-    pub(super) fn new_client(&self) -> Result<Client, String> {
+    pub(crate) fn new_client(&self) -> Result<Client, String> {
         let (bootstrap, route) = match &self.entrance {
             Entrance::PeerPort(port) => {
                 let dial = InternalDial::new(self.node()?.view().clone(), *port, self.keys.clone())

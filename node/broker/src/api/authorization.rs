@@ -622,6 +622,10 @@ impl<'a> ClusterAccess<'a> {
         id
     }
 
+    pub(super) fn health_findings(self) -> Vec<highwater_core::health::NodeFinding> {
+        self.0.health_findings()
+    }
+
     pub(super) fn log_dir(self, request: DescribeLogDirsRequest) -> DescribeLogDirsResult {
         log_dir(self.0, request.topics, request.include_activity)
     }

@@ -6,6 +6,7 @@ use clap::Args;
 use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::{align_right, table, text};
+use highwater_report::health::{HealthReport, HealthSummary};
 use highwater_report::words::plain;
 use highwater_report::{CliError, tiers};
 use serde::Serialize;
@@ -14,6 +15,7 @@ use serde::Serialize;
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   highwater cluster nodes
+      lists the nodes, their problems, and what the failure of one node or rack would stop
   highwater cluster nodes --json | jq '.nodes[] | select(.state != \"active\")'")]
 pub(in crate::cli) struct NodesArgs {
     #[command(flatten)]
@@ -30,6 +32,8 @@ struct Nodes {
     nodes: Vec<Node>,
     /// A sentence for each voter that the quorum cannot count on now.
     missing_votes: Vec<String>,
+    #[serde(flatten)]
+    health: HealthSummary,
 }
 
 #[derive(Serialize)]
@@ -62,8 +66,16 @@ pub(super) fn run(args: &NodesArgs, output: Output) -> Result<(), CliError> {
         let (partitions, stale) = (&seen.partitions, seen.stale);
         let active = brokers.brokers.iter().filter(|broker| !broker.is_fenced);
         let active: Vec<_> = active.map(|broker| broker.broker_id).collect();
-        let (drained, activities) =
-            tokio::join!(state::drained(&client, &active), tiers::activities(&client, &active));
+        let health = async {
+            match stale {
+                None => HealthReport::collect(&client).await,
+                Some(_) => HealthReport::collect_without_controller(&client).await,
+            }
+        };
+        let (drained, activities, health) =
+            tokio::join!(state::drained(&client, &active), tiers::activities(&client, &active), health);
+        // The broker has already removed the topics that this user may not describe.
+        let health = health.summary(|_| true);
         // An older cluster need not have a quorum to tell of.
         let quorum = match stale {
             None => quorum::ask_soon(&client).await.ok(),
@@ -98,7 +110,7 @@ pub(super) fn run(args: &NodesArgs, output: Output) -> Result<(), CliError> {
         let controller = quorum.map_or(brokers.controller, |quorum| quorum.leader);
         let controller = controller.filter(|_| stale.is_none());
         let stale_seconds = stale.map(|age| age.as_secs_f64());
-        Ok(Nodes { cluster_id: brokers.cluster_id, controller, stale_seconds, nodes, missing_votes })
+        Ok(Nodes { cluster_id: brokers.cluster_id, controller, stale_seconds, nodes, missing_votes, health })
     })?;
     output.print(&nodes, human)?;
     match nodes.controller {
@@ -142,7 +154,7 @@ fn human(nodes: &Nodes) -> String {
     for missing in &nodes.missing_votes {
         out.push_str(&format!("{missing}\n"));
     }
-    out
+    out + &nodes.health.to_string()
 }
 
 fn figure(known: Option<usize>) -> String {

@@ -7,13 +7,11 @@ use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::{align_right, table, text};
 use highwater_client::ClientError;
 use highwater_core::metadata::METADATA_TOPIC;
-use highwater_protocol::messages::{
-    DescribeQuorumRequest, DescribeQuorumRequestPartitionData, DescribeQuorumRequestTopicData,
-    DescribeQuorumResponsePartitionData, DescribeQuorumResponseReplicaState,
-};
-use highwater_protocol::{ErrorCode, Uuid};
+use highwater_protocol::Uuid;
+use highwater_protocol::messages::{DescribeQuorumResponsePartitionData, DescribeQuorumResponseReplicaState};
 use highwater_report::CliError;
 use highwater_report::client::Client;
+use highwater_report::quorum::QuorumDescription;
 use serde::Serialize;
 use std::time::Duration;
 use tokio::time::timeout;
@@ -182,27 +180,13 @@ pub(super) async fn describe(client: &Client) -> Result<Quorum, CliError> {
 
 /// The same, with the client's error.
 pub(super) async fn ask(client: &Client) -> Result<Quorum, ClientError> {
-    let partitions = vec![DescribeQuorumRequestPartitionData { partition_index: 0 }];
-    let topic_name = METADATA_TOPIC.to_owned();
-    let request =
-        DescribeQuorumRequest { topics: vec![DescribeQuorumRequestTopicData { topic_name, partitions }] };
-    let answer = client.send(&request).await?;
-    refused(answer.error_code, answer.error_message)?;
-    let addresses = answer.nodes.into_iter().map(|node| (node.node_id, node.listeners)).collect();
-    let partition = answer.topics.into_iter().flat_map(|topic| topic.partitions).next();
-    let empty = || ClientError::Kafka(ErrorCode::UnknownServerError, Some("the answer is empty".to_owned()));
-    let partition = partition.ok_or_else(empty)?;
-    refused(partition.error_code, partition.error_message.clone())?;
+    let QuorumDescription { partition, addresses } = highwater_report::quorum::describe(client).await?;
     Ok(quorum(&partition, addresses))
 }
 
 /// The same, but soon: while there is no controller, a broker of an earlier release keeps the question for half a minute.
 pub(super) async fn ask_soon(client: &Client) -> Result<Quorum, ClientError> {
     timeout(ANSWER_MAX, ask(client)).await.unwrap_or(Err(ClientError::TimedOut))
-}
-
-fn refused(code: ErrorCode, message: Option<String>) -> Result<(), ClientError> {
-    if code.is_error() { Err(ClientError::Kafka(code, message)) } else { Ok(()) }
 }
 
 fn quorum(

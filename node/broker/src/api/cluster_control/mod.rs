@@ -3,10 +3,13 @@
 //! This module decodes, routes and authorizes an operation. Each submodule implements [`ServeOperation`] for
 //! one family of operations, and [`OPERATIONS`] lists them all.
 
+mod health;
+
 use super::authorization::Operation::{Alter, Describe};
 use super::authorization::{BrokerAccess, ClusterAccess, missing_permission_message};
 use super::{RequestCall, Responder};
 use highwater_core::cluster_control::{self, ControlOperation, ControlTarget};
+use highwater_core::health::{AssessRisks, DescribeControllerHealth, DescribeNodeHealth};
 use highwater_net_tcp::ApiRange;
 use highwater_protocol::messages::{ApiVersion, ClusterControlRequest, ClusterControlResponse};
 use highwater_protocol::{ErrorCode, Message};
@@ -34,7 +37,11 @@ pub(super) const ADVERTISED: ApiVersion =
     ApiVersion { api_key: KEY, min_version: VERSION, max_version: VERSION };
 
 /// All operations that this release serves.
-const OPERATIONS: &[OperationEntry] = &[];
+const OPERATIONS: &[OperationEntry] = &[
+    OperationEntry::of::<AssessRisks>(),
+    OperationEntry::of::<DescribeControllerHealth>(),
+    OperationEntry::of::<DescribeNodeHealth>(),
+];
 
 /// Executes an operation on the node that its [`ControlOperation::TARGET`] names.
 trait ServeOperation: ControlOperation {

@@ -1,0 +1,35 @@
+//! The metrics of the cluster's risks and of this node's findings.
+
+use super::Page;
+use highwater_broker::node::Node;
+use highwater_core::health::{Consequence, FailureDomain, FindingKind};
+use std::fmt;
+
+impl Page<'_> {
+    pub(super) fn findings(&mut self, node: &Node) -> fmt::Result {
+        let findings = node.health_findings();
+        let counts = FindingKind::DETECTED_BY_NODES
+            .map(|kind| (kind.name(), findings.iter().filter(|finding| finding.kind == kind.name()).count()));
+        let help = "Problems that this node has detected in itself or in other nodes";
+        self.gauges("highwater_node_findings", help, "kind", counts)
+    }
+
+    pub(super) fn risks(&mut self, node: &Node) -> fmt::Result {
+        let Some(assessment) = node.assess_risks() else { return Ok(()) };
+        let counts = |is_counted: fn(&FailureDomain) -> bool| {
+            Consequence::ALL.map(|consequence| {
+                let risks = assessment.risks.iter().filter(|risk| risk.consequence == consequence);
+                (
+                    consequence.name(),
+                    risks.filter(|risk| risk.failure.as_ref().is_some_and(is_counted)).count(),
+                )
+            })
+        };
+        let help = "Nodes whose failure would have this consequence; only the active controller shows it";
+        let nodes = counts(|domain| matches!(domain, FailureDomain::Node(_)));
+        self.gauges("highwater_critical_nodes", help, "consequence", nodes)?;
+        let help = "Racks of several nodes whose failure would have this consequence; only the active controller shows it";
+        let racks = counts(|domain| matches!(domain, FailureDomain::Rack(_)));
+        self.gauges("highwater_critical_racks", help, "consequence", racks)
+    }
+}
