@@ -23,6 +23,7 @@
 //! | [`coordinator`] | the members and committed offsets of a consumer group |
 //! | [`metadata`] | topics, brokers, settings, and which broker leads which partition |
 //! | [`quorum`] | which controller is active, and which metadata are committed |
+//! | [`voters`] | which nodes vote in the quorum |
 //! | [`registration`] | how a broker joins and leaves its cluster |
 //! | [`healing`] | which replicas move, so that partitions regain their redundancy |
 //! | [`health`] | what stops, and what is lost, if a node or a rack fails |
@@ -66,6 +67,7 @@ pub mod sync;
 pub mod text;
 pub mod tier;
 pub mod transport;
+pub mod voters;
 
 pub use highwater_batch as batch;
 pub use highwater_batch::{ids, time};

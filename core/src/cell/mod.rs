@@ -35,7 +35,6 @@ mod session;
 mod share;
 mod share_fetch;
 mod transactions;
-mod voter_restore;
 
 use std::collections::VecDeque;
 

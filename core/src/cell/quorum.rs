@@ -18,29 +18,26 @@
 //! - An unreadable committed record halts the node. A standby that skipped the record could later lead with
 //!   incomplete state (CQ-08).
 
+mod voters;
+
 use std::collections::VecDeque;
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::voter_restore::{self, VoterRestoreStep};
 use crate::batch::{self, BatchBuilder, BatchError, Codec};
 use crate::guard;
 use crate::ids::{BrokerId, Offset, Token};
 use crate::machine::{Machine, Outbox};
 use crate::metadata::{CommittedMetadata, Controller, MetadataImage, Record, RecordError};
 use crate::quorum::{
-    LogBatch, Quorum, QuorumEffect, QuorumEvent, QuorumInput, QuorumMessage, QuorumRole, ReplicaKey,
-    SnapshotId, VoteRecord, VoterChangeError, VoterSet,
+    LogBatch, Quorum, QuorumEffect, QuorumEvent, QuorumInput, QuorumMessage, QuorumRole, SnapshotId,
+    VoteRecord, VoterChangeError, VoterSet,
 };
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Now;
-
-/// The token of voter changes that the controller starts itself to restore a voter with a replaced disk. No
-/// requester waits for them. Operators' changes use higher tokens.
-const INTERNAL_TOKEN: Token = Token(0);
+use crate::voters::{INTERNAL_TOKEN, VoterSupervisor};
 
 /// The error for a metadata change on a node that is not the active controller, or lost that role before the
 /// change's records were committed. In the second case the records may still be committed, so a retry must
@@ -187,6 +184,9 @@ pub struct QuorumCell<T, V> {
     /// its reply.
     commit_waiters: VecDeque<(Offset, T)>,
     voter_change_waiters: SortedMap<Token, V>,
+    /// The operators' requests to add or remove a voter that the quorum has not received yet.
+    voter_requests: VecDeque<QuorumInput>,
+    supervisor: VoterSupervisor,
     last_token: Token,
     /// A downloaded and loaded snapshot that the quorum state machine is about to install.
     loaded_snapshot: Option<(SnapshotId, MetadataImage)>,
@@ -207,6 +207,8 @@ impl<T, V> QuorumCell<T, V> {
             storage_queue: VecDeque::new(),
             commit_waiters: VecDeque::new(),
             voter_change_waiters: SortedMap::new(),
+            voter_requests: VecDeque::new(),
+            supervisor: VoterSupervisor::default(),
             last_token: INTERNAL_TOKEN,
             loaded_snapshot: None,
             reset_peers: SortedSet::new(),
@@ -254,43 +256,14 @@ impl<T, V> QuorumCell<T, V> {
         log: &mut impl MetadataLog,
         input: QuorumInput,
     ) -> QuorumStepOutput<T, V> {
-        if let QuorumInput::Received { from, message: QuorumMessage::Fetch(_), .. } = &input {
-            self.restore_voter(now, *from);
-        }
-        self.quorum.handle(now, input, &mut self.outbox);
+        self.handle_input(now, input);
         self.execute_effects(now, log)
-    }
-
-    /// Called for each fetch from replica `from`. If that node's disk was replaced, takes the next step towards
-    /// making it a voter again. The quorum rejects a voter change while another is in progress; the node's next
-    /// fetch then retries.
-    fn restore_voter(&mut self, now: Now, from: ReplicaKey) {
-        // The controller has not counted the offsets of queued control batches yet.
-        if !self.quorum.is_active() || !self.storage_queue.is_empty() {
-            return;
-        }
-        let input = match voter_restore::next_step(&self.quorum, self.controller.latest(), from, now.mono) {
-            None => return,
-            Some(VoterRestoreStep::AppendRecord(record)) => {
-                self.append(now, vec![record]);
-                return;
-            }
-            Some(VoterRestoreStep::RemoveVoter(voter)) => {
-                QuorumInput::RemoveVoter { token: INTERNAL_TOKEN, voter }
-            }
-            Some(VoterRestoreStep::AddVoter(voter)) => QuorumInput::AddVoter {
-                token: INTERNAL_TOKEN,
-                id: from.id,
-                voter,
-                catch_up_timeout: Duration::ZERO,
-            },
-        };
-        self.quorum.handle(now, input, &mut self.outbox);
     }
 
     /// Runs the due timers of the quorum's state machine, such as the election timeout, and executes the
     /// resulting effects.
     pub fn handle_timeout(&mut self, now: Now, log: &mut impl MetadataLog) -> QuorumStepOutput<T, V> {
+        self.start_voter_requests(now);
         self.quorum.handle_timeout(now, &mut self.outbox);
         self.execute_effects(now, log)
     }
@@ -443,6 +416,7 @@ impl<T, V> QuorumCell<T, V> {
         let is_active = self.quorum.is_active();
         output.is_elected = is_active && !self.was_active;
         self.was_active = is_active;
+        self.observe_step(now, &output);
         #[cfg(any(debug_assertions, sim))]
         self.quorum.assert_invariants();
         output

@@ -19,6 +19,7 @@ use crate::ids::{BrokerEpoch, BrokerId, Offset, PartitionIndex, ProducerId, Topi
 use crate::security::SecurityMetadata;
 use crate::sorted::SortedMap;
 use crate::tier::ManifestPointer;
+use crate::voters::Membership;
 use std::sync::Arc;
 
 /// A topic and its partitions.
@@ -53,7 +54,7 @@ pub struct MetadataImage {
     /// The topic names that contain '.' or '_', keyed by the name with every '.' replaced by '_'. Used to
     /// detect names that collide in metrics.
     collisions: CowMap<String, Arc<str>>,
-    configs: CowMap<ConfigResource, Arc<ConfigMap>>,
+    pub(super) configs: CowMap<ConfigResource, Arc<ConfigMap>>,
     quotas: CowMap<QuotaEntity, Arc<SortedMap<String, f64>>>,
     brokers: CowMap<BrokerId, Arc<BrokerRegistration>>,
     /// For each broker that has registered again and has not been unfenced since, the last earlier epoch in
@@ -73,6 +74,7 @@ pub struct MetadataImage {
     store_lease: Arc<super::StoreLease>,
     mirrors: MirrorsImage,
     healing: HealingImage,
+    membership: Arc<Membership>,
 }
 
 /// The empty configuration that is returned for resources without settings.
@@ -186,6 +188,11 @@ impl MetadataImage {
     pub(crate) fn last_active_epoch(&self, id: BrokerId) -> Option<BrokerEpoch> {
         let before = self.never_unfenced.get(&id).copied();
         before.or_else(|| self.broker(id).map(|registration| registration.epoch))
+    }
+
+    /// Returns the operators' choices of voters, the dedicated controllers, and the nodes that are leaving.
+    pub fn membership(&self) -> &Membership {
+        &self.membership
     }
 
     /// Iterates over all registered brokers in id order.
@@ -358,6 +365,7 @@ impl MetadataImage {
             Record::DiskHealth { broker, epoch, fault } => self.replay_disk_health(*broker, *epoch, *fault),
             Record::Security(record) => self.security.replay(record),
             Record::Mirror(record) => self.mirrors.replay(record),
+            Record::Membership(membership) => self.membership = Arc::new(Membership::clone(membership)),
             Record::Healing(record) => self.healing.replay(record),
             Record::Pointer { partition, pointer } => {
                 assert!(self.partition(*partition).is_some(), "{partition:?} does not exist");
@@ -441,6 +449,7 @@ impl MetadataImage {
         }
         records.extend(self.store_ownership_changes_since(&Self::default()));
         records.extend(self.healing.changes_since(&HealingImage::default()));
+        records.extend(self.membership.changes_since(&Membership::default()));
         records.extend(self.failures.snapshot());
         records.extend(self.disks.changes_since(&DiskFaults::default()));
         records.extend(

@@ -33,6 +33,7 @@ pub(crate) mod topic_name;
 pub mod voting;
 
 pub use agreement::{OverriddenSetting, announce_settings};
+pub(crate) use controller::drained_brokers;
 pub use controller::{
     AlteredPartitions, BrokerRegistrationAttempt, BrokerSessions, CommittedMetadata, Controller,
     ExpiredSession, Plan, PlanContext, ProducerIdBlock, SessionLimits, TokenContext, TokenExpiryChange,

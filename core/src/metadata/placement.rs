@@ -1,8 +1,9 @@
 //! Replica placement for new partitions. The controller uses [`ReplicaPlacer`] to spread replicas across all
 //! brokers, and across different racks where possible (KIP-36).
 //!
-//! The leader is always an active broker. As in Kafka, fenced brokers receive replicas only if there are too
-//! few active brokers, and join the ISR after they return. Drained brokers receive no replicas.
+//! The leader is always an active broker. A topic outlasts any maintenance, so drained and fenced brokers receive
+//! replicas if too few other brokers exist or, as in Kafka, if their rack would otherwise get none. A fenced broker
+//! joins the ISR after it returns. A broker that is being decommissioned receives no replicas.
 
 use super::MetadataImage;
 use super::controller::drained_brokers;
@@ -17,31 +18,55 @@ pub(super) const DEFAULT_REPLICATION_FACTOR_SETTING: &str = "default.replication
 /// explicitly.
 const AUTO_REPLICATION_FACTOR_MAX: usize = 3;
 
+/// Returns the brokers that may receive new replicas: all registered brokers except those that are leaving.
+pub(crate) fn placement_brokers(image: &MetadataImage) -> Vec<BrokerId> {
+    // At older metadata levels, `highwater cluster decommission` can mark a broker only as drained.
+    let leaving = match image.supports_redundancy() {
+        true => image.membership().decommissioning.clone(),
+        false => drained_brokers(image),
+    };
+    // A broker that has become a dedicated controller keeps its fenced registration.
+    let stays = |id: &BrokerId| !leaving.contains(id) && image.dedicated_controller(*id).is_none();
+    image.brokers().map(|(id, _)| id).filter(stays).collect()
+}
+
 /// Returns the replication factor to use when neither the request nor `default.replication.factor` specifies
-/// one: the number of registered brokers, limited to between one and three. Temporarily offline brokers count;
-/// brokers that are being drained of their replicas do not.
+/// one: the number of [`placement_brokers`], limited to between one and three.
 ///
 /// Kafka's default is 1. This default makes new topics redundant as soon as the cluster has grown.
 pub(super) fn auto_replication_factor(image: &MetadataImage) -> i16 {
-    let drained = drained_brokers(image);
-    let brokers = image.brokers().filter(|(id, _)| !drained.contains(id)).count();
+    let brokers = placement_brokers(image).len();
     i16::try_from(brokers.clamp(1, AUTO_REPLICATION_FACTOR_MAX)).expect("at most three")
+}
+
+/// How well a broker can serve a new replica now, best first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Readiness {
+    Ready,
+    Drained,
+    /// The broker is fenced or stopping.
+    Offline,
+    /// The broker is active, but its disk is full or stalled.
+    DiskFault,
+}
+
+#[derive(Debug)]
+struct PlacementTarget {
+    id: BrokerId,
+    rack: Option<String>,
+    readiness: Readiness,
 }
 
 /// Chooses the brokers for the replicas of a topic's new partitions, round-robin and rack-aware.
 #[derive(Debug)]
 pub(super) struct ReplicaPlacer {
-    /// The brokers that can lead new partitions, each with its rack, ordered so that the racks alternate. They
-    /// are active and not being drained, and their disks are healthy unless all such brokers have a disk fault.
-    brokers: Vec<(BrokerId, Option<String>)>,
-    /// The brokers that receive replicas only if `brokers` has too few: fenced and stopping brokers, and
-    /// brokers with a disk fault while others are healthy. Each is paired with its rack, and the racks
-    /// alternate.
-    fallback_brokers: Vec<(BrokerId, Option<String>)>,
-    /// The number of brokers that receive no replicas because an operator is draining them. Only error messages
-    /// use it.
-    drained_count: usize,
-    /// The index in `brokers` of the leader of partition 0.
+    /// The active brokers with the best readiness, which lead the new partitions. Their racks alternate.
+    leaders: Vec<PlacementTarget>,
+    /// The other brokers, grouped by readiness, best first.
+    fallbacks: Vec<Vec<PlacementTarget>>,
+    /// The number of registered brokers that receive no replicas. Only error messages use it.
+    leaving_count: usize,
+    /// The index in `leaders` of the leader of partition 0.
     start: usize,
 }
 
@@ -50,30 +75,28 @@ impl ReplicaPlacer {
     /// partitions of many topics do not all land on the same broker.
     pub(super) fn new(image: &MetadataImage, seed: u64) -> Self {
         let drained = drained_brokers(image);
-        let is_usable =
-            |id| image.broker(id).is_some_and(|broker| broker.is_active()) && !drained.contains(&id);
-        let is_healthy = |id| image.disk_fault(id).is_none();
-        let is_any_healthy = image.brokers().any(|(id, _)| is_usable(id) && is_healthy(id));
-        let is_available = |id| is_usable(id) && (is_healthy(id) || !is_any_healthy);
-        let interleave_racks = |select_available: bool| {
-            let mut racks: SortedMap<Option<&str>, VecDeque<BrokerId>> = SortedMap::new();
-            for (id, registration) in image.brokers() {
-                if is_available(id) == select_available && !drained.contains(&id) {
-                    racks.entry(registration.rack.as_deref()).or_default().push_back(id);
-                }
-            }
-            let mut brokers = Vec::new();
-            while !racks.is_empty() {
-                for (rack, ids) in &mut racks {
-                    brokers.extend(ids.pop_front().map(|id| (id, rack.map(str::to_owned))));
-                }
-                racks.retain(|_, ids| !ids.is_empty());
-            }
-            brokers
-        };
-        let (brokers, fallback_brokers) = (interleave_racks(true), interleave_racks(false));
-        let start = usize::try_from(seed % brokers.len().max(1) as u64).expect("below the number of brokers");
-        Self { brokers, fallback_brokers, drained_count: drained.len(), start }
+        let brokers = placement_brokers(image);
+        let leaving_count = image.brokers().count() - brokers.len();
+        let mut groups: SortedMap<Readiness, Vec<PlacementTarget>> = SortedMap::new();
+        for id in brokers {
+            let registration = image.broker(id).expect("only registered brokers receive replicas");
+            let readiness = if !registration.is_active() {
+                Readiness::Offline
+            } else if image.disk_fault(id).is_some() {
+                Readiness::DiskFault
+            } else if drained.contains(&id) {
+                Readiness::Drained
+            } else {
+                Readiness::Ready
+            };
+            let target = PlacementTarget { id, rack: registration.rack.clone(), readiness };
+            groups.entry(readiness).or_default().push(target);
+        }
+        let best_active = groups.keys().copied().find(|readiness| *readiness != Readiness::Offline);
+        let leaders = interleave_racks(best_active.and_then(|best| groups.remove(&best)).unwrap_or_default());
+        let fallbacks = groups.into_values().map(interleave_racks).collect();
+        let start = usize::try_from(seed % leaders.len().max(1) as u64).expect("below the number of brokers");
+        Self { leaders, fallbacks, leaving_count, start }
     }
 
     /// Returns the brokers for the replicas of partition `index`, leader first. The error explains why the
@@ -81,49 +104,62 @@ impl ReplicaPlacer {
     pub(super) fn replicas(&self, index: i32, replication_factor: i16) -> Result<Vec<BrokerId>, String> {
         let factor = usize::try_from(replication_factor)
             .map_err(|_| format!("{replication_factor} is not above 0."))?;
-        if self.brokers.is_empty() {
-            let or_drained = if self.drained_count > 0 { " or being drained" } else { "" };
-            return Err(format!("all brokers are fenced{or_drained}."));
+        if self.leaders.is_empty() {
+            let or_leaving = if self.leaving_count > 0 { " or being drained for removal" } else { "" };
+            return Err(format!("all brokers are fenced{or_leaving}."));
         }
-        let count = self.brokers.len();
-        if factor > count + self.fallback_brokers.len() {
-            let drained = match self.drained_count {
+        let mut order =
+            self.preference_order(usize::try_from(index).expect("partition indexes are not negative"));
+        if factor > order.len() {
+            let leaving = match self.leaving_count {
                 0 => String::new(),
-                drained => format!(" besides {drained} being drained"),
+                count => format!(" besides {count} being drained for removal"),
             };
-            return Err(format!(
-                "it needs {factor} brokers, and the cluster has {}{drained}.",
-                count + self.fallback_brokers.len(),
-            ));
+            return Err(format!("it needs {factor} brokers, and the cluster has {}{leaving}.", order.len()));
         }
-        let index = usize::try_from(index).expect("partition indexes are not negative");
+        spread_across_racks(&mut order, factor);
+        Ok(order[..factor].iter().map(|target| target.id).collect())
+    }
+
+    /// Returns all brokers in the order in which partition `index` prefers them, disregarding racks.
+    fn preference_order(&self, index: usize) -> Vec<&PlacementTarget> {
+        let count = self.leaders.len();
         let leader = (self.start + index) % count;
         // Each full round over the brokers shifts the followers by one, so that leader and follower pairs vary.
         let shift = if count > 1 { index / count % (count - 1) } else { 0 };
         let followers = (0..count - 1).map(|i| (leader + 1 + (shift + i) % (count - 1)) % count);
-        let mut order: Vec<usize> = std::iter::once(leader).chain(followers).collect();
-        let primary = factor.min(count);
-        self.spread_across_racks(&mut order, primary);
-        let primary = order[..primary].iter().map(|broker_index| self.brokers[*broker_index].0);
-        let fallback_brokers = self
-            .fallback_brokers
-            .iter()
-            .cycle()
-            .skip(index % self.fallback_brokers.len().max(1))
-            .map(|(id, _)| *id);
-        Ok(primary.chain(fallback_brokers.take(factor.saturating_sub(count))).collect())
+        let mut order: Vec<_> = std::iter::once(leader).chain(followers).map(|i| &self.leaders[i]).collect();
+        for group in &self.fallbacks {
+            order.extend(group.iter().cycle().skip((self.start + index) % group.len()).take(group.len()));
+        }
+        order
     }
+}
 
-    /// Reorders `order`, a list of indexes into `brokers`, so that its first `factor` entries cover as many
-    /// different racks as possible. The leader stays first.
-    fn spread_across_racks(&self, order: &mut [usize], factor: usize) {
-        for position in 1..factor {
-            let rack = |broker_index: usize| &self.brokers[broker_index].1;
-            let in_new_rack = (position..order.len())
-                .find(|i| order[..position].iter().all(|chosen| rack(*chosen) != rack(order[*i])));
-            if let Some(in_new_rack) = in_new_rack {
-                order[position..=in_new_rack].rotate_right(1);
-            }
+fn interleave_racks(targets: Vec<PlacementTarget>) -> Vec<PlacementTarget> {
+    let mut racks: SortedMap<Option<String>, VecDeque<PlacementTarget>> = SortedMap::new();
+    for target in targets {
+        racks.entry(target.rack.clone()).or_default().push_back(target);
+    }
+    let mut interleaved = Vec::new();
+    while !racks.is_empty() {
+        interleaved.extend(racks.values_mut().filter_map(VecDeque::pop_front));
+        racks.retain(|_, remaining| !remaining.is_empty());
+    }
+    interleaved
+}
+
+/// Reorders `order` so that its first `factor` brokers cover as many racks as possible. The leader stays first.
+fn spread_across_racks(order: &mut [&PlacementTarget], factor: usize) {
+    let best = order[0].readiness;
+    // Neither an unknown rack nor a disk that takes no records justifies passing over a readier broker.
+    let may_advance = |target: &PlacementTarget| {
+        target.readiness == best || (target.rack.is_some() && target.readiness != Readiness::DiskFault)
+    };
+    for position in 1..factor {
+        let is_in_new_rack = |i: usize| order[..position].iter().all(|chosen| chosen.rack != order[i].rack);
+        if let Some(found) = (position..order.len()).find(|i| may_advance(order[*i]) && is_in_new_rack(*i)) {
+            order[position..=found].rotate_right(1);
         }
     }
 }

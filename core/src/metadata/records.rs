@@ -143,6 +143,9 @@ pub enum Record {
     /// Marks a reassignment as the controller's own, or changes the default healing mode. Requires metadata
     /// level [`FORMAT_REDUNDANCY`](super::FORMAT_REDUNDANCY).
     Healing(HealingRecord),
+    /// Replaces the state of the [voter decisions](crate::voters). Requires metadata level
+    /// [`FORMAT_REDUNDANCY`](super::FORMAT_REDUNDANCY).
+    Membership(Box<crate::voters::Membership>),
 }
 
 /// A partition's replica assignment, ISR, leader and epochs, as stored in the metadata.

@@ -30,10 +30,13 @@ impl MetadataImage {
     /// Returns all former voters that are waiting to be added to the quorum again. See
     /// [`MetadataImage::is_pending_voter`].
     pub fn pending_voters(&self) -> impl Iterator<Item = BrokerId> {
-        self.config_resources().filter_map(|resource| match resource {
-            ConfigResource::Broker(id) if self.is_pending_voter(*id) => Some(*id),
+        // The active controller calls this several times a second, so it skips the settings of topics and groups.
+        let resources = self.configs.iter_from(&ConfigResource::Broker(BrokerId(0)));
+        let configured = resources.map_while(|(resource, _)| match resource {
+            ConfigResource::Broker(id) => Some(*id),
             _ => None,
-        })
+        });
+        configured.filter(|id| self.is_pending_voter(*id))
     }
 }
 

@@ -45,6 +45,8 @@ pub enum QuorumMessage {
     /// The reply to a snapshot fetch. The snapshot bytes travel separately, as the payload of the network
     /// frame.
     SnapshotChunk(SnapshotChunk),
+    /// A dedicated controller reports its address and rack to the leader. Requires metadata level 8.
+    RegisterController { epoch: LeaderEpoch, registration: crate::voters::ControllerRegistration },
 }
 
 /// A request for a vote or pre-vote, sent as [`QuorumMessage::Vote`].
@@ -191,6 +193,7 @@ impl QuorumMessage {
             | Self::EndEpoch(EndEpoch { epoch, .. })
             | Self::Fetch(FetchRequest { epoch, .. })
             | Self::FetchReply(FetchReply { epoch, .. })
+            | Self::RegisterController { epoch, .. }
             | Self::SnapshotFetch(SnapshotFetch { epoch, .. })
             | Self::SnapshotChunk(SnapshotChunk { epoch, .. }) => *epoch,
         }

@@ -465,6 +465,8 @@ impl Quorum {
             self.dead_peer = None;
         }
         match message {
+            // `QuorumCell` handles this message, because it changes the metadata.
+            QuorumMessage::RegisterController { .. } => {}
             QuorumMessage::Vote(request) => self.handle_vote(now, from, &request, out),
             QuorumMessage::VoteReply(reply) => self.handle_vote_reply(now, from, &reply, out),
             QuorumMessage::BeginEpoch(begin) => self.handle_begin_epoch(now, from, &begin, out),

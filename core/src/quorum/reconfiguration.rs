@@ -7,11 +7,12 @@
 use super::control::{ControlRecord, LogBatch, control_batch};
 use super::exchange::{QuorumEffect, VoterChangeError};
 use super::voters::{ReplicaKey, Voter, VoterSet};
-use super::{Quorum, QuorumRole};
+use super::{Quorum, QuorumMessage, QuorumRole};
 use crate::guard;
 use crate::ids::{BrokerId, Token};
 use crate::machine::Outbox;
 use crate::time::{Instant, Now};
+use crate::voters::ControllerRegistration;
 use std::time::Duration;
 
 /// The maximum number of requests that may wait for the same new voter. Duplicates arise because a requester
@@ -54,11 +55,7 @@ impl Quorum {
             joining.deadline = joining.deadline.max(now.mono + catch_up_timeout);
             return;
         }
-        let checked = self.check_can_accept_request().and_then(|()| match self.voters().get(id) {
-            Some(_) => Err(VoterChangeError::Duplicate),
-            None => Ok(()),
-        });
-        if let Err(error) = checked {
+        if let Err(error) = self.check_can_add(id) {
             return reply_to_requesters(vec![token], Err(error), out);
         }
         self.joining_voter =
@@ -74,15 +71,54 @@ impl Quorum {
         voter: ReplicaKey,
         out: &mut Outbox<QuorumEffect>,
     ) {
-        let checked = self.check_can_accept_request().and_then(|()| match self.voters().contains(voter) {
-            false => Err(VoterChangeError::Unknown),
-            true if self.voters().len() == 1 => Err(VoterChangeError::LastVoter),
-            true => Ok(self.voters().without(voter.id)),
-        });
-        match checked {
-            Ok(voters) => self.change_voters(now, vec![token], voters, out),
+        match self.check_can_remove(voter) {
+            Ok(()) => self.change_voters(now, vec![token], self.voters().without(voter.id), out),
             Err(error) => reply_to_requesters(vec![token], Err(error), out),
         }
+    }
+
+    /// Checks that a request to add node `id` would be accepted now.
+    pub(crate) fn check_can_add(&self, id: BrokerId) -> Result<(), VoterChangeError> {
+        self.check_can_accept_request()?;
+        if self.voters().get(id).is_some() { Err(VoterChangeError::Duplicate) } else { Ok(()) }
+    }
+
+    /// Checks that a request to remove `voter` would be accepted now.
+    pub(crate) fn check_can_remove(&self, voter: ReplicaKey) -> Result<(), VoterChangeError> {
+        self.check_can_accept_request()?;
+        match self.voters().contains(voter) {
+            false => Err(VoterChangeError::Unknown),
+            true if self.voters().len() == 1 => Err(VoterChangeError::LastVoter),
+            true => Ok(()),
+        }
+    }
+
+    /// Appends the unchanged voter set, and replies to `token` once it and all earlier records are committed.
+    /// [`Quorum::check_can_accept_request`] must have passed.
+    pub(crate) fn confirm_voters(&mut self, now: Now, token: Token, out: &mut Outbox<QuorumEffect>) {
+        self.change_voters(now, vec![token], self.voters().clone(), out);
+    }
+
+    /// Whether the change that `token` requested is appended, but not committed.
+    pub(crate) fn is_committing_voter_change(&self, token: Token) -> bool {
+        self.pending_voter_change.as_ref().is_some_and(|(tokens, _)| tokens.contains(&token))
+    }
+
+    /// Sends the leader the registration of this dedicated controller.
+    pub(crate) fn send_registration(
+        &mut self,
+        leader: BrokerId,
+        registration: ControllerRegistration,
+        out: &mut Outbox<QuorumEffect>,
+    ) {
+        self.send(leader, QuorumMessage::RegisterController { epoch: self.epoch(), registration }, out);
+    }
+
+    /// Returns the leader and the replicas that have caught up with it, or nothing on another replica.
+    pub(crate) fn caught_up_replicas(&self, now: Instant) -> Vec<ReplicaKey> {
+        let QuorumRole::Leader(state) = &self.role else { return Vec::new() };
+        let others = state.replicas.keys().copied().filter(|key| self.is_caught_up(now, *key));
+        others.chain([self.local_key]).collect()
     }
 
     /// Queues a change of a voter's endpoints, which does not affect majorities. The leader appends it once no
@@ -133,24 +169,24 @@ impl Quorum {
 
     /// Checks that an operator's add or remove request may start: the voter set may change, and no new voter is
     /// still catching up.
-    fn check_can_accept_request(&self) -> Result<(), VoterChangeError> {
+    pub(crate) fn check_can_accept_request(&self) -> Result<(), VoterChangeError> {
         self.check_can_change_voters()?;
         if self.joining_voter.is_some() { Err(VoterChangeError::Busy) } else { Ok(()) }
     }
 
     /// Returns whether the replica reached the leader's log end within the last fetch timeout, so that adding
     /// it as a voter would not stall commits.
-    fn is_caught_up(&self, now: Now, key: ReplicaKey) -> bool {
+    fn is_caught_up(&self, now: Instant, key: ReplicaKey) -> bool {
         let QuorumRole::Leader(state) = &self.role else { return false };
         let caught_up_at = state.replicas.get(&key).and_then(|caught_up_at| caught_up_at.caught_up_at);
-        caught_up_at.is_some_and(|at| at + self.config.fetch_timeout > now.mono)
+        caught_up_at.is_some_and(|at| at + self.config.fetch_timeout > now)
     }
 
     /// Adds the replica that an `AddVoter` request is waiting for to the voter set, if that replica has caught
     /// up and a voter change is allowed now.
     pub(super) fn promote_joining_voter(&mut self, now: Now, out: &mut Outbox<QuorumEffect>) {
         let is_ready =
-            self.joining_voter.as_ref().is_some_and(|joining| self.is_caught_up(now, joining.key()));
+            self.joining_voter.as_ref().is_some_and(|joining| self.is_caught_up(now.mono, joining.key()));
         if !is_ready || self.check_can_change_voters().is_err() {
             return;
         }

@@ -223,6 +223,7 @@ fn can_replay(image: &MetadataImage, record: &Record) -> bool {
         | Record::Mirror(_)
         | Record::StoreLease(_)
         | Record::Healing(_)
+        | Record::Membership(_)
         | Record::Restored { .. } => true,
     }
 }

@@ -41,8 +41,7 @@ definitions! {
     "controller.quorum.append.linger.ms", Int, Some("25"), ValidValues::AtLeast(0), Medium, ReadOnly, Accepted,
         "Milliseconds for which Kafka's controller gathers metadata records before it writes them.";
     "controller.quorum.auto.join.enable", Boolean, Some("false"), ValidValues::Any, Low, ReadOnly, Accepted,
-        "Whether a new Kafka controller gets a vote by itself. Here an operator gives it one with \
-         `highwater cluster add-voter`.";
+        "Whether a new Kafka controller gets a vote by itself. Here highwater.healing decides that.";
     "controller.quorum.bootstrap.servers", List, Some(""), ValidValues::Any, High, ReadOnly, Implemented,
         "HOST:PORT of running controllers, separated by commas, which a new node asks for its cluster. \
          If the list names only this node, it starts a new cluster.";
@@ -89,7 +88,7 @@ definitions! {
          the topic setting follower.replication.throttled.replicas.";
     "highwater.broker.drained", Boolean, Some("false"), ValidValues::Any, Medium, PerBroker, Implemented,
         "Whether the broker gives up its work: others lead its partitions where they can, and it gets \
-         no new replicas. `highwater cluster drain` and `undrain` set it.";
+         a new partition's replica only if that needs the broker or its rack. `highwater cluster drain` and `undrain` set it.";
     "highwater.broker.replacing", Boolean, Some("false"), ValidValues::Any, Low, PerBroker, Implemented,
         "Whether the node's vote is on its way from a lost disk to a new one. The controller sets it, \
          and clears it when the node votes again. `highwater cluster remove-voter` clears it, too.";

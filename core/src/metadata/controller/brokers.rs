@@ -224,6 +224,7 @@ impl Controller {
         if self.latest.config(&resource).contains_key(DRAINED_SETTING) {
             records.push(Record::Config { resource, name: DRAINED_SETTING.to_owned(), value: None });
         }
+        records.extend(self.latest.update_membership(|membership| membership.forget(id)));
         records.push(Record::UnregisterBroker { id, epoch: registration.epoch });
         Plan { records, response: Ok(()) }
     }

@@ -10,8 +10,8 @@ use crate::metadata::image::{MetadataImage, Topic};
 use crate::metadata::records::{ConfigResource, PartitionState, Record, topic_partition};
 use crate::sorted::SortedSet;
 
-/// The broker setting that marks a broker as drained. A drained broker receives no automatically placed
-/// replicas, and leads a partition only if no other in-sync replica can.
+/// The broker setting that marks a broker as drained. A drained broker receives new replicas only if a
+/// partition needs it or its rack, and leads a partition only if no other in-sync replica can.
 pub(super) const DRAINED_SETTING: &str = "highwater.broker.drained";
 
 /// The brokers that may lead partitions and be in an ISR once the controller's current batch of metadata
@@ -67,7 +67,7 @@ impl<'a> BrokerAvailability<'a> {
 
 /// Returns the registered brokers that an operator is draining, that is, those with
 /// `highwater.broker.drained=true`.
-pub(in crate::metadata) fn drained_brokers(image: &MetadataImage) -> SortedSet<BrokerId> {
+pub(crate) fn drained_brokers(image: &MetadataImage) -> SortedSet<BrokerId> {
     let is_drained = |id: &BrokerId| {
         let value = image.config(&ConfigResource::Broker(*id)).get(DRAINED_SETTING);
         value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))

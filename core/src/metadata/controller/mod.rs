@@ -52,7 +52,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 pub use brokers::{BrokerRegistrationAttempt, ProducerIdBlock};
-pub(super) use changes::drained_brokers;
+pub(crate) use changes::drained_brokers;
 pub use configs::resource_type;
 pub use isr::AlteredPartitions;
 pub use leaders::leader_imbalance;

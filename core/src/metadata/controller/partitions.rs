@@ -93,7 +93,9 @@ impl Controller {
         current_count: i32,
         requested: &CreatePartitionsTopic,
     ) -> Result<Vec<PartitionState>, ApiError> {
-        let factor = topic.partitions.values().next().map_or(1, |first| first.replicas.len());
+        // During a reassignment, `replicas` lists both the old and the new replicas.
+        let factor =
+            topic.partitions.values().next().map_or(1, |first| first.replicas.len() - first.removing.len());
         let Some(assignments) = &requested.assignments else {
             let [a, b, c, d, e, f, g, h, ..] = topic.id.0;
             // Use the same seed as at the topic's creation, so that the new partitions continue the

@@ -8,11 +8,11 @@
 //! replaces the internal topics that early clients caused the cluster to create.
 
 use super::restore_conditions::{RetentionOutcome, SettingsComparison, retention_outcome};
-use super::{ApiError, Controller, Plan, PlanContext, configs, drained_brokers, resource_type};
+use super::{ApiError, Controller, Plan, PlanContext, configs, resource_type};
 use crate::config::{BrokerConfig, ConfigMap, TopicConfig, validate_topic};
 use crate::coordinator::internal_topics::{SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID};
 use crate::ids::{PartitionIndex, TopicId};
-use crate::metadata::placement::ReplicaPlacer;
+use crate::metadata::placement::{ReplicaPlacer, placement_brokers};
 use crate::metadata::records::{ConfigResource, PartitionState, Record, topic_partition};
 use crate::metadata::restoration::{
     ExistingTopic, RESTORATION_BYTES_MAX, RestoreConditions, RestorePayload, RestoreTargetSummary,
@@ -407,8 +407,7 @@ impl RestorePlanner<'_> {
     }
 
     fn add_topics(&mut self, topics: &[RestoredTopic]) -> Result<(), ApiError> {
-        let drained = drained_brokers(&self.controller.latest);
-        let brokers = self.controller.latest.brokers().filter(|(id, _)| !drained.contains(id)).count();
+        let brokers = placement_brokers(&self.controller.latest).len();
         let factor_max = i16::try_from(brokers).unwrap_or(i16::MAX).max(1);
         let mut fewer_replicas = Vec::new();
         let mut fewer_in_sync = Vec::new();

@@ -6,7 +6,7 @@ use crate::config::{
 };
 use crate::ids::{BrokerId, TopicId};
 use crate::metadata::placement::{
-    DEFAULT_REPLICATION_FACTOR_SETTING, ReplicaPlacer, auto_replication_factor,
+    DEFAULT_REPLICATION_FACTOR_SETTING, ReplicaPlacer, auto_replication_factor, placement_brokers,
 };
 use crate::metadata::records::{ConfigResource, PartitionState, Record, topic_partition};
 use crate::metadata::topic_name::{self, METADATA_TOPIC};
@@ -61,7 +61,8 @@ impl Controller {
     }
 
     /// Plans the creation of an internal topic such as `__consumer_offsets`. The replication factor is capped
-    /// at the number of registered brokers that are not being drained. Produces no records if the topic exists.
+    /// at the number of registered brokers that are not being decommissioned.
+    /// Produces no records if the topic exists.
     pub fn plan_internal_topic(
         &self,
         context: PlanContext<'_>,
@@ -71,9 +72,7 @@ impl Controller {
         configs: &[(&str, &str)],
         id: TopicId,
     ) -> Plan<Result<(), ErrorCode>> {
-        // Temporarily offline brokers count, because the topic outlasts their downtime.
-        let drained = super::drained_brokers(&self.latest);
-        let brokers = self.latest.brokers().filter(|(id, _)| !drained.contains(id)).count();
+        let brokers = placement_brokers(&self.latest).len();
         let topic = CreatableTopic {
             name: name.to_owned(),
             num_partitions: partitions,
@@ -324,7 +323,7 @@ impl Controller {
 
     /// Returns the replication factor for a topic that is created without one. This is
     /// `default.replication.factor` if it is set. Otherwise it is the number of registered brokers that are not
-    /// being drained, limited to between one and three.
+    /// being decommissioned, limited to between one and three.
     fn default_replication_factor(&self, context: PlanContext<'_>, config: &BrokerConfig) -> i16 {
         let definition =
             BROKER.definition(DEFAULT_REPLICATION_FACTOR_SETTING).expect("the name is a broker setting");

@@ -9,6 +9,7 @@ use highwater_core::ids::{BrokerId, DirectoryId};
 use highwater_core::metadata::{Endpoint, METADATA_TOPIC};
 use highwater_core::quorum::{QuorumStatus, ReplicaStatus, Voter, VoterChangeError, VoterSet};
 use highwater_core::time::{Instant, Now};
+use highwater_core::voters::reachability_error;
 use highwater_protocol::messages::{
     AddRaftVoterRequest, AddRaftVoterResponse, DescribeQuorumRequest, DescribeQuorumResponse,
     DescribeQuorumResponsePartitionData, DescribeQuorumResponseReplicaState, DescribeQuorumResponseTopicData,
@@ -170,16 +171,14 @@ pub(super) fn add_voter(call: RequestCall<'_>, request: AddRaftVoterRequest) {
         let message = format!("node {id} does not play the role of a controller (process.roles)");
         return responder.send(&error_response(ErrorCode::InvalidRequest, Some(message)));
     }
-    let registered = image
-        .broker(BrokerId(id))
-        .and_then(|registration| registration.endpoint(highwater_core::transport::PEER_LISTENER).cloned());
+    let registered = image.peer_endpoint(BrokerId(id)).cloned();
     let endpoints: Vec<Endpoint> =
         registered.map_or_else(|| requested_endpoints.collect(), |endpoint| vec![endpoint]);
     if endpoints.is_empty() {
         let message = format!("node {id} is not registered, so the request must say where it is reached");
         return responder.send(&error_response(ErrorCode::InvalidRequest, Some(message)));
     }
-    if let Some(fault) = cluster.controller().voter_reachability_error(BrokerId(id), &endpoints) {
+    if let Some(fault) = reachability_error(&cluster.controller().voters(), BrokerId(id), &endpoints) {
         return responder.send(&error_response(ErrorCode::InvalidRequest, Some(fault)));
     }
     let timeout = catch_up_timeout(call.broker, request.timeout_ms);

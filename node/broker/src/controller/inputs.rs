@@ -31,6 +31,7 @@ impl FrameHandler for ControllerCell {
                 "dropping a metadata quorum message that cannot be decoded"
             );
         };
+        self.locate_unknown_leader(from.id, &message);
         let payload = concat_payload(frame.payload);
         let from = ReplicaKey { id: from.id, directory_id: DirectoryId(from.directory_id) };
         self.run_step(|state, now| state.step(now, QuorumInput::Received { from, message, payload }));

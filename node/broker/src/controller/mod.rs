@@ -30,7 +30,6 @@ mod error;
 mod event_log;
 mod files;
 mod inputs;
-mod reachability;
 mod recovery;
 mod repair;
 pub mod rescue;
@@ -462,12 +461,6 @@ impl ControllerCell {
             let token = state.cell.add_voter_change_waiter(Box::new(on_reply));
             state.step(now, QuorumInput::AddVoter { token, id, voter, catch_up_timeout })
         });
-    }
-
-    /// Returns an error message if a new voter at `endpoints` and the existing voters could not reach each
-    /// other after a restart of all nodes, because one has a loopback address and another does not.
-    pub(crate) fn voter_reachability_error(&self, id: BrokerId, endpoints: &[Endpoint]) -> Option<String> {
-        reachability::reachability_error(&self.voters(), id, endpoints)
     }
 
     /// Removes a voter (KIP-853). Calls `on_reply` once the change is committed or has failed.

@@ -71,6 +71,9 @@ impl ControllerState {
         self.needs_flush |= output.should_flush;
         self.pending_vote = output.vote_to_store.or(self.pending_vote);
         output.events.iter().for_each(|event| self.event_logger.log_once(event));
+        if self.cell.is_leader() {
+            super::votes::log_transitions(&output.committed);
+        }
         if output.is_elected {
             tracing::info!(epoch = self.cell.quorum().epoch().0, "this node is the active controller");
         }

@@ -1,13 +1,61 @@
-//! Determines which of the quorum's voters cannot vote at present, as far as this node knows. Stopping another
-//! node is safe only if no vote is missing.
+//! Reports on the quorum's voters: which of them cannot vote at present, as far as this node knows, and which
+//! change the controller wants to make.
 
-use super::ControllerCell;
+use super::{ControllerCell, StartingController};
+use highwater_core::config::ConfigMap;
 use highwater_core::health::VOTER_LAG_MAX;
 use highwater_core::ids::BrokerId;
-use highwater_core::quorum::{ReplicaKey, ReplicaStatus};
+use highwater_core::metadata::{CommittedMetadata, Endpoint, Record};
+use highwater_core::quorum::{FetchReply, QuorumMessage, ReplicaKey, ReplicaStatus};
 use highwater_core::sorted::SortedSet;
+use highwater_core::voters::{ControllerRegistration, VoterSettings, WantedVoterChange};
+
+impl StartingController {
+    /// Passes the node's settings to the voter decisions. `dedicated_endpoint` is the node's peer address if it
+    /// is a dedicated controller.
+    pub(crate) fn configure_voters(
+        &mut self,
+        static_config: &ConfigMap,
+        dedicated_endpoint: Option<Endpoint>,
+    ) {
+        let registration = dedicated_endpoint.map(|endpoint| {
+            let rack = self.image().broker_config(self.replica_key().id, static_config).rack;
+            ControllerRegistration { endpoint, rack }
+        });
+        self.state
+            .cell
+            .configure_voters(VoterSettings { static_config: static_config.clone(), registration });
+    }
+}
 
 impl ControllerCell {
+    /// Returns the change of voters that is in progress or wanted, if this node is the active controller.
+    pub fn wanted_voter_change(&self) -> Option<WantedVoterChange> {
+        let state = self.cell.lock().ok()?;
+        state.cell.wanted_voter_change(self.shell.control_clock().mono())
+    }
+
+    /// Returns whether the vote of node `id` is being handed over, if this node is the active controller.
+    pub(crate) fn is_vote_moving(&self, id: BrokerId) -> Option<bool> {
+        let state = self.cell.lock().ok()?;
+        state.cell.is_vote_moving(id, self.shell.control_clock().mono())
+    }
+
+    /// Requests the addresses that node `from` knows, if its `message` names a leader that this node does not know
+    /// as a voter. Votes move without an operator, so `--initial-controllers` need not name the current leader.
+    pub(super) fn locate_unknown_leader(&self, from: BrokerId, message: &QuorumMessage) {
+        let QuorumMessage::FetchReply(FetchReply { leader: Some(leader), .. }) = message else { return };
+        if leader.id == from {
+            return;
+        }
+        let voters = self.voters();
+        if voters.get(leader.id).is_none()
+            && let Some(endpoint) = voters.get(from).and_then(|voter| voter.endpoints.first())
+        {
+            self.shell.peers.discover(super::bootstrap::to_peer_address(endpoint));
+        }
+    }
+
     /// Returns this node's identity in the metadata quorum, or `None` if a panic has poisoned the controller's
     /// lock.
     pub fn replica_key(&self) -> Option<ReplicaKey> {
@@ -43,5 +91,16 @@ impl ControllerCell {
             }
         };
         voters.iter().filter(is_missing).map(|voter| voter.replica.id).chain(image.pending_voters()).collect()
+    }
+}
+
+/// Logs the reason for each change of voters that the controller has started.
+pub(super) fn log_transitions(committed: &[CommittedMetadata]) {
+    for record in committed.iter().flat_map(|committed| &committed.records) {
+        if let Record::Membership(membership) = record
+            && let Some(transition) = membership.transition
+        {
+            tracing::info!("the controller is going to {}", transition.as_change());
+        }
     }
 }

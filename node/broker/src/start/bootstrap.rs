@@ -81,6 +81,8 @@ impl StartupResources {
             );
         }
         bind_listed_peer_address(&mut config, &starting_controller, platform.move_door)?;
+        let dedicated_endpoint = if config.roles.broker { None } else { peer_endpoint(&config) };
+        starting_controller.configure_voters(&config.fixed, dedicated_endpoint);
         let initial_registration = prepare_registration(&config, &data_dir, &mut starting_controller, now)?;
         let peers = open_peers(
             &config,

@@ -1,21 +1,26 @@
 //! `highwater cluster drain`, `undrain` and `decommission`
 
 use super::moving::{self, Placement};
-use super::quorum::Role;
 use super::spread::Aim;
 use super::state::{self, DRAINED, Partition, accept, until_none_left};
+use super::voters::{alter_membership, voter_ids};
 use super::{NodeArg, leaders, quorum, reassign, voters};
 use clap::Args;
 use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::{count, note};
+use highwater_core::ids::BrokerId;
 use highwater_core::sorted::SortedSet;
+use highwater_core::voters::{IsVoteMoving, MembershipAction, VOTERS_MIN};
 use highwater_protocol::messages::UnregisterBrokerRequest;
 use highwater_report::CliError;
 use highwater_report::client::Client;
 use highwater_report::offsets::Place;
 use serde::Serialize;
 use std::time::Duration;
+
+/// How long the controller may take to give a decommissioned node's vote to another node.
+const VOTE_HANDOVER_MAX: Duration = Duration::from_secs(30);
 
 /// Flags of `highwater cluster drain`.
 #[derive(Debug, Args)]
@@ -48,11 +53,11 @@ pub(in crate::cli) struct UndrainArgs {
 /// Flags of `highwater cluster decommission`.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:
-  highwater cluster decommission 4     moves everything away, and takes its vote if it has one
+  highwater cluster decommission 4     moves everything away, and hands its vote to another node
   ..stop the node..
   highwater cluster decommission 4     forgets it
 
-May be repeated at any time: what is done already is not done again.")]
+May be repeated at any time: what is done already is not done again. `undrain` cancels it.")]
 pub(in crate::cli) struct DecommissionArgs {
     #[command(flatten)]
     node: NodeArg,
@@ -86,6 +91,7 @@ pub(super) fn run_drain(args: &DrainArgs, output: Output) -> Result<(), CliError
     let node = args.node.id;
     let drained = args.connect.run(|client| async move {
         check_known(&client, node).await?;
+        warn_about_loss(&client, node).await;
         set_drained(&client, node, true).await?;
         hand_over(&client, node, Duration::from_secs(args.wait)).await;
         Ok(Drained { node, drained: true, leads: leads(&client, node).await? })
@@ -109,6 +115,7 @@ pub(super) fn run_undrain(args: &UndrainArgs, output: Output) -> Result<(), CliE
     let node = args.node.id;
     let drained = args.connect.run(|client| async move {
         check_known(&client, node).await?;
+        alter_membership(&client, node, MembershipAction::CancelDecommission).await?;
         set_drained(&client, node, false).await?;
         // The cluster would do so by itself a little later.
         leaders::elect(&client, None).await?;
@@ -140,11 +147,12 @@ async fn decommission(client: &Client, node: i32, dry_run: bool) -> Result<Decom
     let mut placement = Placement::read(client).await?;
     let holds = placement.partitions.iter().filter(|partition| placement.is_on(partition, node));
     let holds: SortedSet<Place> = holds.map(Partition::place).collect();
-    if holds.is_empty() && is_forgotten(client, node).await? {
-        note(format!("no node {node} is in the cluster, so nothing is left to do"));
-        return Ok(Decommissioned { node, partitions: 0, dry_run, unregistered: true });
+    let is_broker = state::brokers(client).await?.brokers.iter().any(|broker| broker.broker_id == node);
+    if holds.is_empty() && !is_broker {
+        return decommission_controller(client, node, dry_run).await;
     }
-    let is_fenced = check_known(client, node).await?;
+    check_known(client, node).await?;
+    warn_about_loss(client, node).await;
     let to = reassign::usable(client, &[node]).await?;
     placement.keep_within(&to, |partition| holds.contains(&partition.place()));
     let all = &placement.partitions;
@@ -154,9 +162,9 @@ async fn decommission(client: &Client, node: i32, dry_run: bool) -> Result<Decom
     if dry_run {
         return Ok(done);
     }
-    if !is_fenced {
-        set_drained(client, node, true).await?;
-    }
+    let had_vote = has_vote(client, node).await;
+    set_drained(client, node, true).await?;
+    alter_membership(client, node, MembershipAction::Decommission).await?;
     if !moves.is_empty() {
         note(format!(
             "moving {} away from node {node}",
@@ -168,15 +176,18 @@ async fn decommission(client: &Client, node: i32, dry_run: bool) -> Result<Decom
         if !taken_over.is_empty() {
             reassign::lift_if_any(client, &taken_over).await;
         }
-        // Another command may have cancelled a move meanwhile.
-        let now = state::partitions_of_controller(client).await?;
-        if now.iter().any(|partition| partition.replicas.contains(&node)) {
-            return Err(CliError::new(format!("node {node} still holds partitions; repeat this command")));
-        }
     }
-    // Only a cluster with a quorum of its own can tell.
-    if let Ok(quorum) = quorum::describe(client).await {
-        voters::take_vote(client, &quorum, node).await?;
+    // Another command may have cancelled a move, or created a topic before the node was marked.
+    let now = state::partitions_of_controller(client).await?;
+    if now.iter().any(|partition| partition.replicas.contains(&node)) {
+        return Err(CliError::new(format!("node {node} still holds partitions; repeat this command")));
+    }
+    // A Kafka cluster with ZooKeeper has no quorum.
+    if had_vote || quorum::describe(client).await.is_ok() {
+        release_vote(client, node).await?;
+    }
+    if had_vote {
+        report_voters(client).await?;
     }
     if !check_known(client, node).await? {
         return Ok(done);
@@ -186,13 +197,79 @@ async fn decommission(client: &Client, node: i32, dry_run: bool) -> Result<Decom
     Ok(Decommissioned { unregistered: true, ..done })
 }
 
-/// Whether a node is neither a broker nor a voter.
-async fn is_forgotten(client: &Client, node: i32) -> Result<bool, CliError> {
-    if state::brokers(client).await?.brokers.iter().any(|broker| broker.broker_id == node) {
-        return Ok(false);
+/// Decommissions a node that is not a broker: a dedicated controller, or a node that is already forgotten.
+async fn decommission_controller(
+    client: &Client,
+    node: i32,
+    dry_run: bool,
+) -> Result<Decommissioned, CliError> {
+    let had_vote = has_vote(client, node).await;
+    if had_vote {
+        warn_about_loss(client, node).await;
     }
-    let role = quorum::describe(client).await.ok().and_then(|quorum| quorum.role(node));
-    Ok(matches!(role, None | Some(Role::Observer)))
+    let was_running = follows_quorum(client, node).await;
+    let done = Decommissioned { node, partitions: 0, dry_run, unregistered: false };
+    if dry_run && (had_vote || was_running) {
+        return Ok(done);
+    }
+    let is_marked = !dry_run && alter_membership(client, node, MembershipAction::Decommission).await?;
+    if !had_vote && !is_marked {
+        note(format!("no node {node} is in the cluster, so nothing is left to do"));
+        return Ok(Decommissioned { unregistered: true, ..done });
+    }
+    release_vote(client, node).await?;
+    if had_vote {
+        report_voters(client).await?;
+    }
+    // A running controller would register again. One query is not enough, because a new leader knows no nodes yet.
+    if was_running || follows_quorum(client, node).await {
+        return Ok(done);
+    }
+    alter_membership(client, node, MembershipAction::Forget).await?;
+    Ok(Decommissioned { unregistered: true, ..done })
+}
+
+async fn has_vote(client: &Client, node: i32) -> bool {
+    quorum::describe(client).await.is_ok_and(|quorum| voter_ids(&quorum).contains(&node))
+}
+
+async fn follows_quorum(client: &Client, node: i32) -> bool {
+    quorum::describe(client).await.is_ok_and(|quorum| quorum.role(node).is_some() && !quorum.is_silent(node))
+}
+
+/// Waits while the controller hands the node's vote over, and removes the vote if there is no successor.
+async fn release_vote(client: &Client, node: i32) -> Result<(), CliError> {
+    let status = format!("node {node} is still handing over its vote");
+    let pending = || async {
+        let outcome = voters::send_operation(client, &IsVoteMoving { node: BrokerId(node) }).await;
+        let is_moving = outcome.map_err(|error| CliError::call(&status, &error))? == Some(true);
+        Ok(if is_moving { vec![status.clone()] } else { Vec::new() })
+    };
+    if !until_none_left(client, "vote handed over", VOTE_HANDOVER_MAX, pending).await {
+        return Err(CliError::new(format!(
+            "{status}: start the voters that `highwater cluster quorum` shows as silent, and repeat this command"
+        )));
+    }
+    voters::take_vote(client, node).await
+}
+
+async fn report_voters(client: &Client) -> Result<(), CliError> {
+    let voters = voter_ids(&quorum::describe(client).await?);
+    note(format!("the voters are now {}", super::partitions::ids(&voters)));
+    if voters.len() < VOTERS_MIN {
+        note(
+            "with fewer than three voters, the quorum stops if any voter fails. Add a node, or run `highwater \
+             cluster add-voter NODE` for one that has no vote",
+        );
+    }
+    Ok(())
+}
+
+/// Shows what would stop or be lost if the node stopped now.
+async fn warn_about_loss(client: &Client, node: i32) {
+    for warning in highwater_report::health::loss_warnings(client, node).await {
+        note(warning);
+    }
 }
 
 async fn unregister(client: &Client, node: i32) -> Result<(), CliError> {

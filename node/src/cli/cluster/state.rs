@@ -19,7 +19,7 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
-/// The setting of a broker that is drained: it leads only where nobody else can, and gets no new replicas.
+/// The setting of a broker that is drained: it leads only where nobody else can, and no replicas move to it.
 pub(super) const DRAINED: &str = "highwater.broker.drained";
 
 /// How long a broker may take to tell a setting.

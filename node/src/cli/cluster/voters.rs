@@ -11,7 +11,11 @@ use highwater_cli_common::alter;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::note;
 use highwater_cli_common::waiting::{Rarely, format_name_list};
+use highwater_client::ClientError;
+use highwater_core::cluster_control::ControlOperation;
+use highwater_core::ids::BrokerId;
 use highwater_core::metadata::voting::REPLACING_SETTING;
+use highwater_core::voters::{AlterMembership, MembershipAction};
 use highwater_protocol::messages::{AddRaftVoterRequest, Listener, RemoveRaftVoterRequest};
 use highwater_protocol::{ErrorCode, Request, Uuid};
 use highwater_report::CliError;
@@ -39,7 +43,9 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(250);
 #[command(after_help = "Example:
   highwater cluster add-voter 4
       node 4 was started with --initial-controllers naming the others and --peer-listen naming its own place, and
-      follows the quorum")]
+      follows the quorum
+
+The cluster keeps three voters by itself. Use this command to have more, or to choose them.")]
 pub(in crate::cli) struct AddVoterArgs {
     #[command(flatten)]
     node: NodeArg,
@@ -53,7 +59,9 @@ pub(in crate::cli) struct AddVoterArgs {
 /// Flags of `highwater cluster remove-voter`.
 #[derive(Debug, Args)]
 #[command(after_help = "Example:
-  highwater cluster remove-voter 3")]
+  highwater cluster remove-voter 3
+
+The cluster does not make the node a voter again until you run `add-voter`.")]
 pub(in crate::cli) struct RemoveVoterArgs {
     #[command(flatten)]
     node: NodeArg,
@@ -103,6 +111,8 @@ pub(super) fn run_add(args: &AddVoterArgs, output: Output) -> Result<(), CliErro
             tell_of_drawn_port(&client, node).await;
             internal::remind(&client).await;
         }
+        // The node may have voted already, in which case no request has stored the choice.
+        alter_membership(&client, node, MembershipAction::Pin).await?;
         voters(&client).await
     })?;
     output.print(&voters, human)
@@ -112,8 +122,7 @@ pub(super) fn run_add(args: &AddVoterArgs, output: Output) -> Result<(), CliErro
 pub(super) fn run_remove(args: &RemoveVoterArgs, output: Output) -> Result<(), CliError> {
     let node = args.node.id;
     let voters = args.connect.run(|client| async move {
-        let quorum = quorum::describe(&client).await?;
-        take_vote(&client, &quorum, node).await?;
+        take_vote(&client, node).await?;
         voters(&client).await
     })?;
     output.print(&voters, human)
@@ -330,8 +339,33 @@ async fn change<R: Request + Sync>(
     }
 }
 
-/// Takes a node's vote for good. The controller would give back one that it owes the node.
-pub(super) async fn take_vote(client: &Client, quorum: &Quorum, node: i32) -> Result<(), CliError> {
+/// Sends an idempotent operation to the active controller. Returns `None` if the cluster lacks the operation, as
+/// Kafka and older metadata levels do. Such a cluster never changes its voters by itself.
+pub(super) async fn send_operation<O: ControlOperation + Sync>(
+    client: &Client,
+    operation: &O,
+) -> Result<Option<O::Output>, ClientError> {
+    match client.retry(|| async { client.any().await?.control(operation).await }).await {
+        Err(ClientError::Kafka(ErrorCode::UnsupportedVersion, _)) => Ok(None),
+        outcome => outcome.map(Some),
+    }
+}
+
+/// Stores an operator's decision about a node. Returns `false` if the cluster does not know the node, or stores
+/// no such decisions.
+pub(super) async fn alter_membership(
+    client: &Client,
+    node: i32,
+    action: MembershipAction,
+) -> Result<bool, CliError> {
+    let outcome = send_operation(client, &AlterMembership { node: BrokerId(node), action }).await;
+    let context = format!("the controller has not stored the decision about node {node}");
+    Ok(outcome.map_err(|error| CliError::call(&context, &error))? == Some(true))
+}
+
+/// Removes a node's vote, and keeps the controller from restoring it.
+pub(super) async fn take_vote(client: &Client, node: i32) -> Result<(), CliError> {
+    let quorum = quorum::describe(client).await?;
     let has_vote = quorum.members.iter().any(|member| member.id == node && votes(member));
     let absent = quorum.absent_beside(node);
     if has_vote && let Some(first) = absent.first() {
@@ -340,6 +374,10 @@ pub(super) async fn take_vote(client: &Client, quorum: &Quorum, node: i32) -> Re
              its controller. Wait until node {first} votes again, or if it is gone for good, first run `highwater cluster \
              remove-voter {first}`"
         )));
+    }
+    let is_last_voter = has_vote && voter_ids(&quorum).len() == 1;
+    if !is_last_voter {
+        alter_membership(client, node, MembershipAction::Exclude).await?;
     }
     // The node may be gone, so nobody can be asked whether the setting is there.
     let what = format!("node {node} may get its vote back");
@@ -352,7 +390,8 @@ pub(super) async fn take_vote(client: &Client, quorum: &Quorum, node: i32) -> Re
             accepted => accepted?,
         }
     }
-    remove_all_of(client, quorum, node).await
+    // The controller may have added the node just before the opt-out.
+    remove_all_of(client, &quorum::describe(client).await?, node).await
 }
 
 /// Takes every vote of a node: it has one for each disk that it voted with.
@@ -375,10 +414,11 @@ async fn remove_all_of(client: &Client, quorum: &Quorum, node: i32) -> Result<()
 }
 
 async fn voters(client: &Client) -> Result<Voters, CliError> {
-    let quorum = quorum::describe(client).await?;
-    Ok(Voters {
-        voters: quorum.members.iter().filter(|member| votes(member)).map(|member| member.id).collect(),
-    })
+    Ok(Voters { voters: voter_ids(&quorum::describe(client).await?) })
+}
+
+pub(super) fn voter_ids(quorum: &Quorum) -> Vec<i32> {
+    quorum.members.iter().filter(|member| votes(member)).map(|member| member.id).collect()
 }
 
 fn human(voters: &Voters) -> String {

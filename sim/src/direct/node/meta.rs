@@ -73,6 +73,9 @@ impl MetadataReplica {
             committed: VecDeque::new(),
             ready_replies: VecDeque::new(),
         };
+        let static_config = meta.disk.config.settings.clone();
+        meta.cell
+            .configure_voters(highwater_core::voters::VoterSettings { static_config, registration: None });
         meta.enqueue_committed(Vec::new(), Vec::new());
         meta.wakeup_timer.set(env, meta.cell.quorum().next_timeout(), NodeTimer::Quorum);
         meta

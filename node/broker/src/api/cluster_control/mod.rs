@@ -4,6 +4,7 @@
 //! one family of operations, and [`OPERATIONS`] lists them all.
 
 mod health;
+mod voters;
 
 use super::authorization::Operation::{Alter, Describe};
 use super::authorization::{BrokerAccess, ClusterAccess, missing_permission_message};
@@ -41,6 +42,8 @@ const OPERATIONS: &[OperationEntry] = &[
     OperationEntry::of::<AssessRisks>(),
     OperationEntry::of::<DescribeControllerHealth>(),
     OperationEntry::of::<DescribeNodeHealth>(),
+    OperationEntry::of::<highwater_core::voters::AlterMembership>(),
+    OperationEntry::of::<highwater_core::voters::IsVoteMoving>(),
 ];
 
 /// Executes an operation on the node that its [`ControlOperation::TARGET`] names.

@@ -105,6 +105,12 @@ impl RecoveryRun<'_> {
 
     pub(super) async fn misconfigure_starts(&mut self) -> Option<()> {
         self.discard_cluster();
+        // This operator chooses the voters by hand.
+        for machine in &mut self.cluster.machines {
+            machine.edit_config_file(|file| {
+                file.insert("highwater.healing".to_owned(), "advise".to_owned());
+            });
+        }
         self.start_before_founder().await?;
         self.found_cluster().await?;
         self.await_joined(EARLY).await?;

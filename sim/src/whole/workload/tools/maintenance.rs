@@ -7,7 +7,6 @@ use super::logins::{self, LISTENER_JAAS};
 use super::{AdminTool, OK, bulk};
 use crate::whole::workload::acl_clients::is_enabled_on_nodes;
 use highwater_core::metadata::resource_type::{BROKER, GROUP};
-use highwater_protocol::ErrorCode::InvalidReplicationFactor;
 use highwater_protocol::messages as wire;
 use std::time::Duration;
 
@@ -83,7 +82,7 @@ async fn change_feature(tool: &mut AdminTool) -> Option<()> {
 
 /// Checks the draining of a broker, which moves leaderships away from it for maintenance. Sets
 /// `highwater.broker.drained` on `tool.broker`, checks that this broker leads no partition with another in-sync
-/// replica and receives no new replicas, and then removes the setting.
+/// replica but still counts for new topics, and then removes the setting.
 async fn drain(tool: &mut AdminTool) -> Option<()> {
     let (drained, name) = (tool.broker, tool.broker.to_string());
     configs::alter(tool, (BROKER, &name), &[(SET, DRAINED, Some("true"))]).await?;
@@ -108,12 +107,12 @@ async fn drain(tool: &mut AdminTool) -> Option<()> {
         ..Default::default()
     };
     let response = tool
-        .send(&wire::CreateTopicsRequest { topics: vec![topic_on_all_brokers], ..Default::default() })
+        .send(&wire::CreateTopicsRequest {
+            topics: vec![topic_on_all_brokers],
+            validate_only: true,
+            ..Default::default()
+        })
         .await?;
-    tool.expect_codes(
-        "a topic on all brokers",
-        response.topics.iter().map(|entry| entry.error_code),
-        &[InvalidReplicationFactor],
-    )?;
+    tool.expect_codes("a topic on all brokers", response.topics.iter().map(|entry| entry.error_code), &[OK])?;
     configs::alter(tool, (BROKER, &name), &[(DELETE, DRAINED, None)]).await
 }

@@ -1,14 +1,14 @@
 //! Checks that voters can reach each other after all of them restart, when they know only the addresses in
 //! their metadata.
 
-use highwater_core::ids::BrokerId;
-use highwater_core::metadata::Endpoint;
-use highwater_core::quorum::VoterSet;
+use crate::ids::BrokerId;
+use crate::metadata::Endpoint;
+use crate::quorum::VoterSet;
 use std::net::IpAddr;
 
 /// Returns an error message if a new voter at `endpoints` and the existing voters could not reach each other,
 /// because one listens on loopback and another does not.
-pub(super) fn reachability_error(voters: &VoterSet, id: BrokerId, endpoints: &[Endpoint]) -> Option<String> {
+pub fn reachability_error(voters: &VoterSet, id: BrokerId, endpoints: &[Endpoint]) -> Option<String> {
     let new = (id, endpoints.first()?);
     let others = voters.iter().filter(|(other, _)| *other != id);
     let others: Vec<_> = others.filter_map(|(id, voter)| Some((id, voter.endpoints.first()?))).collect();
@@ -30,7 +30,7 @@ fn is_loopback(host: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use highwater_core::quorum::Voter;
+    use crate::quorum::Voter;
 
     fn endpoints_at(host: &str) -> Vec<Endpoint> {
         vec![Endpoint { listener: "PEER".to_owned(), host: host.to_owned(), port: 9192 }]

@@ -11,12 +11,12 @@
 //! The active controller checks for the next step whenever a replica fetches. This needs no timer, and adds
 //! only one lookup to a voter's fetch.
 
+use super::supervisor::VoterStep;
 use crate::config::ConfigMap;
+use crate::metadata::MetadataImage;
 use crate::metadata::voting::{clear_pending_voter_record, pending_voter_record};
-use crate::metadata::{MetadataImage, Record};
-use crate::quorum::{Quorum, QuorumRole, ReplicaKey, Voter};
+use crate::quorum::{Quorum, QuorumRole, ReplicaKey};
 use crate::time::Instant;
-use crate::transport::PEER_LISTENER;
 use std::time::Duration;
 
 /// The minimum time for which a voter's replica on a replaced disk must not have fetched before it is removed
@@ -27,18 +27,6 @@ const OLD_DISK_SILENCE_MIN: Duration = Duration::from_secs(3);
 /// for the node to become a voter again.
 const CAUGHT_UP_AGE_MAX: Duration = Duration::from_secs(1);
 
-/// The active controller's next action to make a node with a replaced disk a voter again.
-#[derive(Debug, PartialEq)]
-pub(super) enum VoterRestoreStep {
-    /// Append this metadata record, which notes the start or the end of making the node a voter again. A new
-    /// quorum leader completes a change whose start is noted.
-    AppendRecord(Record),
-    /// Remove the replica on the lost disk from the voter set.
-    RemoveVoter(ReplicaKey),
-    /// Add the replica on the new disk to the voter set.
-    AddVoter(Voter),
-}
-
 /// Returns the active controller's next step to make a node whose disk was replaced a quorum voter again.
 /// `from` is the node's replica, which has just fetched. Returns `None` if no step is needed or possible now.
 /// `image` must include all records that the leader has appended.
@@ -47,12 +35,11 @@ pub(super) fn next_step(
     image: &MetadataImage,
     from: ReplicaKey,
     now: Instant,
-) -> Option<VoterRestoreStep> {
+) -> Option<VoterStep> {
     let QuorumRole::Leader(leader) = quorum.role() else { return None };
     let is_restore_pending = image.is_pending_voter(from.id);
     if quorum.voters().contains(from) {
-        return is_restore_pending
-            .then(|| VoterRestoreStep::AppendRecord(clear_pending_voter_record(from.id)));
+        return is_restore_pending.then(|| VoterStep::AppendRecord(clear_pending_voter_record(from.id)));
     }
     let listed_voter = quorum.voters().get(from.id);
     if listed_voter.is_none() && !is_restore_pending {
@@ -66,11 +53,7 @@ pub(super) fn next_step(
     if !may_vote || !is_caught_up {
         return None;
     }
-    let Some(listed_voter) = listed_voter else {
-        let endpoint = registration.and_then(|broker| broker.endpoint(PEER_LISTENER));
-        let endpoints = endpoint.cloned().into_iter().collect();
-        return Some(VoterRestoreStep::AddVoter(Voter { directory_id: from.directory_id, endpoints }));
-    };
+    let Some(listed_voter) = listed_voter else { return Some(VoterStep::add(image, from)) };
     let old = ReplicaKey { id: from.id, directory_id: listed_voter.directory_id };
     let old_fetched_at = quorum.replica_status(old, now).fetched_at.unwrap_or(leader.elected_at);
     let mut silence_min = OLD_DISK_SILENCE_MIN;
@@ -84,8 +67,8 @@ pub(super) fn next_step(
         return None;
     }
     Some(if is_restore_pending {
-        VoterRestoreStep::RemoveVoter(old)
+        VoterStep::RemoveVoter(old)
     } else {
-        VoterRestoreStep::AppendRecord(pending_voter_record(from.id))
+        VoterStep::AppendRecord(pending_voter_record(from.id))
     })
 }
