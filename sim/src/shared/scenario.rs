@@ -165,6 +165,8 @@ pub struct Scenario {
     pub durable: Option<bool>,
     /// The number of nodes in the cluster.
     pub nodes: usize,
+    /// The number of initial voters, for the direct driver. If `None`, all nodes vote.
+    pub voters: Option<usize>,
     /// The partition count of the topic that producers write to. Simulators that run production brokers use
     /// this value only if the scenario's `workload` is set.
     pub partitions: i32,
@@ -286,6 +288,7 @@ impl Default for Scenario {
             min_isr: 2,
             seconds: 15,
             workload: None,
+            voters: None,
             reconfigurations: Vec::new(),
             network: None,
             store: None,
@@ -447,6 +450,11 @@ impl Scenario {
             return invalid("[mirror]: tier \"mirror\" only");
         }
         self.validate_cluster_fields()?;
+        if let Some(voters) = self.voters
+            && (!(1..=self.nodes).contains(&voters) || self.simulators != [Simulator::Direct])
+        {
+            return invalid("voters: from 1 to the number of nodes, and for the direct driver only");
+        }
         if !self.reconfigurations.is_empty() && self.nodes < 3 {
             return invalid("reshape: three nodes or more");
         }

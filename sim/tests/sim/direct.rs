@@ -198,6 +198,17 @@ fn the_largest_seeds_run_exactly_once() {
 }
 
 #[test]
+fn a_spare_node_gets_the_vote_of_a_dead_voter() {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../scenarios/dead-voter-replaced.toml");
+    let scenario = Scenario::read(&path).expect("the scenario is valid");
+    let options = RunOptions { is_recording: true, ..RunOptions::default() };
+    let outcome = run(&scenario, options).expect("the scenario removes no guard");
+    let voters = outcome.key_events.iter().rfind(|event| event.contains("quorum: Voters("));
+    let voters = voters.expect("the voters have changed");
+    assert!(voters.contains("BrokerId(4)") && !voters.contains("BrokerId(3)"), "{voters}");
+}
+
+#[test]
 fn the_summary_sums_the_reconfigurations_of_all_runs() {
     let file = "scenarios/reassignment-during-faults.toml";
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(file);

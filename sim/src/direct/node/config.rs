@@ -108,6 +108,10 @@ impl NodeConfig {
         for (name, value) in BASE_SETTINGS.iter().chain(&group_members::CONFIG).chain(store_settings) {
             set(name, value);
         }
+        if scenario.voters.is_some() {
+            // The shortest valid delay, so that a spare node can replace a dead voter within a run.
+            set("highwater.healing.delay.ms", &18_000);
+        }
         set("min.insync.replicas", &scenario.min_isr);
         set("default.replication.factor", &scenario.replication_factor);
         set("highwater.acks.durable", &is_durable);
@@ -137,7 +141,8 @@ impl NodeConfig {
         let voter = |index| {
             (broker_of(index), Voter { directory_id: initial_directory_id(index), endpoints: Vec::new() })
         };
-        Self { voters: VoterSet::new((0..scenario.nodes).map(voter)), settings, broker, session, is_durable }
+        let voters = VoterSet::new((0..scenario.voters.unwrap_or(scenario.nodes)).map(voter));
+        Self { voters, settings, broker, session, is_durable }
     }
 
     /// Whether the run sets `group.consumer.migration.policy`, so that a non-empty group may reject members

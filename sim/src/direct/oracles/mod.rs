@@ -11,3 +11,4 @@ pub(super) mod oracle_state;
 pub(super) mod probes;
 pub(super) mod quorum_observer;
 pub(super) mod tiers;
+pub(super) mod voters;

@@ -3,6 +3,7 @@
 //! are on disk (O44).
 
 use super::durability::{self, PersistedQuorumState};
+use super::voters::VoterObserver;
 use crate::direct::env::{OracleHook, SimEnv};
 use crate::direct::node::meta_disk::MetaDisk;
 use crate::direct::node::sim_log::LogEntry;
@@ -20,13 +21,14 @@ pub(crate) struct QuorumObserver {
     /// The observer's own replay of the committed metadata log, for comparison with the controller's image.
     replayed: MetadataImage,
     was_active: bool,
+    voters: VoterObserver,
 }
 
 impl QuorumObserver {
     /// Creates the checker for one node's replica of the metadata log, before that replica's first step.
     /// `image` is the metadata at the start of the log.
     pub(crate) const fn new(image: MetadataImage) -> Self {
-        Self { replayed: image, was_active: false }
+        Self { replayed: image, was_active: false, voters: VoterObserver::new() }
     }
 
     /// Replaces the metadata that this checker has replayed from the log with `image`, the contents of a
@@ -67,6 +69,10 @@ impl QuorumObserver {
         }
         if std::mem::replace(&mut self.was_active, quorum.is_active()) != quorum.is_active() {
             env.hooks.push(OracleHook::ControllerChanged { node: env.current_node.node });
+        }
+        if env.oracle_state.is_checking {
+            let verdict = self.voters.observe_step(env.clock().mono, cell, &disk.config.settings);
+            env.oracle_state.check("O110", verdict);
         }
         if env.oracle_state.is_checking && cell.is_leader() {
             let committed = env.oracle_state.metadata_high_watermark().max(quorum.high_watermark());

@@ -26,6 +26,10 @@ pub enum RecoveryKind {
     RefusedRecovery,
     /// The only dedicated controller loses its disk, and the operator recovers the quorum from a broker.
     LostController,
+    /// A cluster grows from one node and chooses its voters. One of them then dies, or an operator removes it.
+    GrowingQuorum,
+    /// An operator decommissions the only voter among several dedicated controllers.
+    DecommissionedController,
     /// Partitions of all four coordinators' topics lose their only replica.
     LostInternalTopics,
     /// An operator builds a cluster node by node, and gets the start options wrong along the way.
@@ -50,6 +54,8 @@ impl RecoveryKind {
         Self::RivalRecoveries,
         Self::RefusedRecovery,
         Self::LostController,
+        Self::GrowingQuorum,
+        Self::DecommissionedController,
         Self::LostInternalTopics,
         Self::MisconfiguredStarts,
     ];

@@ -19,6 +19,7 @@ mod old_voters;
 mod procedure;
 mod starts;
 mod stored_metadata;
+mod voters;
 
 use super::budget::FaultBudget;
 use super::{SimCluster, oracle_state};
@@ -88,6 +89,8 @@ impl SimCluster {
             RecoveryKind::RivalRecoveries => run.recover_twice().await,
             RecoveryKind::RefusedRecovery => run.attempt_needless_recovery().await,
             RecoveryKind::LostController => run.lose_controller().await,
+            RecoveryKind::GrowingQuorum => run.grow_quorum().await,
+            RecoveryKind::DecommissionedController => run.replace_dedicated_controller().await,
             RecoveryKind::LostInternalTopics => run.lose_internal_topics().await,
             RecoveryKind::MisconfiguredStarts => run.misconfigure_starts().await,
             RecoveryKind::WipedController => run.wipe_controller().await,
