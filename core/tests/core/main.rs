@@ -27,3 +27,4 @@ mod steps;
 mod tidy;
 mod transactions;
 mod transport;
+mod voters;

@@ -1,6 +1,7 @@
 //! Scenario tests of the controller in a multi-broker cluster. Brokers register, time out, shut down and
 //! restart, and the tests check the resulting leader, ISR and ELR.
 
+mod placement;
 mod properties;
 
 use super::*;

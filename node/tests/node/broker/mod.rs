@@ -53,5 +53,6 @@ mod starting;
 mod store_upkeep;
 mod strangers;
 mod transactions;
+mod voters;
 mod waiting;
 mod working;

@@ -85,6 +85,7 @@ pub(super) fn decommission(drill: &mut Drill, dice: &mut Dice) -> Checked {
     }
     let look = |drill: &mut Drill| views::partitions(drill, "orders pairs");
     confirm(drill, look, |partitions| partitions.iter().all(|it| !it.replicas.contains(&4)))?;
+    confirm(drill, views::voters, |voters| !voters.contains(&4))?;
     drill.end(4, false)?;
     succeeds(drill, dice, "decommission 4");
     Ok(())

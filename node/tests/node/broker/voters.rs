@@ -1,0 +1,56 @@
+//! Automatic voters and `highwater cluster decommission`, with real processes.
+
+use super::harness::{Broker, Serve};
+use super::quorum::{done, until};
+use std::path::Path;
+
+fn node(dir: &Path, id: &str) -> Serve {
+    Serve::at(&dir.join(id)).args(["--node-id", id, "--peer-listen", "127.0.0.1:0"])
+}
+
+fn join(node: Serve, founder: &Broker) -> Broker {
+    let controllers = format!("1@{}", founder.told("peer").expect("a peer listener"));
+    node.args(["--initial-controllers", &controllers]).start()
+}
+
+fn voter_ids(quorum_json: &str) -> Vec<i64> {
+    let quorum: serde_json::Value = serde_json::from_str(quorum_json).expect("one document");
+    let voters =
+        quorum["members"].as_array().expect("a list").iter().filter(|member| member["role"] != "observer");
+    voters.map(|member| member["id"].as_i64().expect("an id")).collect()
+}
+
+const QUORUM: &[&str] = &["cluster", "quorum", "--json"];
+
+#[test]
+fn a_growing_cluster_gets_three_voters_and_keeps_them_without_its_founder() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let one = node(dir.path(), "1").start();
+    let [two, _three] = ["2", "3"].map(|id| join(node(dir.path(), id), &one));
+    until(&two, QUORUM, |output| voter_ids(output) == [1, 2, 3]);
+    assert_eq!(done(&two, &["cluster", "add-voter", "3"]), "voters: 1,2,3\n");
+
+    let _four = join(node(dir.path(), "4"), &one);
+    assert!(done(&two, &["cluster", "decommission", "1"]).contains("holds nothing any more"));
+    assert_eq!(voter_ids(&done(&two, QUORUM)), [2, 3, 4]);
+
+    // The only controller that a new node's options name has no vote any more.
+    let five = join(node(dir.path(), "5"), &one);
+    done(&five, &["topic", "create", "orders", "--replication-factor", "4"]);
+    one.stop_cleanly();
+    until(&two, &["cluster", "decommission", "1"], |output| output == "node 1 is forgotten\n");
+}
+
+#[test]
+fn a_dedicated_controller_hands_its_vote_to_another() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let controller = |id| node(dir.path(), id).listen("").set("process.roles=controller");
+    let one = controller("1").start();
+    let _three = join(controller("3"), &one);
+    let broker = join(node(dir.path(), "2"), &one);
+    assert!(done(&broker, &["cluster", "decommission", "1"]).contains("stop it"));
+    assert_eq!(voter_ids(&done(&broker, QUORUM)), [3]);
+    one.stop_cleanly();
+    until(&broker, &["cluster", "decommission", "1"], |output| output == "node 1 is forgotten\n");
+    done(&broker, &["topic", "create", "orders"]);
+}
