@@ -120,6 +120,12 @@ impl ManifestPointer {
         self.kind == PointerKind::Tiered
     }
 
+    /// Whether a leader may have replaced a placeholder with repaired records since the pointer `earlier`. Such a
+    /// change adds bytes but no offsets. If versions lie between the two pointers, any of them may be one.
+    pub fn may_have_backfill_since(&self, earlier: &Self) -> bool {
+        self.version > earlier.version + 1 || (self.end == earlier.end && self.bytes > earlier.bytes)
+    }
+
     /// Whether `0 <= start <= end` holds, and the pointer names a manifest if and only if that range is not
     /// empty.
     pub fn is_consistent(&self) -> bool {

@@ -125,6 +125,11 @@ impl ManifestPage {
         }
         Ok(page)
     }
+
+    /// Encodes the page as object `id`. Returns its entry for the parent, and the object's contents.
+    pub(crate) fn seal(&self, id: ObjectId) -> (ManifestEntry, Bytes) {
+        (ManifestEntry::from_children(id, &self.entries), sealed::seal(PAGE_TAG, self))
+    }
 }
 
 /// The root object of the tree that lists a partition's uploaded chunks of record batches, directly or through
@@ -195,9 +200,9 @@ impl Manifest {
                 return pages;
             }
             let page = ManifestPage { entries: self.entries.split_off(self.entries.len() - run) };
-            let entry = ManifestEntry::from_children(new_id(), &page.entries);
+            let (entry, bytes) = page.seal(new_id());
             self.entries.push(entry);
-            pages.push((entry, sealed::seal(PAGE_TAG, &page)));
+            pages.push((entry, bytes));
         }
     }
 

@@ -15,7 +15,7 @@
 //! 3. After each call, execute the effects from [`ColdReads::take_effects`] and set a timer for
 //!    [`ColdReads::next_timeout`].
 //! 4. Call [`ColdReads::remove_partition`] when a replica is removed or its manifest pointer is no longer of
-//!    kind `Tiered`.
+//!    kind `Tiered`, and when [a backfill](ManifestPointer::may_have_backfill_since) may have replaced a placeholder.
 //!
 //! Invariants:
 //!
@@ -108,9 +108,7 @@ impl ColdLog {
     /// Returns the range of the replica's log that exists only in the object store, or `None` if the entire log
     /// is on the local disk.
     pub fn from_replica(replica: &Replica) -> Option<Self> {
-        let start = replica.log_start();
-        let pointer = replica.cold_pointer(start)?;
-        Some(Self { partition: replica.partition(), pointer, start, end: replica.local_start() })
+        (replica.log_start() < replica.local_start()).then(|| Self::ending_at(replica, replica.local_start()))
     }
 
     /// Returns the range that a search by time must read from the object store, or `None` if the local disk suffices.

@@ -1,9 +1,11 @@
 //! Selects the uploader's next job from the manifest pointer, the log and the settings.
 
+use super::backfill::BackfillJob;
 use super::chunks::{UploadJob, UploadPlan};
 use super::damage::is_at_damage;
 use super::download::DownloadJob;
 use super::expiry::{self, ExpiryJob};
+use super::placeholders::{PlaceholderScanJob, covered_end};
 use super::producer_snapshot::{ProducerSnapshotJob, ReplicaInputJob};
 use super::proposal::{ProposalJob, VersionWriter};
 use super::request::{has_all_uploaded_records, has_lost_uploaded_records_from};
@@ -29,31 +31,28 @@ const STABLE_OFFSET_POLL_INTERVAL: Duration = Duration::from_secs(1);
 ///
 /// 1. Update the manifest pointer, the partition's tiering entry in the metadata.
 /// 2. Bring the local replica in line with the store, for example by downloading records.
-/// 3. Expire stored records.
-/// 4. Upload records.
+/// 3. Find or upload repaired records that the store lacks.
+/// 4. Expire stored records.
+/// 5. Upload records.
 ///
 /// If there is no such job, or the replica is offline, returns `Err` with the time or log growth, if any, after
 /// which the uploader should run again.
 pub(super) fn choose(
     now: Now,
     context: &UploaderContext<'_>,
-    backoffs: &[JobBackoff; 4],
-    overrides: UploadOverrides,
+    backoffs: &[JobBackoff; UploaderJobKind::ALL.len()],
+    overrides: &UploadOverrides,
     random: &mut SplitMix64,
 ) -> Result<(UploaderJobKind, Box<dyn UploaderJob>), UploaderWakeup> {
     let mut selector = JobSelector { now, context, overrides, wakeup: UploaderWakeup::default() };
     if matches!(context.replica.role(), ReplicaRole::Offline(_)) {
         return Err(selector.wakeup);
     }
-    for kind in [
-        UploaderJobKind::UpdatePointer,
-        UploaderJobKind::SyncReplica,
-        UploaderJobKind::Expire,
-        UploaderJobKind::Upload,
-    ] {
+    for kind in UploaderJobKind::ALL {
         let job = match kind {
             UploaderJobKind::UpdatePointer => selector.pointer_update_job(),
             UploaderJobKind::SyncReplica => selector.sync_replica_job(),
+            UploaderJobKind::Backfill => selector.backfill_job(random),
             UploaderJobKind::Expire => selector.expiry_job(random),
             UploaderJobKind::Upload => selector.upload_job(random),
         };
@@ -71,7 +70,7 @@ pub(super) fn choose(
 struct JobSelector<'a> {
     now: Now,
     context: &'a UploaderContext<'a>,
-    overrides: UploadOverrides,
+    overrides: &'a UploadOverrides,
     wakeup: UploaderWakeup,
 }
 
@@ -203,30 +202,74 @@ impl JobSelector<'_> {
             // When the pointer arrived, the high watermark prevented the log start offset from advancing.
             return Some(Box::new(ReplicaInputJob::new(replica, ReplicaInput::Pointer(pointer))));
         }
-        let before = self.local_deletion_offset()?;
+        let before = self.local_deletion_offset(self.overrides.placeholders.deletable_end(self.context))?;
         if replica.producer_snapshot_end().is_some_and(|end| end >= before) {
             return Some(Box::new(ReplicaInputJob::new(replica, ReplicaInput::DeleteLocal { before })));
         }
         Some(Box::new(ProducerSnapshotJob::new(replica, Some(before))))
     }
 
-    /// Returns the offset before which local retention allows uploaded segments to be deleted, or `None` if no
-    /// segment can be deleted. On a nearly full disk, all uploaded segments except the active one qualify,
-    /// regardless of the retention limits.
-    fn local_deletion_offset(&self) -> Option<Offset> {
-        let UploaderContext { replica, settings, log, ageing_time, is_disk_nearly_full, .. } = *self.context;
-        let (pointer, mut limits) = (replica.pointer(), settings.local_retention?);
-        if !pointer.is_tiered() || !pointer.has_records() || !replica.matches_pointer() {
+    /// Returns whether the log is tiered, and the store has an undamaged manifest of records that match it.
+    fn has_usable_tier(&self) -> bool {
+        let replica = self.context.replica;
+        let pointer = replica.pointer();
+        pointer.is_tiered()
+            && pointer.has_records()
+            && replica.matches_pointer()
+            && !self.overrides.is_broken(pointer)
+    }
+
+    /// Returns a job that scans the manifest for placeholders, or that uploads repaired records, if one is due.
+    fn backfill_job(&mut self, random: &mut SplitMix64) -> Option<Box<dyn UploaderJob>> {
+        let UploaderContext { replica, settings, .. } = *self.context;
+        if !self.has_usable_tier() {
             return None;
         }
-        if self.overrides.is_broken(pointer) {
+        let scan = &self.overrides.placeholders;
+        let repaired = scan.first_repaired_range(self.context);
+        let is_scan_due = if repaired.is_some() {
+            scan.version != replica.pointer().version
+        } else {
+            self.must_extend_scan()
+        };
+        if is_scan_due {
+            return Some(Box::new(PlaceholderScanJob::new(replica)));
+        }
+        let repaired = repaired?;
+        // A chunk lists its aborted transactions, so their outcome must be known.
+        if !settings.is_upload_enabled || repaired.end > replica.last_stable_offset() {
+            return None;
+        }
+        Some(Box::new(BackfillJob::new(self.context, self.new_writer(random)?, repaired)))
+    }
+
+    /// Returns whether local retention waits for a scan for placeholders, or this leader has not yet scanned the offsets
+    /// that were uploaded before its process started.
+    fn must_extend_scan(&self) -> bool {
+        let replica = self.context.replica;
+        let scanned_end = self.overrides.placeholders.end.max(replica.local_start());
+        if scanned_end >= covered_end(replica) {
+            return false;
+        }
+        let may_be_repaired = self.overrides.initial_uploaded_end.is_some_and(|end| scanned_end < end);
+        (may_be_repaired && replica.leader_epoch().is_some())
+            || self.local_deletion_offset(covered_end(replica)).is_some_and(|before| before > scanned_end)
+    }
+
+    /// Returns the offset, at most `limit`, before which local retention allows uploaded segments to be deleted, or
+    /// `None` if no segment can be deleted. On a nearly full disk, all uploaded segments except the active one qualify,
+    /// regardless of the retention limits.
+    fn local_deletion_offset(&self, limit: Offset) -> Option<Offset> {
+        let UploaderContext { replica, settings, log, ageing_time, is_disk_nearly_full, .. } = *self.context;
+        let mut limits = settings.local_retention?;
+        if !self.has_usable_tier() || limit <= replica.local_start() {
             return None;
         }
         if is_disk_nearly_full {
             // Delete every uploaded segment except the active one.
             limits.size_bytes_max = Some(1);
         }
-        let bound = pointer.end.min(replica.high_watermark());
+        let bound = covered_end(replica).min(limit);
         let new_local_start =
             plan_retention(&log.segments(), replica.local_start(), bound, ageing_time, limits)?.log_start;
         (new_local_start > replica.local_start()).then_some(new_local_start)

@@ -4,7 +4,7 @@
 //! of the new records. Otherwise a tombstone may be missing whose key is still in the store. In that case the
 //! job re-uploads the entire log, and changes the pointer once at the end.
 
-use super::damage::{first_lost_range, may_have_other_copy};
+use super::damage::{first_lost_range, has_lost_records_in, may_have_other_copy};
 use super::proposal::{VersionWriter, decode_manifest, manifest_read_task};
 use super::{JobStep, UploaderContext, UploaderError, UploaderJob, UploaderTask};
 use crate::chunk::Chunk;
@@ -203,9 +203,7 @@ impl UploadJob {
             }
         });
         if let Some(offset) = out_of_order_offset {
-            return Err(UploaderError::Disk(format!(
-                "the batch at offset {offset} does not follow what was uploaded; restart the node to verify its log"
-            )));
+            return Err(UploaderError::misplaced_batch(offset));
         }
         self.stage = UploadStage::Read { chunk, is_cleaned };
         Ok(())
@@ -225,6 +223,11 @@ impl UploadJob {
                 JobStep::Abandon
             };
         };
+        if has_lost_records_in(context.replica, &(chunk.footer.start..chunk.footer.end)) {
+            // The read has found and skipped damage, which the chunk would present as a gap left by compaction. The next
+            // job knows of the damage.
+            return JobStep::Done;
+        }
         let is_backup = !self.writer.base.is_tiered();
         if is_backup && !guard!(CleanedLogUploadedAnew, !is_cleaned) {
             if self.plan.extend_manifest {

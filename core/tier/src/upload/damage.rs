@@ -8,10 +8,16 @@
 use super::first_offset_to_upload;
 use highwater_core::ids::Offset;
 use highwater_core::replica::{Isolation, LostRange, Replica, ReplicaRole};
+use std::ops::Range;
 
 /// Returns the first range at or after `offset` whose records cannot be uploaded.
 pub(super) fn first_lost_range(replica: &Replica, offset: Offset) -> Option<LostRange> {
     replica.first_unreadable_range(offset, Isolation::ReadCommitted)
+}
+
+/// Returns whether any record in `offsets` cannot be uploaded.
+pub(super) fn has_lost_records_in(replica: &Replica, offsets: &Range<Offset>) -> bool {
+    first_lost_range(replica, offsets.start).is_some_and(|lost| lost.first < offsets.end)
 }
 
 /// Returns whether another replica may have the record at `offset`. That is the case unless this replica leads,
@@ -28,7 +34,7 @@ pub(super) fn may_have_other_copy(replica: &Replica, offset: Offset) -> bool {
 /// Returns whether the next record to upload is damaged, and the upload must wait for another replica's copy.
 pub(super) fn is_upload_blocked_by_damage(replica: &Replica) -> bool {
     let from = first_offset_to_upload(replica);
-    first_lost_range(replica, from).is_some_and(|lost| lost.first <= from)
+    replica.unreadable_range_at(from, Isolation::ReadCommitted).is_some()
         && may_have_other_copy(replica, from)
 }
 

@@ -1,9 +1,9 @@
 //! Retention in the object store: the leader writes a manifest without the oldest chunks. Garbage collection
 //! deletes those chunks later.
 
-use super::proposal::{VersionWriter, decode_manifest, manifest_read_task};
+use super::proposal::{VersionWriter, decode_manifest, decode_page, manifest_read_task, page_read_task};
 use super::{JobStep, UploaderContext, UploaderError, UploaderJob, UploaderTask};
-use crate::manifest::{Manifest, ManifestPage};
+use crate::manifest::Manifest;
 use bytes::Bytes;
 use highwater_core::ids::Offset;
 use highwater_core::retention::RetentionLimits;
@@ -122,12 +122,7 @@ impl UploaderJob for ExpiryJob {
         match &mut self.stage {
             ExpiryStage::Loading => JobStep::Execute(manifest_read_task(partition, &self.writer.base)),
             ExpiryStage::ExpandingPage(manifest) => {
-                let page = manifest.entries[0];
-                JobStep::Execute(UploaderTask::Get {
-                    name: page.name(partition),
-                    range: None,
-                    offsets: page.start..page.end,
-                })
+                JobStep::Execute(page_read_task(partition, &manifest.entries[0]))
             }
             ExpiryStage::Writing(put, _) => {
                 JobStep::Execute(put.take().expect("a job ends when its request fails"))
@@ -141,10 +136,7 @@ impl UploaderJob for ExpiryJob {
         self.stage = match std::mem::replace(&mut self.stage, ExpiryStage::Loading) {
             ExpiryStage::Loading => self.drop_expired(decode_manifest(partition, &self.writer.base, &bytes)?),
             ExpiryStage::ExpandingPage(mut manifest) => {
-                let entry = manifest.entries[0];
-                let damaged =
-                    |damage| UploaderError::damaged(entry.name(partition), entry.start..entry.end, damage);
-                manifest.expand_first(ManifestPage::decode(&bytes, &entry).map_err(damaged)?);
+                manifest.expand_first(decode_page(partition, &manifest.entries[0], &bytes)?);
                 self.drop_expired(manifest)
             }
             ExpiryStage::Writing(_, pointer) => ExpiryStage::Written(pointer),

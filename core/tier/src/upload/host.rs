@@ -164,6 +164,12 @@ impl UploaderError {
         }
     }
 
+    pub(super) fn misplaced_batch(offset: Offset) -> Self {
+        Self::Disk(format!(
+            "the batch at offset {offset} does not follow what was uploaded; restart the node to verify its log"
+        ))
+    }
+
     pub(super) fn damaged(name: ObjectName, offsets: Range<Offset>, damage: FormatError) -> Self {
         Self::Object { name: Box::new(name), offsets, damage: Some(damage) }
     }

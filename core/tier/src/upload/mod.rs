@@ -8,23 +8,27 @@
 //!   pointer.
 //! - Producer snapshot (every replica): read the manifest, persist its producer snapshot, and then delete
 //!   uploaded segments or restart the log at the end of the stored records.
+//! - Placeholder scan (every replica): read the manifest and its pages, to find local records that the store lacks.
+//! - Backfill (leader): upload such records, write a manifest that lists them, and propose its pointer.
 //! - Download (elected replica): read the manifest, read the blocks, and append them to the log.
 //!
 //! An [`Uploader`] runs one job at a time, and a job has one [`UploaderTask`] in flight at a time. The host,
 //! which performs the I/O, calls [`Uploader::next_task`] under the partition's lock, executes the task without
 //! the lock, and passes the outcome to [`Uploader::complete_task`], which may be slow.
 //!
-//! No progress survives a job, only the backoff after failures and the record of explicit requests and broken
-//! manifests. [`choose`] derives the next job from the pointer, the log and the settings, so a new leader, a
+//! No progress survives a job, only the backoff after failures and the record of explicit requests, placeholders and
+//! broken manifests. [`choose`] derives the next job from the pointer, the log and the settings, so a new leader, a
 //! restart and a failure all follow the same code path. Garbage collection removes the objects that an
 //! abandoned job leaves in the store.
 
+mod backfill;
 mod choose;
 mod chunks;
 mod damage;
 mod download;
 mod expiry;
 mod host;
+mod placeholders;
 mod producer_snapshot;
 mod proposal;
 mod request;
@@ -40,6 +44,7 @@ use highwater_core::random::SplitMix64;
 use highwater_core::replica::Replica;
 use highwater_core::tier::{ManifestPointer, ObjectId};
 use highwater_core::time::{Instant, Now};
+use placeholders::PlaceholderScan;
 use std::fmt;
 use std::time::Duration;
 
@@ -73,6 +78,8 @@ enum JobStep {
     /// Replace this job with another one that continues from its result.
     ContinueWith(Box<dyn UploaderJob>),
     Done,
+    /// End the job as with `Done`, and retain its result.
+    Scanned(PlaceholderScan),
     /// Abandon the job without reporting an error, for example because its work is invalid or the replica
     /// ignored its input. The next job of the same kind starts after a backoff.
     Abandon,
@@ -90,8 +97,16 @@ enum UploaderJobKind {
     /// Changes only the partition's manifest pointer (its tiering entry in the metadata), without accessing the
     /// store.
     UpdatePointer,
+    /// Finds the placeholders that the store has for local records, or replaces one with those records.
+    Backfill,
     Expire,
     Upload,
+}
+
+impl UploaderJobKind {
+    /// All kinds, in descending order of priority.
+    const ALL: [Self; 5] =
+        [Self::UpdatePointer, Self::SyncReplica, Self::Backfill, Self::Expire, Self::Upload];
 }
 
 /// The backoff state of one kind of job: its consecutive failures, and the earliest time of its next start.
@@ -108,7 +123,7 @@ pub struct Uploader {
     partition: TopicPartition,
     random: SplitMix64,
     job: Option<(UploaderJobKind, Box<dyn UploaderJob>)>,
-    backoffs: [JobBackoff; 4],
+    backoffs: [JobBackoff; UploaderJobKind::ALL.len()],
     /// The last store request and the number of times that it has failed. Set only for a job that re-uploads
     /// the entire log, which would be expensive to restart.
     retryable_request: Option<(UploaderTask, u32)>,
@@ -121,7 +136,7 @@ pub struct Uploader {
 }
 
 /// State that makes an uploader deviate from its settings: explicit upload requests and detected damage.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Debug)]
 struct UploadOverrides {
     /// The highest end offset of the explicit upload requests so far. The uploader uploads the records before
     /// it without waiting for more data, for the upload interval or for `remote.copy.lag.*`.
@@ -132,9 +147,22 @@ struct UploadOverrides {
     /// Whether a manifest that references a missing or damaged object may be replaced by a full re-upload even
     /// if the local disk lacks some of its records, which are then lost.
     discard_cold_records: bool,
+    /// The result of the last scan of a tiered log's manifest, which limits local retention.
+    placeholders: PlaceholderScan,
+    /// The end of the uploaded records at the uploader's first run. Repairing files needs a restart, so a leader
+    /// scans for placeholders before this offset without waiting for local retention.
+    initial_uploaded_end: Option<Offset>,
 }
 
 impl UploadOverrides {
+    fn observe_pointer(&mut self, pointer: &ManifestPointer) {
+        self.initial_uploaded_end.get_or_insert(pointer.end);
+        if !pointer.is_tiered() {
+            // If the log becomes tiered again, it may have another manifest for the same offsets.
+            self.placeholders = PlaceholderScan::NONE;
+        }
+    }
+
     /// Returns whether the manifest that `pointer` names is confirmed to reference a missing or damaged object,
     /// by `ATTEMPTS_MAX` detections or by an explicit request to replace it.
     fn is_broken(&self, pointer: &ManifestPointer) -> bool {
@@ -152,13 +180,15 @@ impl Uploader {
             partition,
             random: SplitMix64::new(seed),
             job: None,
-            backoffs: [JobBackoff { until: Instant::ZERO, failures: 0 }; 4],
+            backoffs: [JobBackoff { until: Instant::ZERO, failures: 0 }; UploaderJobKind::ALL.len()],
             retryable_request: None,
             has_failed: false,
             overrides: UploadOverrides {
                 flush_until: Offset::ZERO,
                 broken_manifest: None,
                 discard_cold_records: false,
+                placeholders: PlaceholderScan::NONE,
+                initial_uploaded_end: None,
             },
             manifest: None,
         }
@@ -196,9 +226,10 @@ impl Uploader {
             self.abandon_job(now, context.settings);
         }
         self.retryable_request = None;
+        self.overrides.observe_pointer(context.replica.pointer());
         loop {
             let Some((kind, job)) = &mut self.job else {
-                match choose::choose(now, context, &self.backoffs, self.overrides, &mut self.random) {
+                match choose::choose(now, context, &self.backoffs, &self.overrides, &mut self.random) {
                     Ok(chosen) => {
                         (self.job, self.manifest) = (Some(chosen), context.replica.pointer().manifest);
                     }
@@ -218,6 +249,11 @@ impl Uploader {
                 }
                 JobStep::ContinueWith(next_job) => *job = next_job,
                 JobStep::Done => {
+                    self.backoffs[*kind as usize] = JobBackoff::default();
+                    self.job = None;
+                }
+                JobStep::Scanned(scan) => {
+                    self.overrides.placeholders = scan;
                     self.backoffs[*kind as usize] = JobBackoff::default();
                     self.job = None;
                 }

@@ -2,7 +2,7 @@
 //! of that version. Also contains the functions with which jobs read and write manifests.
 
 use super::{JobStep, UploaderContext, UploaderError, UploaderJob, UploaderTask};
-use crate::manifest::Manifest;
+use crate::manifest::{Manifest, ManifestEntry, ManifestPage};
 use crate::names::{ObjectKind, ObjectName};
 use bytes::Bytes;
 use highwater_core::ids::{LeaderEpoch, Offset, TopicPartition};
@@ -94,6 +94,21 @@ pub(super) fn decode_manifest(
         UploaderError::damaged(manifest_name(partition, pointer), pointer.start..pointer.end, damage)
     };
     Manifest::decode(bytes, pointer).map_err(damaged)
+}
+
+/// Returns the task that reads the manifest page that `page` references.
+pub(super) const fn page_read_task(partition: TopicPartition, page: &ManifestEntry) -> UploaderTask {
+    UploaderTask::Get { name: page.name(partition), range: None, offsets: page.start..page.end }
+}
+
+/// Decodes the response to [`page_read_task`].
+pub(super) fn decode_page(
+    partition: TopicPartition,
+    page: &ManifestEntry,
+    bytes: &[u8],
+) -> Result<ManifestPage, UploaderError> {
+    ManifestPage::decode(bytes, page)
+        .map_err(|damage| UploaderError::damaged(page.name(partition), page.start..page.end, damage))
 }
 
 fn manifest_name(partition: TopicPartition, pointer: &ManifestPointer) -> ObjectName {

@@ -104,8 +104,8 @@ impl Partition {
                 %topic, partition, %file, position, first, last, %cause,
                 "records are damaged, and no other replica in sync has them: offsets {first} to {last} cannot be read from this \
                  disk. Consumers of a tiered topic that is not compacted receive the uploaded ones from the object store. Otherwise, \
-                 if the store has them, `highwater restore --topic TOPIC --as NEW` restores them. Uploads skip the damage, so run \
-                 `highwater backup now TOPIC --anew` directly after a repair of the files. The other records are intact, and new \
+                 if the store has them, `highwater restore --topic TOPIC --as NEW` restores them. To repair the log, stop the node \
+                 and put the intact file back. The other records are intact, and new \
                  records are accepted. A follower cannot copy past the damage, so it stays out of sync until retention or \
                  `highwater topic trim` deletes the records up to there. If no intact record follows the damage when the node next \
                  starts, the partition stays offline"

@@ -135,10 +135,12 @@ pub struct UploadBacklog {
 impl Partition {
     /// Passes the replica its manifest pointer, the metadata entry that names the current list of its records
     /// in the object store. Evicts cached reads from the store unless the pointer describes a tiered log with
-    /// records.
+    /// records. Also evicts them if they may contain a placeholder for records that the store now has.
     pub(crate) fn apply_pointer(&self, pointer: ManifestPointer) {
+        let is_cache_outdated =
+            self.inspect(|replica, _| pointer.may_have_backfill_since(replica.pointer())).unwrap_or(false);
         self.apply_tier_input(ReplicaInput::Pointer(pointer));
-        if !pointer.is_tiered() || !pointer.has_records() {
+        if !pointer.is_tiered() || !pointer.has_records() || is_cache_outdated {
             self.evict_cold_cache();
         }
     }

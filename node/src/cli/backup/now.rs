@@ -145,7 +145,8 @@ fn check_nothing_is_lost(report: &Report) -> Result<(), CliError> {
     Err(CliError::new(format!(
         "the backup lacks records of {}, because the cluster had already lost them; it has all other records\n  \
          --skip-lost accepts the loss; it is reported for as long as the backup has those offsets\n  \
-         after you have repaired the files and restarted the node, `highwater backup now TOPIC --anew` uploads the records",
+         after you have repaired the files and restarted the node, a tiered topic uploads the records by itself; \
+         for a compacted or untiered one, run `highwater backup now TOPIC --anew`",
         format_name_list(&partitions)
     )))
 }

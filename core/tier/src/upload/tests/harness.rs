@@ -19,7 +19,7 @@ use highwater_core::ids::{
 };
 use highwater_core::machine::{Machine, Outbox};
 use highwater_core::replica::{
-    Acks, BackupRestorePolicy, LeaderAssignment, Producers, Replica, ReplicaEffect, ReplicaInput,
+    Acks, BackupRestorePolicy, LeaderAssignment, LostRange, Producers, Replica, ReplicaEffect, ReplicaInput,
     ReplicaRecovery, ReplicaReply, ReplicaSettings,
 };
 use highwater_core::retention::{RetentionLimits, SegmentSummary};
@@ -146,6 +146,8 @@ pub(super) struct UploadHarness {
     pub(super) now: Now,
     pub(super) is_store_offline: bool,
     pub(super) is_controller_offline: bool,
+    /// The offset of a damaged batch. A read that starts there reports and skips it, as a node's read does.
+    pub(super) undetected_damage: Option<Offset>,
     pub(super) failures: Vec<UploaderError>,
     pub(super) replies: Vec<ReplicaReply>,
     pub(super) store_request_count: usize,
@@ -181,6 +183,7 @@ impl UploadHarness {
             now: Now { mono: Instant::ZERO, wall: Timestamp(2_000) },
             is_store_offline: false,
             is_controller_offline: false,
+            undetected_damage: None,
             failures: Vec::new(),
             replies: Vec::new(),
             store_request_count: 0,
@@ -333,7 +336,11 @@ impl UploadHarness {
                     .expect("no name is used twice");
                 Ok(Bytes::new())
             }
-            UploaderTask::ReadLog { from, until, bytes_max } => {
+            UploaderTask::ReadLog { mut from, until, bytes_max } => {
+                if let Some(first) = self.undetected_damage.take_if(|damaged| *damaged == from) {
+                    from = first.plus(1);
+                    self.input(ReplicaInput::Damaged(LostRange { first, next: from }));
+                }
                 let mut batches = self.log.batches_between(from, until).peekable();
                 let first_bytes = batches.peek().map_or(0, |batch| batch.size_bytes());
                 let bytes = batches.flat_map(|batch| [batch.head(), batch.rest()].concat());

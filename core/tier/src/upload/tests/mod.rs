@@ -1,5 +1,6 @@
 //! Scenario tests of a replica and its uploader. The simulators cover injected faults and multiple replicas.
 
+mod backfill;
 mod damage;
 mod harness;
 
