@@ -8,8 +8,8 @@ use super::walk::{Next, Walk};
 use clap::Args;
 use highwater_broker::storage::disk::RealDisk;
 use highwater_broker::storage::log::{
-    IndexFile, IndexFileMatch, METADATA_FILE, RecoveryPoint, RecoveryPoints, SegmentLoss,
-    decode_partition_metadata,
+    IndexFile, IndexFileMatch, LOG_EXTENSION, METADATA_FILE, RecoveryPoint, RecoveryPoints, SegmentLoss,
+    decode_partition_metadata, parse_file_name, parse_swap_name,
 };
 use highwater_cli_common::Output;
 use highwater_cli_common::output::{align_right, bytes, count, progress, table, text};
@@ -261,7 +261,9 @@ impl Verify<'_> {
             };
             let cause = match walk.next().map_err(failed)? {
                 Next::End => {
-                    let Some((loss, end)) = loss.filter(|(_, end)| next < *end && !is_deleted) else {
+                    let Some((loss, end)) =
+                        loss.filter(|(loss, end)| loss.is_confirmed(next, *end) && !is_deleted)
+                    else {
                         hold(position, None, next, judged);
                         break;
                     };
@@ -308,8 +310,10 @@ impl Verify<'_> {
         judged: &mut LogVerdict,
     ) -> Option<IndexFile> {
         let path = segment.path.with_extension("index");
-        let bytes = std::fs::read(&path).ok().filter(|_| !self.is_live)?;
-        match IndexFile::parse(&bytes, progress.id?, segment.base) {
+        if self.is_live {
+            return None;
+        }
+        match read_index(segment, progress.id?) {
             IndexFileMatch::Own(index) => Some(index),
             IndexFileMatch::Foreign(other) if !is_last || self.was_clean => {
                 let cause =
@@ -437,6 +441,11 @@ fn human(path: &Path, verdict: &Verdict) -> String {
     out
 }
 
+fn read_index(segment: &Segment, id: TopicPartition) -> IndexFileMatch {
+    let bytes = std::fs::read(segment.path.with_extension("index")).unwrap_or_default();
+    IndexFile::parse(&bytes, id, segment.base)
+}
+
 /// Looks for records that are missing between `segment`, which had `len` bytes when it was opened, and the segment at
 /// `next_base`, while a broker is running. Its compaction also removes segments for a moment, so a loss counts only if
 /// the files show it before and after a listing in which no replacement is in progress.
@@ -447,8 +456,7 @@ fn find_lasting_loss(
     next_base: Offset,
 ) -> Option<SegmentLoss> {
     let find_loss = || {
-        let bytes = std::fs::read(segment.path.with_extension("index")).unwrap_or_default();
-        let index = match IndexFile::parse(&bytes, id, segment.base) {
+        let index = match read_index(segment, id) {
             IndexFileMatch::Own(index) => Some(index),
             IndexFileMatch::Foreign(_) | IndexFileMatch::Missing => None,
         };
@@ -459,8 +467,10 @@ fn find_lasting_loss(
     let mut has_next = false;
     for entry in std::fs::read_dir(segment.path.parent()?).ok()?.flatten() {
         let name = entry.file_name().to_string_lossy().into_owned();
-        let base = name.strip_suffix(".log").and_then(|base| base.parse().ok()).map(Offset);
-        if name.ends_with(".swap") || base.is_some_and(|base| segment.base < base && base < next_base) {
+        let base = parse_file_name(&name, LOG_EXTENSION);
+        if parse_swap_name(&name).is_some()
+            || base.is_some_and(|base| segment.base < base && base < next_base)
+        {
             return None;
         }
         has_next |= base == Some(next_base);

@@ -46,11 +46,12 @@ async fn create_orders(broker: &Broker) -> Client {
 }
 
 /// Makes `orders` a tiered topic, and waits until `store` has its records.
-fn upload_orders(broker: &Broker, store: &Path) {
+fn upload_orders(broker: &Broker, store: &Path, backup_flags: &[&str]) {
     Retry::within(PATIENCE).until("the records are not uploaded", || {
         let settings = ["--config", "remote.storage.enable=true", "--config", "retention.ms=-1"];
         highwater(broker, &[&["topic", "alter", "orders"][..], &settings].concat());
-        highwater(broker, &["backup", "now"]).0 == Some(0) && any_file_contains(store, b"third")
+        highwater(broker, &[&["backup", "now"][..], backup_flags].concat()).0 == Some(0)
+            && any_file_contains(store, b"third")
     });
 }
 
@@ -77,7 +78,7 @@ async fn the_object_store_replaces_the_damaged_records_of_a_tiered_topic() {
         Serve::at(data.path()).set(&format!("highwater.tiering.url=file://{}", store.path().display()));
     let broker = serve.start();
     create_orders(&broker).await;
-    upload_orders(&broker, store.path());
+    upload_orders(&broker, store.path(), &[]);
     broker.stop_cleanly();
     overwrite_value(&data.path().join("orders-0"), b"second");
 
@@ -104,7 +105,7 @@ async fn a_search_by_time_does_not_skip_damaged_records() {
             client.produce("orders", 0, batch.build().bytes().clone()).await.unwrap();
         }
         if is_tiered {
-            upload_orders(&broker, store.path());
+            upload_orders(&broker, store.path(), &[]);
         }
         broker.stop_cleanly();
         overwrite_value(&data.path().join("orders-0"), b"second");
@@ -124,22 +125,48 @@ async fn a_search_by_time_does_not_skip_damaged_records() {
     }
 }
 
-#[tokio::test]
-async fn a_segment_can_be_put_back_after_the_index_before_it_was_rebuilt() {
-    let data = tempfile::tempdir().unwrap();
-    let serve = Serve::at(data.path()).set("highwater.segment.bytes.min=1024");
+const SECOND_SEGMENT: &str = "orders-0/00000000000000000001.log";
+
+/// Creates the topic `orders` with three segments of one record each, and stops the node.
+async fn create_three_segments(serve: Serve) -> Serve {
+    let serve = serve.set("highwater.segment.bytes.min=1024");
     let broker = serve.start();
     let client = Client::connect(broker.address()).await;
     client.create_topic("orders", 1, &[("segment.bytes", "1024"), ("retention.ms", "-1")]).await;
-    for _ in 0..3 {
-        client.append("orders", 0, &[&[b'x'; 900]]).await.unwrap();
+    for value in ["first", "other", "third"] {
+        client.append("orders", 0, &[value.repeat(180).as_bytes()]).await.unwrap();
     }
     broker.stop_cleanly();
-    let segment = data.path().join("orders-0/00000000000000000001.log");
+    serve
+}
+
+/// Returns whether `log verify` reports the loss of the second segment. Panics if it fails for another reason.
+fn verify_reports_loss(data: &Path, flags: &[&str]) -> bool {
+    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_highwater"));
+    let output = command.args(["log", "verify"]).args(flags).arg(data).output().unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    let is_reported = text.contains("the records before offset 2 are lost");
+    assert_ne!(output.status.success(), is_reported, "{text}");
+    is_reported
+}
+
+#[tokio::test]
+async fn a_segment_that_is_lost_with_the_index_before_it_is_reported_until_it_is_put_back() {
+    let data = tempfile::tempdir().unwrap();
+    let serve = create_three_segments(Serve::at(data.path())).await;
+    std::fs::remove_file(data.path().join("orders-0/00000000000000000000.index")).unwrap();
+    assert!(!verify_reports_loss(data.path(), &[]));
+    let segment = data.path().join(SECOND_SEGMENT);
     let intact = std::fs::read(&segment).unwrap();
     std::fs::remove_file(&segment).unwrap();
-    std::fs::remove_file(data.path().join("orders-0/00000000000000000000.index")).unwrap();
-    serve.start().stop_cleanly();
+    // The first start must not rebuild an index that hides the loss.
+    for _ in 0..2 {
+        assert!(verify_reports_loss(data.path(), &[]));
+        let broker = serve.start();
+        broker.says(LOSS_REPORT);
+        assert!(verify_reports_loss(data.path(), &["--live"]));
+        broker.stop_cleanly();
+    }
 
     std::fs::write(&segment, intact).unwrap();
     let broker = serve.start();
@@ -148,26 +175,35 @@ async fn a_segment_can_be_put_back_after_the_index_before_it_was_rebuilt() {
 }
 
 #[tokio::test]
+async fn a_segment_that_is_put_back_into_a_tiered_topic_survives_local_retention() {
+    let data = tempfile::tempdir().unwrap();
+    let store = tempfile::tempdir().unwrap();
+    let url = format!("highwater.tiering.url=file://{}", store.path().display());
+    let serve = create_three_segments(Serve::at(data.path())).await.set(&url);
+    let segment = data.path().join(SECOND_SEGMENT);
+    let intact = std::fs::read(&segment).unwrap();
+    std::fs::remove_file(&segment).unwrap();
+    let broker = serve.start();
+    upload_orders(&broker, store.path(), &["--skip-lost"]);
+    broker.stop_cleanly();
+    assert!(!any_file_contains(store.path(), b"otherother"));
+
+    std::fs::write(&segment, intact).unwrap();
+    let broker = serve.start();
+    highwater(&broker, &["topic", "alter", "orders", "--config", "local.retention.bytes=1"]);
+    Retry::within(PATIENCE).until("local retention does not delete the segment", || !segment.exists());
+    let (code, output) = highwater(&broker, &["consume", "orders", "--from", "earliest"]);
+    assert!(code == Some(0) && output.lines().count() == 3, "{code:?}: {output}");
+    assert_eq!(highwater(&broker, &["backup", "now"]).0, Some(0));
+}
+
+#[tokio::test]
 async fn log_verify_finds_a_removed_segment_while_the_node_runs() {
     let data = tempfile::tempdir().unwrap();
-    let serve = Serve::at(data.path()).set("highwater.segment.bytes.min=1024");
-    let broker = serve.start();
-    let client = Client::connect(broker.address()).await;
-    client.create_topic("orders", 1, &[("segment.bytes", "1024"), ("retention.ms", "-1")]).await;
-    for _ in 0..3 {
-        client.append("orders", 0, &[&[b'x'; 900]]).await.unwrap();
-    }
-    broker.stop_cleanly();
-    let _broker = serve.start();
-    let verify = || {
-        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_highwater"));
-        command.args(["log", "verify", "--live"]).arg(data.path()).output().unwrap()
-    };
-    assert!(verify().status.success());
-    std::fs::remove_file(data.path().join("orders-0/00000000000000000001.log")).unwrap();
-    let output = verify();
-    let text = String::from_utf8_lossy(&output.stdout);
-    assert!(!output.status.success() && text.contains("the records before offset 2 are lost"), "{text}");
+    let _broker = create_three_segments(Serve::at(data.path())).await.start();
+    assert!(!verify_reports_loss(data.path(), &["--live"]));
+    std::fs::remove_file(data.path().join(SECOND_SEGMENT)).unwrap();
+    assert!(verify_reports_loss(data.path(), &["--live"]));
 }
 
 /// The Java consumer does not fetch a corrupt batch again. It stays connected, or its application exits.

@@ -124,8 +124,9 @@ impl Log {
         if !self.active().should_roll(header, &self.config, now) {
             return Ok(false);
         }
-        // A segment starts where the previous one ends. A gap remains only after a jump in offsets that is too
-        // large for one segment.
+        // A segment starts where the last batch ends, so that recovery can treat a gap between segments as a loss.
+        // A gap remains only after a jump in offsets that is too large for one segment.
+        let end = self.active().batches_end;
         let is_offset_jump = header.last_offset().0 - end.0 > i64::from(i32::MAX);
         self.roll_to(if is_offset_jump { header.base_offset } else { end }, now)?;
         Ok(true)

@@ -1,9 +1,15 @@
 //! Detects the records that are missing between two segments, for recovery and for `highwater log verify`.
 //!
-//! A gap in the offsets proves no loss, because a follower copies the gaps of a compacted log, and can be
-//! truncated into one. The evidence is the last entry of a sealed segment's index, which records the segment's size
-//! and end offset. An index is never guaranteed to be current, so callers also check that the segment's batches end
-//! before the next segment starts.
+//! Compacted logs and mirrors have gaps in their offsets, but those lie inside segments: a new segment starts where the
+//! last batch ends, and compaction retains the last batch of each segment that it writes. A gap between two segments is
+//! therefore a loss, with two exceptions:
+//!
+//! - The log has skipped more offsets than one segment can span.
+//! - The index of the earlier segment was sealed with the gap. Releases up to 0.1.5 rolled such a segment after a
+//!   truncation into a gap.
+//!
+//! The last entry of that index also shows which file has lost records. An index is never guaranteed to be current, so
+//! callers [confirm](SegmentLoss::is_confirmed) a suspected loss with the segment's batches.
 
 use super::LogDamage;
 use super::error::{Corruption, LogError};
@@ -14,6 +20,7 @@ use super::segment::{LOG_EXTENSION, file_name};
 use super::verification::{DamagedRange, hole_at};
 use highwater_core::guard;
 use highwater_core::ids::Offset;
+use std::cmp::Ordering;
 use std::path::Path;
 
 /// The way in which the records before a segment were lost.
@@ -23,6 +30,13 @@ pub enum SegmentLoss {
     Shortened,
     /// At least one segment file was removed.
     Removed,
+    /// One of the above. The previous segment's index, which would show which one, is missing or incomplete.
+    Unindexed,
+}
+
+/// Whether one segment could span the offsets from `base` up to `end`, and there are any.
+fn could_be_a_segment(base: Offset, end: Offset) -> bool {
+    (1..=i64::from(i32::MAX)).contains(&(end.0 - base.0))
 }
 
 impl SegmentLoss {
@@ -33,24 +47,32 @@ impl SegmentLoss {
         if len == 0 {
             return Some(Self::Shortened);
         }
-        let entry = last_entry?;
-        let indexed_len = u64::from(entry.position);
-        let missing = next_base.0 - entry.base_offset.0;
-        // A log may legitimately skip more offsets than one segment can span.
-        let could_be_a_segment = (1..=i64::from(i32::MAX)).contains(&missing);
-        if indexed_len > len && missing >= 0 {
-            Some(Self::Shortened)
-        } else {
-            (indexed_len == len && could_be_a_segment).then_some(Self::Removed)
+        let Some(entry) = last_entry.filter(|entry| entry.base_offset <= next_base) else {
+            return Some(Self::Unindexed);
+        };
+        match u64::from(entry.position).cmp(&len) {
+            Ordering::Greater => Some(Self::Shortened),
+            Ordering::Equal => could_be_a_segment(entry.base_offset, next_base).then_some(Self::Removed),
+            Ordering::Less => Some(Self::Unindexed),
+        }
+    }
+
+    /// Whether records are really lost, given that the earlier segment's batches end at `end`.
+    pub fn is_confirmed(self, end: Offset, next_base: Offset) -> bool {
+        match self {
+            Self::Shortened | Self::Removed => end < next_base,
+            Self::Unindexed => could_be_a_segment(end, next_base),
         }
     }
 
     /// Describes the loss of the offsets from `offset` up to `next_base`. They follow the `len` bytes of the segment
     /// file at `path`.
     pub fn to_corruption(self, path: &Path, len: u64, offset: Offset, next_base: Offset) -> Corruption {
+        let missing_file = path.with_file_name(file_name(offset, LOG_EXTENSION));
         let (path, position, what) = match self {
             Self::Shortened => (path.to_owned(), len, "was shortened"),
-            Self::Removed => (path.with_file_name(file_name(offset, LOG_EXTENSION)), 0, "is missing"),
+            Self::Removed => (missing_file, 0, "is missing"),
+            Self::Unindexed => (missing_file, 0, "is missing, or the one before it was shortened"),
         };
         let cause = format!("the file {what}, so the records before offset {next_base} are lost");
         Corruption { path, position, offset, cause }
@@ -58,13 +80,17 @@ impl SegmentLoss {
 }
 
 impl LogRecovery<'_> {
-    /// Returns the loss that the index shows between the segment at `base` and the one at `next_base`.
+    /// Returns the loss that the index shows, or cannot rule out, between the segment at `base` and the one at `next_base`.
     pub(super) fn find_loss(&self, (base, len): (Offset, u64), next_base: Offset) -> Option<SegmentLoss> {
-        // Stale entries may follow the index's real end, so also try the last entry within the file.
-        let loss = [u64::MAX, len].into_iter().find_map(|position_max| {
+        let detect = |position_max| {
             let last_entry = self.load_index(base, position_max).and_then(|index| index.last());
             SegmentLoss::detect(len, last_entry, next_base)
-        });
+        };
+        let loss = match detect(u64::MAX) {
+            // Stale entries may follow the index's real end, so also try the last entry within the file.
+            Some(SegmentLoss::Unindexed) => detect(len),
+            loss => loss,
+        };
         if guard!(SealedSegmentComplete, loss.is_none()) { None } else { loss }
     }
 
@@ -83,7 +109,7 @@ impl LogRecovery<'_> {
     ) -> Result<(), LogError> {
         let len = scan.position;
         let is_already_reported = hole_at(&file.verification().holes(), len.saturating_sub(1)).is_some();
-        if scan.end >= next_base || is_already_reported {
+        if !loss.is_confirmed(scan.end, next_base) || is_already_reported {
             return Ok(());
         }
         let corruption = loss.to_corruption(&file.path(), len, scan.end, next_base);

@@ -343,7 +343,7 @@ impl IndexFile {
     }
 
     /// Looks for records that are missing between a segment of `len` bytes, whose index is `index`, and the segment
-    /// that starts at `next_base`. They are lost if the segment's batches end before `next_base`.
+    /// that starts at `next_base`. The caller must [confirm](SegmentLoss::is_confirmed) the loss.
     pub fn find_loss(index: Option<&Self>, len: u64, next_base: Offset) -> Option<SegmentLoss> {
         SegmentLoss::detect(len, index.and_then(|index| index.last_entry), next_base)
     }

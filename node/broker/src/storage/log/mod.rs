@@ -93,7 +93,7 @@ pub use removal::DeletedLog;
 pub use scan::{BatchFault, HeaderIter, LocatedBatch};
 pub(crate) use scrub::SegmentScrub;
 pub use search::{BatchSearch, BatchSearchResult};
-pub use segment::{LogContext, SegmentStats};
+pub use segment::{LOG_EXTENSION, LogContext, SegmentStats, parse_file_name, parse_swap_name};
 pub(crate) use time_search::LogAccess;
 
 use crate::storage::disk::OpId;

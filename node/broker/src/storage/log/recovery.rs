@@ -114,7 +114,7 @@ struct SegmentExtent {
     len: u64,
     next_base: Option<Offset>,
     later_bytes: u64,
-    /// The loss that the index shows before the next segment, which the scan has yet to confirm.
+    /// The suspected loss before the next segment, which the scan has yet to confirm.
     loss: Option<SegmentLoss>,
 }
 
@@ -417,10 +417,12 @@ impl LogRecovery<'_> {
             };
             let mut scan = match loss {
                 // The index file is the evidence of the loss, so this scan must not modify it.
-                Some(_) => {
+                Some(SegmentLoss::Shortened | SegmentLoss::Removed) => {
                     self.scan_from_index(base, len, point.flushed, epoch, file, self.new_index(base))?
                 }
-                None => self.scan_segment(base, extent, point.flushed, epoch, file, index_tracker)?,
+                Some(SegmentLoss::Unindexed) | None => {
+                    self.scan_segment(base, extent, point.flushed, epoch, file, index_tracker)?
+                }
             };
             report.bytes_read += scan.bytes_read;
             let Some(fault) = scan.fault.clone().or_else(|| self.check_gap(&scan, next_base, point)) else {
@@ -472,7 +474,7 @@ impl LogRecovery<'_> {
         index_tracker: IndexRebuildTracker<'_>,
     ) -> Result<SegmentScan, LogError> {
         let required_end = next_base.map_or(flushed, |next| next.min(flushed));
-        // An index that was rebuilt while the next segment was missing extends over that segment's offsets.
+        // An index that an earlier release rebuilt while the next segment was missing extends over that segment.
         let fits = |index: &SegmentIndex| {
             index.last().zip(next_base).is_none_or(|(last, next)| last.base_offset <= next)
         };

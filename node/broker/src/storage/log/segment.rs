@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// The file extension of a segment's record batches.
-pub(super) const LOG_EXTENSION: &str = "log";
+pub const LOG_EXTENSION: &str = "log";
 /// Extension of a segment's index.
 pub(super) const INDEX_EXTENSION: &str = "index";
 
@@ -33,7 +33,7 @@ pub(super) fn file_name(base: Offset, extension: &str) -> String {
 }
 
 /// Parses the base offset from a segment file name. Returns `None` if the name has another format or extension.
-pub(super) fn parse_file_name(name: &str, extension: &str) -> Option<Offset> {
+pub fn parse_file_name(name: &str, extension: &str) -> Option<Offset> {
     let digits = name.strip_suffix(extension)?.strip_suffix('.')?;
     if digits.len() != 20 || !digits.bytes().all(|b| b.is_ascii_digit()) {
         return None;
@@ -47,7 +47,7 @@ pub(super) fn swap_name(base: Offset, end: Offset) -> String {
 }
 
 /// Parses the base and end offsets from the name of a compaction swap file.
-pub(super) fn parse_swap_name(name: &str) -> Option<(Offset, Offset)> {
+pub fn parse_swap_name(name: &str) -> Option<(Offset, Offset)> {
     let (base, end) = name.strip_suffix(SWAP_EXTENSION)?.strip_suffix('.')?.split_once('-')?;
     Some((Offset(base.parse().ok()?), Offset(end.parse().ok()?)))
 }
@@ -97,6 +97,8 @@ pub struct SegmentStats {
 pub(super) struct Segment {
     pub(super) base: Offset,
     pub(super) end: Offset,
+    /// The offset after the active segment's last batch. It is below `end` after a truncation into a gap.
+    pub(super) batches_end: Offset,
     pub(super) size: u64,
     pub(super) file: Arc<SegmentFile>,
     pub(super) index: SegmentIndex,
@@ -155,6 +157,7 @@ impl Segment {
         Self {
             base,
             end,
+            batches_end: end,
             size,
             file,
             index,
@@ -245,6 +248,7 @@ impl Segment {
             self.index.observe(self.size, header);
             self.size += header.size_bytes() as u64;
             self.end = header.next_offset();
+            self.batches_end = self.end;
             self.first_timestamp.get_or_insert(header.max_timestamp);
         }
         writeback.record_append(bytes);
@@ -386,7 +390,8 @@ impl Segment {
         if position == 0 {
             self.first_timestamp = None;
         }
-        self.reindex()
+        self.batches_end = self.reindex()?;
+        Ok(self.batches_end)
     }
 
     /// Adds the batches after the last index entry to the index again, after a truncation. Returns the offset

@@ -1,9 +1,10 @@
 //! Tests of logs with a damaged range.
 
-use super::{LogFixture, batch, fill, read_offsets, small_segments};
+use super::{LogFixture, append_batch, batch, fill, read_offsets, small_segments};
 use highwater_broker::storage::log::{Log, LogError};
 use highwater_core::batch::Codec;
 use highwater_core::ids::Offset;
+use highwater_core::time::Timestamp;
 
 /// Plans a read from `from` to the log end, and verifies its batches as a fetch does.
 fn verified_read(log: &Log, from: i64) -> Result<(), LogError> {
@@ -77,5 +78,49 @@ fn a_log_that_was_deleted_before_a_crash_can_be_created_again() {
         fixture.crash(log);
 
         assert_eq!(fixture.open().0.end(), Offset(0));
+    }
+}
+
+/// Writes a log with gaps, as a mirror or the follower of a compacted log does, with one batch in each segment. Closes
+/// it, and removes its indexes. Returns the offsets of its records.
+fn write_sparse_log_without_indexes(fixture: &mut LogFixture) -> [i64; 5] {
+    const FAR: i64 = 1 << 40;
+    fixture.config.segment_bytes = 100;
+    let (mut log, _) = fixture.open();
+    let append_at =
+        |log: &mut Log, offset| append_batch(log, &batch(Offset(offset), 0, &[0], Codec::None)).unwrap();
+    append_at(&mut log, 0);
+    append_at(&mut log, 10);
+    // This batch shares its segment, so that the truncation leaves a full segment that ends in a gap.
+    log.reconfigure(small_segments());
+    append_at(&mut log, 20);
+    log.reconfigure(fixture.config.clone());
+    assert_eq!(log.truncate_to(Offset(15), Timestamp(0)).unwrap(), Offset(15));
+    for offset in [15, 30, FAR] {
+        append_at(&mut log, offset);
+    }
+    fixture.close(log);
+    for name in fixture.files().iter().filter(|name| name.ends_with(".index")) {
+        std::fs::remove_file(fixture.file(name)).unwrap();
+    }
+    [0, 10, 15, 30, FAR]
+}
+
+#[test]
+fn legitimate_gaps_are_no_loss_even_without_indexes() {
+    let mut fixture = LogFixture::new(small_segments());
+    let offsets = write_sparse_log_without_indexes(&mut fixture);
+    let (log, _) = fixture.open();
+    assert_eq!(read_offsets(&log, 0, 1 << 20, i64::MAX), offsets);
+}
+
+#[test]
+fn a_removed_segment_is_noticed_among_legitimate_gaps_without_indexes() {
+    let mut fixture = LogFixture::new(small_segments());
+    write_sparse_log_without_indexes(&mut fixture);
+    std::fs::remove_file(fixture.file("00000000000000000001.log")).unwrap();
+    for _ in 0..2 {
+        let error = fixture.try_open().unwrap_err();
+        assert!(matches!(&error, LogError::Corrupt(lost) if lost.offset == Offset(1)), "{error}");
     }
 }

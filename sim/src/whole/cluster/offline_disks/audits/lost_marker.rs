@@ -89,8 +89,17 @@ impl DisasterRun<'_> {
     ) -> Option<()> {
         let mut unreadable = open_offsets(&files.batches().expect("the log exists"), segment.offsets.start);
         unreadable.extend(segment.offsets.clone());
+        let sealed = files.sealed_segments().expect("the log exists");
+        let previous =
+            sealed.iter().rfind(|other| other.path < segment.path).expect("the first segment stays");
         let contents = edit::read(self.cluster.machines[index].disk(), &segment.path);
         files.remove_segment_with_aborted_index(segment).expect("both files exist");
+        if self.rng.happens(500) {
+            // Without the index of the previous segment, only the names of the files show the loss.
+            let disk = self.cluster.machines[index].disk();
+            edit::truncate(disk, &previous.path.with_extension("index"), 0)
+                .expect("a sealed segment has an index");
+        }
         self.cluster.record_damaged_last_copy(index, ledger.topic.key(0));
         // The second start must not rely on a checkpoint that hides the unknown outcomes.
         for _ in 0..2 {
