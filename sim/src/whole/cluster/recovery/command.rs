@@ -13,8 +13,10 @@ use crate::whole::network::SimDial;
 use highwater_broker::controller::rescue_command::{
     RescueCommand, RescueCommandError, RescueMode, RescueReport,
 };
+use highwater_broker::storage::disk::Disk;
 use highwater_core::batch::crc32c;
 use highwater_core::ids::{BrokerId, DirectoryId, Offset};
+use std::path::Path;
 use std::sync::Arc;
 
 /// The number of records at the end of a metadata log that usually lie above its stored recovery point.
@@ -51,7 +53,7 @@ impl RecoveryRun<'_> {
         Survivor {
             id,
             data_dir: DataDirSummary::read(disk, id),
-            metadata: StoredMetadata::read(disk).replay_all(),
+            metadata: StoredMetadata::read(disk).replay_all().or_set_aside(disk),
         }
     }
 
@@ -65,7 +67,7 @@ impl RecoveryRun<'_> {
     ) -> Survivor {
         let id = self.id(index);
         let data_dir = DataDirSummary::read(disk, id);
-        let metadata = StoredMetadata::read(disk).damage(damage, from, &mut self.rng);
+        let metadata = StoredMetadata::read(disk).damage(damage, from, &mut self.rng).or_set_aside(disk);
         let end = metadata.image.offset();
         self.cluster
             .world
@@ -225,10 +227,21 @@ impl RecoveryRun<'_> {
             let survivor = self.damage(index, &copy, *damage, Offset::ZERO);
             self.execute(index, &copy, RescueMode::Force, &survivor, lost).await?;
         }
+        self.audit_set_aside_copy(index, lost).await?;
         // After a reboot, opening the log would take a damaged epoch near its end for a torn write.
         let copy = disk::reboot_without_loss(&self.copy_disk(&self.disk(index)));
         let tail_start = self.inspect(index, &copy).metadata.image.offset().plus(-TAIL_RECORDS);
         let survivor = self.damage(index, &copy, MetadataDamage::LeaderEpoch, tail_start);
+        self.execute(index, &copy, RescueMode::Force, &survivor, lost).await.map(drop)
+    }
+
+    /// Recovers the quorum on a copy of the disk at `index` that has lost its metadata log, but has an earlier log that
+    /// the node had set aside.
+    async fn audit_set_aside_copy(&mut self, index: usize, lost: &LostQuorum) -> Option<()> {
+        let copy = self.copy_disk(&self.disk(index));
+        let set_aside = Path::new(DATA_DIR).join("metadata.99-damaged");
+        copy.rename(&disk::metadata_dir(), &set_aside).expect("the disk has a metadata log and no faults");
+        let survivor = self.inspect(index, &copy);
         self.execute(index, &copy, RescueMode::Force, &survivor, lost).await.map(drop)
     }
 

@@ -73,7 +73,7 @@ struct StoredBatch {
     batch: LogBatch,
 }
 
-/// The intact metadata files of a disk.
+/// The intact snapshots and batches in the directory of a metadata log.
 #[derive(Debug)]
 pub(super) struct StoredMetadata {
     disk: SimDisk,
@@ -83,8 +83,12 @@ pub(super) struct StoredMetadata {
 
 impl StoredMetadata {
     pub(super) fn read(disk: &SimDisk) -> Self {
+        Self::read_dir(disk, &disk::metadata_dir())
+    }
+
+    fn read_dir(disk: &SimDisk, dir: &Path) -> Self {
         let mut batches = Vec::new();
-        for path in disk::files(disk, &disk::metadata_dir(), SEGMENT_SUFFIX) {
+        for path in disk::files(disk, dir, SEGMENT_SUFFIX) {
             let mut position = 0;
             for batch in LogBatch::split(disk::read(disk, &path)).flatten() {
                 let size = batch.bytes.len() as u64;
@@ -92,11 +96,7 @@ impl StoredMetadata {
                 position += size;
             }
         }
-        Self {
-            disk: disk.clone(),
-            snapshots: disk::files(disk, &disk::metadata_dir(), SNAPSHOT_SUFFIX),
-            batches,
-        }
+        Self { disk: disk.clone(), snapshots: disk::files(disk, dir, SNAPSHOT_SUFFIX), batches }
     }
 
     /// Returns all metadata of the disk, committed or not.
@@ -196,6 +196,22 @@ impl StoredMetadata {
 }
 
 impl ReadableMetadata {
+    /// Returns these metadata, or those of a damaged log that the node has set aside on `disk` if they reach further.
+    pub(super) fn or_set_aside(mut self, disk: &SimDisk) -> Self {
+        let is_metadata = |dir: &&PathBuf| {
+            dir.file_name().is_some_and(|name| name.to_string_lossy().starts_with("metadata."))
+        };
+        for dir in disk::retained_logs(disk).iter().filter(is_metadata) {
+            let mut stored = StoredMetadata::read_dir(disk, dir);
+            stored.snapshots.retain(|path| is_snapshot_intact(disk, path));
+            let copy = stored.replay_all();
+            if copy.image.offset() > self.image.offset() {
+                self = Self { is_damaged: true, ..copy };
+            }
+        }
+        self
+    }
+
     /// Returns the metadata records of `batch`, and adopts its epoch and any voter set in it.
     fn decode(&mut self, batch: &LogBatch) -> Vec<Record> {
         self.epoch = batch.header.leader_epoch.0;
@@ -209,6 +225,12 @@ impl ReadableMetadata {
         }
         Vec::new()
     }
+}
+
+/// Whether all batches of the snapshot are valid, and the last one is its footer.
+fn is_snapshot_intact(disk: &SimDisk, path: &Path) -> bool {
+    let batches: Result<Vec<_>, _> = LogBatch::split(disk::read(disk, path)).collect();
+    matches!(batches.as_deref(), Ok([_, .., last]) if last.header.attributes.is_control())
 }
 
 /// Parses the end offset in the name of a snapshot.
