@@ -30,8 +30,7 @@ impl LoadingTransactions {
     pub fn take_markers(&mut self, producers: &Producers) -> Vec<CoordinatorLogEntry> {
         let mut markers = Vec::new();
         self.0.retain(|id, batch| {
-            let open_since = producers.get(*id).and_then(|producer| producer.open_transaction);
-            let is_open = open_since.is_some_and(|first| first <= batch.base_offset);
+            let is_open = producers.is_in_open_transaction(batch);
             if !is_open {
                 let aborted = producers.aborted().overlapping(batch.base_offset, batch.next_offset());
                 let outcome = if AbortedBatches::from_transactions(&aborted).contains(batch) {

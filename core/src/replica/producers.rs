@@ -333,10 +333,15 @@ impl Producers {
         &self.undecided
     }
 
+    /// Whether `batch` belongs to a transaction that has no marker yet.
+    pub(crate) fn is_in_open_transaction(&self, batch: &BatchHeader) -> bool {
+        let open_since = self.get(batch.producer_id).and_then(|producer| producer.open_transaction);
+        batch.attributes.is_transactional() && open_since.is_some_and(|first| first <= batch.base_offset)
+    }
+
     /// Records `batch` as undecided if it belongs to an open transaction.
     pub(super) fn mark_undecided_if_open(&mut self, batch: &BatchHeader) {
-        let open_since = self.get(batch.producer_id).and_then(|producer| producer.open_transaction);
-        if batch.attributes.is_transactional() && open_since.is_some_and(|first| first <= batch.base_offset) {
+        if self.is_in_open_transaction(batch) {
             self.undecided.add(LostRange { first: batch.base_offset, next: batch.next_offset() });
         }
     }

@@ -159,19 +159,16 @@ impl Partition {
     ) -> Result<Option<ReadPlan>, Box<dyn std::error::Error>> {
         let plan = self.read_with_retry(|| {
             self.with_replica_and_log(|replica, log| {
+                // The plan is empty if `offset` itself is unreadable.
                 let lost = replica.first_unreadable_range(*offset, Isolation::ReadCommitted);
-                let gap = lost.map(|lost| lost.first);
-                if gap.is_some_and(|gap| gap <= *offset) {
-                    return Ok(None);
-                }
-                log.read(*offset, log.config().step_bytes, gap.unwrap_or(end).min(end), true).map(Some)
+                log.read(*offset, log.config().step_bytes, lost.map_or(end, |lost| lost.first.min(end)), true)
             })
-            .map(|plan| plan.and_then(|plan| plan.iter().try_for_each(ReadPlan::check).map(|()| plan)))
+            .map(|plan| plan.and_then(|plan| plan.check().map(|()| plan)))
             .map_err(ErrorCode::from)
         });
         let plan =
             plan.map_err(|code| format!("the log cannot be read at offset {offset}: {}", code.name()))?;
-        if let Some(plan) = plan.filter(|plan| plan.bytes > 0) {
+        if plan.bytes > 0 {
             return Ok(Some(plan));
         }
         let lost = self.with_replica_and_log(|replica, _| {
