@@ -194,8 +194,10 @@ pub struct OngoingFailure {
     pub reason: String,
 }
 
-/// The end of the reason for a copy's lost records. It identifies such a failure, because a report's encoding, which
-/// older releases must decode, has no field for it.
+/// The phrase that identifies a failure as a copy's lost records. It is part of the wire format and must not change,
+/// because a report's encoding, which older releases must decode, has no field for the kind of a failure.
+const LOST_RECORDS_MARKER: &str = " of the copy are lost on this cluster's disk";
+
 const LOST_RECORDS_ADVICE: &str = ". Put the files back, or accept the loss with `highwater mirror failover`. If the source \
                                    still has every record that you need, `highwater topic delete` drops this entire copy, \
                                    and the mirror copies the topic anew";
@@ -205,16 +207,13 @@ impl OngoingFailure {
     /// then retire the only intact log.
     pub(crate) fn lost_records(lost: LostRange, since: Timestamp) -> Self {
         let last = lost.next.plus(-1);
-        let reason = format!(
-            "offsets {} to {last} of the copy are lost on this cluster's disk{LOST_RECORDS_ADVICE}",
-            lost.first
-        );
+        let reason = format!("offsets {} to {last}{LOST_RECORDS_MARKER}{LOST_RECORDS_ADVICE}", lost.first);
         Self { since, reason }
     }
 
     /// Returns the description of the copy's lost records, without the advice, if they are the cause of this failure.
     pub fn loss(&self) -> Option<&str> {
-        self.reason.strip_suffix(LOST_RECORDS_ADVICE)
+        self.reason.find(LOST_RECORDS_MARKER).map(|start| &self.reason[..start + LOST_RECORDS_MARKER.len()])
     }
 
     /// Records another failed attempt in `failure`, keeping the time of the first attempt. Returns `true` if
