@@ -265,7 +265,7 @@ impl LocalReplicas {
                     topic = %topic.name,
                     partition = id.partition.0,
                     %error,
-                    "the partition stays offline"
+                    "the partition stays offline on this node until its log is repaired or fetched from another replica"
                 );
                 if error.is_corruption() && self.has_last_copy(id) {
                     tracing::error!(

@@ -4,6 +4,7 @@ use super::TIMEOUT_MS;
 use crate::CliError;
 use crate::client::Client;
 use crate::configs::advice;
+use highwater_client::ClientError;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     CreatableTopic, CreatableTopicConfig, CreatableTopicResult, CreateTopicsRequest,
@@ -41,13 +42,20 @@ pub struct CreatedTopic {
     replication_factor: Option<i16>,
 }
 
+const UNKNOWN_OUTCOME: &str = "may or may not have been created (see `highwater topic list`)";
+
 /// Returns those that were created, and why each of the others was not.
 pub async fn create(
     cluster: &Client,
     wanted: &NewTopics,
 ) -> Result<(Vec<CreatedTopic>, Vec<String>), CliError> {
     let answer = cluster.send_to_controller(&request(wanted)).await;
-    let answer = answer.map_err(|error| CliError::call("no topic was created", &error))?;
+    let answer = answer.map_err(|error| match error {
+        ClientError::Io(_) | ClientError::TimedOut | ClientError::Closed => {
+            CliError::call(format!("the topics {UNKNOWN_OUTCOME}"), &error)
+        }
+        _ => CliError::call("no topic was created", &error),
+    })?;
     let mut created = Vec::new();
     let mut failures = Vec::new();
     for result in answer.topics {
@@ -57,7 +65,10 @@ pub async fn create(
                 created.push(CreatedTopic::new(&result, false));
             }
             code => {
-                let what = format!("topic {} was not created", result.name);
+                // A controller that times out or loses its leadership may still commit the records that it has appended.
+                let is_unknown = matches!(code, ErrorCode::RequestTimedOut | ErrorCode::NotController);
+                let outcome = if is_unknown { UNKNOWN_OUTCOME } else { "was not created" };
+                let what = format!("topic {} {outcome}", result.name);
                 let error = CliError::refused(what, code, result.error_message);
                 failures.push(format!("{error}{}", advice("topic", code)));
             }
