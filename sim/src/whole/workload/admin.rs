@@ -5,11 +5,11 @@ use super::reading::{EARLIEST, list_offset};
 use crate::whole::client::{RequestTarget, SimClient, TopicInfo};
 use highwater_core::batch::{BatchBuilder, Codec};
 use highwater_protocol::messages::{
-    CreatableTopic, CreatableTopicConfig, CreateTopicsRequest, DeleteRecordsPartition, DeleteRecordsRequest,
-    DeleteRecordsTopic, DeleteTopicState, DeleteTopicsRequest, FetchPartition, FetchRequest, FetchTopic,
-    IncrementalAlterConfigsRequest, IncrementalAlterConfigsRequestAlterableConfig,
-    IncrementalAlterConfigsRequestResource, MetadataRequest, MetadataRequestTopic, MetadataResponseTopic,
-    PartitionProduceData, ProduceRequest, TopicProduceData,
+    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
+    DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic, DeleteTopicState, DeleteTopicsRequest,
+    FetchPartition, FetchRequest, FetchTopic, IncrementalAlterConfigsRequest,
+    IncrementalAlterConfigsRequestAlterableConfig, IncrementalAlterConfigsRequestResource, MetadataRequest,
+    MetadataRequestTopic, MetadataResponseTopic, PartitionProduceData, ProduceRequest, TopicProduceData,
 };
 use highwater_protocol::{ErrorCode, Uuid};
 
@@ -39,6 +39,25 @@ pub async fn create(
         ..Default::default()
     };
     create_with(client, topic, partitions).await
+}
+
+/// Returns the specification of a topic with one partition on `broker_ids`. It has small segments, accepts writes with one
+/// in-sync replica, and also has `extra_configs`.
+pub fn single_partition_topic(
+    name: &str,
+    broker_ids: Vec<i32>,
+    extra_configs: &[(&str, &str)],
+) -> CreatableTopic {
+    let configs = [("min.insync.replicas", "1"), ("segment.bytes", "1024")].iter().chain(extra_configs);
+    CreatableTopic {
+        name: name.into(),
+        num_partitions: -1,
+        replication_factor: -1,
+        assignments: vec![CreatableReplicaAssignment { partition_index: 0, broker_ids }],
+        configs: configs
+            .map(|&(name, value)| CreatableTopicConfig { name: name.into(), value: Some(value.into()) })
+            .collect(),
+    }
 }
 
 /// Creates `topic`, retrying until it exists. Unlike [`create`], takes a complete `CreatableTopic`. In a run

@@ -47,19 +47,7 @@ impl DisasterClient {
         should_flush_each_record: bool,
     ) -> Option<Self> {
         let flush_messages = if should_flush_each_record { "1" } else { "1000" };
-        let configs =
-            [("min.insync.replicas", "1"), ("segment.bytes", "1024"), ("flush.messages", flush_messages)]
-                .map(|(name, value)| wire::CreatableTopicConfig {
-                    name: name.into(),
-                    value: Some(value.into()),
-                });
-        let topic = wire::CreatableTopic {
-            name: TOPIC.into(),
-            num_partitions: -1,
-            replication_factor: -1,
-            assignments: vec![wire::CreatableReplicaAssignment { partition_index: 0, broker_ids }],
-            configs: configs.into(),
-        };
+        let topic = admin::single_partition_topic(TOPIC, broker_ids, &[("flush.messages", flush_messages)]);
         let topic = admin::create_with(&mut client, topic, 1).await?;
         Some(Self { client, topic, acked: SortedMap::new(), written_count: 0 })
     }

@@ -69,15 +69,7 @@ impl RecoveryRun<'_> {
     /// suffices for it.
     pub(super) async fn create_ledger(&mut self, name: &str, indexes: &[usize]) -> Option<Ledger> {
         let broker_ids = indexes.iter().map(|index| self.id(*index).0).collect();
-        let configs = [("min.insync.replicas", "1"), ("segment.bytes", "1024")]
-            .map(|(name, value)| wire::CreatableTopicConfig { name: name.into(), value: Some(value.into()) });
-        let topic = wire::CreatableTopic {
-            name: name.into(),
-            num_partitions: -1,
-            replication_factor: -1,
-            assignments: vec![wire::CreatableReplicaAssignment { partition_index: 0, broker_ids }],
-            configs: configs.into(),
-        };
+        let topic = admin::single_partition_topic(name, broker_ids, &[]);
         let request =
             wire::CreateTopicsRequest { topics: vec![topic], timeout_ms: 2000, ..Default::default() };
         self.request("create a topic", RequestTarget::Controller, request, |mut response| {

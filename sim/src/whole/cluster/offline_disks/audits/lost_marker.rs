@@ -14,7 +14,6 @@ use crate::whole::workload::admin;
 use crate::whole::workload::tiers::{Ledger, RestoredReader, RestoredRecords};
 use highwater_core::ids::ProducerId;
 use highwater_core::sorted::{SortedMap, SortedSet};
-use highwater_protocol::messages as wire;
 
 const TOPIC: &str = "marked";
 
@@ -58,15 +57,7 @@ impl DisasterRun<'_> {
 
     async fn create_transactional_topic(&mut self, index: usize) -> Option<Ledger> {
         let broker_ids = vec![self.cluster.machines[index].id()];
-        let configs = [("min.insync.replicas", "1"), ("segment.bytes", "1024")]
-            .map(|(name, value)| wire::CreatableTopicConfig { name: name.into(), value: Some(value.into()) });
-        let topic = wire::CreatableTopic {
-            name: TOPIC.into(),
-            num_partitions: -1,
-            replication_factor: -1,
-            assignments: vec![wire::CreatableReplicaAssignment { partition_index: 0, broker_ids }],
-            configs: configs.into(),
-        };
+        let topic = admin::single_partition_topic(TOPIC, broker_ids, &[]);
         let mut client = SimClient::new(&self.cluster.world, self.rng.fork(), "marker-auditor");
         self.run_client(async move {
             let mut ledger = Ledger::new(admin::create_with(&mut client, topic, 1).await?);
