@@ -491,6 +491,8 @@ guards! {
     /// Checks that a reassignment removes replicas only after at least `min.insync.replicas` of the remaining
     /// replicas are in sync, or all of them if fewer remain (KIP-455, KIP-966).
     ReassignmentKeepsMinimum,
+    /// Checks that the controller drops a healing move if the partition has changed since a worker planned it.
+    HealingMoveCurrent,
     /// Checks that the controller replies only once the state on which the reply depends is committed, even if
     /// the request wrote no records (known bug CQ-11).
     AnswerCommitted,

@@ -19,6 +19,8 @@ pub struct HealingConfig {
     pub delay: Duration,
     /// `highwater.healing.bytes.per.second`.
     pub bytes_per_second: u64,
+    /// `highwater.healing.disk.percent.max`.
+    pub disk_percent_max: u64,
 }
 
 impl HealingConfig {
@@ -27,6 +29,7 @@ impl HealingConfig {
         let delay_ms = reader.long(DELAY_SETTING).max(delay_ms_min(&reader));
         Self {
             mode: reader.text("highwater.healing").and_then(|name| HealingMode::from_name(&name)),
+            disk_percent_max: reader.long("highwater.healing.disk.percent.max").unsigned_abs(),
             delay: Duration::from_millis(delay_ms.unsigned_abs()),
             bytes_per_second: reader.long("highwater.healing.bytes.per.second").unsigned_abs(),
         }

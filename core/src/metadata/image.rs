@@ -112,6 +112,16 @@ impl MetadataImage {
         self.topics.iter_from(name).map(|(_, topic)| topic)
     }
 
+    /// Iterates over all partitions, each with its topic, in the order of topic names and indexes.
+    pub fn partitions(&self) -> impl Iterator<Item = (&Topic, TopicPartition, &PartitionState)> {
+        self.topics().flat_map(|topic| {
+            topic
+                .partitions
+                .iter()
+                .map(move |(index, state)| (&**topic, topic_partition(topic.id, index.0), state))
+        })
+    }
+
     /// Returns the number of topics.
     pub fn topic_count(&self) -> usize {
         self.topics.len()
@@ -198,6 +208,11 @@ impl MetadataImage {
     /// Iterates over all registered brokers in id order.
     pub fn brokers(&self) -> impl Iterator<Item = (BrokerId, &Arc<BrokerRegistration>)> {
         self.brokers.iter().map(|(id, registration)| (*id, registration))
+    }
+
+    /// Returns the registered brokers that an operator has drained.
+    pub fn drained_brokers(&self) -> crate::sorted::SortedSet<BrokerId> {
+        super::controller::drained_brokers(self)
     }
 
     /// Whether a broker's replica can neither lead nor be in the ISR, because its log has failed. The failure

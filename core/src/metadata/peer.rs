@@ -74,6 +74,9 @@ pub enum BrokerRequestBody {
     /// Reports the health of the broker's disk. Requires metadata format level 7. The reply is
     /// [`BrokerReplyBody::HealthRecorded`].
     DiskHealth(DiskReport),
+    /// Reports the broker's free space and the sizes of its replicas. Requires metadata format level 8. The
+    /// broker repeats it periodically, and needs no reply.
+    Storage(crate::healing::StorageReport),
 }
 
 /// A broker's report to the controller on the health of its disk.
@@ -288,6 +291,7 @@ impl BrokerRequest {
             BrokerRequestBody::ReplicaHealth { items, .. } => items.len(),
             BrokerRequestBody::ProposePointers { items, .. } => items.len(),
             BrokerRequestBody::DiskHealth(report) => report.reopened.len(),
+            BrokerRequestBody::Storage(report) => report.replica_bytes.len(),
             BrokerRequestBody::Heartbeat(_) | BrokerRequestBody::AllocateProducerIds { .. } => 0,
         };
         if items > BROKER_MESSAGE_ITEMS_MAX { Err(MessageError::TooLarge) } else { Ok(request) }

@@ -331,6 +331,16 @@ impl PartitionState {
         !self.adding.is_empty() || !self.removing.is_empty()
     }
 
+    /// Returns the replicas that the partition had before its ongoing reassignment.
+    pub fn original_replicas(&self) -> Vec<BrokerId> {
+        self.replicas.iter().copied().filter(|replica| !self.adding.contains(replica)).collect()
+    }
+
+    /// Returns the replicas that the partition will have after its ongoing reassignment.
+    pub fn target_replicas(&self) -> Vec<BrokerId> {
+        self.replicas.iter().copied().filter(|replica| !self.removing.contains(replica)).collect()
+    }
+
     /// Whether any replica is outside the ISR, including replicas that a reassignment is still adding.
     pub fn is_under_replicated(&self) -> bool {
         self.isr.len() < self.replicas.len()

@@ -185,6 +185,11 @@ impl ReceivedBrokerRequest {
                 let plan = controller.plan_disk_health(context, id, report);
                 map_plan(plan, |()| PlannedBrokerReply::Final(BrokerReplyBody::HealthRecorded))
             }
+            // The host passes the report to its `Healer`; the metadata do not change.
+            BrokerRequestBody::Storage(_) => Plan {
+                records: Vec::new(),
+                response: Ok(PlannedBrokerReply::Final(BrokerReplyBody::HealthRecorded)),
+            },
             BrokerRequestBody::ProposePointers { broker_epoch, items } => {
                 let plan = controller.plan_pointers(context, id, *broker_epoch, items);
                 map_plan(plan, |()| PlannedBrokerReply::Final(BrokerReplyBody::PointersDecided))

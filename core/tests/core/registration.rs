@@ -502,7 +502,7 @@ proptest! {
                         (_, BrokerRequestBody::AlterPartitions { items, .. }) => {
                             BrokerReplyBody::PartitionsAltered(items.iter().map(accepted).collect())
                         }
-                        (_, BrokerRequestBody::ReplicaHealth { .. } | BrokerRequestBody::DiskHealth(_)) => BrokerReplyBody::HealthRecorded,
+                        (_, BrokerRequestBody::ReplicaHealth { .. } | BrokerRequestBody::DiskHealth(_) | BrokerRequestBody::Storage(_)) => BrokerReplyBody::HealthRecorded,
                         (_, BrokerRequestBody::AllocateProducerIds { .. }) => {
                             BrokerReplyBody::ProducerIds { first: ProducerId(1), len: 1 }
                         }

@@ -1,6 +1,7 @@
 //! The figures of `/metrics`, read from their owners when somebody asks. What users name (topics, groups) has a line
 //! each up to a limit, so that a page does not grow with them.
 
+mod healing;
 mod health;
 mod http;
 mod latency;
@@ -82,6 +83,7 @@ impl Collector for Metrics {
                 page.connections(server)?;
                 page.security(node, server, viewer.keys.expiry())?;
                 page.http(node)?;
+                page.healing(node)?;
                 page.peers(node)?;
                 page.cluster(node)
             }

@@ -284,6 +284,11 @@ impl Node {
         &self.mirrors.0
     }
 
+    /// Returns the service that restores the redundancy of partitions.
+    pub fn healing(&self) -> &Arc<crate::healing::HealingService> {
+        self.registrar.healing()
+    }
+
     /// Returns the state of the client quotas.
     pub const fn throttles(&self) -> &Arc<ClientThrottles> {
         &self.throttles
@@ -457,6 +462,7 @@ impl ControllerHost for Node {
         let (previous, image) = (self.image(), &committed.image);
         self.update_presence(image);
         self.view.publish(image.clone());
+        self.replication.track_healing_moves(image);
         for record in &committed.records {
             match record {
                 Record::Cluster { id } => self.join_cluster(id),

@@ -22,6 +22,7 @@ mod election;
 mod failures;
 mod features;
 mod group_settings;
+mod healing;
 mod isr;
 mod leaders;
 mod liveness;

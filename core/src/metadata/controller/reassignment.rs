@@ -9,6 +9,7 @@ use super::{ApiError, Controller, Plan, PlanContext};
 use crate::ids::{BrokerId, PartitionIndex};
 use crate::metadata::image::{MetadataImage, Topic};
 use crate::metadata::records::{PartitionState, Record, topic_partition};
+use crate::metadata::{HealingMark, HealingRecord};
 use crate::sorted::SortedSet;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
@@ -55,7 +56,7 @@ impl Controller {
                     ..Default::default()
                 };
                 match planned {
-                    Ok(record) => records.extend(record),
+                    Ok(planned) => records.extend(planned),
                     Err(rejection) => {
                         response.error_code = rejection.code;
                         response.error_message = Some(rejection.message);
@@ -79,7 +80,7 @@ impl Controller {
         topic: &Topic,
         requested: &ReassignablePartition,
         may_change_factor: bool,
-    ) -> Result<Option<Record>, ApiError> {
+    ) -> Result<Vec<Record>, ApiError> {
         let index = PartitionIndex(requested.partition_index);
         let before = topic.partitions.get(&index).ok_or_else(|| ApiError {
             message: format!("Topic {} has no partition {index}.", topic.name),
@@ -93,8 +94,15 @@ impl Controller {
         let after = self.change_partition(context, &brokers, (topic, index), before, |change| {
             change.with_replicas(replicas.clone(), adding.clone(), removing.clone())
         });
-        Ok(after
-            .map(|state| Record::PartitionChange { partition: topic_partition(topic.id, index.0), state }))
+        let partition = topic_partition(topic.id, index.0);
+        let mut records = Vec::from_iter(after.map(|state| Record::PartitionChange { partition, state }));
+        if self.latest.healing().is_moving(partition) {
+            // The operator takes the controller's move over, or reverts it. A reverted move must not restart at once.
+            let is_reverted = adding.is_empty() && removing.is_empty();
+            let mark = is_reverted.then_some(HealingMark::Cancelled);
+            records.push(Record::Healing(HealingRecord::Mark { partition, mark }));
+        }
+        Ok(records)
     }
 
     /// Validates `target`, the requested new replicas of a partition. Returns three lists for the reassignment:
@@ -121,8 +129,7 @@ impl Controller {
                 return invalid(format!("Two replicas of one partition are assigned to broker {id}."));
             }
         }
-        let stable: Vec<_> =
-            before.replicas.iter().copied().filter(|id| !before.adding.contains(id)).collect();
+        let stable = before.original_replicas();
         let factor = stable.len();
         if !may_change_factor && target.len() != factor {
             return Err(ApiError::new(
@@ -163,7 +170,7 @@ fn replicas_after_cancel(before: &PartitionState) -> Result<ReplicaLists, ApiErr
             "The reassignment cannot be cancelled: none of the earlier replicas is in sync.",
         ));
     }
-    Ok((before.replicas.iter().copied().filter(is_original).collect(), Vec::new(), Vec::new()))
+    Ok((before.original_replicas(), Vec::new(), Vec::new()))
 }
 
 /// Builds the response to ListPartitionReassignments: the ongoing reassignments of the requested partitions, or

@@ -594,6 +594,10 @@ impl CoordinatorAccess<'_> {
 pub(super) struct ClusterAccess<'a>(&'a Node);
 
 impl<'a> ClusterAccess<'a> {
+    pub(super) fn healing(self) -> &'a crate::healing::HealingService {
+        self.0.healing()
+    }
+
     pub(super) const fn metadata(self) -> MetadataAccess<'a> {
         MetadataAccess(self.0)
     }

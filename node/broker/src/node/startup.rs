@@ -5,6 +5,7 @@
 
 use super::{ExternalConnectors, Node, NodeSetup, Platform, StartError};
 use crate::forward::Forwarder;
+use crate::healing::HealingService;
 use crate::maintenance::disk_monitor::DiskMonitor;
 use crate::maintenance::scrubbing::Scrubber;
 use crate::maintenance::worker::{MaintenanceContext, MaintenanceWorker};
@@ -86,6 +87,7 @@ impl Node {
         let has_no_known_voter = resources.has_no_known_controller;
         let node = Self::build(resources, disk, disk_meter, runtime.workers, connectors);
         node.replication.configure(&node.broker_config());
+        node.replication.track_healing_moves(&node.image());
         node.membership.register_as_isr_channel();
         node.update_presence(&node.image());
         node.replicas.start()?;
@@ -229,6 +231,7 @@ impl Node {
                     view.clone(),
                     controller.clone(),
                     counters.clone(),
+                    HealingService::new(&view, &controller, &membership, &data_dir),
                 ),
                 shares,
                 replicas,
@@ -335,6 +338,7 @@ impl Node {
             start("hw-cold-reads", cold_reads.clone(), cold_reads.notifier()),
             start("hw-store-checks", shell.cold.verify_jobs().clone(), shell.cold.verify_jobs().notifier()),
             start("hw-scrubber", scrubber.clone(), scrubber.notifier()),
+            start("hw-healing", self.healing().clone(), self.healing().notifier()),
             start("hw-rechecks", shell.rechecks.clone(), shell.rechecks.notifier()),
         ];
         let quorum = self.controller.start(&self.config.initial_controllers);

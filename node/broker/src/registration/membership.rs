@@ -260,10 +260,14 @@ impl BrokerMembership {
     /// Reports the disk's health to the controller. The report may be lost; the metadata show whether it
     /// arrived.
     pub(crate) fn report_disk(&self, report: DiskReport) {
+        self.send_report(BrokerRequestBody::DiskHealth(report));
+    }
+
+    /// Sends the controller a request whose reply does not matter.
+    pub(crate) fn send_report(&self, body: BrokerRequestBody) {
         let Some(to) = self.controller.active_controller() else { return };
         // The lifecycle machine numbers its requests from 1, so it does not mistake the reply to request 0 for
         // one of its own.
-        let body = BrokerRequestBody::DiskHealth(report);
         let request = BrokerRequest { incarnation: self.incarnation, correlation: 0, body };
         self.apply_effect(LifecycleEffect::Send { to, request });
     }

@@ -8,6 +8,7 @@
 use super::report;
 use super::{is_only_broker, peer_address};
 use crate::controller::ControllerCell;
+use crate::healing::HealingService;
 use crate::partition::PartitionShell;
 use crate::peers::{FrameHandler, LinkWatcher};
 use crate::runtime::cell::CellLock;
@@ -45,6 +46,7 @@ pub(crate) struct BrokerRegistrar {
     view: Arc<NodeView>,
     controller: Arc<ControllerCell>,
     counters: Arc<NodeCounters>,
+    healing: Arc<HealingService>,
     cell: CellLock<BrokerSessionTracker>,
 }
 
@@ -62,6 +64,7 @@ impl BrokerRegistrar {
         view: Arc<NodeView>,
         controller: Arc<ControllerCell>,
         counters: Arc<NodeCounters>,
+        healing: Arc<HealingService>,
     ) -> Arc<Self> {
         let registrar = Arc::new_cyclic(|me: &Weak<Self>| Self {
             id: view.id(),
@@ -70,6 +73,7 @@ impl BrokerRegistrar {
             view,
             controller,
             counters,
+            healing,
             cell: CellLock::new(BrokerSessionTracker::default()),
         });
         let handler: Weak<dyn FrameHandler> = registrar.me.clone();
@@ -77,6 +81,11 @@ impl BrokerRegistrar {
         let watcher: Weak<dyn LinkWatcher> = registrar.me.clone();
         registrar.shell.peers.watch_links(watcher);
         registrar
+    }
+
+    /// Returns the service that receives the brokers' storage reports and downtimes.
+    pub(crate) fn healing(&self) -> &Arc<HealingService> {
+        &self.healing
     }
 
     /// Starts or ends the tracking of broker sessions after a possible change of controller or brokers.
@@ -119,6 +128,7 @@ impl BrokerRegistrar {
     /// Updates peer addresses and broker sessions after `committed` was applied to the metadata image `before`.
     /// On the active controller, also logs replica failures and leader elections.
     pub(crate) fn metadata_applied(&self, before: &MetadataImage, committed: &CommittedMetadata) {
+        self.healing.metadata_applied(&committed.image, &committed.records);
         for record in &committed.records {
             match record {
                 Record::RegisterBroker { id, registration } if *id != self.id => {
@@ -312,6 +322,9 @@ impl FrameHandler for BrokerRegistrar {
                 broker = from.id.0,
                 "dropping a request that names a process other than its sender"
             );
+        }
+        if let BrokerRequestBody::Storage(report) = request.body {
+            return self.healing.record_report(from.id, request.incarnation, report);
         }
         let requester = ReceivedBrokerRequest { from: from.id, request: Arc::new(request) };
         if self.controller.is_active() {

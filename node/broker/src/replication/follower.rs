@@ -218,19 +218,39 @@ impl FetcherCell {
 
     /// Counts the received bytes against the follower throttle if a rate is configured and the partition is in
     /// the topic's list of throttled followers. In-sync replicas count too, because the limit applies to the
-    /// total.
-    fn count_throttled(&self, replication: &Replication, partition: TopicPartition, bytes: usize) {
-        if replication.throttles.follower.is_limited()
-            && replication.view().is_some_and(|view| throttle::is_follower_listed(&view, partition))
-        {
-            replication.throttles.follower.record(replication.clock.mono(), bytes);
+    /// total. The bytes of a healing move count against the healing quota instead.
+    fn count_throttled(&self, replication: &Replication, reply: &PartitionFetchReply, bytes: usize) {
+        let follower_throttle = &replication.throttles.follower;
+        if !follower_throttle.is_limited() && !follower_throttle.has_healing_moves() {
+            return;
         }
+        let Some(view) = replication.view() else { return };
+        if let Some(quota) = follower_throttle.healing_quota(reply.partition, view.id()) {
+            quota.lock().record(replication.clock.mono(), view.id(), reply);
+        } else if follower_throttle.is_limited() && throttle::is_follower_listed(&view, reply.partition) {
+            follower_throttle.record(replication.clock.mono(), bytes);
+        }
+    }
+
+    /// If the healing quota is exhausted, appends changes that pause the healing moves among `changes`.
+    fn pause_healing_moves(replication: &Replication, changes: &mut Vec<FetchPartitionChange>) {
+        let Some(view) = replication.view() else { return };
+        let pauses = changes.iter().map(FetchPartitionChange::partition).filter_map(|partition| {
+            let quota = replication.throttles.follower.healing_quota(partition, view.id())?;
+            let until = quota.lock().throttled_until(replication.clock.mono(), partition, view.id())?;
+            Some(FetchPartitionChange::Throttled { partition, until })
+        });
+        let pauses: Vec<_> = pauses.collect();
+        changes.extend(pauses);
     }
 
     /// If the follower quota is exhausted, appends changes that pause the throttled partitions that are out of
     /// sync (KIP-73).
     fn pause_throttled_partitions(&self, replication: &Replication, changes: &mut Vec<FetchPartitionChange>) {
         let follower_throttle = &replication.throttles.follower;
+        if follower_throttle.has_healing_moves() {
+            Self::pause_healing_moves(replication, changes);
+        }
         if !follower_throttle.is_limited() {
             return;
         }
@@ -248,6 +268,7 @@ impl FetcherCell {
         for partition in followed {
             if throttle::is_follower_listed(&view, partition)
                 && !throttle::is_in_sync(&view, partition, view.id())
+                && follower_throttle.healing_quota(partition, view.id()).is_none()
             {
                 let until = if changed.contains(&partition) { until + FAIRNESS_DELAY } else { until };
                 changes.push(FetchPartitionChange::Throttled { partition, until });
@@ -292,7 +313,7 @@ impl FetcherCell {
         };
         let bytes: usize = batches.iter().map(batch::StampedBatch::size_bytes).sum();
         replication.counters.bytes_in.fetch_add(bytes as u64, Relaxed);
-        self.count_throttled(replication, partition, bytes);
+        self.count_throttled(replication, reply, bytes);
         let Ok(outcome) = replica.replicate(cell::to_replicated(self.leader, reply, batches)) else {
             return Some(FetchPartitionChange::Unfollow { partition });
         };

@@ -212,6 +212,13 @@ impl FollowerSession {
         }
         cell.configure(session_config(&view.broker_config()));
         if let Some(reply) = cell.advance(replication.clock.mono(), &mut partitions) {
+            for result in &reply.results {
+                if let Some(quota) =
+                    replication.throttles.leader.healing_quota(result.partition, self.follower)
+                {
+                    quota.lock().record(replication.clock.mono(), self.follower, result);
+                }
+            }
             let fetch_id = (reply.session, reply.sequence);
             self.reply(replication, fetch_id, ReplicaFetchBody::Partitions(reply.results), reply.payload);
         }
@@ -286,6 +293,14 @@ impl ReplicaSessionHost for LocalSessionHost<'_> {
 
     fn throttled_until(&mut self, partition: TopicPartition) -> Option<Instant> {
         let leader_throttle = &self.replication.throttles.leader;
+        if let Some(quota) = leader_throttle.healing_quota(partition, self.session.follower) {
+            self.is_throttled = false;
+            return quota.lock().throttled_until(
+                self.replication.clock.mono(),
+                partition,
+                self.session.follower,
+            );
+        }
         let is_listed =
             |replica: Arc<Partition>| throttle::is_leader_listed(self.view, &replica.config(), partition);
         self.is_throttled =

@@ -117,6 +117,11 @@ impl Replication {
         replication
     }
 
+    /// Subjects the healing moves in `image` to their quota. Call it before their new replicas start to fetch.
+    pub(crate) fn track_healing_moves(&self, image: &highwater_core::metadata::MetadataImage) {
+        self.throttles.track_healing_moves(image);
+    }
+
     /// Applies the replication throttle rates in `settings`. If either has changed, resumes all throttled
     /// partitions.
     pub fn configure(&self, settings: &BrokerConfig) {

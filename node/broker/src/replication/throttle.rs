@@ -1,13 +1,15 @@
 //! Enforces the replication throttles (KIP-73), which limit the rate at which replicas catch up, on both the
 //! leader and the follower.
 //!
-//! In the usual case without a limit, a fetch costs one relaxed atomic load here. A replica is delayed only if
+//! In the usual case without a limit, a fetch costs only relaxed atomic loads here. A replica is delayed only if
 //! it is in the topic's throttled list and not in the ISR, since the throttle exists to protect the ISR's
-//! members.
+//! members. The targets of healing moves have a [`HealingQuota`] instead.
 
 use crate::view::NodeView;
 use highwater_core::config::{BrokerConfig, TopicConfig};
+use highwater_core::healing::HealingQuota;
 use highwater_core::ids::{BrokerId, TopicPartition};
+use highwater_core::metadata::MetadataImage;
 use highwater_core::quota::ReplicationQuota;
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
@@ -28,6 +30,8 @@ pub(super) struct ReplicationThrottles {
 pub(super) struct ReplicationThrottle {
     is_limited: AtomicBool,
     quota: Mutex<ReplicationQuota>,
+    has_healing_moves: AtomicBool,
+    healing: Mutex<HealingQuota>,
     /// The name of the setting that holds the limit, for log messages.
     setting: &'static str,
     /// The total bytes that have counted against the limit.
@@ -38,10 +42,12 @@ pub(super) struct ReplicationThrottle {
 
 impl ReplicationThrottles {
     pub(super) fn new() -> Self {
-        let window = BrokerConfig::default().replication_quota_window;
+        let defaults = BrokerConfig::default();
         let throttle = |setting| ReplicationThrottle {
             is_limited: AtomicBool::new(false),
-            quota: Mutex::new(ReplicationQuota::new(window)),
+            quota: Mutex::new(ReplicationQuota::new(defaults.replication_quota_window)),
+            has_healing_moves: AtomicBool::new(false),
+            healing: Mutex::new(HealingQuota::new(&defaults)),
             setting,
             bytes: AtomicU64::new(0),
             delay_count: AtomicU64::new(0),
@@ -61,8 +67,16 @@ impl ReplicationThrottles {
         let mut has_changed = false;
         for (throttle, rate) in sides {
             has_changed |= throttle.configure(settings, rate);
+            has_changed |= throttle.healing.lock().configure(settings);
         }
         has_changed
+    }
+
+    pub(super) fn track_healing_moves(&self, image: &MetadataImage) {
+        for throttle in [&self.leader, &self.follower] {
+            let has_moves = throttle.healing.lock().track_moves(image);
+            throttle.has_healing_moves.store(has_moves, Ordering::Relaxed);
+        }
     }
 }
 
@@ -82,6 +96,20 @@ impl ReplicationThrottle {
             }
         }
         has_changed
+    }
+
+    /// Returns the healing quota if `follower` is the target of a healing move of `partition`.
+    pub(super) fn healing_quota(
+        &self,
+        partition: TopicPartition,
+        follower: BrokerId,
+    ) -> Option<&Mutex<HealingQuota>> {
+        let is_target = self.has_healing_moves() && self.healing.lock().governs(partition, follower);
+        is_target.then_some(&self.healing)
+    }
+
+    pub(super) fn has_healing_moves(&self) -> bool {
+        self.has_healing_moves.load(Ordering::Relaxed)
     }
 
     /// Whether a rate limit is configured.

@@ -1,7 +1,6 @@
 //! `highwater cluster drain`, `undrain` and `decommission`
 
 use super::moving::{self, Placement};
-use super::spread::Aim;
 use super::state::{self, DRAINED, Partition, accept, until_none_left};
 use super::voters::{alter_membership, voter_ids};
 use super::{NodeArg, leaders, quorum, reassign, voters};
@@ -9,6 +8,7 @@ use clap::Args;
 use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::{count, note};
+use highwater_core::healing::assignment::AssignmentGoal;
 use highwater_core::ids::BrokerId;
 use highwater_core::sorted::SortedSet;
 use highwater_core::voters::{IsVoteMoving, MembershipAction, VOTERS_MIN};
@@ -157,7 +157,8 @@ async fn decommission(client: &Client, node: i32, dry_run: bool) -> Result<Decom
     placement.keep_within(&to, |partition| holds.contains(&partition.place()));
     let all = &placement.partitions;
     let held: Vec<_> = all.iter().filter(|partition| holds.contains(&partition.place())).cloned().collect();
-    let moves = placement.with_under_way(reassign::spread_over(all, &held, &to, None, Aim::Leave)?, &held);
+    let moves = placement
+        .with_under_way(reassign::spread_over(all, &held, &to, None, AssignmentGoal::Evacuate)?, &held);
     let done = Decommissioned { node, partitions: moves.len(), dry_run, unregistered: false };
     if dry_run {
         return Ok(done);

@@ -1,13 +1,15 @@
 //! Internal topics with fewer replicas than they should have: those that were made while the cluster had fewer nodes.
 //!
-//! Nothing is copied unasked. `cluster under-replicated` and `add-voter` name them, and `cluster reassign --internal` raises them.
+//! With `highwater.healing=on` the controller adds the replicas. On any other cluster, `cluster under-replicated` and
+//! `add-voter` name these topics, and `cluster reassign --internal` adds the replicas.
 
 use super::moving::Placement;
 use super::reassign;
-use super::spread::{Aim, Move, Places};
+use super::spread::{Move, Places};
 use super::state::{self, Partition};
 use highwater_cli_common::output::{count, note};
 use highwater_core::coordinator::internal_topics::CoordinatorTopic;
+use highwater_core::healing::assignment::AssignmentGoal;
 use highwater_report::CliError;
 use highwater_report::client::Client;
 use highwater_report::offsets::Place;
@@ -69,7 +71,13 @@ pub(super) async fn plan(
     let mut moves = Vec::new();
     for short in short(client, all, &places).await {
         let chosen: Vec<_> = all.iter().filter(|partition| partition.topic == short.topic).cloned().collect();
-        moves.extend(reassign::spread_over(all, &chosen, &places, Some(short.wanted), Aim::Even)?);
+        moves.extend(reassign::spread_over(
+            all,
+            &chosen,
+            &places,
+            Some(short.wanted),
+            AssignmentGoal::Spread,
+        )?);
     }
     let is_internal = |p: &&Partition| CoordinatorTopic::all().any(|topic| topic.name == p.topic);
     let internal: Vec<_> = all.iter().filter(is_internal).cloned().collect();

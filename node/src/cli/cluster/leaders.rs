@@ -1,6 +1,5 @@
 //! `highwater cluster leaders` and `rebalance-leaders`
 
-use super::lead::{self, Led};
 use super::moving::{self, Placement};
 use super::spread::Move;
 use super::state::{self, Partition};
@@ -9,6 +8,8 @@ use clap::Args;
 use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::{align_right, count, table, text};
+use highwater_core::healing::leaders::{self, LeaderChoice};
+use highwater_core::ids::BrokerId;
 use highwater_core::sorted::SortedMap;
 use highwater_report::CliError;
 use highwater_report::client::Client;
@@ -141,19 +142,26 @@ async fn spread_firsts(client: &Client) -> Result<usize, CliError> {
     let may_lead = |partition: &Partition, id: &i32| {
         usable.contains_key(id) && partition.isr.contains(id) && !placement.is_moving(&partition.place())
     };
-    let led = partitions.iter().filter(|partition| !partition.replicas.is_empty()).map(|partition| Led {
-        topic: &partition.topic,
-        first: partition.replicas[0],
-        candidates: partition.replicas.iter().copied().filter(|id| may_lead(partition, id)).collect(),
-    });
+    let led =
+        partitions.iter().filter(|partition| !partition.replicas.is_empty()).map(|partition| LeaderChoice {
+            topic: &partition.topic,
+            leader: BrokerId(partition.replicas[0]),
+            candidates: partition
+                .replicas
+                .iter()
+                .copied()
+                .filter(|id| may_lead(partition, id))
+                .map(BrokerId)
+                .collect(),
+        });
     let mut led: Vec<_> = led.collect();
-    lead::spread(&mut led);
+    leaders::balance(&mut led);
     let with_replicas = partitions.iter().filter(|partition| !partition.replicas.is_empty());
-    let changed = with_replicas.zip(&led).filter(|(partition, led)| partition.replicas[0] != led.first);
+    let changed = with_replicas.zip(&led).filter(|(partition, led)| partition.replicas[0] != led.leader.0);
     let moves: Vec<Move> = changed
         .map(|(partition, led)| {
             let mut replicas = partition.replicas.clone();
-            lead::put_first(&mut replicas, led.first);
+            leaders::move_to_front(&mut replicas, &led.leader.0);
             Move { topic: partition.topic.clone(), index: partition.index, replicas }
         })
         .collect();

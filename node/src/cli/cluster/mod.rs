@@ -8,8 +8,8 @@ mod drain;
 mod each;
 mod elect;
 mod features;
+mod healing;
 mod internal;
-mod lead;
 mod leaders;
 mod losses;
 mod moving;
@@ -53,6 +53,8 @@ pub(super) enum ClusterCommand {
     Leaders(leaders::LeadersArgs),
     /// Partitions that miss replicas or a leader
     UnderReplicated(partitions::UnderReplicatedArgs),
+    /// Show how the controller restores lost replicas, and what prevents it
+    Healing(healing::HealingArgs),
     /// Take all leaders from a broker, and let it get no new replicas
     Drain(drain::DrainArgs),
     /// End the draining of a broker, and give its partitions back
@@ -94,6 +96,7 @@ pub(super) fn run(command: &ClusterCommand, output: Output) -> Result<(), CliErr
         ClusterCommand::Quorum(args) => quorum::run(args, output),
         ClusterCommand::Leaders(args) => leaders::run(args, output),
         ClusterCommand::UnderReplicated(args) => partitions::run(args, output),
+        ClusterCommand::Healing(args) => healing::run(args, output),
         ClusterCommand::Drain(args) => drain::run_drain(args, output),
         ClusterCommand::Undrain(args) => drain::run_undrain(args, output),
         ClusterCommand::Decommission(args) => drain::run_decommission(args, output),

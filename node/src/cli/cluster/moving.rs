@@ -233,8 +233,9 @@ pub(super) async fn check_arrived(client: &Client, moves: &[Move]) -> Result<(),
 
 #[cfg(test)]
 mod tests {
-    use super::super::spread::{Aim, spread};
+    use super::super::spread::spread;
     use super::*;
+    use highwater_core::healing::assignment::AssignmentGoal;
 
     /// What `--to` plans for a partition with one replica that is on its way from broker 1 to broker 2.
     fn planned(to: &[i32]) -> Vec<Vec<i32>> {
@@ -246,7 +247,8 @@ mod tests {
         let places = to.iter().map(|id| (*id, None)).collect();
         placement.keep_within(&places, |_| true);
         let all = &placement.partitions;
-        let moves = placement.with_under_way(spread(all, all, &places, None, Aim::Even).unwrap(), all);
+        let moves =
+            placement.with_under_way(spread(all, all, &places, None, AssignmentGoal::Spread).unwrap(), all);
         assert!(moves.iter().all(|planned| placement.origin(planned) == [1]));
         moves.into_iter().map(|planned| planned.replicas).collect()
     }

@@ -2,7 +2,7 @@
 
 use super::moving::{self, Moving, Placement};
 use super::partitions::ids;
-use super::spread::{Aim, Move, Places, TooFew, spread};
+use super::spread::{Move, Places, spread};
 use super::state::{self, Partition};
 use super::throttle::{self, Rates};
 use super::{internal, leaders, plan};
@@ -10,6 +10,7 @@ use clap::Args;
 use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::{align_right, count, note, table, text};
+use highwater_core::healing::assignment::{AssignmentGoal, TooFewBrokers};
 use highwater_core::sorted::SortedSet;
 use highwater_report::CliError;
 use highwater_report::client::Client;
@@ -274,7 +275,8 @@ async fn plan_moves(
     let is_chosen = |partition: &Partition| args.names(&partition.topic, partition.index);
     placement.keep_within(&to, is_chosen);
     let chosen: Vec<_> = placement.partitions.iter().filter(|p| is_chosen(p)).cloned().collect();
-    let moves = spread_over(&placement.partitions, &chosen, &to, args.replication_factor, Aim::Even)?;
+    let moves =
+        spread_over(&placement.partitions, &chosen, &to, args.replication_factor, AssignmentGoal::Spread)?;
     Ok((placement.with_under_way(moves, &chosen), chosen.iter().map(Partition::place).collect()))
 }
 
@@ -294,13 +296,13 @@ pub(super) fn spread_over(
     chosen: &[Partition],
     to: &Places,
     factor: Option<usize>,
-    aim: Aim,
+    goal: AssignmentGoal,
 ) -> Result<Vec<Move>, CliError> {
-    spread(all, chosen, to, factor, aim).map_err(too_few)
+    spread(all, chosen, to, factor, goal).map_err(too_few)
 }
 
 /// Why there is no plan, in words.
-pub(super) fn too_few(few: TooFew) -> CliError {
+pub(super) fn too_few(few: TooFewBrokers) -> CliError {
     CliError::new(format!(
         "{} cannot be on {}: add brokers, or lower the replication factor first",
         count(few.replicas as u64, "replica", "replicas"),

@@ -3,7 +3,7 @@
 use super::disks::{self, Unfit};
 use super::moving::Placement;
 use super::reassign::{self, Pace, ShownMove};
-use super::spread::{self, Places, TooFew};
+use super::spread::{self, Places};
 use super::state::{self, Partition};
 use super::{internal, leaders};
 use clap::Args;
@@ -11,6 +11,7 @@ use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::{align_right, count, note, table, text};
 use highwater_cli_common::waiting::format_name_list;
+use highwater_core::healing::assignment::TooFewBrokers;
 use highwater_core::sorted::SortedMap;
 use highwater_report::CliError;
 use highwater_report::client::Client;
@@ -49,6 +50,11 @@ struct Rebalanced {
     nodes: Vec<Share>,
     /// Partitions that stay as they are, because nobody leads them.
     leaderless: Vec<String>,
+    /// Partitions that stay as they are, because they have more replicas than there are brokers for them.
+    unplaced: Vec<String>,
+    /// The reason for the first of `unplaced`.
+    #[serde(skip)]
+    shortage: Option<TooFewBrokers>,
     /// False if this only shows the plan.
     executed: bool,
     /// Whether everything is where the plan wants it.
@@ -83,19 +89,20 @@ enum NodeState {
 pub(super) fn run(args: &RebalanceReplicasArgs, output: Output) -> Result<(), CliError> {
     let rebalanced = args.connect.run(|client| async move { rebalance(&client, args).await })?;
     output.print(&rebalanced, human)?;
+    let placed = rebalanced.shortage.map_or(Ok(()), |shortage| Err(too_few(shortage, &rebalanced.unplaced)));
     if rebalanced.leaderless.is_empty() {
-        return Ok(());
+        return placed;
     }
     let why = format!(
         "without a leader nothing can be copied of {}: start a node that had all records, or see `highwater cluster elect \
          --all --unclean`",
         format_name_list(&rebalanced.leaderless)
     );
-    if args.execute {
+    if args.execute && placed.is_ok() {
         return Err(CliError::new(why));
     }
     note(why);
-    Ok(())
+    placed
 }
 
 async fn rebalance(client: &Client, args: &RebalanceReplicasArgs) -> Result<Rebalanced, CliError> {
@@ -106,8 +113,10 @@ async fn rebalance(client: &Client, args: &RebalanceReplicasArgs) -> Result<Reba
     let all = &placement.partitions;
     let (chosen, leaderless): (Vec<_>, Vec<_>) = all.iter().cloned().partition(|p| p.leader.is_some());
     let frozen: Vec<i32> = places.keys().copied().filter(|id| states[id] != NodeState::Active).collect();
-    let planned = spread::rebalance(all, &chosen, &places, &frozen).map_err(too_few)?;
-    let moves = placement.with_under_way(planned, &chosen);
+    let plan = spread::rebalance(all, &chosen, &places, &frozen);
+    let shortage = plan.unplaced.first().map(|(_, shortage)| *shortage);
+    let unplaced = plan.unplaced.iter().map(|(partition, _)| partition.to_string()).collect();
+    let moves = placement.with_under_way(plan.moves, &chosen);
     let shown: Vec<ShownMove> = moves.iter().map(|planned| ShownMove::of(planned, &placement)).collect();
 
     let targets: SortedMap<_, _> = moves.iter().map(|planned| planned.place()).zip(&shown).collect();
@@ -131,9 +140,18 @@ async fn rebalance(client: &Client, args: &RebalanceReplicasArgs) -> Result<Reba
         }
     }
     internal::remind(client).await;
-    let done = has_arrived && leaderless.is_empty();
+    let done = has_arrived && leaderless.is_empty() && shortage.is_none();
     let leaderless = leaderless.iter().map(|partition| partition.place().to_string()).collect();
-    Ok(Rebalanced { moves: shown, copies, nodes, leaderless, executed: args.execute, done })
+    Ok(Rebalanced {
+        moves: shown,
+        copies,
+        nodes,
+        leaderless,
+        unplaced,
+        shortage,
+        executed: args.execute,
+        done,
+    })
 }
 
 /// The registered brokers: their racks, and how each is.
@@ -158,11 +176,11 @@ async fn nodes(client: &Client) -> Result<(Places, SortedMap<i32, NodeState>), C
     Ok((places, states))
 }
 
-fn too_few(few: TooFew) -> CliError {
+fn too_few(few: TooFewBrokers, partitions: &[String]) -> CliError {
     CliError::new(format!(
-        "{}\n  `highwater cluster under-replicated` names the partitions, and `highwater cluster reassign TOPIC \
-         --replication-factor {}` lowers it",
+        "{}\n  the plan skips {}; `highwater cluster reassign TOPIC --replication-factor {}` lowers it",
         reassign::too_few(few),
+        format_name_list(partitions),
         few.brokers
     ))
 }
@@ -198,7 +216,8 @@ fn human(rebalanced: &Rebalanced) -> String {
     }
     let remarks: String = rebalanced.nodes.iter().filter_map(remark).collect();
     if rebalanced.moves.is_empty() {
-        return format!("{}{remarks}nothing has to move\n", text(&nodes));
+        let verdict = if rebalanced.unplaced.is_empty() { "nothing has to move" } else { "nothing can move" };
+        return format!("{}{remarks}{verdict}\n", text(&nodes));
     }
     let partitions = count(rebalanced.moves.len() as u64, "partition", "partitions");
     let copies = count(rebalanced.copies as u64, "copy", "copies");
@@ -245,7 +264,7 @@ mod tests {
 
     fn rebalanced(all: &[Partition], places: &Places, frozen: &[i32]) -> Vec<Partition> {
         let mut after = all.to_vec();
-        for moved in spread::rebalance(all, all, places, frozen).unwrap() {
+        for moved in spread::rebalance(all, all, places, frozen).moves {
             let place = moved.place();
             after.iter_mut().find(|partition| partition.place() == place).unwrap().replicas = moved.replicas;
         }
@@ -262,6 +281,14 @@ mod tests {
         let after = rebalanced(&all, &(1..=4).map(|id| (id, None)).collect(), &[]);
         assert_eq!([1, 2, 3, 4].map(|id| held(&after, id)), [6; 4]);
         assert_eq!([1, 2, 3, 4].map(|id| after.iter().filter(|p| p.replicas[0] == id).count()), [2; 4]);
+    }
+
+    #[test]
+    fn a_partition_with_too_few_brokers_does_not_stop_the_others() {
+        let all = [partition("wide", 0, vec![1, 2, 3]), partition("narrow", 0, vec![1, 3])];
+        let plan = spread::rebalance(&all, &all, &(1..=2).map(|id| (id, None)).collect(), &[]);
+        assert_eq!(plan.unplaced, [(all[0].place(), TooFewBrokers { replicas: 3, brokers: 2 })]);
+        assert_eq!(plan.moves, [spread::Move { topic: "narrow".to_owned(), index: 0, replicas: vec![2, 1] }]);
     }
 
     #[test]

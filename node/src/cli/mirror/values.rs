@@ -12,7 +12,7 @@ pub(in crate::cli) fn parse_time(text: &str) -> Result<Duration, String> {
 }
 
 /// A length of time in the unit that suits it.
-pub(super) fn span(ms: i64) -> String {
+pub(in crate::cli) fn span(ms: i64) -> String {
     match ms / 1000 {
         ..=0 if ms <= 0 => "0 s".to_owned(),
         ..10 => format!("{:.1} s", ms as f64 / 1000.0),

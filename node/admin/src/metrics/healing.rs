@@ -1,0 +1,28 @@
+//! The metrics of healing, from the active controller's last round. All other nodes report zero.
+
+use super::{Page, as_gauge};
+use highwater_broker::node::Node;
+use highwater_core::healing::Obstacle;
+use std::fmt;
+
+impl Page<'_> {
+    pub(super) fn healing(&mut self, node: &Node) -> fmt::Result {
+        let status = node.healing().last_status();
+        let totals = status.as_ref().map(|status| status.totals).unwrap_or_default();
+        let help = "Moves that restore the redundancy of a partition; 0 except on the active controller";
+        let by_state =
+            [("running", totals.running), ("planned", totals.planned), ("blocked", totals.blocked)];
+        self.gauges("highwater_healing_moves", help, "state", by_state)?;
+
+        let by_obstacle = Obstacle::ALL.map(|obstacle| {
+            let mut blocked = status.iter().flat_map(|status| &status.obstacles);
+            let partitions =
+                blocked.find(|blocked| blocked.obstacle == obstacle).map_or(0, |blocked| blocked.partitions);
+            (obstacle.name(), partitions)
+        });
+        let help = "Moves that are needed but impossible, which `highwater cluster healing` explains";
+        self.gauges("highwater_healing_blocked_moves", help, "obstacle", by_obstacle)?;
+        let help = "Bytes that running and planned moves have yet to copy";
+        self.gauge("highwater_healing_remaining_bytes", help, as_gauge(totals.bytes_left))
+    }
+}
