@@ -189,6 +189,7 @@ const EXEMPT_GUARDS: &[ExemptionGroup] = &[
         "voters change only where a scenario reshapes them",
         &[Guard::QuorumVoterChangeAlone, Guard::QuorumVoterChangeOwnEpoch],
     ),
+    ("only a few seeds lose a node for the healing delay", &[Guard::HealingMoveCurrent]),
     ("replicas move only where a scenario reshapes them", &[Guard::ReassignmentKeepsMinimum]),
 ];
 

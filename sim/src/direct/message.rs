@@ -242,6 +242,8 @@ pub(crate) enum NodeTimer {
     /// A deadline of the broker's registration and heartbeats, or of the controller's broker sessions, has
     /// expired.
     Broker,
+    /// The healing worker wakes up.
+    Healing,
     /// The broker epoch of a registration has been synced to disk.
     RegistrationPersisted(BrokerEpoch),
     /// A deadline of the fetcher that replicates from this leader has expired.

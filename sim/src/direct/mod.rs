@@ -34,6 +34,7 @@ mod coverage;
 mod env;
 mod fault_budget;
 mod faults;
+mod healing;
 mod message;
 mod mirror;
 mod network;

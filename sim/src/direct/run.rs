@@ -135,6 +135,7 @@ pub const HAS_SWITCHES: bool = cfg!(sim);
 /// Fails if the scenario disables a guard (named safety check) that does not exist, or that this build cannot
 /// disable.
 pub fn run(scenario: &Scenario, options: RunOptions) -> Result<RunResult, ScenarioError> {
+    let scenario = &super::healing::with_drawn_ending(scenario);
     reset_guards(scenario)?;
     let mut rng = Rng::new(scenario.seed);
     let mut world = build_world(scenario, options, &mut rng);
@@ -143,9 +144,10 @@ pub fn run(scenario: &Scenario, options: RunOptions) -> Result<RunResult, Scenar
         let faults_end = scenario.seconds * SECOND;
         // Only the oracles can detect that the cluster has recovered. Without them the run would idle until its
         // time limit, which would inflate the measured simulation speed.
-        if world.run(faults_end) && options.is_checking {
+        if world.run(faults_end) && options.is_checking && world.run_healing_ending(scenario) {
             world.heal();
-            liveness::run(&mut world, faults_end);
+            let healed_at = world.env.now;
+            liveness::run(&mut world, healed_at);
         }
     }));
     let panic_message = result.err().map(|payload| {

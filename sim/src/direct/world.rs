@@ -347,15 +347,11 @@ impl SimWorld {
         }
     }
 
-    /// Ends the run's fault phase: starts and resumes every node, restarts those with a failed log, restores
-    /// all links, clocks, disks and the object store, and lets the clients wind down. Disks that are low on
-    /// space stay low.
-    pub(crate) fn heal(&mut self) {
+    /// Ends the planned faults: starts and resumes every node, restarts those with a failed log, and restores
+    /// all links, clocks, disks and the object store. Disks that are low on space stay low.
+    pub(crate) fn end_faults(&mut self) {
         self.env.trace.record_key_event(self.env.now, "run", "all faults end");
         self.is_healed = true;
-        self.env.oracle_state.transactions.have_faults_ended = true;
-        self.env.oracle_state.memberships.have_faults_ended = true;
-        self.env.oracle_state.schemas.have_faults_ended = true;
         self.env.network.heal();
         self.end_store_faults();
         self.env.clock_skews_ms.fill(0);
@@ -372,6 +368,14 @@ impl SimWorld {
         for endpoint in 0..self.deferred_events.len() {
             self.resume(endpoint);
         }
+    }
+
+    /// Ends the run's fault phase, and lets the clients wind down.
+    pub(crate) fn heal(&mut self) {
+        self.env.oracle_state.transactions.have_faults_ended = true;
+        self.env.oracle_state.memberships.have_faults_ended = true;
+        self.env.oracle_state.schemas.have_faults_ended = true;
+        self.end_faults();
         for client in &mut self.clients {
             client.wind_down();
         }

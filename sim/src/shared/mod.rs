@@ -7,6 +7,7 @@ pub mod check;
 pub mod disk;
 pub(crate) mod group_members;
 pub mod guard_proofs;
+pub(crate) mod healing;
 pub mod meta_store;
 pub mod request_coverage;
 pub mod rng;

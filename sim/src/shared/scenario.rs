@@ -5,6 +5,7 @@
 
 mod disasters;
 mod ending;
+mod healing;
 mod late_requests;
 mod mirror;
 mod offline_disks;
@@ -15,6 +16,7 @@ mod store_endings;
 
 pub use disasters::DisasterKind;
 pub use ending::RunEnding;
+pub use healing::HealingEnding;
 pub use late_requests::{FollowUpNode, ForwardedChange, LateRequestFault, LateRequestFaultKind, RequestCopy};
 pub use mirror::{MirrorAuthorizers, MirrorCutover, MirrorProcedure, MirrorScenario};
 pub use offline_disks::{OfflineDiskFault, OfflineDiskFaultKind};
@@ -143,7 +145,11 @@ pub struct Scenario {
     /// forwarded requests. Only valid with `Simulator::Cluster`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub has_operator_faults: bool,
-    /// The test with which the run ends. If `None`, the seed decides. Only valid with `Simulator::Cluster`.
+    /// Whether a few seeds get spare nodes and a healing ending. Only `Simulator::Direct` uses this value.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_lost_nodes: bool,
+    /// The test with which the run ends. If `None`, the seed decides. `Simulator::Direct` supports only the
+    /// healing endings, and `Simulator::Cluster` supports all.
     pub ending: Option<RunEnding>,
     /// Whether the cluster copies a topic from a modelled source cluster and then promotes the topic, which
     /// makes it writable. Only valid with `Simulator::Direct`, which runs only the core state machines.
@@ -275,6 +281,7 @@ impl Default for Scenario {
             has_small_steps: false,
             has_edge_cases: false,
             has_operator_faults: false,
+            has_lost_nodes: false,
             ending: None,
             has_mirror: false,
             mirror: None,
@@ -340,6 +347,7 @@ impl Scenario {
     pub fn for_seed_sweep() -> Self {
         Self {
             has_ageing_faults: true,
+            has_lost_nodes: true,
             has_random_settings: true,
             has_schemas: true,
             has_store: true,
@@ -467,9 +475,14 @@ impl Scenario {
     /// Validates the fields that only a cluster of full nodes supports.
     fn validate_cluster_fields(&self) -> Result<(), ScenarioError> {
         let invalid = |message: &str| Err(ScenarioError(message.to_owned()));
+        let has_healing_ending = matches!(self.ending, Some(RunEnding::Healing(_)));
+        if has_healing_ending && self.nodes < 3 {
+            return invalid("a healing ending: three nodes or more");
+        }
+        let is_direct_ending = has_healing_ending && self.simulators == [Simulator::Direct];
         let needs_cluster = self.has_operator_faults
             || !self.operator_faults.is_empty()
-            || self.ending.is_some()
+            || (self.ending.is_some() && !is_direct_ending)
             || self.has_compacted_topic
             || !self.known_failure.is_empty();
         if needs_cluster && self.simulators != [Simulator::Cluster] {

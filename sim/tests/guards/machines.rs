@@ -130,6 +130,7 @@ pub(crate) const PROOFS: &[GuardProof] = &[
         controller::cluster::a_reassignment_waits_until_enough_target_replicas_are_in_sync,
         &[ReassignmentKeepsMinimum],
     ),
+    (controller::healing::a_move_is_dropped_if_its_partition_has_changed, &[HealingMoveCurrent]),
     (controller::failures::a_log_failure_bumps_the_leader_epoch, &[IsrMemberHealthy]),
     (controller::failures::an_emptied_replica_is_not_elected_as_the_last_complete_one, &[MendedOutsideIsr]),
     (registration::late_replies_to_an_older_incarnation_are_dropped, &[ControllerReplyOfThisLife]),

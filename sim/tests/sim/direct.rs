@@ -7,7 +7,9 @@
 use highwater_sim::direct::{
     Fault, FaultProfile, FetchTotals, PlannedFault, RunOptions, RunResult, RunVerdict, TierTotals, run,
 };
-use highwater_sim::shared::scenario::{ReconfigurationKind, Scenario, Simulator, Workload};
+use highwater_sim::shared::scenario::{
+    HealingEnding, ReconfigurationKind, RunEnding, Scenario, Simulator, Workload,
+};
 use highwater_sim::shared::tier::{StoreFaults, StoreOutage};
 use std::path::Path;
 use std::process::{Command, Output};
@@ -57,6 +59,22 @@ fn a_seed_gives_one_trace_in_every_process() {
         first[0] != first[1] && first[1] != first[2],
         "different seeds must give different runs: {first:?}"
     );
+}
+
+#[test]
+fn every_healing_ending_passes_and_only_lost_nodes_cause_moves() {
+    for (seed, ending) in (0..).zip(HealingEnding::DRAWN) {
+        let scenario = Scenario {
+            nodes: 5,
+            seconds: 3,
+            ending: Some(RunEnding::Healing(*ending)),
+            ..Scenario::default()
+        };
+        let guards = run_without_violation(&scenario, seed).guards;
+        let moves = guards.iter().find(|guard| guard.name == "HealingMoveCurrent").expect("the guard exists");
+        let should_move = *ending != HealingEnding::BriefAbsences;
+        assert_eq!([moves.accepts > 0, moves.rejects > 0], [should_move; 2], "{ending:?}");
+    }
 }
 
 #[test]

@@ -237,7 +237,7 @@ impl ClusterHarness {
             .map_or(response.error_code, |topic| topic.partition_result[0].error_code)
     }
 
-    fn reassign(&mut self, replicas: Option<&[i32]>) -> ErrorCode {
+    pub(super) fn reassign(&mut self, replicas: Option<&[i32]>) -> ErrorCode {
         let partitions =
             vec![ReassignablePartition { partition_index: 0, replicas: replicas.map(<[i32]>::to_vec) }];
         let topics = vec![ReassignableTopic { name: "t".into(), partitions }];

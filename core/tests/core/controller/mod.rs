@@ -27,6 +27,7 @@ mod disks;
 pub(crate) mod failures;
 #[cfg(not(sim))]
 mod features;
+pub(crate) mod healing;
 #[cfg(not(sim))]
 mod lifecycle;
 #[cfg(not(sim))]

@@ -114,6 +114,9 @@ impl NodeConfig {
         }
         set("min.insync.replicas", &scenario.min_isr);
         set("default.replication.factor", &scenario.replication_factor);
+        set("highwater.healing.delay.ms", &crate::shared::healing::DELAY.as_millis());
+        // The moves of a healing ending then take some seconds, so that its faults can interrupt them.
+        set("highwater.healing.bytes.per.second", &60_000);
         set("highwater.acks.durable", &is_durable);
         set("highwater.transaction.epoch.max", &TRANSACTION_EPOCH_MAX);
         if scenario.has_ageing_faults {

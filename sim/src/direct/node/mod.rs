@@ -10,6 +10,7 @@ pub(super) mod cell;
 pub(super) mod config;
 pub(super) mod fetching;
 pub(super) mod groups;
+pub(super) mod healing;
 pub(super) mod log_dir;
 pub(super) mod meta;
 pub(super) mod meta_disk;
@@ -118,6 +119,11 @@ impl Node {
         self.process.as_deref().map(|process| &process.meta)
     }
 
+    /// Returns the status of the last healing round, if the node is the active controller.
+    pub(crate) fn healing_status(&self) -> Option<Arc<highwater_core::healing::HealingStatus>> {
+        self.process.as_deref()?.healing.status.clone()
+    }
+
     fn disk(&self) -> (&MetaDisk, &LogDir) {
         match (self.process.as_deref(), &self.disk) {
             (Some(process), _) => (&process.meta.disk, &process.log_dir),
@@ -211,7 +217,7 @@ impl Node {
             CurrentNode { node: self.index, incarnation: self.incarnation, holds_lease: false };
         let (meta, log_dir) = self.disk.take().expect("a node that is down owns its disk");
         self.process = Some(Box::new(SimProcess::start(env, meta, log_dir)));
-        self.step(env, |_, _| {});
+        self.step(env, |_, env| env.schedule(env.now + MILLI, NodeTimer::Healing));
     }
 
     /// Runs `step` on the node's process, then runs the work that `step` has queued inside the process until

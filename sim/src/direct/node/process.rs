@@ -5,6 +5,7 @@ use super::administration;
 use super::broker::SimBroker;
 use super::fetching::{ConsumerFetches, SimFetchHost};
 use super::groups::GroupRequestContext;
+use super::healing::HealingWorker;
 use super::log_dir::LogDir;
 use super::meta::{CommitWaiter, ControllerReply, MetadataReplica};
 use super::meta_disk::MetaDisk;
@@ -22,6 +23,7 @@ use highwater_core::coordinator::transaction::RoutedTxnMessage;
 use highwater_core::error_code::ErrorCode;
 use highwater_core::ids::{BrokerId, Offset};
 use highwater_core::metadata::CommittedMetadata;
+use highwater_core::metadata::peer::{BrokerRequest, BrokerRequestBody};
 use highwater_core::quorum;
 use highwater_core::registration::{LifecycleEffect, LifecycleInput, RegistrationState, isr};
 use highwater_core::replica::FetcherInput;
@@ -41,6 +43,7 @@ pub(crate) struct SimProcess {
     pub(crate) meta: MetadataReplica,
     pub(crate) broker: SimBroker,
     pub(crate) partitions: NodePartitions,
+    pub(crate) healing: HealingWorker,
     fetches: ConsumerFetches,
     pub(crate) shares: NodeShareState,
     pub(super) groups: GroupRequestContext,
@@ -67,6 +70,7 @@ impl SimProcess {
             meta: MetadataReplica::open(env, disk),
             broker: SimBroker::new(env, &config, directory, &mut log_dir),
             partitions: NodePartitions::new(&config),
+            healing: HealingWorker::default(),
             fetches: ConsumerFetches::new(&config, env.next_id()),
             shares: NodeShareState::new(&config, env.next_id()),
             groups: GroupRequestContext::default(),
@@ -91,6 +95,13 @@ impl SimProcess {
             SimMessage::SimResponse { .. } => unreachable!("nodes send no requests to clients"),
             SimMessage::Quorum { from, message, payload } => {
                 self.meta.input(env, quorum::QuorumInput::Received { from, message, payload });
+            }
+            SimMessage::BrokerRequest(BrokerRequest {
+                incarnation,
+                body: BrokerRequestBody::Storage(report),
+                ..
+            }) => {
+                self.healing.healer.record_report(env.clock().mono, broker, incarnation, report);
             }
             SimMessage::BrokerRequest(request) => {
                 self.broker.handle_request(env, &mut self.meta, broker, request);
@@ -199,6 +210,7 @@ impl SimProcess {
                     self.broker_input(env, LifecycleInput::EpochPersisted(epoch));
                 }
             }
+            NodeTimer::Healing => self.poll_healing(env),
             NodeTimer::SchemaProposal(number) => self.propose_schema_change(env, number),
             NodeTimer::Tier(timer) => self.handle_tiering_timer(env, timer),
             NodeTimer::Fetcher(leader) => self.partitions.handle_fetcher_timeout(env, leader),
@@ -332,6 +344,8 @@ impl SimProcess {
                 ),
             );
         }
+        self.healing.healer.observe(env.clock().mono, image, records);
+        self.partitions.healing_quota.track_moves(image);
         let was_in_metadata = self.is_in_metadata;
         self.is_in_metadata |= image.has_incarnation(env.current_node.broker(), self.broker.incarnation());
         if was_in_metadata {

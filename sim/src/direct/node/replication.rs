@@ -14,6 +14,7 @@ use highwater_core::cell::{
 };
 use highwater_core::error_code::ErrorCode;
 use highwater_core::fetch::{FetchSlot, WatchNumber};
+use highwater_core::healing::HealingQuota;
 use highwater_core::ids::{BrokerEpoch, BrokerId, Token, TopicPartition};
 use highwater_core::machine::Machine;
 use highwater_core::replica::{
@@ -33,6 +34,8 @@ type ReplicatedBatches = Vec<StampedBatch>;
 pub(crate) struct NodePartitions {
     config: Arc<NodeConfig>,
     pub(crate) cells: PartitionCells,
+    /// Limits what this node sends as a leader. Only the full-node driver also limits the target's side.
+    pub(super) healing_quota: HealingQuota,
     /// The broker epoch of this node's registration. While it is `None`, the node does not fetch from leaders.
     epoch: Option<BrokerEpoch>,
     fetchers: SortedMap<BrokerId, (cell::FetcherCell<ReplicatedBatches>, WakeupTimer)>,
@@ -51,6 +54,7 @@ impl NodePartitions {
         Self {
             config: config.clone(),
             cells: PartitionCells::new(),
+            healing_quota: HealingQuota::new(&config.broker),
             epoch: None,
             fetchers: SortedMap::new(),
             sessions: SortedMap::new(),
@@ -224,10 +228,13 @@ impl NodePartitions {
     /// fetch's deadline has passed.
     fn serve(&mut self, env: &mut SimEnv, follower: BrokerId) {
         let Some((session, wakeup_timer)) = self.sessions.get_mut(&follower) else { return };
+        let now = env.clock().mono;
+        let quota = &mut self.healing_quota;
         let reply =
-            session.advance(env.clock().mono, &mut SimSessionHost { env, cells: &mut self.cells, follower });
+            session.advance(now, &mut SimSessionHost { env, cells: &mut self.cells, quota, follower });
         wakeup_timer.set(env, session.session().next_timeout(), NodeTimer::Session(follower));
         if let Some(reply) = reply {
+            reply.results.iter().for_each(|result| self.healing_quota.record(now, follower, result));
             let body = (ReplicaFetchBody::Partitions(reply.results), reply.payload);
             self.reply(env, follower, (reply.session, reply.sequence), body);
         }
@@ -238,6 +245,7 @@ impl NodePartitions {
 struct SimSessionHost<'a> {
     env: &'a mut SimEnv,
     cells: &'a mut PartitionCells,
+    quota: &'a mut HealingQuota,
     follower: BrokerId,
 }
 
@@ -257,8 +265,8 @@ impl ReplicaSessionHost for SimSessionHost<'_> {
         pause.is_none()
     }
 
-    fn throttled_until(&mut self, _partition: TopicPartition) -> Option<Instant> {
-        None
+    fn throttled_until(&mut self, partition: TopicPartition) -> Option<Instant> {
+        self.quota.throttled_until(self.env.clock().mono, partition, self.follower)
     }
 
     fn serve(

@@ -1,6 +1,6 @@
 //! The last phase of a cluster run, which starts when the cluster has recovered from the ordinary faults.
 
-use super::{DisasterKind, RecoveryKind, SettingsEnding, StoreEnding};
+use super::{DisasterKind, HealingEnding, RecoveryKind, SettingsEnding, StoreEnding};
 use serde::{Deserialize, Serialize};
 
 /// A test that destroys data, and therefore ends a cluster run. A scenario names it by its kind alone, as in
@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 #[serde(untagged, expecting = "an ending that scenarios/README.md lists")]
 pub enum RunEnding {
     Disaster(DisasterKind),
+    Healing(HealingEnding),
     Recovery(RecoveryKind),
     Settings(SettingsEnding),
     Store(StoreEnding),

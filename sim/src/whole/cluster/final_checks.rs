@@ -97,6 +97,7 @@ pub(super) async fn run_final_checks(
     cluster.audit_store(clients, &mut store_rng, &orders_topic).await?;
     run_idle_audits(plan, cluster, clients, &mut audits_rng, &orders_topic).await?;
     let ending = plan.ending.or_else(|| cluster.draw_settings_ending(plan, &mut audits_rng));
+    let ending = ending.or_else(|| cluster.draw_healing_ending(plan));
     let ending = ending.or_else(|| draw_ending(plan, &mut audits_rng));
     if matches!(ending, None | Some(RunEnding::Disaster(_))) {
         cluster.audit_disks(plan, clients).await?;
@@ -113,6 +114,7 @@ pub(super) async fn run_final_checks(
     }
     match ending {
         RunEnding::Disaster(kind) => cluster.run_disaster(kind, clients, audits_rng).await?,
+        RunEnding::Healing(kind) => cluster.run_healing_ending(kind, clients, audits_rng).await?,
         RunEnding::Recovery(kind) => cluster.run_recovery(kind, clients, audits_rng).await?,
         RunEnding::Settings(kind) => cluster.run_settings_ending(kind, clients, audits_rng).await?,
         RunEnding::Store(kind) => cluster.run_store_ending(kind, clients, store_rng).await?,

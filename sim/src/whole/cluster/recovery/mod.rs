@@ -13,6 +13,7 @@ mod command;
 mod dedicated_controller;
 mod disk;
 mod expectation;
+mod healing;
 mod internal_topics;
 mod lost_quorum;
 mod old_voters;
@@ -74,11 +75,8 @@ impl SimCluster {
         clients: &NodeHandle,
         rng: Rng,
     ) -> Option<()> {
-        // An operator who recovers a cluster does not also move its nodes.
-        self.address_change_rng = None;
         let kind = if self.len() < 3 { RecoveryKind::DamagedSurvivor } else { kind };
-        let is_blind = self.world.history().are_oracles_disabled;
-        let mut run = RecoveryRun { cluster: self, clients, rng, producer_ids: SortedSet::new(), is_blind };
+        let mut run = RecoveryRun::new(self, clients, rng);
         match kind {
             RecoveryKind::LostQuorum => run.lose_quorum().await,
             RecoveryKind::LaggingSurvivor => run.recover_from_lagging_survivor().await,
@@ -123,7 +121,14 @@ impl SimCluster {
     }
 }
 
-impl RecoveryRun<'_> {
+impl<'a> RecoveryRun<'a> {
+    fn new(cluster: &'a mut SimCluster, clients: &'a NodeHandle, rng: Rng) -> Self {
+        // An operator who recovers a cluster does not also move its nodes.
+        cluster.address_change_rng = None;
+        let is_blind = cluster.world.history().are_oracles_disabled;
+        Self { cluster, clients, rng, producer_ids: SortedSet::new(), is_blind }
+    }
+
     fn check(&self, oracle: &'static str, condition: bool, description: impl Display) -> Option<()> {
         self.cluster.require(oracle, condition, description)
     }
