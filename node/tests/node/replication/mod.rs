@@ -1,6 +1,7 @@
 //! Three brokers, each a process of its own: what acks=all promised outlives `kill -9`, and who comes back catches up.
 
 mod differing;
+mod healing;
 mod live_damage;
 
 use crate::broker::harness::{Broker, PATIENCE, Serve};
@@ -21,8 +22,9 @@ use std::time::{Duration, Instant};
 /// ListOffsets' word for the first offset.
 const EARLIEST: i64 = -2;
 
-/// Three nodes, some of them away.
+/// Three or more nodes, of which some may be down. The first three are the initial voters.
 struct Cluster {
+    settings: &'static [&'static str],
     dir: tempfile::TempDir,
     /// By node, from 1: where clients and peers connect.
     addresses: Vec<(String, String)>,
@@ -31,13 +33,17 @@ struct Cluster {
 
 impl Cluster {
     fn start() -> Self {
+        Self::start_with(3, &[])
+    }
+
+    fn start_with(nodes: u16, settings: &'static [&'static str]) -> Self {
         let base = cluster_ports();
-        let addresses =
-            (0..3).map(|n| (format!("127.0.0.1:{}", base + n), format!("127.0.0.1:{}", base + 3 + n)));
+        let addresses = (0..nodes)
+            .map(|n| (format!("127.0.0.1:{}", base + n), format!("127.0.0.1:{}", base + nodes + n)));
         let dir = tempfile::tempdir().expect("a temporary directory");
-        let mut cluster = Self { dir, addresses: addresses.collect(), nodes: Vec::from([const { None }; 3]) };
+        let mut cluster = Self { dir, addresses: addresses.collect(), nodes: Vec::new(), settings };
         // Nobody is ready before two of them vote.
-        cluster.nodes = (1..=3).map(|node| Some(cluster.serve(node).spawn())).collect();
+        cluster.nodes = (1..=usize::from(nodes)).map(|node| Some(cluster.serve(node).spawn())).collect();
         cluster.nodes.iter_mut().flatten().for_each(Broker::wait_ready);
         cluster
     }
@@ -45,9 +51,12 @@ impl Cluster {
     fn serve(&self, node: usize) -> Serve {
         let (listen, peer_listen) = &self.addresses[node - 1];
         let voters: Vec<_> =
-            (1..).zip(&self.addresses).map(|(id, (_, peer))| format!("{id}@{peer}")).collect();
+            (1..=3).zip(&self.addresses).map(|(id, (_, peer))| format!("{id}@{peer}")).collect();
         let id = node.to_string();
-        Serve::at(&self.dir.path().join(&id))
+        self.settings
+            .iter()
+            .copied()
+            .fold(Serve::at(&self.dir.path().join(&id)), Serve::set)
             .listen(listen)
             .args([
                 "--node-id",

@@ -7,6 +7,7 @@ mod backups;
 mod cluster;
 mod data;
 mod disks;
+mod healing;
 mod http;
 mod mirrors;
 mod nodes;
@@ -55,6 +56,7 @@ pub(super) const STEPS: &[Step] = &[
     command("topic", 3, data::topic),
     command("reassign", 4, cluster::reassign),
     command("balance", 3, cluster::balance),
+    command("healing", 1, healing::forecast),
     command("drain", 2, cluster::drain),
     command("voter", 3, cluster::voter),
     command("decommission", 1, cluster::decommission),
