@@ -425,6 +425,11 @@ guards! {
     QuorumBatchContinues,
     /// Checks that a quorum follower never truncates committed records (known bug CQ-06).
     QuorumTruncateUncommitted,
+    /// Checks that a quorum leader serves a replica only if it has all records that the replica has seen
+    /// committed.
+    QuorumHistoryContinued,
+    /// Checks that a starting broker deletes a log only if its own history of the metadata explains the removal.
+    LogRemovalExplained,
     /// Checks that a quorum leader changes the voter set only after it has committed a record of its own epoch
     /// (known bug CQ-05).
     QuorumVoterChangeOwnEpoch,

@@ -32,7 +32,7 @@ use crate::ids::{BrokerId, Offset, Token};
 use crate::machine::{Machine, Outbox};
 use crate::metadata::{CommittedMetadata, Controller, MetadataImage, Record, RecordError};
 use crate::quorum::{
-    LogBatch, Quorum, QuorumEffect, QuorumEvent, QuorumInput, QuorumMessage, QuorumRole, SnapshotId,
+    Lineage, LogBatch, Quorum, QuorumEffect, QuorumEvent, QuorumInput, QuorumMessage, QuorumRole, SnapshotId,
     VoteRecord, VoterChangeError, VoterSet,
 };
 use crate::sorted::{SortedMap, SortedSet};
@@ -169,6 +169,16 @@ pub struct SnapshotToWrite {
     pub image: Arc<MetadataImage>,
     /// The voter set at the snapshot's end offset.
     pub voters: VoterSet,
+    pub lineage: Lineage,
+}
+
+/// The decoded contents of a metadata snapshot.
+#[derive(Debug, Default)]
+pub struct LoadedSnapshot {
+    pub image: MetadataImage,
+    /// `None` if the snapshot has no voters record.
+    pub voters: Option<VoterSet>,
+    pub lineage: Lineage,
 }
 
 /// One node's state machine of the metadata quorum, its controller, and the requesters that wait for a commit.
@@ -218,14 +228,13 @@ impl<T, V> QuorumCell<T, V> {
     }
 
     /// Replays the log up to `committed`, the offset that is known to be committed, into the controller at
-    /// startup.
+    /// startup. Returns the replayed records.
     ///
     /// # Errors
     /// Fails if the log cannot be read or decoded.
-    pub fn recover<L: MetadataLog>(&mut self, log: &L, committed: Offset) -> Result<(), L::Error> {
+    pub fn recover<L: MetadataLog>(&mut self, log: &L, committed: Offset) -> Result<Vec<Record>, L::Error> {
         self.catch_up(log, committed)?;
-        self.controller.on_committed(committed);
-        Ok(())
+        Ok(self.controller.on_committed(committed).map(|replayed| replayed.records).unwrap_or_default())
     }
 
     /// Returns the quorum's state machine.
@@ -368,13 +377,13 @@ impl<T, V> QuorumCell<T, V> {
         now: Now,
         log: &mut impl MetadataLog,
         id: SnapshotId,
-        loaded: Option<(MetadataImage, Option<VoterSet>)>,
+        loaded: Option<LoadedSnapshot>,
     ) -> QuorumStepOutput<T, V> {
-        let Some((image, voters)) = loaded else {
+        let Some(LoadedSnapshot { image, voters, lineage }) = loaded else {
             return self.step(now, log, QuorumInput::SnapshotRejected(id));
         };
         self.loaded_snapshot = Some((id, image));
-        let output = self.step(now, log, QuorumInput::SnapshotInstalled { id, voters });
+        let output = self.step(now, log, QuorumInput::SnapshotInstalled { id, voters, lineage });
         self.loaded_snapshot = None;
         output
     }
@@ -394,7 +403,12 @@ impl<T, V> QuorumCell<T, V> {
         let image = self.controller.image().clone();
         let end = image.offset();
         let id = SnapshotId { end, epoch: self.quorum.epoch_before(end) };
-        SnapshotToWrite { id, image, voters: self.quorum.voters_at(end).clone() }
+        SnapshotToWrite {
+            id,
+            image,
+            voters: self.quorum.voters_at(end).clone(),
+            lineage: self.quorum.lineage_at(end),
+        }
     }
 
     fn execute_effects<L: MetadataLog>(&mut self, now: Now, log: &mut L) -> QuorumStepOutput<T, V> {
@@ -431,6 +445,9 @@ impl<T, V> QuorumCell<T, V> {
     ) {
         match effect {
             QuorumEffect::Send { to, message } => output.messages.push((to, message, Vec::new())),
+            QuorumEffect::SendFetch { to, request, payload } => {
+                output.messages.push((to, QuorumMessage::Fetch(request), vec![payload]));
+            }
             QuorumEffect::SendRecords { to, reply, from, until } => match log.read(from, until) {
                 Ok(batches) => {
                     let payload = batches.into_iter().map(|batch| batch.bytes).collect();

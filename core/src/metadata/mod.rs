@@ -29,6 +29,7 @@ mod records;
 pub mod rescue;
 pub mod restoration;
 mod store_lease;
+pub mod strays;
 pub(crate) mod topic_name;
 pub mod voting;
 

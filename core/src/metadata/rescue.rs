@@ -12,7 +12,7 @@
 use super::image::MetadataImage;
 use super::records::{BrokerState, ConfigResource, PartitionState, Record, topic_partition};
 use super::voting::pending_voter_record;
-use crate::config::ConfigMap;
+use crate::config::{BrokerConfig, ConfigMap};
 use crate::coordinator::internal_topics::InternalTopic;
 use crate::ids::{BrokerId, LeaderEpoch, PartitionEpoch, ProducerId, TopicId, TopicPartition};
 use crate::quorum::recovery_slot;
@@ -152,7 +152,8 @@ impl SurvivingNode<'_> {
                 if let Some(id) = image.topic(&log.topic).map(|earlier| earlier.id) {
                     image.replay(&Record::RemoveTopic { id });
                 }
-                *image = image.replayed(&self.topic_records(image, &log.topic, topic_id));
+                let config = image.broker_config(self.id, &ConfigMap::new());
+                *image = image.replayed(&rebuilt_topic_records(&config, &log.topic, topic_id));
                 rebuilt.push(log.topic.clone());
             }
             let count = image.topic_by_id(topic_id).map_or(0, |topic| topic.partition_count());
@@ -173,29 +174,27 @@ impl SurvivingNode<'_> {
         rebuilt.sort();
         rebuilt
     }
+}
 
-    /// Returns the records that recreate a topic whose settings are lost. A coordinator's internal topic gets
-    /// its standard settings. Any other topic gets unlimited retention, because the broker defaults might
-    /// delete its records.
-    fn topic_records(&self, image: &MetadataImage, name: &str, id: TopicId) -> Vec<Record> {
-        let settings = match InternalTopic::identify(name, id) {
-            Some(InternalTopic::Coordinated(topic)) => {
-                topic.settings(&image.broker_config(self.id, &ConfigMap::new())).configs
-            }
-            Some(InternalTopic::ClientWritten(_)) | None => {
-                let retain_all =
-                    [("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")];
-                retain_all.map(|(name, value)| (name, value.to_owned())).to_vec()
-            }
-        };
-        let setting = |(name, value): (&str, String)| Record::Config {
-            resource: ConfigResource::Topic(id),
-            name: name.to_owned(),
-            value: Some(value),
-        };
-        let topic = Record::Topic { id, name: name.to_owned() };
-        std::iter::once(topic).chain(settings.into_iter().map(setting)).collect()
-    }
+/// Returns the records that recreate a topic whose settings are lost. A coordinator's internal topic gets
+/// its standard settings. Any other topic gets unlimited retention, because the broker defaults might
+/// delete its records.
+pub(super) fn rebuilt_topic_records(config: &BrokerConfig, name: &str, id: TopicId) -> Vec<Record> {
+    let settings = match InternalTopic::identify(name, id) {
+        Some(InternalTopic::Coordinated(topic)) => topic.settings(config).configs,
+        Some(InternalTopic::ClientWritten(_)) | None => {
+            let retain_all =
+                [("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")];
+            retain_all.map(|(name, value)| (name, value.to_owned())).to_vec()
+        }
+    };
+    let setting = |(name, value): (&str, String)| Record::Config {
+        resource: ConfigResource::Topic(id),
+        name: name.to_owned(),
+        value: Some(value),
+    };
+    let topic = Record::Topic { id, name: name.to_owned() };
+    std::iter::once(topic).chain(settings.into_iter().map(setting)).collect()
 }
 
 impl MetadataImage {

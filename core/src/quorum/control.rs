@@ -4,6 +4,7 @@
 //! A record's key is Kafka's control record key: `(version, type)` as two big-endian `i16`. Its value is the
 //! postcard encoding of that type's payload. As in Kafka, readers skip types that they do not know.
 
+use super::lineage::Lineage;
 use super::voters::VoterSet;
 use crate::batch::{self, BatchBuilder, BatchHeader, Codec, ValidBatch, stamp};
 use crate::ids::{BrokerId, LeaderEpoch, Offset};
@@ -16,6 +17,8 @@ const LEADER_CHANGE: i16 = 2;
 const SNAPSHOT_HEADER: i16 = 3;
 const SNAPSHOT_FOOTER: i16 = 4;
 const VOTERS: i16 = 6;
+/// Highwater's own type, far from Kafka's codes.
+const LINEAGE: i16 = 1000;
 
 /// The version number written into the key of every control record.
 const VERSION: i16 = 0;
@@ -33,6 +36,8 @@ pub enum ControlRecord {
     SnapshotHeader(SnapshotHeader),
     /// Marks the end of a complete snapshot.
     SnapshotFooter,
+    /// The terms that a snapshot replaces.
+    Lineage(Lineage),
 }
 
 /// The payload of a [`ControlRecord::LeaderChange`]: the result of an election.
@@ -44,6 +49,10 @@ pub struct LeaderChange {
     pub voters: Vec<BrokerId>,
     /// The voters that voted for the new leader.
     pub granting: Vec<BrokerId>,
+    /// A random number that makes the batch's checksum, the term's token in a [`Lineage`], independent of the
+    /// clock. Decoding yields 0, because older releases do not write the field.
+    #[serde(skip_deserializing)]
+    pub nonce: u64,
 }
 
 /// The payload of a [`ControlRecord::SnapshotHeader`], the first record of a snapshot.
@@ -65,6 +74,7 @@ impl ControlRecord {
             Self::Voters(_) => VOTERS,
             Self::SnapshotHeader(_) => SNAPSHOT_HEADER,
             Self::SnapshotFooter => SNAPSHOT_FOOTER,
+            Self::Lineage(_) => LINEAGE,
         }
     }
 
@@ -74,6 +84,7 @@ impl ControlRecord {
             Self::Voters(voters) => postcard::to_allocvec(voters),
             Self::SnapshotHeader(header) => postcard::to_allocvec(header),
             Self::SnapshotFooter => Ok(Vec::new()),
+            Self::Lineage(lineage) => postcard::to_allocvec(lineage),
         };
         value.expect("postcard can encode every control record")
     }
@@ -91,6 +102,7 @@ impl ControlRecord {
             VOTERS => Self::Voters(read(value)?),
             SNAPSHOT_HEADER => Self::SnapshotHeader(read(value)?),
             SNAPSHOT_FOOTER => Self::SnapshotFooter,
+            LINEAGE => Self::Lineage(read(value)?),
             _ => return Ok(None),
         }))
     }
@@ -183,6 +195,7 @@ mod tests {
                 leader: BrokerId(1),
                 voters: vec![BrokerId(1), BrokerId(2)],
                 granting: vec![BrokerId(1)],
+                nonce: 0,
             }),
             ControlRecord::Voters(VoterSet::new([(BrokerId(1), voter)])),
             ControlRecord::SnapshotHeader(SnapshotHeader { last_timestamp: Timestamp(5) }),
@@ -203,11 +216,17 @@ mod tests {
 
     #[test]
     fn values_match_the_released_encoding() {
-        let golden = ["0202020401 02", "0102{7}010450454552016809", "0a", ""];
+        let golden = ["0202020401 02 00", "0102{7}010450454552016809", "0a", ""];
         for (record, golden) in samples().iter().zip(golden) {
             let hex: String = record.encode_value().iter().map(|b| format!("{b:02x}")).collect();
             assert_eq!(hex, golden.replace("{7}", &"07".repeat(16)).replace(' ', ""), "{record:?}");
         }
+    }
+
+    #[test]
+    fn a_leader_change_without_a_nonce_is_decoded() {
+        let parsed = ControlRecord::parse(&[0, 0, 0, 2], &[2, 2, 2, 4, 1, 2]);
+        assert_eq!(parsed, Ok(samples().into_iter().next()));
     }
 
     #[test]

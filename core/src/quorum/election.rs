@@ -6,7 +6,7 @@ use super::leader::QuorumLeaderState;
 use super::message::{BeginEpoch, EndEpoch, FetchRequest, QuorumMessage, VoteReply, VoteRequest};
 use super::voters::{ReplicaKey, Voter, VoterSet};
 use super::{ControlRecord, LeaderChange, LogBatch, Quorum, QuorumRole, UNKNOWN_CANDIDATE, control_batch};
-use crate::ids::{BrokerId, DirectoryId, LeaderEpoch};
+use crate::ids::{BrokerId, DirectoryId, LeaderEpoch, Offset};
 use crate::machine::Outbox;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::{Instant, Now};
@@ -88,12 +88,14 @@ impl Quorum {
         if self.voters().is_empty() {
             others.extend(&self.discovered_peers);
         }
+        // A refused leader may return with its current disk, and need not be a voter in the local log.
+        others.extend(self.history_conflict.map(|conflict| conflict.leader));
         if others.is_empty() {
             return;
         }
         let to = others[self.random.index_below(others.len())];
         let request = self.build_fetch_request();
-        self.send(to, QuorumMessage::Fetch(request), out);
+        self.send_fetch(to, request, out);
     }
 
     /// Builds a fetch request at the flushed end of the log. A leader counts the offset of every fetch as an
@@ -101,12 +103,14 @@ impl Quorum {
     /// unflushed records (CQ-02).
     pub(super) fn build_fetch_request(&mut self) -> FetchRequest {
         let offset = planted!(QuorumFetchFlushed, self.log.end, self.log.flushed);
+        // The node waits for the leader's verdict on its history, so the leader must not delay that reply.
+        let is_awaiting_verdict = self.leader() != self.verified_leader();
         FetchRequest {
             epoch: self.epoch(),
             correlation: self.next_correlation(),
             offset,
             last_epoch: self.log.epoch_before(offset),
-            high_watermark: self.high_watermark,
+            high_watermark: if is_awaiting_verdict { Offset::ZERO } else { self.high_watermark },
         }
     }
 
@@ -332,6 +336,7 @@ impl Quorum {
             leader: self.local_key.id,
             voters: voters.keys().map(|key| key.id).collect(),
             granting: granting.clone(),
+            nonce: self.term_nonce.wrapping_add_signed(self.epoch().0.into()),
         };
         let mut records = vec![ControlRecord::LeaderChange(change)];
         if !self.log.has_voters_record || !voters.has_all_directory_ids() {
@@ -341,6 +346,7 @@ impl Quorum {
             });
             records.push(ControlRecord::Voters(VoterSet::new(pinned)));
         }
+        self.history_conflict = None;
         let (epoch, epoch_start) = (self.epoch(), self.log.end);
         self.role =
             QuorumRole::Leader(Box::new(QuorumLeaderState::new(epoch_start, granting.clone(), now.mono)));

@@ -1,8 +1,10 @@
 //! The inputs, effects and settings of the [`Quorum`](super::Quorum) state machine. The *shell* is the caller
 //! that drives the state machine: it owns the disk and the network, passes in inputs, and carries out effects.
 
+use super::continuity::HistoryConflict;
 use super::control::LogBatch;
-use super::message::{FetchReply, QuorumMessage, SnapshotChunk, SnapshotId};
+use super::lineage::Lineage;
+use super::message::{FetchReply, FetchRequest, QuorumMessage, SnapshotChunk, SnapshotId};
 use super::voters::{ReplicaKey, Voter, VoterHistory, VoterSet};
 use crate::batch::ValidBatch;
 use crate::ids::{BrokerId, LeaderEpoch, Offset, Token};
@@ -72,6 +74,8 @@ pub struct RecoveredQuorumState {
     pub flushed: Offset,
     /// The start offset of each leader epoch in the log.
     pub epochs: LeaderEpochIndex,
+    /// The terms of the snapshot and the log.
+    pub lineage: Lineage,
     /// The history of voter sets: the snapshot's set or else the configured one, followed by the changes in the
     /// log.
     pub voters: VoterHistory,
@@ -89,7 +93,7 @@ pub enum QuorumInput {
         /// The replica that sent the message.
         from: ReplicaKey,
         message: QuorumMessage,
-        /// The record batches of a fetch reply, or the bytes of a snapshot chunk.
+        /// The record batches of a fetch reply, the bytes of a snapshot chunk, or the history of a fetch.
         payload: Bytes,
     },
     /// A connection to the peer has been established.
@@ -115,6 +119,7 @@ pub enum QuorumInput {
         id: SnapshotId,
         /// The voter set stored in the snapshot, or `None` if the snapshot has no voters record.
         voters: Option<VoterSet>,
+        lineage: Lineage,
     },
     /// [`QuorumEffect::InstallSnapshot`] failed because the snapshot is corrupt. The download restarts.
     SnapshotRejected(SnapshotId),
@@ -158,6 +163,8 @@ pub enum QuorumEffect {
         to: BrokerId,
         message: QuorumMessage,
     },
+    /// Send a fetch to a peer. The `payload` of its frame describes this replica's history.
+    SendFetch { to: BrokerId, request: FetchRequest, payload: Bytes },
     /// Reply to a fetch with the log's batches in `from..until`, limited to the complete batches that fit in
     /// `controller.quorum.fetch.max.bytes`. A larger first batch is still sent.
     SendRecords {
@@ -315,4 +322,8 @@ pub enum QuorumEvent {
     BadRecords(ReplicaKey),
     /// This replica started to download a snapshot, because the leader's log no longer covers its fetch offset.
     FetchingSnapshot(SnapshotId),
+    /// This replica does not follow the leader, which lacks its history.
+    HistoryRefused(HistoryConflict),
+    /// This leader lacks the history of the given node.
+    HistoryMissing(BrokerId),
 }

@@ -3,6 +3,7 @@
 
 use super::control::LogBatch;
 use super::exchange::{QuorumEffect, QuorumEvent, VoteRecord};
+use super::lineage::Lineage;
 use super::message::{FetchOutcome, FetchReply, QuorumMessage, SnapshotChunk, SnapshotFetch, SnapshotId};
 use super::voters::{ReplicaKey, VoterSet};
 use super::{Quorum, QuorumRole};
@@ -16,6 +17,11 @@ use std::time::Duration;
 /// The delay of the next fetch while a downloaded snapshot is being installed. It is long enough to act as no
 /// deadline, because the result of the installation triggers the next fetch.
 const INSTALL_FETCH_DELAY: Duration = Duration::from_secs(86_400);
+
+/// The reason for halting if a leader that cannot compare histories, such as one of an older release, requests
+/// the truncation of committed records.
+const COMMITTED_RECORDS_MISSING: &str = "the leader's log lacks records that are committed here. If the controllers \
+     were wiped or rolled back, stop them, and run `highwater cluster recover-quorum --data-dir DIR` on a stopped broker";
 
 /// The state of a voter that replicates the leader's log.
 #[derive(Clone, Debug)]
@@ -105,7 +111,8 @@ impl Quorum {
     }
 
     /// Starts to replicate from `leader` in `epoch`, as a follower or observer. Changes nothing if the epoch is
-    /// stale or its leader is already known. Logs `SecondLeader` if that known leader is another node.
+    /// stale, or its leader is already known or lacks this replica's history. Logs `SecondLeader` if the known
+    /// leader is another node.
     pub(super) fn follow(
         &mut self,
         now: Now,
@@ -113,7 +120,7 @@ impl Quorum {
         leader: ReplicaKey,
         out: &mut Outbox<QuorumEffect>,
     ) {
-        if epoch < self.epoch() {
+        if epoch < self.epoch() || self.is_refused(leader.id, epoch) {
             return;
         }
         if epoch == self.epoch()
@@ -215,13 +222,13 @@ impl Quorum {
         fetcher.sent_at = now.mono;
         fetcher.is_backing_off = false;
         fetcher.due_at = retry_at;
-        let message = match fetcher.download {
+        match fetcher.download {
             Some((id, position)) => {
-                QuorumMessage::SnapshotFetch(SnapshotFetch { epoch, correlation, id, position })
+                let request = SnapshotFetch { epoch, correlation, id, position };
+                self.send(leader.id, QuorumMessage::SnapshotFetch(request), out);
             }
-            None => QuorumMessage::Fetch(request),
-        };
-        self.send(leader.id, message, out);
+            None => self.send_fetch(leader.id, request, out),
+        }
     }
 
     /// Returns whether a reply comes from the current leader and matches the fetch in flight. If so, completes
@@ -268,6 +275,7 @@ impl Quorum {
         if !guard!(QuorumEpochNotStale, reply.epoch >= self.epoch()) {
             return;
         }
+        self.record_history_verdict(now, from, &reply, out);
         if reply.epoch > self.epoch() || self.leader().is_none() {
             let leader = reply.leader.filter(|leader| self.dead_peer != Some(leader.id));
             return self.learn_leader(now, reply.epoch, leader, out);
@@ -291,7 +299,7 @@ impl Quorum {
             }
             FetchOutcome::Diverging { epoch, end } => self.truncate_diverged(now, epoch, end, out),
             FetchOutcome::Snapshot { id } => self.start_download(now, id, out),
-            FetchOutcome::NotLeader => {
+            FetchOutcome::NotLeader | FetchOutcome::HistoryMissing => {
                 let delay = self.random.duration_below(self.config.election_timeout / 4);
                 self.role = self.leaderless_role(now.mono, delay);
             }
@@ -361,13 +369,14 @@ impl Quorum {
         if to >= from || to < Offset::ZERO {
             return self.back_off(now);
         }
-        if !guard!(QuorumTruncateUncommitted, to >= self.high_watermark) {
-            out.push(QuorumEffect::Halt("the leader's log lacks records that are committed here"));
+        if !guard!(QuorumTruncateUncommitted, to >= self.committed_point().end) {
+            out.push(QuorumEffect::Halt(COMMITTED_RECORDS_MISSING));
             return self.back_off(now);
         }
         let voters = self.voters().clone();
         self.log.truncate(to);
         self.high_watermark = self.high_watermark.min(to);
+        self.previously_committed = self.previously_committed.min(to);
         out.push(QuorumEffect::Truncate { to });
         out.push(QuorumEffect::Log(QuorumEvent::Truncated { from, to }));
         if *self.voters() != voters {
@@ -392,7 +401,7 @@ impl Quorum {
     }
 
     fn start_download(&mut self, now: Now, id: SnapshotId, out: &mut Outbox<QuorumEffect>) {
-        if id.end <= self.high_watermark {
+        if id.end <= self.committed_point().end {
             return self.back_off(now);
         }
         let Some(fetcher) = self.fetcher_mut() else { return };
@@ -442,6 +451,7 @@ impl Quorum {
         now: Now,
         id: SnapshotId,
         voters: Option<VoterSet>,
+        lineage: Lineage,
         out: &mut Outbox<QuorumEffect>,
     ) {
         let Some(fetcher) = self.fetcher_mut() else { return };
@@ -453,7 +463,7 @@ impl Quorum {
         let fetcher = self.fetcher_mut().expect("the role has a fetcher");
         fetcher.download = None;
         fetcher.is_installing = false;
-        self.log.reset(id, voters);
+        self.log.reset(id, voters, lineage);
         out.push(QuorumEffect::Reset(id));
         self.commit(id.end, out);
         self.handle_voters_changed(now, out);

@@ -243,6 +243,7 @@ impl Quorum {
         now: Now,
         from: ReplicaKey,
         request: &FetchRequest,
+        payload: &[u8],
         out: &mut Outbox<QuorumEffect>,
     ) {
         if request.epoch > self.epoch() {
@@ -252,6 +253,10 @@ impl Quorum {
         let is_leader = matches!(self.role, QuorumRole::Leader(_));
         if !is_leader || !guard!(QuorumFetchEpoch, is_current_epoch) {
             return self.send_fetch_reply(from, request, FetchOutcome::NotLeader, out);
+        }
+        if !self.can_serve_history(payload) {
+            out.push(QuorumEffect::Log(QuorumEvent::HistoryMissing(from.id)));
+            return self.send_fetch_reply(from, request, FetchOutcome::HistoryMissing, out);
         }
         match self.log.check_fetch_position(request.offset, request.last_epoch) {
             FetchPositionCheck::BeforeStart => match self.log.snapshot {

@@ -6,6 +6,7 @@
 
 use super::control::{BadControlBatch, ControlRecord, LogBatch, control_records};
 use super::exchange::RecoveredQuorumState;
+use super::lineage::Lineage;
 use super::message::SnapshotId;
 use super::voters::{VoterHistory, VoterSet};
 use crate::ids::{LeaderEpoch, Offset};
@@ -23,6 +24,7 @@ pub(super) struct QuorumLogState {
     /// The exclusive end of the records that are synced to disk.
     pub(super) flushed: Offset,
     epochs: LeaderEpochIndex,
+    pub(super) lineage: Lineage,
     pub(super) voters: VoterHistory,
     /// Whether this replica has seen a record of the voter set in its log or in a snapshot. Truncating that
     /// record does not reset the flag.
@@ -54,10 +56,11 @@ impl QuorumLogState {
             end,
             flushed,
             epochs,
+            lineage,
             voters,
             has_voters_record,
         } = recovered;
-        Self { start, snapshot, end, flushed, epochs, voters, has_voters_record }
+        Self { start, snapshot, end, flushed, epochs, lineage, voters, has_voters_record }
     }
 
     /// Returns the epoch of the last record, or [`LeaderEpoch::NONE`] if the log has never had a record.
@@ -122,6 +125,7 @@ impl QuorumLogState {
         let is_in_order = self.epochs.assign(header.leader_epoch, header.base_offset);
         assert!(is_in_order, "epochs never decrease along the log");
         self.end = header.next_offset();
+        self.lineage.observe(header);
         let mut are_voters_changed = false;
         for (offset, record) in control_records_in_batch {
             if let ControlRecord::Voters(voters) = record {
@@ -139,12 +143,13 @@ impl QuorumLogState {
         self.end = end;
         self.flushed = self.flushed.min(end);
         self.epochs.truncate_end(end);
+        self.lineage.truncate(end);
         self.voters.truncate(end);
     }
 
     /// Restarts the tracked log, empty, at the end of the installed snapshot `id`. `voters` is the snapshot's
     /// voter set; `None` retains the latest known set.
-    pub(super) fn reset(&mut self, id: SnapshotId, voters: Option<VoterSet>) {
+    pub(super) fn reset(&mut self, id: SnapshotId, voters: Option<VoterSet>, lineage: Lineage) {
         self.has_voters_record |= voters.is_some();
         let voters = voters.unwrap_or_else(|| self.voters.latest().clone());
         self.start = id;
@@ -152,6 +157,7 @@ impl QuorumLogState {
         self.end = id.end;
         self.flushed = id.end;
         self.epochs = LeaderEpochIndex::new();
+        self.lineage = lineage;
         self.voters = VoterHistory::new(voters);
     }
 
@@ -169,6 +175,7 @@ impl QuorumLogState {
             self.start.end == Offset::ZERO || self.snapshot.is_some_and(|newest| newest >= self.start),
             "the log starts at offset 0 or at a snapshot"
         );
+        assert_eq!(self.lineage.tip().end, self.end, "the lineage covers the log");
         self.epochs.assert_invariants();
     }
 }

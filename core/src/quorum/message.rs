@@ -153,6 +153,9 @@ pub enum FetchOutcome {
     /// reply if the requester needs a snapshot and there is none. After an operator has recovered a lost
     /// quorum, replicas also send it without a request, to announce the new epoch.
     NotLeader,
+    /// The leader's log lacks the history that the request's payload describes. Older releases send no such
+    /// payload, and so never receive this outcome.
+    HistoryMissing,
 }
 
 /// A replica's request for one chunk of a snapshot, sent as [`QuorumMessage::SnapshotFetch`].
@@ -251,6 +254,7 @@ mod tests {
             reply(FetchOutcome::Diverging { epoch: LeaderEpoch(1), end: Offset(4) }),
             reply(FetchOutcome::Snapshot { id }),
             reply(FetchOutcome::NotLeader),
+            reply(FetchOutcome::HistoryMissing),
             QuorumMessage::SnapshotFetch(SnapshotFetch { epoch, correlation: 5, id, position: 128 }),
             QuorumMessage::SnapshotChunk(SnapshotChunk {
                 epoch,
@@ -274,6 +278,7 @@ mod tests {
         "050600 05010208",
         "05060005021204",
         "0506000503",
+        "0506000504",
         "06060512048001",
         "070605120480010180 02",
     ];

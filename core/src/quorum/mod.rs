@@ -26,6 +26,8 @@
 //! - A replica persists its epoch and vote before it sends any message. While a [`QuorumEffect::StoreVote`] is
 //!   in flight, all messages are deferred.
 //!
+//! These rules assume that voters keep their disks. [`continuity`] protects the other replicas if they do not.
+//!
 //! A sole voter needs no election and does not persist votes, because its log proves its epoch. For that reason
 //! it serves only flushed records to other nodes.
 //!
@@ -33,12 +35,14 @@
 //! records. Its shell, the caller that owns the disk and the network, passes in each [`QuorumInput`] and
 //! carries out each [`QuorumEffect`]. For example, the shell reads the log to serve a fetch.
 
+mod continuity;
 mod control;
 mod describe;
 mod election;
 mod exchange;
 mod follower;
 mod leader;
+mod lineage;
 mod log;
 mod message;
 mod random;
@@ -47,6 +51,7 @@ mod scan;
 mod superseding;
 mod voters;
 
+pub use continuity::HistoryConflict;
 pub use control::{
     BadBatch, BadControlBatch, ControlRecord, LeaderChange, LogBatch, SnapshotHeader, control_batch,
     control_records,
@@ -58,6 +63,7 @@ pub use exchange::{
 };
 pub use follower::{QuorumFetcher, QuorumFollowerState, QuorumObserverState};
 pub use leader::QuorumLeaderState;
+pub use lineage::{Containment, HistoryPoint, Lineage};
 pub use message::{
     BeginEpoch, EndEpoch, FetchOutcome, FetchReply, FetchRequest, MESSAGE_VERSION, QuorumMessage,
     SnapshotChunk, SnapshotFetch, SnapshotId, VoteReply, VoteRequest,
@@ -72,6 +78,7 @@ use crate::random::initial_request_id;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::time::{Instant, Now};
 use crate::{guard, planted};
+use continuity::EpochLeader;
 use log::QuorumLogState;
 use random::JitterSource;
 use reconfiguration::JoiningVoter;
@@ -140,6 +147,13 @@ pub struct Quorum {
     role: QuorumRole,
     /// The exclusive end of the records that this replica knows to be committed.
     high_watermark: Offset,
+    /// The exclusive end of the records that an earlier process knew to be committed.
+    previously_committed: Offset,
+    /// The last leader that accepted this replica's history.
+    verified: Option<EpochLeader>,
+    history_conflict: Option<HistoryConflict>,
+    /// The random number that this process writes into the first batch of its terms.
+    term_nonce: u64,
     /// The correlation id of the latest fetch request. The ids start at a random number, so that replies to an
     /// earlier incarnation of the node do not match.
     last_correlation: u64,
@@ -204,6 +218,10 @@ impl Quorum {
             is_vote_from_log: vote != recovered_vote,
             role: QuorumRole::Resigned { until: now.mono },
             high_watermark: start,
+            previously_committed: start,
+            verified: None,
+            history_conflict: None,
+            term_nonce: crate::random::mix(seed),
             last_correlation: planted!(QuorumFetchReplyOfThisLife, 0, initial_request_id(seed)),
             deferred_sends: Vec::new(),
             dead_peer: None,
@@ -235,8 +253,8 @@ impl Quorum {
     }
 
     /// Marks this replica as the replacement of a damaged one, which means that its cluster already exists. The
-    /// replica then does not vote to bootstrap a new cluster, because empty metadata would make its broker
-    /// delete all logs.
+    /// replica then does not vote to bootstrap a new cluster, whose empty metadata would lack all of its
+    /// broker's topics.
     #[must_use]
     pub const fn replacing_damaged(mut self) -> Self {
         self.is_replacement = true;
@@ -471,7 +489,7 @@ impl Quorum {
             QuorumMessage::VoteReply(reply) => self.handle_vote_reply(now, from, &reply, out),
             QuorumMessage::BeginEpoch(begin) => self.handle_begin_epoch(now, from, &begin, out),
             QuorumMessage::EndEpoch(end) => self.handle_end_epoch(now, from, &end),
-            QuorumMessage::Fetch(request) => self.handle_fetch(now, from, &request, out),
+            QuorumMessage::Fetch(request) => self.handle_fetch(now, from, &request, &payload, out),
             QuorumMessage::FetchReply(reply) => self.handle_fetch_reply(now, from, reply, payload, out),
             QuorumMessage::SnapshotFetch(request) => self.handle_snapshot_fetch(from, &request, out),
             QuorumMessage::SnapshotChunk(chunk) => self.handle_chunk(now, from, &chunk, payload, out),
@@ -479,6 +497,7 @@ impl Quorum {
     }
 
     fn handle_link_up(&mut self, now: Now, peer: BrokerId, out: &mut Outbox<QuorumEffect>) {
+        self.expire_history_verdict(peer);
         if self.dead_peer == Some(peer) {
             self.dead_peer = None;
         }
@@ -520,8 +539,8 @@ impl Machine for Quorum {
             QuorumInput::Flushed { through } => self.handle_flushed(now, through, out),
             QuorumInput::VoteStored(vote) => self.handle_vote_stored(now, vote, out),
             QuorumInput::SnapshotTaken(id) => self.handle_snapshot_taken(id, out),
-            QuorumInput::SnapshotInstalled { id, voters } => {
-                self.handle_snapshot_installed(now, id, voters, out);
+            QuorumInput::SnapshotInstalled { id, voters, lineage } => {
+                self.handle_snapshot_installed(now, id, voters, lineage, out);
             }
             QuorumInput::SnapshotRejected(id) => self.handle_snapshot_rejected(now, id, out),
             QuorumInput::AddVoter { token, id, voter, catch_up_timeout } => {

@@ -2,6 +2,7 @@
 
 use super::control::{ControlRecord, control_records};
 use super::exchange::{RecoveredQuorumState, VoteRecord};
+use super::lineage::Lineage;
 use super::message::SnapshotId;
 use super::voters::{VoterHistory, VoterSet};
 use crate::batch::BatchHeader;
@@ -22,22 +23,25 @@ pub enum QuorumLogScanError {
 #[derive(Debug)]
 pub struct QuorumLogScan {
     epochs: LeaderEpochIndex,
+    lineage: Lineage,
     voters: VoterHistory,
     has_voters_record: bool,
 }
 
 impl QuorumLogScan {
     /// Starts a scan of the metadata log. `snapshot_voters` is the voter set of the snapshot at which the log
-    /// starts. If it is `None`, the scan starts from `bootstrap`, the node's configured voters.
-    pub fn new(snapshot_voters: Option<VoterSet>, bootstrap: VoterSet) -> Self {
+    /// starts. If it is `None`, the scan starts from `bootstrap`, the node's configured voters. `lineage` is
+    /// the snapshot's, or empty without a snapshot.
+    pub fn new(snapshot_voters: Option<VoterSet>, bootstrap: VoterSet, lineage: Lineage) -> Self {
         let has_voters_record = snapshot_voters.is_some();
         let voters = VoterHistory::new(snapshot_voters.unwrap_or(bootstrap));
-        Self { epochs: LeaderEpochIndex::new(), voters, has_voters_record }
+        Self { epochs: LeaderEpochIndex::new(), lineage, voters, has_voters_record }
     }
 
     /// Records the leader epoch of the next batch, and fails if the epoch decreases. Returns `true` for a
     /// control batch, which the caller must then pass in full to [`QuorumLogScan::observe_control_batch`].
     pub fn observe(&mut self, header: &BatchHeader) -> Result<bool, QuorumLogScanError> {
+        self.lineage.observe(header);
         match self.epochs.assign(header.leader_epoch, header.base_offset) {
             true => Ok(header.attributes.is_control()),
             false => Err(QuorumLogScanError::EpochDecreased(header.base_offset)),
@@ -70,7 +74,17 @@ impl QuorumLogScan {
         (start, snapshot): (SnapshotId, Option<SnapshotId>),
         (end, flushed): (Offset, Offset),
     ) -> RecoveredQuorumState {
-        let Self { epochs, voters, has_voters_record } = self;
-        RecoveredQuorumState { vote, start, snapshot, end, flushed, epochs, voters, has_voters_record }
+        let Self { epochs, lineage, voters, has_voters_record } = self;
+        RecoveredQuorumState {
+            vote,
+            start,
+            snapshot,
+            end,
+            flushed,
+            epochs,
+            lineage,
+            voters,
+            has_voters_record,
+        }
     }
 }

@@ -69,7 +69,7 @@ fn are_rivals(epoch: LeaderEpoch, other: LeaderEpoch) -> bool {
 /// Returns whether the gap between two epochs is so large that an operator's recovery of a lost quorum must
 /// have caused it. The threshold is half of `RECOVERY_EPOCH_LEAP`, which allows for elections that the
 /// recovered node never saw.
-fn has_recovery_between(older: LeaderEpoch, newer: LeaderEpoch) -> bool {
+pub(super) fn has_recovery_between(older: LeaderEpoch, newer: LeaderEpoch) -> bool {
     i64::from(newer.0) - i64::from(older.0) >= i64::from(RECOVERY_EPOCH_LEAP / 2)
 }
 

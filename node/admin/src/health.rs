@@ -92,6 +92,9 @@ async fn has_room_elsewhere(node: &Node, viewer: &Viewer) -> bool {
 
 /// Why this node has no controller, if it has none.
 fn no_controller(node: &Node) -> Option<String> {
+    if let Some(conflict) = node.controller().history_conflict() {
+        return Some(conflict.to_string());
+    }
     let stale = node.controller().staleness();
     if stale.is_none() && node.controller().active_controller().is_some() {
         return None;

@@ -488,8 +488,8 @@ impl ControllerHost for Node {
         {
             return self.halt(format!("the logs cannot be compared with the recovered metadata: {error}"));
         }
-        if let Err(error) = self.replicas.apply_metadata(&previous, image, &changes) {
-            self.halt(format!("the log directories cannot be listed: {error}"));
+        if let Err(error) = self.replicas.apply_metadata(&previous, image, &changes, &committed.records) {
+            self.halt(format!("the logs cannot be compared with the metadata: {error}"));
         }
         if changes.has_registration_change {
             self.replication.handle_registration();

@@ -146,7 +146,7 @@ impl<T, V> QuorumCell<T, V> {
     /// A dedicated controller repeats its registration until it finds it in the committed metadata.
     fn register_local_controller(&mut self, now: Now) {
         let id = self.quorum.local_key().id;
-        let Some(leader) = self.quorum.leader() else { return };
+        let Some(leader) = self.quorum.verified_leader() else { return };
         let Some(registration) = self.supervisor.take_due_registration(id, self.controller.image(), now.mono)
         else {
             return;

@@ -13,6 +13,7 @@
 //! records.
 
 mod acls;
+mod adoption;
 mod brokers;
 mod changes;
 mod client_metrics;

@@ -19,7 +19,7 @@ use highwater_protocol::{ErrorCode, Uuid};
 
 /// The maximum number of partitions that one CreateTopics request may create, so that a mistyped number cannot
 /// exhaust memory and disk.
-const PARTITIONS_PER_REQUEST_MAX: usize = 100_000;
+pub(super) const PARTITIONS_PER_REQUEST_MAX: usize = 100_000;
 
 impl Controller {
     /// Plans the records that create the topics of a CreateTopics request. Each topic succeeds or fails
@@ -230,7 +230,11 @@ impl Controller {
         Ok(result)
     }
 
-    fn check_new_name(&self, name: &str, new_collision_keys: &SortedSet<String>) -> Result<(), ApiError> {
+    pub(super) fn check_new_name(
+        &self,
+        name: &str,
+        new_collision_keys: &SortedSet<String>,
+    ) -> Result<(), ApiError> {
         let invalid = |message: String| Err(ApiError::new(ErrorCode::InvalidTopicException, message));
         if name == METADATA_TOPIC {
             let message = format!("The name {METADATA_TOPIC} is reserved for the metadata of the cluster.");

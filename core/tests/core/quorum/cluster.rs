@@ -11,8 +11,8 @@ use highwater_core::batch::{BatchBuilder, Codec, crc32c};
 use highwater_core::ids::{BrokerId, DirectoryId, LeaderEpoch, Offset, Token};
 use highwater_core::machine::{Machine, Outbox};
 use highwater_core::quorum::{
-    ControlRecord, FetchOutcome, LogBatch, Quorum, QuorumConfig, QuorumEffect, QuorumEvent, QuorumInput,
-    QuorumMessage, QuorumRole, RecoveredQuorumState, ReplicaKey, SnapshotId, VoteRecord, Voter,
+    ControlRecord, FetchOutcome, Lineage, LogBatch, Quorum, QuorumConfig, QuorumEffect, QuorumEvent,
+    QuorumInput, QuorumMessage, QuorumRole, RecoveredQuorumState, ReplicaKey, SnapshotId, VoteRecord, Voter,
     VoterChangeError, VoterHistory, VoterSet, control_records,
 };
 use highwater_core::replica::LeaderEpochIndex;
@@ -37,6 +37,7 @@ pub(crate) struct StoredSnapshot {
     pub(crate) id: SnapshotId,
     pub(crate) prefix_hash: u32,
     pub(crate) voters: VoterSet,
+    pub(crate) lineage: Lineage,
 }
 
 /// A test node's persistent state. All of it survives a process crash; a power loss discards the unflushed part
@@ -111,7 +112,9 @@ impl QuorumDisk {
 
     fn recover(&self, bootstrap: &VoterSet) -> RecoveredQuorumState {
         let mut epochs = LeaderEpochIndex::new();
+        let mut lineage = self.snapshot.as_ref().map(|snapshot| snapshot.lineage.clone()).unwrap_or_default();
         for stored in &self.log {
+            lineage.observe(&stored.batch.header);
             assert!(
                 epochs.assign(stored.batch.header.leader_epoch, stored.batch.header.base_offset),
                 "leader epochs increase along the log"
@@ -121,7 +124,17 @@ impl QuorumDisk {
         let snapshot = self.snapshot.as_ref().map(|snapshot| snapshot.id);
         let (start, end) = (self.start(), self.end());
         let (vote, flushed) = (self.vote, self.flushed);
-        RecoveredQuorumState { vote, start, snapshot, end, flushed, epochs, voters, has_voters_record }
+        RecoveredQuorumState {
+            vote,
+            start,
+            snapshot,
+            end,
+            flushed,
+            epochs,
+            lineage,
+            voters,
+            has_voters_record,
+        }
     }
 }
 
@@ -434,8 +447,12 @@ impl QuorumCluster {
         }
         let snapshot_id = SnapshotId { end, epoch: machine.epoch_before(end) };
         let prefix_hash = node.disk.prefix_hash_at(end).expect("commits end at batch boundaries");
-        let snapshot =
-            StoredSnapshot { id: snapshot_id, prefix_hash, voters: machine.voters_at(end).clone() };
+        let snapshot = StoredSnapshot {
+            id: snapshot_id,
+            prefix_hash,
+            voters: machine.voters_at(end).clone(),
+            lineage: machine.lineage_at(end),
+        };
         let node = self.nodes.get_mut(&id).expect("the node exists");
         node.disk.log.retain(|stored| stored.batch.header.base_offset >= end);
         node.disk.snapshot = Some(snapshot);
@@ -630,6 +647,9 @@ impl QuorumNode {
     fn apply_effect(&mut self, effect: QuorumEffect, sent: &mut Vec<(BrokerId, QuorumMessage, Bytes)>) {
         match effect {
             QuorumEffect::Send { to, message } => sent.push((to, message, Bytes::new())),
+            QuorumEffect::SendFetch { to, request, payload } => {
+                sent.push((to, QuorumMessage::Fetch(request), payload));
+            }
             QuorumEffect::SendRecords { to, reply, from, until } => {
                 assert!(
                     matches!(reply.outcome, FetchOutcome::Records { .. }),
@@ -682,7 +702,11 @@ impl QuorumNode {
         assert_eq!(snapshot.id, id, "the fetched snapshot is the requested one");
         let now = self.now;
         let mut out = Outbox::new();
-        let input = QuorumInput::SnapshotInstalled { id, voters: Some(snapshot.voters.clone()) };
+        let input = QuorumInput::SnapshotInstalled {
+            id,
+            voters: Some(snapshot.voters.clone()),
+            lineage: snapshot.lineage.clone(),
+        };
         self.machine.as_mut().expect("the node is running").handle(now, input, &mut out);
         let effects: Vec<QuorumEffect> = out.drain().collect();
         if effects.contains(&QuorumEffect::Reset(id)) {
@@ -697,10 +721,11 @@ impl QuorumNode {
 }
 
 fn encode_snapshot(snapshot: &StoredSnapshot) -> Vec<u8> {
-    postcard::to_allocvec(&(snapshot.id, snapshot.prefix_hash, &snapshot.voters)).expect("plain data")
+    postcard::to_allocvec(&(snapshot.id, snapshot.prefix_hash, &snapshot.voters, &snapshot.lineage))
+        .expect("plain data")
 }
 
 fn decode_snapshot(bytes: &[u8]) -> StoredSnapshot {
-    let (id, prefix_hash, voters) = postcard::from_bytes(bytes).expect("the snapshot is complete");
-    StoredSnapshot { id, prefix_hash, voters }
+    let (id, prefix_hash, voters, lineage) = postcard::from_bytes(bytes).expect("the snapshot is complete");
+    StoredSnapshot { id, prefix_hash, voters, lineage }
 }

@@ -4,7 +4,7 @@
 use super::cluster::{QuorumCluster, QuorumDisk, StoredSnapshot, key, voters};
 use highwater_core::ids::{BrokerId, LeaderEpoch};
 use highwater_core::quorum::{
-    BeginEpoch, QuorumInput, QuorumMessage, QuorumRole, SnapshotId, recovery_epoch,
+    BeginEpoch, Containment, Lineage, QuorumInput, QuorumMessage, QuorumRole, SnapshotId, recovery_epoch,
 };
 use std::time::Duration;
 
@@ -25,7 +25,12 @@ fn recovered_cluster() -> QuorumCluster {
     cluster.network.clear();
     let disk = &mut cluster.nodes.get_mut(&BrokerId(1)).expect("three nodes").disk;
     let id = SnapshotId { end: disk.end().plus(1000), epoch: survivor_epoch(1) };
-    let snapshot = Some(StoredSnapshot { id, prefix_hash: 7, voters: voters([1]) });
+    let snapshot = Some(StoredSnapshot {
+        id,
+        prefix_hash: 7,
+        voters: voters([1]),
+        lineage: Lineage::unknown_before(id),
+    });
     *disk = QuorumDisk { log: Vec::new(), flushed: id.end, vote: None, snapshot };
     cluster.restart(BrokerId(1));
     cluster.run(SECOND);
@@ -94,4 +99,26 @@ pub(crate) fn a_second_recovery_of_the_same_quorum_does_not_supersede_the_first(
         recovery_epoch(cluster.machine(1).epoch(), BrokerId(2)).expect("the epoch does not overflow");
     cluster.input(BrokerId(1), announce(descendant));
     assert!(cluster.machine(1).is_superseded(), "a later recovery supersedes the first");
+}
+
+#[test]
+fn a_replica_that_missed_many_terms_and_snapshots_needs_no_recovery() {
+    let mut cluster = QuorumCluster::new(1, 1, 13);
+    cluster.run(SECOND);
+    cluster.take_snapshot(BrokerId(2));
+    let committed = cluster.machine(2).committed_point();
+    assert!(committed.end.0 > 0);
+    cluster.crash(BrokerId(2), false);
+    for _ in 0..200 {
+        cluster.crash(BrokerId(1), false);
+        cluster.restart(BrokerId(1));
+        cluster.run(SECOND);
+        cluster.take_snapshot(BrokerId(1));
+    }
+    cluster.restart(BrokerId(2));
+    cluster.run(SECOND * 5);
+    let replica = cluster.machine(2);
+    assert_eq!(replica.verified_leader(), Some(key(1)));
+    assert_eq!(replica.committed_point(), cluster.machine(1).committed_point());
+    assert_eq!(replica.lineage_at(replica.log_end()).find(committed), Containment::Contained);
 }

@@ -3,6 +3,7 @@
 
 use highwater_core::ids::{BrokerId, LeaderEpoch, Offset};
 use highwater_core::quorum::QuorumEvent;
+use highwater_core::sorted::SortedSet;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
 /// Logs quorum events, and suppresses those that repeat.
@@ -19,6 +20,8 @@ pub(super) struct QuorumEventLogger {
     /// The last node that was logged as a member of a rival quorum, so that the error is not repeated. Rival
     /// quorums arise if an operator recovers a lost quorum twice, from different surviving nodes.
     rival: Option<BrokerId>,
+    /// The nodes that were logged as having metadata that this controller lacks.
+    nodes_with_lost_history: SortedSet<BrokerId>,
 }
 
 impl QuorumEventLogger {
@@ -50,6 +53,7 @@ impl QuorumEventLogger {
             QuorumEvent::ForeignDirectory(_) => {
                 !std::mem::replace(&mut self.has_logged_foreign_directory, true)
             }
+            QuorumEvent::HistoryMissing(node) => self.nodes_with_lost_history.insert(*node),
             _ => true,
         }
     }
@@ -161,6 +165,14 @@ fn log(event: &QuorumEvent) {
                 known = known_leader.id.0,
                 claims = claimed_leader.id.0,
                 "two nodes claim to be the controller of one epoch"
+            );
+        }
+        QuorumEvent::HistoryRefused(conflict) => tracing::error!("{conflict}"),
+        QuorumEvent::HistoryMissing(node) => {
+            tracing::error!(
+                node = node.0,
+                "a node has committed metadata that this controller lacks, and does not follow it. If the controllers \
+                 were wiped or rolled back, stop them and that node, and run `highwater cluster recover-quorum` there"
             );
         }
         QuorumEvent::BadRecords(from) => {

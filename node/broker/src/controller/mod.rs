@@ -18,6 +18,7 @@
 //! - `files`: access to the metadata log
 //! - `recovery`: opening the log at startup
 //! - `vote_file`: the persisted vote
+//! - `continuity`: the persisted commit point, and the installation of fetched snapshots
 //! - `snapshot` and `snapshot_schedule`: the snapshot files, and when to write one
 //! - `disk_worker`: the quorum's own syncs
 //! - `bootstrap`: the voters of a new cluster
@@ -25,6 +26,7 @@
 //! - `rescue` and `rescue_command`: recovery of a lost quorum
 
 mod bootstrap;
+mod continuity;
 mod disk_worker;
 mod error;
 mod event_log;
@@ -291,7 +293,7 @@ impl StartingController {
 }
 
 fn leader_of(state: &ControllerState) -> i32 {
-    state.cell.quorum().leader().map_or(NO_LEADER, |leader| leader.id.0)
+    state.cell.quorum().verified_leader().map_or(NO_LEADER, |leader| leader.id.0)
 }
 
 impl ControllerCell {
@@ -325,7 +327,7 @@ impl ControllerCell {
         self.history_boundary.is_recent(committed.image.offset())
     }
 
-    /// Returns the quorum's leader, as far as this node knows.
+    /// Returns the quorum's leader, as far as this node knows, once it has accepted this node's history.
     pub fn active_controller(&self) -> Option<BrokerId> {
         match self.leader.load(Ordering::Acquire) {
             NO_LEADER => None,
@@ -536,6 +538,9 @@ impl ControllerCell {
         let wants_disk = state.needs_flush || state.pending_vote.is_some();
         let due = state.cell.quorum().next_timeout().into_iter().chain(state.snapshot_due()).min();
         let arm = state.alarm.arm(due);
+        if output.committed_through.is_some() {
+            self.queue_committed_point(&state);
+        }
         // Queue under the lock, so that committed records are applied in commit order.
         planted!(
             CommitsQueuedUnderLock,
@@ -615,9 +620,7 @@ impl ControllerCell {
             let weak_self = self.weak_self.clone();
             self.shell.jobs.submit(move || {
                 let Some(cell) = weak_self.upgrade() else { return };
-                let Some(paths) = cell.paths() else { return };
-                let loaded = snapshot::install(&*paths.disk, &paths.log_dir, id);
-                cell.run_step(|state, now| state.on_snapshot_installed(now, id, loaded));
+                cell.install_snapshot(id);
             });
         }
         if output.has_new_log_start {
@@ -637,9 +640,9 @@ impl ControllerCell {
         self.shell.jobs.submit(move || {
             let Some(cell) = weak_self.upgrade() else { return };
             let Some(paths) = cell.paths() else { return };
-            let SnapshotToWrite { id, image, voters } = pending_snapshot;
+            let id = pending_snapshot.id;
             let now = cell.shell.control_clock().now().wall;
-            let written = snapshot::write(&*paths.disk, &paths.log_dir, id, &image, &voters, now);
+            let written = snapshot::write(&*paths.disk, &paths.log_dir, &pending_snapshot, now);
             if written.is_ok() {
                 tracing::info!(end = id.end.0, epoch = id.epoch.0, "a snapshot of the metadata was taken");
             }

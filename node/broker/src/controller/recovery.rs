@@ -6,13 +6,14 @@ use super::repair::{self, METADATA_PARTITION};
 use super::snapshot_schedule::SnapshotSchedule;
 use super::state::ControllerState;
 use super::vote_file::{self, VoteState};
-use super::{ControllerSetup, MetadataError, bootstrap, snapshot};
+use super::{ControllerSetup, MetadataError, bootstrap, continuity, snapshot};
 use crate::storage::disk::Disk;
 use crate::storage::log::{Corruption, DataDir, Log, LogConfig, LogError, RecoveryReport};
 use highwater_core::cell::quorum::QuorumCell;
 use highwater_core::ids::{LeaderEpoch, Offset};
+use highwater_core::metadata::strays::LogProvenance;
 use highwater_core::metadata::{METADATA_TOPIC, MetadataImage};
-use highwater_core::quorum::{Quorum, QuorumLogScan, ReplicaKey, SnapshotId, VoterSet};
+use highwater_core::quorum::{Lineage, Quorum, QuorumLogScan, ReplicaKey, SnapshotId, VoterSet};
 use highwater_core::time::Timestamp;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -114,6 +115,12 @@ fn open_with(setup: &ControllerSetup<'_>, vote: Option<VoteState>) -> Result<Con
     if is_replacement {
         quorum = quorum.replacing_damaged();
     }
+    quorum.restore_committed_offset(committed);
+    if !quorum.is_sole_voter()
+        && let Some(point) = continuity::read_committed_point(&paths)
+    {
+        quorum.restore_committed_point(point);
+    }
     let known_committed = if quorum.is_sole_voter() { log.end() } else { committed.min(log.end()) };
     let files = MetadataFiles {
         log,
@@ -121,14 +128,16 @@ fn open_with(setup: &ControllerSetup<'_>, vote: Option<VoteState>) -> Result<Con
         snapshots: SnapshotSchedule::new(setup.snapshots.clone(), bytes, now.mono),
         config: setup.config.clone(),
     };
+    let mut provenance = LogProvenance::new(setup.node_id, base.image.clone());
     let mut cell = QuorumCell::new(quorum, base.image);
-    cell.recover(&files, known_committed)?;
+    provenance.observe(&cell.recover(&files, known_committed)?);
+    *data_dir.log_provenance() = Some(provenance);
     Ok(ControllerState::new(cell, files, replica))
 }
 
 /// Fails if the data directory contains partitions although the metadata log is empty. Partitions are created
 /// only after their metadata are durable, so the log must have lost its contents, and a cluster bootstrapped
-/// from it would delete the partitions.
+/// from it would lack their topics.
 fn check_no_partitions(data_dir: &DataDir, paths: &QuorumPaths) -> Result<(), LogError> {
     if data_dir.logs()?.iter().all(|log_dir| log_dir.topic == METADATA_TOPIC || log_dir.topic_id.is_none()) {
         return Ok(());
@@ -148,14 +157,21 @@ fn replay_base(
 ) -> Result<ReplayBase, MetadataError> {
     // The records before the snapshot's end are no longer needed.
     if let Some((id, loaded)) = loaded {
-        let snapshot::LoadedSnapshot { image, voters } = loaded;
-        return Ok(ReplayBase { start: id, snapshot: Some(id), image, voters, bootstrap });
+        let snapshot::LoadedSnapshot { image, voters, lineage } = loaded;
+        return Ok(ReplayBase { start: id, snapshot: Some(id), image, voters, lineage, bootstrap });
     }
     if log.log_start() > Offset::ZERO {
         return Err(MetadataError::SnapshotMissing(log.log_start()));
     }
     let start = SnapshotId { end: Offset::ZERO, epoch: LeaderEpoch::NONE };
-    Ok(ReplayBase { start, snapshot: None, image: MetadataImage::default(), voters: None, bootstrap })
+    Ok(ReplayBase {
+        start,
+        snapshot: None,
+        image: MetadataImage::default(),
+        voters: None,
+        lineage: Lineage::default(),
+        bootstrap,
+    })
 }
 
 /// The state from which the metadata log is replayed: the newest snapshot, or an empty image at offset 0.
@@ -165,6 +181,7 @@ struct ReplayBase {
     image: MetadataImage,
     /// The voter set recorded in the snapshot. `None` if there is no snapshot, or it records no voters.
     voters: Option<VoterSet>,
+    lineage: Lineage,
     bootstrap: VoterSet,
 }
 
@@ -190,7 +207,7 @@ fn newest_snapshot(
 
 /// Scans the log after `base` for epochs and voters. Returns the scan and the number of bytes scanned.
 fn scan(log: &Log, base: &ReplayBase) -> Result<(QuorumLogScan, u64), MetadataError> {
-    let mut scan = QuorumLogScan::new(base.voters.clone(), base.bootstrap.clone());
+    let mut scan = QuorumLogScan::new(base.voters.clone(), base.bootstrap.clone(), base.lineage.clone());
     let mut bytes = 0;
     let mut epoch = base.start.epoch;
     for located in log.batches_from(base.start.end) {

@@ -106,6 +106,8 @@ pub(super) fn become_new_replica(
         tracing::error!(%damage, "this node has no vote until it has caught up with the controller; check the disk");
         return Ok(());
     }
+    // The node now follows any quorum, because it has no history to compare.
+    setup.data_dir.mark_history_interrupted()?;
     let damaged_log = set_aside(setup.data_dir)?;
     tracing::error!(
         %damage,

@@ -13,10 +13,11 @@ use crate::registration::peer_address;
 use crate::start::features::FINALIZED;
 use crate::storage::disk::{Disk, OpenMode};
 use crate::storage::log::{DataDir, LogError, METADATA_FILE, dir_name};
+use highwater_core::cell::quorum::SnapshotToWrite;
 use highwater_core::ids::{BrokerId, Offset, TopicPartition};
 use highwater_core::metadata::rescue::{LocalPartitionLog, RescuedMetadata, SurvivingNode};
 use highwater_core::metadata::{Controller, METADATA_TOPIC, MetadataImage};
-use highwater_core::quorum::{ReplicaKey, SnapshotId, Voter, VoterSet, recovery_epoch};
+use highwater_core::quorum::{Lineage, ReplicaKey, SnapshotId, Voter, VoterSet, recovery_epoch};
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
 use highwater_core::transport::{PEER_LISTENER, PeerAddress};
@@ -139,8 +140,13 @@ impl RescuePlan {
             data_dir.sync_dir()?;
         }
         sync_topic_id(disk, &log_dir)?;
-        snapshot::write(disk, &log_dir, self.snapshot, &self.rescued.image, &self.voters, self.now)
-            .map_err(MetadataError::Snapshot)?;
+        let contents = SnapshotToWrite {
+            id: self.snapshot,
+            image: self.rescued.image.clone().into(),
+            voters: self.voters.clone(),
+            lineage: Lineage::unknown_before(self.snapshot),
+        };
+        snapshot::write(disk, &log_dir, &contents, self.now).map_err(MetadataError::Snapshot)?;
         Ok(())
     }
 

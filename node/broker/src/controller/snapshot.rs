@@ -2,17 +2,19 @@
 //! (KIP-630).
 //!
 //! A snapshot is a file named `<end>-<epoch>.checkpoint`, as in Kafka, next to the log's segments. It consists
-//! of v2 batches, each with its own CRC: a control batch with the voters, the image as records, and a control
+//! of v2 batches, each with its own CRC: a control batch with voters and lineage, the image as records, and a control
 //! batch with the footer. The file is written under a temporary name, synced and renamed, and then the
 //! directory is synced. A snapshot that is being fetched has a different suffix until it has been verified.
 
 use crate::storage::disk::{Disk, OpenMode, read_all, read_exact_at, replace_file};
 use bytes::Bytes;
 use highwater_core::batch::{self, BatchBuilder, Codec};
+pub(super) use highwater_core::cell::quorum::LoadedSnapshot;
+use highwater_core::cell::quorum::SnapshotToWrite;
 use highwater_core::ids::{LeaderEpoch, Offset};
 use highwater_core::metadata::{MetadataImage, Record};
 use highwater_core::quorum::{
-    ControlRecord, LogBatch, SnapshotHeader, SnapshotId, VoterSet, control_batch, control_records,
+    ControlRecord, Lineage, LogBatch, SnapshotHeader, SnapshotId, control_batch, control_records,
 };
 use highwater_core::time::Timestamp;
 use std::io;
@@ -25,13 +27,6 @@ const PART_SUFFIX: &str = ".part";
 const BATCH_RECORDS_MAX: usize = 1000;
 /// The maximum size of a snapshot file that is loaded.
 const BYTES_MAX: u64 = 4 << 30;
-
-/// The decoded contents of a metadata snapshot file.
-#[derive(Debug)]
-pub(super) struct LoadedSnapshot {
-    pub(super) image: MetadataImage,
-    pub(super) voters: Option<VoterSet>,
-}
 
 /// Returns the path of the snapshot `id` in `dir`.
 pub(super) fn path(dir: &Path, id: SnapshotId) -> PathBuf {
@@ -75,21 +70,20 @@ pub(super) fn remove_parts(disk: &dyn Disk, dir: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Writes a snapshot of `image`. The file is durable when this function returns. Panics if the image's offset
-/// is not `id.end`.
+/// Writes a snapshot. The file is durable when this function returns. Panics if the image's offset is not the
+/// snapshot's end.
 pub(super) fn write(
     disk: &dyn Disk,
     dir: &Path,
-    id: SnapshotId,
-    image: &MetadataImage,
-    voters: &VoterSet,
+    snapshot: &SnapshotToWrite,
     now: Timestamp,
 ) -> io::Result<()> {
-    assert_eq!(image.offset(), id.end, "a snapshot is named by its end");
-    replace_file(disk, &path(dir, id), &encode(id, image, voters, now))
+    assert_eq!(snapshot.image.offset(), snapshot.id.end, "a snapshot is named by its end");
+    replace_file(disk, &path(dir, snapshot.id), &encode(snapshot, now))
 }
 
-fn encode(id: SnapshotId, image: &MetadataImage, voters: &VoterSet, now: Timestamp) -> Vec<u8> {
+fn encode(snapshot: &SnapshotToWrite, now: Timestamp) -> Vec<u8> {
+    let SnapshotToWrite { id, image, voters, lineage } = snapshot;
     let mut bytes = Vec::new();
     let mut next = Offset::ZERO;
     let mut put = |batch| {
@@ -98,7 +92,10 @@ fn encode(id: SnapshotId, image: &MetadataImage, voters: &VoterSet, now: Timesta
         bytes.extend_from_slice(&batch.bytes);
     };
     let header = ControlRecord::SnapshotHeader(SnapshotHeader { last_timestamp: now });
-    put(control_batch(&[header, ControlRecord::Voters(voters.clone())], now));
+    put(control_batch(
+        &[header, ControlRecord::Voters(voters.clone()), ControlRecord::Lineage(lineage.clone())],
+        now,
+    ));
     for records in image.snapshot().chunks(BATCH_RECORDS_MAX) {
         let mut builder = BatchBuilder::new(Codec::None);
         for record in records {
@@ -120,6 +117,7 @@ pub(super) fn read(disk: &dyn Disk, path: &Path, id: SnapshotId) -> io::Result<L
 fn decode(bytes: Bytes, id: SnapshotId) -> Result<LoadedSnapshot, String> {
     let mut records = Vec::new();
     let mut voters = None;
+    let mut lineage = Lineage::unknown_before(id);
     let mut is_complete = false;
     for batch in LogBatch::split(bytes) {
         let batch = batch.map_err(|_| "a batch's checksum is wrong".to_owned())?;
@@ -130,6 +128,7 @@ fn decode(bytes: Bytes, id: SnapshotId) -> Result<LoadedSnapshot, String> {
             for (_, control) in control_records(&batch.bytes).map_err(|error| error.to_string())? {
                 match control {
                     ControlRecord::Voters(set) => voters = Some(set).filter(|set| !set.is_empty()),
+                    ControlRecord::Lineage(stored) => lineage = stored,
                     ControlRecord::SnapshotFooter => is_complete = true,
                     ControlRecord::SnapshotHeader(_) | ControlRecord::LeaderChange(_) => {}
                 }
@@ -141,8 +140,11 @@ fn decode(bytes: Bytes, id: SnapshotId) -> Result<LoadedSnapshot, String> {
             records.push(Record::decode(&value).map_err(|error| error.to_string())?);
         }
     }
+    if lineage.tip().end != id.end {
+        return Err("its name does not match its contents".to_owned());
+    }
     match is_complete {
-        true => Ok(LoadedSnapshot { image: MetadataImage::restore(&records, id.end), voters }),
+        true => Ok(LoadedSnapshot { image: MetadataImage::restore(&records, id.end), voters, lineage }),
         false => Err("it is cut off".to_owned()),
     }
 }
@@ -192,7 +194,7 @@ mod tests {
     use super::*;
     use crate::storage::disk::RealDisk;
     use highwater_core::ids::{BrokerId, DirectoryId, TopicId};
-    use highwater_core::quorum::Voter;
+    use highwater_core::quorum::{Voter, VoterSet};
 
     fn image() -> MetadataImage {
         let topics = (0..2500u16).map(|n| {
@@ -210,15 +212,23 @@ mod tests {
         VoterSet::new([(BrokerId(1), voter)])
     }
 
+    fn contents(id: SnapshotId) -> SnapshotToWrite {
+        let batch = control_batch(&[ControlRecord::SnapshotFooter], Timestamp(1));
+        let mut lineage = Lineage::default();
+        lineage.observe(&LogBatch::stamped(&batch, id.end.plus(-1), id.epoch).header);
+        SnapshotToWrite { id, image: image().into(), voters: voters(), lineage }
+    }
+
     #[test]
     fn snapshot_round_trips_and_damage_is_detected() {
         let dir = tempfile::tempdir().unwrap();
         let image = image();
         let id = SnapshotId { end: image.offset(), epoch: LeaderEpoch(4) };
-        write(&RealDisk, dir.path(), id, &image, &voters(), Timestamp(9)).unwrap();
+        write(&RealDisk, dir.path(), &contents(id), Timestamp(9)).unwrap();
         assert_eq!(list(&RealDisk, dir.path()).unwrap(), [id]);
         let loaded = read(&RealDisk, &path(dir.path(), id), id).unwrap();
         assert_eq!((loaded.image, loaded.voters), (image, Some(voters())));
+        assert_eq!(loaded.lineage, contents(id).lineage);
 
         let good = Bytes::from(std::fs::read(path(dir.path(), id)).unwrap());
         for length in (0..good.len()).step_by(997) {
@@ -235,7 +245,7 @@ mod tests {
         let (from, to) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let image = image();
         let id = SnapshotId { end: image.offset(), epoch: LeaderEpoch(4) };
-        write(&RealDisk, from.path(), id, &image, &voters(), Timestamp(9)).unwrap();
+        write(&RealDisk, from.path(), &contents(id), Timestamp(9)).unwrap();
         let mut position = 0;
         loop {
             let (size, chunk) = read_chunk(&RealDisk, from.path(), id, position, 10_000).unwrap();

@@ -152,8 +152,7 @@ impl ControllerState {
         let loaded = loaded.inspect_err(|error| {
             tracing::warn!(%error, "a fetched snapshot of the metadata is not usable; fetching it again");
         });
-        let loaded = loaded.ok().map(|loaded| (loaded.image, loaded.voters));
-        let output = self.cell.handle_snapshot_loaded(now, &mut self.files, id, loaded);
+        let output = self.cell.handle_snapshot_loaded(now, &mut self.files, id, loaded.ok());
         self.record_effects(output)
     }
 

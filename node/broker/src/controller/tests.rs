@@ -117,8 +117,8 @@ fn log_that_starts_at_a_snapshot_requires_that_snapshot() {
     let image = starting.image().clone();
     let id = highwater_core::quorum::SnapshotId { end: image.offset(), epoch: LeaderEpoch(1) };
     let paths = starting.state.files.paths.clone();
-    let voters = starting.state.cell.quorum().voters_at(id.end).clone();
-    snapshot::write(&*paths.disk, &paths.log_dir, id, &image, &voters, NOW.wall).unwrap();
+    let contents = starting.state.cell.prepare_snapshot();
+    snapshot::write(&*paths.disk, &paths.log_dir, &contents, NOW.wall).unwrap();
     let output = starting.state.on_snapshot_written(NOW, id, Ok(()));
     assert!(output.has_new_log_start && output.halt_reason.is_none());
     dir.recovery_points().write().unwrap();

@@ -20,7 +20,7 @@ use highwater_core::coordinator::share_state::{ShareStateCoordinator, ShareState
 use highwater_core::coordinator::{Coordinators, create_coordinators};
 use highwater_core::ids::{TopicId, TopicPartition};
 use highwater_core::metadata::{
-    METADATA_TOPIC, MetadataChanges, MetadataImage, PartitionState, ReplicaHost, Topic,
+    METADATA_TOPIC, MetadataChanges, MetadataImage, PartitionState, Record, ReplicaHost, Topic,
 };
 use highwater_core::sync::Mutex;
 use highwater_protocol::Uuid;
@@ -110,15 +110,24 @@ impl LocalReplicas {
         previous: &MetadataImage,
         image: &MetadataImage,
         changes: &MetadataChanges,
+        records: &[Record],
     ) -> Result<(), LogError> {
         if !self.membership.is_broker() {
             // A node without the broker role hosts no partitions.
         } else if self.is_open() {
+            if self.data_dir.is_history_interrupted() {
+                self.set_unassigned_logs_aside(image)?;
+            }
             let mut updater = ReplicaUpdater::new(self, previous, image);
             changes.apply(image, self.view.id(), &mut updater);
             updater.log_summary();
-        } else if self.membership.is_registered_in(image) {
-            self.open_all()?;
+        } else {
+            if let Some(provenance) = self.data_dir.log_provenance().as_mut() {
+                provenance.observe(records);
+            }
+            if self.membership.is_registered_in(image) {
+                self.open_all()?;
+            }
         }
         if changes.has_availability_change {
             self.update_inactive_replicas(image);
@@ -127,12 +136,12 @@ impl LocalReplicas {
         Ok(())
     }
 
-    /// Deletes stray logs, then opens every replica that the current image assigns to this broker and gives it
+    /// Removes stray logs, then opens every replica that the current image assigns to this broker and gives it
     /// its role.
     fn open_all(&self) -> Result<(), LogError> {
         let image = self.view.image();
         let started = self.shell.clock.mono();
-        self.delete_stray_logs(&image)?;
+        self.remove_unassigned_logs(&image)?;
         let empty_image = MetadataImage::default();
         let mut updater = ReplicaUpdater::new(self, &empty_image, &image);
         for topic in image.topics() {
@@ -162,39 +171,6 @@ impl LocalReplicas {
         image.topics().for_each(|topic| topic.reconcile_replicas(self.view.id(), &mut updater));
         updater.log_summary();
         self.mark_open();
-        Ok(())
-    }
-
-    /// Deletes the log directories whose topic was deleted or whose replica was reassigned to other brokers. A
-    /// failed deletion is logged and does not prevent startup; only a failure to list the directories is
-    /// returned.
-    fn delete_stray_logs(&self, image: &MetadataImage) -> Result<(), LogError> {
-        let (mut reassigned, mut deleted) = (PartitionSummary::default(), PartitionSummary::default());
-        for log_dir in self.data_dir.logs()? {
-            if log_dir.topic == METADATA_TOPIC {
-                continue;
-            }
-            if self.try_repair_topic_id(image, &log_dir) {
-                continue;
-            }
-            let Some(topic_id) = log_dir.topic_id else { continue };
-            let partition = image.partition(TopicPartition { topic_id, partition: log_dir.partition });
-            match partition {
-                Some(state) if state.replicas.contains(&self.view.id()) => continue,
-                Some(_) => reassigned.add(&log_dir.topic, log_dir.partition),
-                None => deleted.add(&log_dir.topic, log_dir.partition),
-            }
-            if let Err(error) = self.data_dir.delete_stray(&log_dir) {
-                tracing::error!(topic = %log_dir.topic, partition = log_dir.partition.0, %error, "failed to delete a stray log");
-            }
-        }
-        for (strays, reason) in
-            [(reassigned, "replicas were moved elsewhere"), (deleted, "topics were deleted")]
-        {
-            if !strays.is_empty() {
-                tracing::warn!("removing stray logs of {strays}: their {reason} while this node was offline");
-            }
-        }
         Ok(())
     }
 
@@ -235,6 +211,7 @@ impl LocalReplicas {
             })
         };
         let open = |keep_damaged| {
+            self.restore_adopted_log(topic, id)?;
             let opener = PartitionOpener {
                 data_dir: &self.data_dir,
                 shell: &self.shell,

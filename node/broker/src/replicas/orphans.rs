@@ -1,25 +1,23 @@
-//! Protects local logs when the metadata of a recovered quorum is out of date.
+//! Handles the local logs that the metadata do not assign to this broker, and those that outdated metadata
+//! still assign to it.
 //!
-//! The surviving voter of a lost quorum may have missed the latest topics, partitions and reassignments. This
-//! has two consequences:
-//!
-//! - A broker may store records of partitions that the recovered metadata does not assign to it. Their deletion
-//!   was never requested, so the broker retains these orphan logs for the operator instead of deleting them as
-//!   strays.
-//! - A broker may already have deleted a replica that the recovered metadata still considers complete.
+//! A log is deleted only if the broker's own history explains its removal
+//! ([`highwater_core::metadata::strays`]). Any other log is set aside until an operator adopts or deletes it.
+//! For example, the survivor of a lost quorum may have missed the latest topics and reassignments. For the same
+//! reason, a broker may already have deleted a replica that the recovered metadata consider complete.
 
 use super::LocalReplicas;
 use crate::partition_table::PartitionEntry;
+use crate::requests::listing::PartitionSummary;
 use crate::storage::log::{LogError, RecoveryPoint, dir_name};
 use highwater_core::ids::{Offset, TopicPartition};
-use highwater_core::metadata::{METADATA_TOPIC, MetadataImage, PartitionState};
+use highwater_core::metadata::strays::can_delete_unassigned_log;
+use highwater_core::metadata::{METADATA_TOPIC, MetadataImage, PartitionState, Topic};
 use std::io;
-use std::path::PathBuf;
 
 impl LocalReplicas {
     /// Reconciles the local logs with `image`, the first metadata after a lost controller quorum was recovered,
-    /// which may be out of date. Marks missing logs as damaged, and sets aside logs that `image` does not
-    /// assign to this broker. Must run before the broker acts on `image`.
+    /// which may be out of date. Marks missing logs as damaged. Must run before the broker acts on `image`.
     pub(crate) fn reconcile_after_quorum_recovery(&self, image: &MetadataImage) -> Result<(), LogError> {
         // Skip this for a new disk: it has deleted no replica, and its registration already reports that it is
         // empty.
@@ -28,7 +26,7 @@ impl LocalReplicas {
         {
             self.mark_missing_logs_damaged(image)?;
         }
-        self.retain_orphan_logs(image)
+        Ok(())
     }
 
     /// Marks a replica as damaged if `image` lists this broker in the partition's ELR but the log directory is
@@ -59,39 +57,89 @@ impl LocalReplicas {
         self.data_dir.recovery_points().write()
     }
 
-    /// Stops each replica that `image` does not assign to this broker, and renames its log directory instead of
-    /// deleting it, so that the operator can still read the records.
-    fn retain_orphan_logs(&self, image: &MetadataImage) -> Result<(), LogError> {
+    /// Sets aside each log that `image` does not assign to this broker. Runs before a broker with open logs
+    /// acts on metadata that may not continue its own history.
+    pub(super) fn set_unassigned_logs_aside(&self, image: &MetadataImage) -> Result<(), LogError> {
         for log_dir in self.data_dir.logs()?.into_iter().filter(|log_dir| log_dir.topic != METADATA_TOPIC) {
             let Some(topic_id) = log_dir.topic_id else { continue };
             let id = TopicPartition { topic_id, partition: log_dir.partition };
-            if image.partition(id).is_some_and(|state| state.replicas.contains(&self.view.id())) {
-                continue;
+            if !image.partition(id).is_some_and(|state| state.replicas.contains(&self.view.id())) {
+                self.set_log_aside(&log_dir.topic, id)?;
             }
-            let retained_dir = self.set_orphan_aside(&log_dir.topic, id)?;
-            tracing::error!(
-                topic = %log_dir.topic,
-                partition = id.partition.0,
-                "the recovered metadata do not know this replica: its records are kept, and `highwater log dump {}` reads them",
-                retained_dir.display()
-            );
         }
+        self.data_dir.clear_history_interruption();
         Ok(())
     }
 
-    /// Stops a replica, and renames its directory so that the operator can still read the records. Returns the
-    /// new path. Used after the recovery of a lost controller quorum, for a replica that the possibly outdated
-    /// metadata does not assign to this broker.
-    fn set_orphan_aside(&self, topic: &str, id: TopicPartition) -> Result<PathBuf, LogError> {
+    /// Removes the directories that `image` does not assign to this broker, before any log is open. Deletes
+    /// those that the broker's own history explains, and sets the others aside. A failure is logged and does not
+    /// prevent startup; only a failure to list the directories is returned.
+    pub(super) fn remove_unassigned_logs(&self, image: &MetadataImage) -> Result<(), LogError> {
+        let is_interrupted = self.data_dir.is_history_interrupted();
+        let provenance = self.data_dir.log_provenance().take();
+        let provenance = if is_interrupted { None } else { provenance };
+        let mut reassigned = PartitionSummary::default();
+        let mut deleted = PartitionSummary::default();
+        for log_dir in self.data_dir.logs()? {
+            if log_dir.topic == METADATA_TOPIC || self.try_repair_topic_id(image, &log_dir) {
+                continue;
+            }
+            let Some(topic_id) = log_dir.topic_id else { continue };
+            let id = TopicPartition { topic_id, partition: log_dir.partition };
+            let summary = match image.partition(id) {
+                Some(state) if state.replicas.contains(&self.view.id()) => continue,
+                Some(_) => &mut reassigned,
+                None => &mut deleted,
+            };
+            if can_delete_unassigned_log(provenance.as_ref(), id) {
+                summary.add(&log_dir.topic, id.partition);
+                if let Err(error) = self.data_dir.delete_stray(&log_dir) {
+                    tracing::error!(topic = %log_dir.topic, partition = id.partition.0, %error, "failed to delete a stray log");
+                }
+            } else if let Err(error) = self.set_log_aside(&log_dir.topic, id) {
+                tracing::error!(topic = %log_dir.topic, partition = id.partition.0, %error, "failed to set a stray log aside");
+            }
+        }
+        for (strays, reason) in
+            [(reassigned, "replicas were moved elsewhere"), (deleted, "topics were deleted")]
+        {
+            if !strays.is_empty() {
+                tracing::warn!("removing stray logs of {strays}: their {reason} while this node was offline");
+            }
+        }
+        self.data_dir.clear_history_interruption();
+        Ok(())
+    }
+
+    /// Stops a replica if it is open, and retains its log for the operator.
+    fn set_log_aside(&self, topic: &str, id: TopicPartition) -> Result<(), LogError> {
         let entry = self.view.partition_table().remove(id);
         self.checkpoints.remove(id);
         self.membership.replica_removed(id);
-        let Some(PartitionEntry::Online(partition) | PartitionEntry::Corrupt(_, Some(partition))) = entry
-        else {
-            return self.data_dir.quarantine_log(topic, id, None);
+        let dir = match entry {
+            Some(PartitionEntry::Online(partition) | PartitionEntry::Corrupt(_, Some(partition))) => {
+                partition.remove();
+                let moved = partition.with_log(|log| self.data_dir.set_stray_aside(topic, id, Some(log)));
+                moved.unwrap_or_else(|broken| Err(LogError::Poisoned { cause: broken.to_string() }))?
+            }
+            _ => self.data_dir.set_stray_aside(topic, id, None)?,
         };
-        partition.remove();
-        let retained_dir = partition.with_log(|log| self.data_dir.quarantine_log(topic, id, Some(log)));
-        retained_dir.unwrap_or_else(|broken| Err(LogError::Poisoned { cause: broken.to_string() }))
+        tracing::warn!(
+            %topic,
+            partition = id.partition.0,
+            "the metadata do not know this replica, so its log is set aside: its records are kept, and `highwater log \
+             dump {}` reads them. `highwater cluster strays` adopts or deletes it",
+            dir.display()
+        );
+        Ok(())
+    }
+
+    /// Moves a stray log back if an operator has adopted it as the replica `id`.
+    pub(super) fn restore_adopted_log(&self, topic: &Topic, id: TopicPartition) -> Result<(), LogError> {
+        let Some(state) = topic.partitions.get(&id.partition) else { return Ok(()) };
+        if self.data_dir.restore_adopted_stray(&topic.name, id, state.leader_epoch)? {
+            tracing::info!(topic = %topic.name, partition = id.partition.0, "adopted a log that was set aside");
+        }
+        Ok(())
     }
 }

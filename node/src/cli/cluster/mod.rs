@@ -22,6 +22,7 @@ mod rebalance;
 mod recover_quorum;
 mod spread;
 mod state;
+mod strays;
 mod throttle;
 mod voters;
 
@@ -65,6 +66,8 @@ pub(super) enum ClusterCommand {
     Replace(voters::ReplaceArgs),
     /// Begin a new quorum on one stopped node, after most voters are lost
     RecoverQuorum(recover_quorum::RecoverQuorumArgs),
+    /// List, adopt or delete the logs that brokers have set aside because the metadata lack them
+    Strays(strays::StraysArgs),
     /// Make a node that follows the quorum a voter
     AddVoter(voters::AddVoterArgs),
     /// Take a voter's vote
@@ -102,6 +105,7 @@ pub(super) fn run(command: &ClusterCommand, output: Output) -> Result<(), CliErr
         ClusterCommand::Decommission(args) => drain::run_decommission(args, output),
         ClusterCommand::Replace(args) => voters::run_replace(args, output),
         ClusterCommand::RecoverQuorum(args) => recover_quorum::run(args, output),
+        ClusterCommand::Strays(args) => strays::run(args, output),
         ClusterCommand::AddVoter(args) => voters::run_add(args, output),
         ClusterCommand::RemoveVoter(args) => voters::run_remove(args, output),
         ClusterCommand::RebalanceLeaders(args) => leaders::run_rebalance(args, output),

@@ -42,6 +42,11 @@ async fn tell_of_waiting(node: &Node) -> Infallible {
     }
     loop {
         match node.controller().active_controller() {
+            None if node.controller().history_conflict().is_some() => {
+                tracing::error!(
+                    "not ready: the controllers lack this node's metadata; `highwater health` shows what to do"
+                );
+            }
             None if node.peers().foreign_cluster_id().is_some() => {
                 let (own, other) = (node.data_dir().cluster_id(), node.peers().foreign_cluster_id());
                 tracing::error!(

@@ -17,7 +17,7 @@ async fn topics_of_an_image_can_be_deleted_and_made_anew() {
         assert_eq!(client.append(topic, 0, &[b"baked in"]).await, Ok(0));
     }
     broker.stop_cleanly();
-    // The log of a topic that was deleted while its directory could not be removed.
+    // A log that the metadata do not explain.
     let stray = root.path().join("image/data/stray-0");
     std::fs::create_dir(&stray).unwrap();
     std::fs::write(stray.join("partition.metadata"), "version: 0\ntopic_id: AAAAAAAAAAAAAAAAAAAABA\n")
@@ -29,7 +29,9 @@ async fn topics_of_an_image_can_be_deleted_and_made_anew() {
     let Some(disk) = Mounted::new(root.path(), overlay) else { return };
     let serve = disk.serve("there/data");
     let broker = serve.start();
-    broker.says("removing stray logs of stray-0");
+    broker.says("its log is set aside");
+    let retained = disk.path("there/data/0.AAAAAAAAAAAAAAAAAAAABA.1-stray/00000000000000000000.log");
+    assert_eq!(std::fs::read(retained).unwrap(), b"records");
     assert!(!disk.path("there/data/stray-0").exists());
     let client = Client::connect(broker.address()).await;
     client.delete_topic("words").await;
@@ -61,5 +63,5 @@ async fn a_log_that_cannot_be_swept_away_keeps_no_broker_from_starting() {
     client.create_topic("words", 1, &[]).await;
     assert_eq!(client.append("words", 0, &[b"on"]).await, Ok(0));
     let log = broker.stop_cleanly();
-    assert!(log.contains("failed to delete a stray log topic=stray partition=0"), "{log}");
+    assert!(log.contains("failed to set a stray log aside topic=stray partition=0"), "{log}");
 }

@@ -3,6 +3,7 @@
 mod differing;
 mod healing;
 mod live_damage;
+mod lost_metadata;
 
 use crate::broker::harness::{Broker, PATIENCE, Serve};
 use crate::ports::cluster_ports;

@@ -61,8 +61,11 @@ impl MetadataReplica {
         let local_key = ReplicaKey { id: env.current_node.broker(), directory_id: disk.directory_id };
         let (recovered, image) = disk.recover();
         let seed = env.next_id();
-        let quorum =
+        let mut quorum =
             Quorum::new(local_key, quorum_config(&disk.config.settings), seed, recovered, env.clock());
+        if let Some(point) = disk.committed {
+            quorum.restore_committed_point(point);
+        }
         let mut meta = Self {
             disk,
             observer: QuorumObserver::new(image.clone()),
@@ -187,6 +190,9 @@ impl MetadataReplica {
         output: QuorumStepOutput<CommitWaiter, ClientRequestId>,
     ) {
         self.observer.observe_step(env, &self.cell, &self.disk, &output);
+        if output.committed_through.is_some() && !env.has_died() {
+            self.disk.committed = Some(self.quorum().committed_point());
+        }
         let from = self.quorum().local_key();
         for (to, message, payload) in output.messages {
             env.send_to(to, SimMessage::Quorum { from, message, payload: payload.concat().into() });
@@ -225,10 +231,9 @@ impl MetadataReplica {
     /// Decodes and installs a metadata snapshot whose download is complete.
     fn install_snapshot(&mut self, env: &mut SimEnv, id: SnapshotId) {
         let bytes = std::mem::take(&mut self.disk.download).freeze();
-        let loaded = read_snapshot(&bytes, id).map(|(image, voters)| {
+        let loaded = read_snapshot(&bytes, id).inspect(|loaded| {
             self.disk.snapshots.insert(id, bytes);
-            self.observer.reset_to_snapshot(&image);
-            (image, Some(voters))
+            self.observer.reset_to_snapshot(&loaded.image);
         });
         self.step(env, |cell, now, disk| cell.handle_snapshot_loaded(now, disk, id, loaded));
     }

@@ -6,12 +6,12 @@ use super::sim_log::{LogEntry, SimLog, take_within_limit};
 use crate::direct::env::SimEnv;
 use crate::direct::oracles::oracle_state::METADATA;
 use bytes::{Bytes, BytesMut};
-use highwater_core::cell::quorum::{MetadataDecodeError, MetadataLog, SnapshotToWrite};
+use highwater_core::cell::quorum::{LoadedSnapshot, MetadataDecodeError, MetadataLog, SnapshotToWrite};
 use highwater_core::fetch::ReadLimit;
 use highwater_core::ids::{DirectoryId, Offset};
 use highwater_core::metadata::{MetadataImage, Record};
 use highwater_core::quorum::{
-    LogBatch, QuorumLogScan, RecoveredQuorumState, SnapshotId, VoteRecord, VoterSet,
+    HistoryPoint, Lineage, LogBatch, QuorumLogScan, RecoveredQuorumState, SnapshotId, VoteRecord, VoterSet,
 };
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Now;
@@ -26,6 +26,8 @@ const FETCH_BYTES_MAX: usize = 2_000;
 pub(crate) struct MetaDisk {
     pub(crate) directory_id: DirectoryId,
     pub(crate) vote: Option<VoteRecord>,
+    /// The records that the node has seen committed. Like the real file, it is not synced.
+    pub(crate) committed: Option<HistoryPoint>,
     pub(crate) log: SimLog<LogBatch>,
     pub(crate) start: SnapshotId,
     pub(crate) snapshots: SortedMap<SnapshotId, Bytes>,
@@ -43,6 +45,7 @@ impl MetaDisk {
         Self {
             directory_id,
             vote: None,
+            committed: None,
             log: SimLog::default(),
             start: SnapshotId::default(),
             snapshots: SortedMap::new(),
@@ -65,6 +68,7 @@ impl MetaDisk {
     /// were synced.
     pub(crate) fn lose_power(&mut self, env: &mut SimEnv) {
         self.log.lose_power(env.disk_rng());
+        self.committed = None;
     }
 
     /// Recovers the quorum state, and the metadata image at the start of the log, for a process that is
@@ -73,8 +77,8 @@ impl MetaDisk {
         let restored = self.snapshots.get(&self.start);
         let restored = restored
             .map(|bytes| read_snapshot(bytes, self.start).expect("a locally stored snapshot decodes"));
-        let (image, recorded) = restored.map_or_else(Default::default, |(image, set)| (image, Some(set)));
-        let mut scan = QuorumLogScan::new(recorded, self.config.voters.clone());
+        let LoadedSnapshot { image, voters, lineage } = restored.unwrap_or_default();
+        let mut scan = QuorumLogScan::new(voters, self.config.voters.clone(), lineage);
         for LogEntry { batch, .. } in self.log.batches() {
             if scan.observe(&batch.header).expect("the log's epochs never decrease") {
                 scan.observe_control_batch(&batch.header, &batch.bytes)
@@ -86,13 +90,13 @@ impl MetaDisk {
     }
 }
 
-pub(crate) fn read_snapshot(bytes: &[u8], id: SnapshotId) -> Option<(MetadataImage, VoterSet)> {
-    let (records, voters): (Vec<Record>, VoterSet) = postcard::from_bytes(bytes).ok()?;
-    Some((MetadataImage::restore(&records, id.end), voters))
+pub(crate) fn read_snapshot(bytes: &[u8], id: SnapshotId) -> Option<LoadedSnapshot> {
+    let (records, voters, lineage): (Vec<Record>, VoterSet, Lineage) = postcard::from_bytes(bytes).ok()?;
+    Some(LoadedSnapshot { image: MetadataImage::restore(&records, id.end), voters: Some(voters), lineage })
 }
 
 pub(crate) fn write_snapshot(snapshot: &SnapshotToWrite) -> Bytes {
-    let content = (snapshot.image.snapshot(), &snapshot.voters);
+    let content = (snapshot.image.snapshot(), &snapshot.voters, &snapshot.lineage);
     postcard::to_allocvec(&content).expect("records and voters always serialize").into()
 }
 

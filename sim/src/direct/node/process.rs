@@ -321,7 +321,7 @@ impl SimProcess {
     /// Starts or stops this node's tracking of broker sessions to match its role in the quorum, and reports the
     /// current controller to the broker lifecycle. Returns whether the controller has changed.
     fn sync_controller(&mut self, env: &mut SimEnv) -> bool {
-        let controller = self.meta.quorum().leader().map(|leader| leader.id);
+        let controller = self.meta.quorum().verified_leader().map(|leader| leader.id);
         self.broker.sync_session_tracking(env, &mut self.meta);
         let has_changed = self.broker.update_controller(controller);
         if has_changed {

@@ -5,6 +5,7 @@
 
 mod healing;
 mod health;
+mod strays;
 mod voters;
 
 use super::authorization::Operation::{Alter, Describe};
@@ -12,6 +13,7 @@ use super::authorization::{BrokerAccess, ClusterAccess, missing_permission_messa
 use super::{RequestCall, Responder};
 use highwater_core::cluster_control::{self, ControlOperation, ControlTarget};
 use highwater_core::health::{AssessRisks, DescribeControllerHealth, DescribeNodeHealth};
+use highwater_core::metadata::strays::{AdoptStrays, DeleteStrays, ListStrays, PrepareAdoption};
 use highwater_net_tcp::ApiRange;
 use highwater_protocol::messages::{ApiVersion, ClusterControlRequest, ClusterControlResponse};
 use highwater_protocol::{ErrorCode, Message};
@@ -46,6 +48,10 @@ const OPERATIONS: &[OperationEntry] = &[
     OperationEntry::of::<highwater_core::healing::DescribeHealing>(),
     OperationEntry::of::<highwater_core::voters::AlterMembership>(),
     OperationEntry::of::<highwater_core::voters::IsVoteMoving>(),
+    OperationEntry::of::<ListStrays>(),
+    OperationEntry::of::<DeleteStrays>(),
+    OperationEntry::of::<PrepareAdoption>(),
+    OperationEntry::of::<AdoptStrays>(),
 ];
 
 /// Executes an operation on the node that its [`ControlOperation::TARGET`] names.

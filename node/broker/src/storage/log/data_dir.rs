@@ -10,6 +10,7 @@ use super::rebuilding::rebuild_recovery_points;
 use super::recovery::{LogRecovery, RecoveryReport};
 use super::removal::{DeletedLog, free_leftover_space, list_deleted_logs};
 use super::segment::LogContext;
+use super::strays::StrayState;
 use super::{Log, LogConfig};
 use crate::storage::disk::{
     DirEntry, DirLock, Disk, EntryKind, OpenMode, Space, SpareBytes, SpareSpace, read_all,
@@ -161,6 +162,7 @@ pub struct DataDir {
     deleted: Mutex<Vec<DeletedLog>>,
     /// The logs that this process wrote to and then [abandoned](DataDir::abandon_log) after a failure.
     abandoned: Mutex<SortedSet<TopicPartition>>,
+    pub(super) strays: StrayState,
     _lock: Box<dyn DirLock>,
 }
 
@@ -241,9 +243,11 @@ impl DataDir {
             last_run,
             deleted: Mutex::new(deleted),
             abandoned: Mutex::default(),
+            strays: StrayState::default(),
             _lock: lock,
         };
         data_dir.remove_stale_recovery_points().map_err(DataDirError::Corrupt)?;
+        data_dir.load_strays().map_err(DataDirError::Corrupt)?;
         Ok(data_dir)
     }
 
@@ -407,7 +411,11 @@ impl DataDir {
     /// process crash.
     fn last_run_for(&self, tp: TopicPartition) -> LastRun {
         let mut last_run = self.last_run.clone();
-        if self.abandoned.lock().contains(&tp) {
+        if self.strays.adopted.lock().remove(&tp) {
+            // Any number of power losses may have happened since the log was set aside.
+            last_run.was_clean = false;
+            last_run.is_page_cache_intact = false;
+        } else if self.abandoned.lock().contains(&tp) {
             last_run.was_clean = false;
             last_run.is_page_cache_intact = true;
         }

@@ -2,6 +2,7 @@
 //! `partition.metadata` file. Both follow Kafka.
 
 use highwater_core::ids::{PartitionIndex, TopicId, TopicPartition};
+use highwater_core::metadata::strays::StrayId;
 
 /// The name of the file in each partition directory that contains the topic id.
 pub const METADATA_FILE: &str = "partition.metadata";
@@ -38,6 +39,20 @@ pub(super) fn deleted_dir_name(tp: TopicPartition) -> String {
 /// an operator removes it.
 pub(super) fn damaged_dir_name(tp: TopicPartition) -> String {
     format!("{}.{}-damaged", tp.partition, tp.topic_id)
+}
+
+/// Returns the directory name of a log that was set aside because the metadata do not explain it.
+pub(super) fn stray_dir_name(id: StrayId) -> String {
+    format!("{}.{}.{}-stray", id.partition.partition, id.partition.topic_id, id.copy)
+}
+
+/// Parses a name that [`stray_dir_name`] has built. Returns `None` for any other name.
+pub(super) fn parse_stray_dir_name(name: &str) -> Option<StrayId> {
+    let mut parts = name.strip_suffix("-stray")?.split('.');
+    let partition = PartitionIndex(parts.next()?.parse().ok()?);
+    let topic_id = parse_topic_id(parts.next()?)?;
+    let id = StrayId { partition: TopicPartition { topic_id, partition }, copy: parts.next()?.parse().ok()? };
+    (stray_dir_name(id) == name).then_some(id)
 }
 
 /// Returns the temporary directory name for an incomplete copy of a damaged log. It has the suffix of a deleted

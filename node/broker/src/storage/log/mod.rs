@@ -62,6 +62,7 @@ mod scrub;
 mod search;
 mod segment;
 mod snapshots;
+mod strays;
 mod tier;
 mod time_search;
 mod verification;

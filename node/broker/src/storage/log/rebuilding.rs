@@ -74,7 +74,10 @@ pub(super) fn rebuild_recovery_points(
 
 /// Syncs the segments in `dir` and derives a recovery point from them: the first base offset, and the end of
 /// the valid batches in the last segment. Returns `None` if there are no segments.
-fn derive_recovery_point(context: &LogContext, dir: &Path) -> Result<Option<RecoveryPoint>, LogError> {
+pub(super) fn derive_recovery_point(
+    context: &LogContext,
+    dir: &Path,
+) -> Result<Option<RecoveryPoint>, LogError> {
     let disk = &*context.disk;
     let entries = disk.list(dir).map_err(LogError::io("list", dir))?;
     let segments: SortedMap<Offset, u64> = entries

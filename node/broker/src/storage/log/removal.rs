@@ -100,18 +100,29 @@ impl DataDir {
                 io::Error::new(io::ErrorKind::AlreadyExists, "an earlier damaged log is kept there");
             return Err(LogError::io("set the damaged log aside as", &to)(exists_error));
         }
+        self.move_aside(&from, &to, tp, open_log)?;
+        Ok(to)
+    }
+
+    /// Durably removes the recovery point of `tp`, and then moves its log from `from` to `to`.
+    pub(super) fn move_aside(
+        &self,
+        from: &Path,
+        to: &Path,
+        tp: TopicPartition,
+        open_log: Option<&mut Log>,
+    ) -> Result<(), LogError> {
         self.recovery_points().remove(tp);
         self.recovery_points().write()?;
-        match (disk.rename(&from, &to), open_log) {
-            (Ok(()), Some(log)) => log.on_dir_renamed(&to),
+        match (self.disk().rename(from, to), open_log) {
+            (Ok(()), Some(log)) => log.on_dir_renamed(to),
             (Ok(()), None) => {}
             (Err(_), log) => {
                 log.into_iter().for_each(Log::prepare_delete_in_place);
-                self.copy_to_quarantine(&from, &to, tp)?;
+                self.copy_to_quarantine(from, to, tp)?;
             }
         }
-        disk.sync_dir(self.path()).now().map_err(LogError::io("sync", self.path()))?;
-        Ok(to)
+        self.sync_dir()
     }
 
     /// Copies a damaged log's files from the directory `from`, which cannot be renamed, to the directory `to`,
@@ -214,7 +225,7 @@ pub(super) fn free_leftover_space(disk: &dyn Disk, data_dir: &Path) {
 }
 
 /// Removes a directory and the files in it.
-fn remove_dir(disk: &dyn Disk, dir: &Path) -> Result<(), LogError> {
+pub(super) fn remove_dir(disk: &dyn Disk, dir: &Path) -> Result<(), LogError> {
     remove_files(disk, dir)?;
     disk.remove_dir(dir).map_err(LogError::io("remove", dir))
 }

@@ -14,6 +14,7 @@ mod nodes;
 mod restores;
 mod second_cluster;
 mod store_faults;
+mod strays;
 
 use super::drill::{Drill, highwater};
 use super::failure::Checked;
@@ -73,6 +74,7 @@ pub(super) const STEPS: &[Step] = &[
     event("full-disk", 2, disks::full),
     event("remount", 1, disks::remount),
     event("flip", 4, disks::flip),
+    event("foreign-log", 1, strays::foreign_log),
     event("lose-quorum", 1, disks::lose_quorum),
     event("lose-internal-topic", 1, disks::lose_internal_topic),
 ];

@@ -1,0 +1,266 @@
+//! Decides what happens to a log that the metadata do not assign to its broker.
+//!
+//! The broker deletes the log only if its own history of the metadata has assigned the replica to it earlier,
+//! so that a later record must have removed the replica. It sets any other log aside as a *stray*.
+//!
+//! An operator adopts the stray logs of a topic in these steps, each of which can be repeated:
+//!
+//! 1. [`ListStrays`] collects the logs of all brokers, and [`StrayTopic::group`] groups them.
+//! 2. [`AdoptStrays`] with `validate_only` returns the partitions that the controller can create.
+//! 3. [`PrepareAdoption`] marks the logs of those partitions on each broker.
+//! 4. [`AdoptStrays`] creates the partitions. Each broker moves its marked log back when it opens the replica.
+
+use super::{MetadataImage, Record};
+use crate::cluster_control::{ControlOperation, ControlTarget};
+use crate::guard;
+use crate::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
+use crate::sorted::{SortedMap, SortedSet};
+use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
+use std::ops::Range;
+
+/// The distance between the last epoch in an adopted log and the partition's new leader epoch. It skips the
+/// epochs without records, which clients may have seen.
+const ADOPTION_EPOCH_JUMP: i32 = 10_000;
+
+/// The replicas that one uninterrupted history of the metadata has ever assigned to a broker, since the snapshot
+/// from which the broker started.
+#[derive(Debug)]
+pub struct LogProvenance {
+    broker: BrokerId,
+    snapshot: MetadataImage,
+    assigned_since: SortedSet<TopicPartition>,
+}
+
+impl LogProvenance {
+    pub fn new(broker: BrokerId, snapshot: MetadataImage) -> Self {
+        Self { broker, snapshot, assigned_since: SortedSet::new() }
+    }
+
+    /// Adds the assignments of the next committed records.
+    pub fn observe(&mut self, records: &[Record]) {
+        for record in records {
+            if let Record::Partition { partition, state } | Record::PartitionChange { partition, state } =
+                record
+                && state.replicas.contains(&self.broker)
+            {
+                self.assigned_since.insert(*partition);
+            }
+        }
+    }
+
+    fn was_assigned(&self, partition: TopicPartition) -> bool {
+        self.assigned_since.contains(&partition)
+            || self.snapshot.partition(partition).is_some_and(|state| state.replicas.contains(&self.broker))
+    }
+}
+
+/// Whether a broker may delete a log that the current metadata do not assign to it. `provenance` is `None` if
+/// those metadata may not continue the broker's own history.
+pub fn can_delete_unassigned_log(provenance: Option<&LogProvenance>, partition: TopicPartition) -> bool {
+    guard!(LogRemovalExplained, provenance.is_some_and(|provenance| provenance.was_assigned(partition)))
+}
+
+/// Whether a partition with the leader epoch `current` stems from the adoption that started at `first`. An
+/// abandoned adoption leaves its marks behind, and a restore from a backup, which uses far higher epochs, can
+/// recreate the same partition.
+pub fn is_adopted_in(first: LeaderEpoch, current: LeaderEpoch) -> bool {
+    (first.0..first.0.saturating_add(ADOPTION_EPOCH_JUMP)).contains(&current.0)
+}
+
+/// Identifies a stray log on one broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct StrayId {
+    pub partition: TopicPartition,
+    /// Distinguishes the logs of a partition that the broker has set aside more than once.
+    pub copy: u32,
+}
+
+/// A log that a broker has set aside.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StrayLog {
+    pub id: StrayId,
+    /// `None` if the file with the topic's name is damaged.
+    pub topic: Option<String>,
+    /// The leader epoch of the last batch, or [`LeaderEpoch::NONE`] if the log is empty.
+    pub last_epoch: LeaderEpoch,
+    pub end: Offset,
+    pub bytes: u64,
+    pub directory: String,
+}
+
+/// The stray logs of one topic id on all brokers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StrayTopic {
+    pub id: TopicId,
+    pub name: Option<String>,
+    /// Sorted by partition, and then with the highest epoch and the longest log first.
+    pub logs: Vec<(BrokerId, StrayLog)>,
+}
+
+impl StrayTopic {
+    /// Groups the listings of several brokers by topic id, and sorts the topics by name.
+    pub fn group(listings: impl IntoIterator<Item = (BrokerId, Vec<StrayLog>)>) -> Vec<Self> {
+        let mut by_id: SortedMap<TopicId, Vec<(BrokerId, StrayLog)>> = SortedMap::new();
+        for (broker, logs) in listings {
+            for log in logs {
+                by_id.entry(log.id.partition.topic_id).or_default().push((broker, log));
+            }
+        }
+        let mut topics = Vec::new();
+        for (id, mut logs) in by_id {
+            logs.sort_by_key(|(broker, log)| (log.id.partition, Reverse((log.last_epoch, log.end)), *broker));
+            for copies in
+                logs.chunk_by_mut(|(_, first), (_, second)| first.id.partition == second.id.partition)
+            {
+                // A log that retention has emptied has no epoch, but is the newest if it ends last.
+                let best_end = copies[0].1.end;
+                copies.sort_by_key(|(_, log)| log.last_epoch != LeaderEpoch::NONE || log.end <= best_end);
+            }
+            topics.push(Self { id, name: logs.iter().find_map(|(_, log)| log.topic.clone()), logs });
+        }
+        topics.sort_by(|first, second| first.name.cmp(&second.name));
+        topics
+    }
+
+    /// Iterates over each broker's best log of each partition.
+    fn best_logs(&self) -> impl Iterator<Item = &(BrokerId, StrayLog)> {
+        let mut seen = SortedSet::new();
+        self.logs.iter().filter(move |(broker, log)| seen.insert((*broker, log.id.partition)))
+    }
+
+    fn adoption_epoch(&self) -> LeaderEpoch {
+        let last_epoch = self.logs.iter().map(|(_, log)| log.last_epoch.0).fold(0, i32::max);
+        LeaderEpoch(last_epoch.saturating_add(ADOPTION_EPOCH_JUMP))
+    }
+
+    /// Returns the request that validates the adoption of these logs as the topic `name`.
+    pub fn adoption(&self, name: &str) -> AdoptStrays {
+        let mut holders: SortedMap<PartitionIndex, Vec<BrokerId>> = SortedMap::new();
+        for (broker, log) in self.best_logs() {
+            holders.entry(log.id.partition.partition).or_default().push(*broker);
+        }
+        AdoptStrays {
+            topic_id: self.id,
+            name: name.to_owned(),
+            leader_epoch: self.adoption_epoch(),
+            holders,
+            allow_missing_partitions: false,
+            validate_only: true,
+        }
+    }
+
+    /// Returns each broker's request that marks its logs of `partitions` for the adoption.
+    pub fn preparations(&self, partitions: &Range<i32>) -> SortedMap<BrokerId, PrepareAdoption> {
+        let leader_epoch = self.adoption_epoch();
+        let mut requests = SortedMap::new();
+        for (broker, log) in
+            self.best_logs().filter(|(_, log)| partitions.contains(&log.id.partition.partition.0))
+        {
+            let request =
+                requests.entry(*broker).or_insert_with(|| PrepareAdoption { logs: Vec::new(), leader_epoch });
+            request.logs.push(log.id);
+        }
+        requests
+    }
+}
+
+/// Lists a broker's stray logs.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct ListStrays;
+
+impl ControlOperation for ListStrays {
+    const NAME: &'static str = "list-strays";
+    const TARGET: ControlTarget = ControlTarget::Receiver;
+    type Output = Vec<StrayLog>;
+
+    fn is_read_only(&self) -> bool {
+        true
+    }
+}
+
+/// Deletes stray logs from a broker's disk.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct DeleteStrays {
+    pub logs: Vec<StrayId>,
+}
+
+impl ControlOperation for DeleteStrays {
+    const NAME: &'static str = "delete-strays";
+    const TARGET: ControlTarget = ControlTarget::Receiver;
+    type Output = ();
+
+    fn is_read_only(&self) -> bool {
+        false
+    }
+}
+
+/// Marks a broker's stray logs for the [`AdoptStrays`] request with the same leader epoch.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct PrepareAdoption {
+    pub logs: Vec<StrayId>,
+    pub leader_epoch: LeaderEpoch,
+}
+
+impl ControlOperation for PrepareAdoption {
+    const NAME: &'static str = "prepare-stray-adoption";
+    const TARGET: ControlTarget = ControlTarget::Receiver;
+    type Output = ();
+
+    fn is_read_only(&self) -> bool {
+        false
+    }
+}
+
+/// Creates a topic for stray logs under its original id, or adds the partitions that this topic lacks.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct AdoptStrays {
+    pub topic_id: TopicId,
+    pub name: String,
+    /// The first leader epoch of the new partitions.
+    pub leader_epoch: LeaderEpoch,
+    /// The brokers that have a log of each partition. The first has the best log, and becomes the leader.
+    pub holders: SortedMap<PartitionIndex, Vec<BrokerId>>,
+    /// Whether a partition without any log is created empty.
+    pub allow_missing_partitions: bool,
+    pub validate_only: bool,
+}
+
+impl ControlOperation for AdoptStrays {
+    const NAME: &'static str = "adopt-strays";
+    const TARGET: ControlTarget = ControlTarget::ActiveController;
+    /// The indexes of the new partitions. The partitions below them exist already, and adopt no log.
+    type Output = Range<i32>;
+
+    fn is_read_only(&self) -> bool {
+        self.validate_only
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the leader after the adoption of copies with these last epochs and ends, on brokers 1, 2 and so on.
+    fn leader_of(copies: &[(i32, i64)]) -> i32 {
+        let partition = TopicPartition { topic_id: TopicId([7; 16]), partition: PartitionIndex(0) };
+        let log = |&(epoch, end): &(i32, i64)| StrayLog {
+            id: StrayId { partition, copy: 1 },
+            topic: None,
+            last_epoch: LeaderEpoch(epoch),
+            end: Offset(end),
+            bytes: 0,
+            directory: String::new(),
+        };
+        let topics = StrayTopic::group((1..).map(BrokerId).zip(copies.iter().map(|copy| vec![log(copy)])));
+        topics[0].adoption("orders").holders[&PartitionIndex(0)][0].0
+    }
+
+    #[test]
+    fn the_newest_copy_leads() {
+        assert_eq!(leader_of(&[(3, 10), (3, 20)]), 2);
+        assert_eq!(leader_of(&[(3, 90), (4, 20)]), 2, "the longer log has diverged");
+        assert_eq!(leader_of(&[(-1, 20), (3, 20)]), 2);
+        assert_eq!(leader_of(&[(3, 20), (-1, 50)]), 2, "retention has emptied the newer log");
+    }
+}

@@ -1,0 +1,176 @@
+//! Keeps a replica from following a leader that lacks records which the replica has seen committed.
+//!
+//! Each fetch carries a [`FetchHistory`] as the payload of its frame, which older releases ignore. The leader
+//! compares it with its own [`Lineage`], and replies [`FetchOutcome::HistoryMissing`] if it lacks the records.
+//! The replica then has no leader, changes nothing, and keeps probing. The conflict ends when a leader has the
+//! records, or when an operator has recovered the quorum ([`super::superseding`]).
+//!
+//! Only the leader of the request's epoch compares, because Raft guarantees that it has every committed record.
+//! Any other replica may simply lag.
+
+use super::Quorum;
+use super::exchange::{QuorumEffect, QuorumEvent};
+use super::lineage::{Containment, HistoryPoint, Lineage};
+use super::message::{FetchOutcome, FetchReply, FetchRequest};
+use super::superseding::has_recovery_between;
+use super::voters::ReplicaKey;
+use crate::guard;
+use crate::ids::{BrokerId, LeaderEpoch, Offset};
+use crate::machine::Outbox;
+use crate::time::Now;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// The history of the replica that sends a fetch. Later releases may append fields.
+#[derive(Debug, Serialize, Deserialize)]
+struct FetchHistory {
+    committed: HistoryPoint,
+    /// The records below the fetch offset, including uncommitted ones.
+    fetched: HistoryPoint,
+}
+
+/// The leader of one epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct EpochLeader {
+    leader: ReplicaKey,
+    epoch: LeaderEpoch,
+}
+
+/// Describes a leader that a replica refuses to follow, because the leader's log lacks the replica's history.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HistoryConflict {
+    pub leader: BrokerId,
+    pub epoch: LeaderEpoch,
+    /// The exclusive end of the records that the replica has seen committed.
+    pub committed: Offset,
+}
+
+impl HistoryConflict {
+    /// The operator's choices.
+    pub const REMEDY: &str = "Start the controllers on their current disks, or stop them and run `highwater cluster \
+         recover-quorum --data-dir DIR` on a stopped broker. To accept the loss instead, stop this node and remove \
+         __cluster_metadata-0 from its data directory; it then sets the logs of unknown topics aside";
+
+    /// Describes the conflict for an operator, without the remedy.
+    pub fn problem(&self) -> String {
+        format!(
+            "controller {} lacks metadata that this node has seen committed (up to offset {}), so the controllers \
+             were wiped or rolled back. This node does not follow them, and keeps its metadata and records",
+            self.leader, self.committed
+        )
+    }
+}
+
+impl fmt::Display for HistoryConflict {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}. {}", self.problem(), Self::REMEDY)
+    }
+}
+
+impl Quorum {
+    /// Records that an earlier process has seen the local log committed below `end`.
+    pub fn restore_committed_offset(&mut self, end: Offset) {
+        self.previously_committed = self.previously_committed.max(end.min(self.log.end));
+    }
+
+    /// Records that an earlier process has seen `point` committed. Ignores a point that the local log lacks,
+    /// because the log was then replaced or has lost its unflushed end.
+    pub fn restore_committed_point(&mut self, point: HistoryPoint) {
+        if point.end <= self.log.end && self.log.lineage.point_at(point.end) == point {
+            self.restore_committed_offset(point.end);
+        }
+    }
+
+    /// Identifies the records that this replica has seen committed, in this process or an earlier one.
+    pub fn committed_point(&self) -> HistoryPoint {
+        self.log.lineage.point_at(self.high_watermark.max(self.previously_committed))
+    }
+
+    /// Returns the lineage of the records below `end`, for a snapshot that ends there.
+    pub fn lineage_at(&self, end: Offset) -> Lineage {
+        self.log.lineage.prefix(end)
+    }
+
+    /// Returns the reason why this replica follows no leader, if the last leader lacked its history.
+    pub const fn history_conflict(&self) -> Option<HistoryConflict> {
+        self.history_conflict
+    }
+
+    /// Returns the leader of the current epoch once it has accepted this replica's history. A node registers
+    /// only with this leader, and forwards requests only to it.
+    pub fn verified_leader(&self) -> Option<ReplicaKey> {
+        let leader = self.leader()?;
+        let is_verified = self.verified == Some(EpochLeader { leader, epoch: self.epoch() });
+        (is_verified || leader == self.local_key).then_some(leader)
+    }
+
+    pub(super) fn send_fetch(&mut self, to: BrokerId, request: FetchRequest, out: &mut Outbox<QuorumEffect>) {
+        let history = FetchHistory {
+            committed: self.committed_point(),
+            fetched: self.log.lineage.point_at(request.offset),
+        };
+        let payload = postcard::to_allocvec(&history).expect("postcard can encode every history").into();
+        self.send_or_defer(QuorumEffect::SendFetch { to, request, payload }, out);
+    }
+
+    /// Whether this leader may serve the replica whose fetch has this `payload`.
+    pub(super) fn can_serve_history(&self, payload: &[u8]) -> bool {
+        // Older releases send no history.
+        let Ok((history, _)) = postcard::take_from_bytes::<FetchHistory>(payload) else { return true };
+        if has_recovery_between(history.fetched.epoch, self.log.last_epoch()) {
+            return true;
+        }
+        let lineage = &self.log.lineage;
+        let may_have_committed = lineage.find(history.committed) != Containment::Missing;
+        // With a reused epoch, the fetch position could match although the records before it differ.
+        guard!(QuorumHistoryContinued, may_have_committed && !lineage.has_reused_epoch(history.fetched))
+    }
+
+    /// Records whether the leader of the current epoch has accepted this replica's history, and abandons the
+    /// leader if it has not. The reply to a probe counts, too, because a replica with a conflict only probes.
+    pub(super) fn record_history_verdict(
+        &mut self,
+        now: Now,
+        from: ReplicaKey,
+        reply: &FetchReply,
+        out: &mut Outbox<QuorumEffect>,
+    ) {
+        let Some(leader) = reply.leader.filter(|leader| leader.id == from.id) else { return };
+        let has_other_leader = self.leader().is_some_and(|known| known.id != from.id);
+        if reply.epoch != self.epoch() || has_other_leader {
+            return;
+        }
+        match reply.outcome {
+            FetchOutcome::NotLeader => {}
+            FetchOutcome::HistoryMissing => self.refuse_leader(now, from.id, out),
+            FetchOutcome::Records { .. } | FetchOutcome::Diverging { .. } | FetchOutcome::Snapshot { .. } => {
+                self.history_conflict = None;
+                self.verified = Some(EpochLeader { leader, epoch: reply.epoch });
+            }
+        }
+    }
+
+    fn refuse_leader(&mut self, now: Now, leader: BrokerId, out: &mut Outbox<QuorumEffect>) {
+        let conflict = HistoryConflict { leader, epoch: self.epoch(), committed: self.committed_point().end };
+        self.verified = None;
+        if self.history_conflict.replace(conflict) != Some(conflict) {
+            out.push(QuorumEffect::Log(QuorumEvent::HistoryRefused(conflict)));
+        }
+        if self.leader().is_some() {
+            self.role = self.leaderless_role(now.mono, self.config.election_timeout);
+        }
+    }
+
+    pub(super) fn is_refused(&self, leader: BrokerId, epoch: LeaderEpoch) -> bool {
+        self.history_conflict.is_some_and(|conflict| conflict.leader == leader && conflict.epoch == epoch)
+    }
+
+    /// Requires a new verdict from `peer`, which has just connected, if it may have restarted. A voter that was
+    /// rolled back can win the same epoch again.
+    pub(super) fn expire_history_verdict(&mut self, peer: BrokerId) {
+        let may_have_restarted = self.dead_peer == Some(peer) || self.leader().is_none();
+        if may_have_restarted && self.verified.is_some_and(|verified| verified.leader.id == peer) {
+            self.verified = None;
+        }
+    }
+}

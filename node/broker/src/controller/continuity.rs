@@ -1,0 +1,76 @@
+//! The I/O with which a node verifies that the quorum continues its own history of the metadata.
+//!
+//! The file `committed-point` in the metadata log's directory identifies the records that the node has seen
+//! committed:
+//!
+//! ```text
+//!  CRC-32C of the point, big-endian │ postcard of a HistoryPoint │ perhaps the rest of a longer, earlier point
+//! ```
+//!
+//! The node overwrites the file before it acts on a commit, so the point survives a kill. It does not sync the
+//! file, which would double the cost of each commit. After a power loss, the node may therefore know only an
+//! older point: the last one that the kernel wrote back, or that of the vote file or the snapshot.
+
+use super::recovery::QuorumPaths;
+use super::state::ControllerState;
+use super::{ControllerCell, snapshot};
+use crate::storage::disk::read_exact_at;
+use highwater_core::batch::crc32c;
+use highwater_core::quorum::{Containment, HistoryConflict, HistoryPoint, SnapshotId};
+use std::io;
+
+const COMMITTED_POINT_FILE: &str = "committed-point";
+const FILE_BYTES_MAX: u64 = 512;
+
+/// Returns the stored point, or `None` if the file is missing or torn.
+pub(super) fn read_committed_point(paths: &QuorumPaths) -> Option<HistoryPoint> {
+    let file = paths.disk.open_volatile(&paths.log_dir.join(COMMITTED_POINT_FILE)).ok()?;
+    let mut bytes = vec![0; usize::try_from(file.len().ok()?.min(FILE_BYTES_MAX)).ok()?];
+    read_exact_at(&*file, &mut bytes, 0).ok()?;
+    let (crc, body) = bytes.split_first_chunk::<4>()?;
+    let (point, rest) = postcard::take_from_bytes(body).ok()?;
+    (crc32c(&body[..body.len() - rest.len()]) == u32::from_be_bytes(*crc)).then_some(point)
+}
+
+fn write_committed_point(paths: &QuorumPaths, point: HistoryPoint) -> io::Result<()> {
+    let body = postcard::to_extend(&point, Vec::new()).expect("postcard can encode every point");
+    let file = paths.disk.open_volatile(&paths.log_dir.join(COMMITTED_POINT_FILE))?;
+    file.write_now(0, &[&crc32c(&body).to_be_bytes()[..], &body].concat())
+}
+
+impl ControllerCell {
+    /// Returns the reason why this node follows no controller, if the controllers lack its metadata.
+    pub fn history_conflict(&self) -> Option<HistoryConflict> {
+        self.cell.lock().ok()?.cell.quorum().history_conflict()
+    }
+
+    /// Queues the write of the current commit point. Must precede the job that applies the committed records.
+    pub(super) fn queue_committed_point(&self, state: &ControllerState) {
+        let quorum = state.cell.quorum();
+        // A sole voter follows no other node.
+        if quorum.is_sole_voter() {
+            return;
+        }
+        let point = quorum.committed_point();
+        let paths = state.files.paths.clone();
+        self.shell.jobs.submit(move || {
+            if let Err(error) = write_committed_point(&paths, point) {
+                tracing::warn!(%error, "failed to store the committed metadata offset; the next commit retries");
+            }
+        });
+    }
+
+    /// Installs a fetched snapshot. Unless it provably continues this node's history, the broker then sets aside
+    /// the logs that the snapshot lacks, instead of deleting them.
+    pub(super) fn install_snapshot(&self, id: SnapshotId) {
+        let Some(paths) = self.paths() else { return };
+        let Some(committed) = self.inspect(|quorum, _| quorum.committed_point()) else { return };
+        let loaded = snapshot::install(&*paths.disk, &paths.log_dir, id).and_then(|loaded| {
+            if loaded.lineage.find(committed) != Containment::Contained {
+                self.data_dir.mark_history_interrupted().map_err(io::Error::other)?;
+            }
+            Ok(loaded)
+        });
+        self.run_step(|state, now| state.on_snapshot_installed(now, id, loaded));
+    }
+}

@@ -1,0 +1,321 @@
+//! `highwater cluster strays`: lists, adopts and deletes the logs that brokers have set aside because the
+//! metadata do not explain them. [`highwater_core::metadata::strays`] describes the steps of an adoption.
+
+use super::each::each_broker;
+use super::state::{self, LOOK_INTERVAL};
+use clap::{Args, ValueEnum};
+use highwater_cli_common::Output;
+use highwater_cli_common::connect::ConnectArgs;
+use highwater_cli_common::output::{align_right, bytes, note, table, text};
+use highwater_client::ClientError;
+use highwater_core::cluster_control::ControlOperation;
+use highwater_core::ids::{BrokerId, LeaderEpoch};
+use highwater_core::metadata::is_internal;
+use highwater_core::metadata::strays::{
+    AdoptStrays, DeleteStrays, ListStrays, StrayId, StrayLog, StrayTopic,
+};
+use highwater_core::sorted::SortedSet;
+use highwater_protocol::ErrorCode;
+use highwater_report::CliError;
+use highwater_report::client::Client;
+use serde::Serialize;
+use std::ops::Range;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// How long the brokers may take to open the adopted logs of one topic and to get leaders.
+const ADOPTION_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// Flags of `highwater cluster strays`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  highwater cluster strays
+      the logs that brokers have set aside, and where each copy ends
+  highwater cluster strays adopt --all --execute
+      recreates all topics from their logs, after the metadata were lost
+  highwater cluster strays adopt orders --as old-orders --execute
+  highwater cluster strays delete orders --execute
+
+Start all brokers before you adopt: the copy with the highest leader epoch and then the longest log leads, and the other \
+copies follow it. An adopted topic has unlimited retention, because its settings are lost.")]
+pub(in crate::cli) struct StraysArgs {
+    /// What to do with the logs
+    #[arg(value_enum, default_value = "list")]
+    action: StrayAction,
+    /// The names or ids of the topics
+    #[arg(value_name = "TOPIC")]
+    topics: Vec<String>,
+    /// Adopt or delete the logs of all topics
+    #[arg(long, conflicts_with = "topics")]
+    all: bool,
+    /// Adopt one topic under this name
+    #[arg(long = "as", value_name = "NAME")]
+    new_name: Option<String>,
+    /// Continue although brokers do not respond; a partition without any log starts empty
+    #[arg(long)]
+    allow_incomplete: bool,
+    /// Adopt or delete; without it the command shows what it would do
+    #[arg(long)]
+    execute: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum StrayAction {
+    /// Show the logs
+    List,
+    /// Recreate topics from their logs
+    Adopt,
+    /// Delete the logs permanently
+    Delete,
+}
+
+#[derive(Serialize)]
+struct StraysReport {
+    executed: bool,
+    logs: Vec<StrayRow>,
+    /// The registered brokers that did not respond, and whose logs are unknown.
+    unknown_nodes: Vec<i32>,
+    errors: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct StrayRow {
+    topic: Option<String>,
+    topic_id: String,
+    partition: i32,
+    node: i32,
+    last_epoch: Option<i32>,
+    end_offset: i64,
+    bytes: u64,
+    directory: String,
+    /// `keep`, `adopt` or `delete`; `unknown` after an error in the execution.
+    action: &'static str,
+}
+
+/// The logs that an action applies to.
+type AffectedLogs = SortedSet<(BrokerId, StrayId)>;
+
+pub(super) fn run(args: &StraysArgs, output: Output) -> Result<(), CliError> {
+    args.validate()?;
+    let report = args.connect.run(|client| async move { args.apply(&client).await })?;
+    output.print(&report, human)?;
+    if !report.errors.is_empty() {
+        return Err(CliError::new(report.errors.join("\n  ")));
+    }
+    if !output.is_json() && !report.logs.is_empty() {
+        match (args.action, args.execute) {
+            (StrayAction::List, _) => {
+                note("`highwater cluster strays adopt` or `delete` resolves these logs");
+            }
+            (_, false) => note("nothing was changed yet: add --execute"),
+            (StrayAction::Adopt, true) => {
+                note("recreated topics have unlimited retention: set their settings and ACLs again");
+            }
+            (StrayAction::Delete, true) => {}
+        }
+    }
+    Ok(())
+}
+
+impl StraysArgs {
+    fn validate(&self) -> Result<(), CliError> {
+        if self.action == StrayAction::List && self.execute {
+            return Err(CliError::usage("--execute is for `adopt` and `delete`"));
+        }
+        if self.action != StrayAction::List && self.topics.is_empty() && !self.all {
+            return Err(CliError::usage("name the topics, or add --all"));
+        }
+        if self.new_name.is_some() && (self.action != StrayAction::Adopt || self.topics.len() != 1) {
+            return Err(CliError::usage("--as is for `adopt` with one topic"));
+        }
+        if self.new_name.as_deref().is_some_and(is_internal) {
+            return Err(CliError::usage("--as cannot name an internal topic"));
+        }
+        Ok(())
+    }
+
+    async fn apply(&self, client: &Client) -> Result<StraysReport, CliError> {
+        let listings = each_broker(client, |broker| send_to(client, broker, &ListStrays)).await?;
+        let unknown_nodes = listings.unheard;
+        if self.action != StrayAction::List && !unknown_nodes.is_empty() && !self.allow_incomplete {
+            return Err(CliError::new(format!(
+                "nodes {unknown_nodes:?} do not list their logs, and may have other copies: start or upgrade them, or \
+                 continue without their logs with --allow-incomplete"
+            )));
+        }
+        let mut report =
+            StraysReport { executed: self.execute, logs: Vec::new(), unknown_nodes, errors: Vec::new() };
+        for topic in self.select(StrayTopic::group(listings.answers))? {
+            let (verb, outcome) = match self.action {
+                StrayAction::List => ("keep", Ok(AffectedLogs::new())),
+                StrayAction::Adopt => ("adopt", self.adopt(client, &topic).await),
+                StrayAction::Delete => ("delete", self.delete(client, &topic).await),
+            };
+            for (broker, log) in &topic.logs {
+                let action = match &outcome {
+                    Ok(affected) if affected.contains(&(*broker, log.id)) => verb,
+                    Err(_) if self.execute => "unknown",
+                    _ => "keep",
+                };
+                report.logs.push(StrayRow::new(*broker, log, action));
+            }
+            let name = topic.name.unwrap_or_else(|| topic.id.to_string());
+            match outcome {
+                Ok(affected) if self.action == StrayAction::Adopt && affected.len() < topic.logs.len() => {
+                    report.errors.push(format!(
+                        "{name}: logs stay aside, because their partitions have other logs. Read them with `highwater log \
+                         dump DIRECTORY`, and then delete them"
+                    ));
+                }
+                Ok(_) => {}
+                Err(error) => report.errors.push(format!("{name}: {error}")),
+            }
+        }
+        Ok(report)
+    }
+
+    /// Returns the topics that the command names. Fails if a name matches no topic, or is ambiguous.
+    fn select(&self, mut topics: Vec<StrayTopic>) -> Result<Vec<StrayTopic>, CliError> {
+        let is_named = |topic: &StrayTopic, name: &String| {
+            topic.name.as_ref() == Some(name) || topic.id.to_string() == *name
+        };
+        if let Some(name) = self.topics.iter().find(|name| !topics.iter().any(|topic| is_named(topic, name)))
+        {
+            return Err(CliError::new(format!(
+                "no log of {name} is set aside: `highwater cluster strays` lists the logs"
+            )));
+        }
+        topics.retain(|topic| self.topics.is_empty() || self.topics.iter().any(|name| is_named(topic, name)));
+        for pair in topics.windows(2).filter(|pair| pair[0].name == pair[1].name) {
+            let Some(name) = &pair[0].name else { continue };
+            let is_deleted_by_name = self.action == StrayAction::Delete && self.topics.contains(name);
+            if self.action == StrayAction::Adopt || is_deleted_by_name {
+                return Err(CliError::new(format!(
+                    "several topics were named {name}: select one by its id, such as {} or {}",
+                    pair[0].id, pair[1].id
+                )));
+            }
+        }
+        Ok(topics)
+    }
+
+    async fn delete(&self, client: &Client, topic: &StrayTopic) -> Result<AffectedLogs, CliError> {
+        if self.execute {
+            for (broker, log) in &topic.logs {
+                send_to(client, *broker, &DeleteStrays { logs: vec![log.id] }).await?;
+            }
+        }
+        Ok(topic.logs.iter().map(|(broker, log)| (*broker, log.id)).collect())
+    }
+
+    async fn adopt(&self, client: &Client, topic: &StrayTopic) -> Result<AffectedLogs, CliError> {
+        let name = self.new_name.as_ref().or(topic.name.as_ref());
+        let name = name.ok_or_else(|| CliError::new("the topic's name is unknown: choose one with --as"))?;
+        let request = AdoptStrays { allow_missing_partitions: self.allow_incomplete, ..topic.adoption(name) };
+        let partitions = send_adoption(client, &request).await?;
+        let mut affected = AffectedLogs::new();
+        for (broker, preparation) in topic.preparations(&partitions) {
+            affected.extend(preparation.logs.iter().map(|id| (broker, *id)));
+            if self.execute {
+                send_to(client, broker, &preparation).await?;
+            }
+        }
+        if self.execute && !partitions.is_empty() {
+            send_adoption(client, &AdoptStrays { validate_only: false, ..request }).await?;
+            let deadline = Instant::now() + ADOPTION_TIMEOUT;
+            while !has_leaders(client, name, &partitions).await?
+                || is_any_set_aside(client, &affected).await?
+            {
+                if Instant::now() >= deadline {
+                    return Err(CliError::new(
+                        "the topic exists, but not all of its logs are open: see the brokers' logs",
+                    ));
+                }
+                sleep(LOOK_INTERVAL).await;
+            }
+        }
+        Ok(affected)
+    }
+}
+
+async fn send_to<O: ControlOperation + Sync>(
+    client: &Client,
+    broker: BrokerId,
+    operation: &O,
+) -> Result<O::Output, CliError> {
+    let response = async { client.broker(broker).await?.control(operation).await };
+    response.await.map_err(|error| CliError::call(format!("{} failed on node {broker}", O::NAME), &error))
+}
+
+async fn send_adoption(client: &Client, request: &AdoptStrays) -> Result<Range<i32>, CliError> {
+    let response = async { client.any().await?.control(request).await };
+    response.await.map_err(|error| match &error {
+        ClientError::Kafka(ErrorCode::TopicAlreadyExists, _) => {
+            CliError::new("another topic has this name: delete that topic, or choose a name with --as")
+        }
+        ClientError::Kafka(ErrorCode::InvalidPartitions, Some(message)) => {
+            CliError::new(format!("{message} Start its broker, or create it empty with --allow-incomplete"))
+        }
+        _ => CliError::call("the adoption failed", &error),
+    })
+}
+
+async fn has_leaders(client: &Client, topic: &str, indexes: &Range<i32>) -> Result<bool, CliError> {
+    let mut partitions = state::partitions(client).await?;
+    partitions.retain(|partition| partition.topic == topic && indexes.contains(&partition.index));
+    Ok(partitions.iter().filter(|partition| partition.leader.is_some()).count() == indexes.len())
+}
+
+async fn is_any_set_aside(client: &Client, logs: &AffectedLogs) -> Result<bool, CliError> {
+    let brokers: SortedSet<BrokerId> = logs.iter().map(|(broker, _)| *broker).collect();
+    for broker in brokers {
+        if send_to(client, broker, &ListStrays).await?.iter().any(|log| logs.contains(&(broker, log.id))) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+impl StrayRow {
+    fn new(broker: BrokerId, log: &StrayLog, action: &'static str) -> Self {
+        Self {
+            topic: log.topic.clone(),
+            topic_id: log.id.partition.topic_id.to_string(),
+            partition: log.id.partition.partition.0,
+            node: broker.0,
+            last_epoch: (log.last_epoch != LeaderEpoch::NONE).then_some(log.last_epoch.0),
+            end_offset: log.end.0,
+            bytes: log.bytes,
+            directory: log.directory.clone(),
+            action,
+        }
+    }
+}
+
+fn human(report: &StraysReport) -> String {
+    let mut table =
+        table(["TOPIC", "PARTITION", "NODE", "LAST EPOCH", "END OFFSET", "SIZE", "ACTION", "DIRECTORY"]);
+    align_right(&mut table, &[1, 2, 3, 4, 5]);
+    for row in &report.logs {
+        table.add_row([
+            row.topic.clone().unwrap_or_else(|| row.topic_id.clone()),
+            row.partition.to_string(),
+            row.node.to_string(),
+            row.last_epoch.map_or_else(|| "-".to_owned(), |epoch| epoch.to_string()),
+            row.end_offset.to_string(),
+            bytes(row.bytes),
+            row.action.to_owned(),
+            row.directory.clone(),
+        ]);
+    }
+    let mut out = if report.logs.is_empty() { "no stray logs were found\n".to_owned() } else { text(&table) };
+    out.extend(
+        report
+            .unknown_nodes
+            .iter()
+            .map(|node| format!("node {node} does not respond: its logs are unknown\n")),
+    );
+    out
+}

@@ -1,0 +1,78 @@
+//! Tests of `highwater cluster strays` on a cluster whose nodes have all lost their metadata.
+
+use crate::broker::harness::{Broker, PATIENCE, Serve};
+use crate::ports::cluster_ports;
+use crate::retry::{Retry, ensure};
+
+/// Returns a cluster in which node 1 is a dedicated controller, with the commands that start its nodes.
+fn dedicated_cluster() -> (super::Cluster, Vec<Serve>) {
+    let base = cluster_ports();
+    let address = |offset| format!("127.0.0.1:{}", base + offset);
+    let addresses: Vec<_> = (0..3).map(|index| (address(index), address(3 + index))).collect();
+    let dir = tempfile::tempdir().unwrap();
+    let controller = format!("1@{}", addresses[0].1);
+    let serve = |(id, (listen, peer)): (u16, &(String, String))| {
+        Serve::at(&dir.path().join(id.to_string()))
+            .listen(listen)
+            .args(["--node-id", &id.to_string(), "--peer-listen", peer, "--initial-controllers", &controller])
+            .under(&["env", "KAFKA_CLUSTER_ID=ZGVkaWNhdGVkLWNsdXN0ZQ", "KAFKA_MIN_INSYNC_REPLICAS=1"])
+            .args(["--admin", "127.0.0.1:0"])
+            .set(if id == 1 { "process.roles=controller" } else { "process.roles=broker" })
+    };
+    let commands = (1..).zip(&addresses).map(serve).collect();
+    (super::Cluster { dir, addresses, nodes: Vec::from([const { None }; 3]), settings: &[] }, commands)
+}
+
+fn expect_reported_conflict(broker: &Broker) {
+    broker.says("lacks metadata that this node has seen committed");
+    Retry::within(PATIENCE).run(|| {
+        let (status, text) = broker.page("/readyz");
+        ensure(status == 503 && text.contains("recover-quorum"), || text.clone())
+    });
+}
+
+#[test]
+fn topics_return_from_their_longest_logs_after_all_metadata_are_lost() {
+    let (mut cluster, commands) = dedicated_cluster();
+    let controller = commands[0].start();
+    for index in [1, 2] {
+        cluster.nodes[index] = Some(commands[index].start());
+    }
+    for topic in ["orders", "reused", "unwanted"] {
+        cluster.run(&["topic", "create", topic, "--partitions", "1", "--replication-factor", "2"], "");
+        cluster.produce(topic, 0..10);
+    }
+    cluster.nodes[1].take().unwrap().stop_cleanly();
+    cluster.produce("orders", 10..20);
+
+    controller.kill();
+    std::fs::remove_dir_all(cluster.dir.path().join("1")).unwrap();
+    let _controller = commands[0].start();
+    expect_reported_conflict(cluster.nodes[2].as_ref().unwrap());
+    cluster.kill(3);
+    for node in [2, 3] {
+        std::fs::remove_dir_all(cluster.topic_dir(node, "__cluster_metadata-0")).unwrap();
+        cluster.nodes[node - 1] = Some(commands[node - 1].start());
+    }
+    let strays = |words: &str| {
+        let args: Vec<_> = ["cluster", "strays"].into_iter().chain(words.split_whitespace()).collect();
+        cluster.try_run(&args, "")
+    };
+    let count = || strays("").unwrap().matches("-stray").count();
+    cluster.run(&["topic", "create", "reused", "--replication-factor", "2"], "");
+    Retry::within(PATIENCE).run(|| ensure(count() == 6, || format!("{:?}", strays(""))));
+
+    strays("delete --all").unwrap();
+    strays("adopt orders").unwrap();
+    assert!(strays("delete --execute").unwrap_err().contains("name the topics"));
+    assert!(strays("adopt reused --execute").unwrap_err().contains("--as"));
+    assert_eq!(count(), 6, "dry runs and refusals change nothing");
+
+    strays("delete unwanted --execute").unwrap();
+    strays("adopt reused --as renamed --execute").unwrap();
+    strays("adopt --all --execute").unwrap();
+    assert_eq!(count(), 0);
+    cluster.produce("orders", 20..30);
+    assert_eq!(cluster.consume("orders"), Vec::from_iter(0..30));
+    assert_eq!(cluster.consume("renamed"), Vec::from_iter(0..10));
+}
