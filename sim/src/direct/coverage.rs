@@ -102,6 +102,7 @@ const EXEMPT_GUARDS: &[ExemptionGroup] = &[
             Guard::LoadTakesEveryStep,
             Guard::ReadEndsWithAbortedList,
             Guard::RecordedEndReached,
+            Guard::LogRemovalExplained,
             Guard::SealedSegmentComplete,
             Guard::UndecidedAtLoss,
             Guard::ForwardedBeforeDeadline,

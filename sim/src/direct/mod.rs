@@ -35,6 +35,7 @@ mod env;
 mod fault_budget;
 mod faults;
 mod healing;
+mod lost_history;
 mod message;
 mod mirror;
 mod network;

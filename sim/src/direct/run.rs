@@ -148,6 +148,7 @@ pub fn run(scenario: &Scenario, options: RunOptions) -> Result<RunResult, Scenar
             world.heal();
             let healed_at = world.env.now;
             liveness::run(&mut world, healed_at);
+            super::lost_history::run(scenario.seed, &mut world.env.oracle_state);
         }
     }));
     let panic_message = result.err().map(|payload| {

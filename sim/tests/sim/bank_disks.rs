@@ -14,6 +14,16 @@ fn detects_removed_or_shortened_log_counting_as_complete() {
 }
 
 #[test]
+fn detects_broker_following_a_quorum_without_its_history() {
+    found_by("QuorumHistoryContinued", &scenario_plan("dedicated-controller-rolled-back"), &["O100"]);
+}
+
+#[test]
+fn detects_deletion_of_unexplained_logs() {
+    found_by("LogRemovalExplained", &scenario_plan("stray-logs-adopted"), &["O101"]);
+}
+
+#[test]
 fn detects_shortened_segment_taken_for_compaction() {
     found_by("SealedSegmentComplete", &scenario_plan("last-copy-lost"), &["O62"]);
 }

@@ -271,6 +271,12 @@ impl Node {
         (self.losses.corrupted_at, self.losses.lost_power_at) = (Some(env.now), Some(env.now));
     }
 
+    /// Gives the node a disk with this metadata log and no partitions. The node must be down.
+    pub(crate) fn attach_disk(&mut self, meta: MetaDisk) {
+        assert_eq!(self.run_state, NodeRunState::Down, "the node must be down");
+        self.disk = Some((meta, LogDir::default()));
+    }
+
     /// Whether the node still has the disk with which it started the run. A run loses at most one disk.
     pub(crate) fn has_initial_disk(&self) -> bool {
         self.meta_disk().directory_id() == initial_directory_id(self.index)

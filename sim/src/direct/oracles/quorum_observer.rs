@@ -47,6 +47,10 @@ impl QuorumObserver {
     ) {
         for event in &output.events {
             env.record_key_event(format_args!("quorum: {event:?}"));
+            if let QuorumEvent::HistoryRefused(conflict) = event {
+                env.oracle_state
+                    .report_violation("O100", format_args!("an intact quorum is refused: {conflict:?}"));
+            }
             if let QuorumEvent::Elected { epoch, .. } = event {
                 env.oracle_state.record_controller_election(*epoch, env.current_node.broker());
             }

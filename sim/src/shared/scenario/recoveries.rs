@@ -34,8 +34,14 @@ pub enum RecoveryKind {
     LostInternalTopics,
     /// An operator builds a cluster node by node, and gets the start options wrong along the way.
     MisconfiguredStarts,
-    /// The only dedicated controller returns with an empty disk under the same cluster id. A known failure.
+    /// The only dedicated controller returns with an empty disk under the same cluster id.
     WipedController,
+    /// The only dedicated controller returns to an earlier snapshot of its disk.
+    RolledBackController,
+    /// Rolled-back voters form a quorum with lagging ones, while the only voter with all metadata is down.
+    RolledBackVoters,
+    /// All nodes lose their metadata, and the operator adopts the brokers' logs.
+    AdoptedLogs,
     /// The operator recovers the quorum from a broker although another broker runs with newer metadata. A known
     /// failure.
     StaleRecovery,
@@ -56,6 +62,10 @@ impl RecoveryKind {
         Self::LostController,
         Self::GrowingQuorum,
         Self::DecommissionedController,
+        Self::WipedController,
+        Self::RolledBackController,
+        Self::RolledBackVoters,
+        Self::AdoptedLogs,
         Self::LostInternalTopics,
         Self::MisconfiguredStarts,
     ];

@@ -1,15 +1,16 @@
 //! The endings with a new cluster of one dedicated controller and brokers that never vote. The brokers find the
 //! controller through `controller.quorum.bootstrap.servers`.
 
+use super::RecoveryRun;
 use super::clients::Ledger;
+use super::expectation::LostQuorum;
 use super::procedure::Recovery;
-use super::{ELECTION_MS, RecoveryRun, disk};
 use crate::whole::machine::StartOptions;
 use highwater_broker::config::Roles;
 use highwater_broker::controller::rescue_command::RescueMode;
 
 /// The index of the dedicated controller.
-const CONTROLLER: usize = 0;
+pub(super) const CONTROLLER: usize = 0;
 
 const CLUSTER_ID: &str = "ZGVkaWNhdGVkLWNsdXN0ZQ";
 
@@ -18,7 +19,7 @@ const CONTROLLER_ONLY: Roles = Roles { broker: false, controller: true };
 
 impl RecoveryRun<'_> {
     /// Starts the new cluster, and checks its id and the roles of its nodes.
-    async fn prepare_dedicated_controller(&mut self) -> Option<Ledger> {
+    pub(super) async fn prepare_dedicated_controller(&mut self) -> Option<Ledger> {
         self.discard_cluster();
         let brokers = self.nodes_except(CONTROLLER);
         for broker in &brokers {
@@ -63,13 +64,17 @@ impl RecoveryRun<'_> {
         .await;
     }
 
-    /// Recovers the quorum from a broker, which must then get the controller role. The controller returns with an
-    /// empty disk, and regains its vote without ever registering as a broker.
     pub(super) async fn lose_controller(&mut self) -> Option<()> {
         let ledger = self.prepare_dedicated_controller().await?;
+        self.recover_from_broker(ledger, self.observe_quorum()).await
+    }
+
+    /// Recovers the quorum from a broker, which must then get the controller role. The controller returns with an
+    /// empty disk, and regains its vote without ever registering as a broker.
+    pub(super) async fn recover_from_broker(&mut self, ledger: Ledger, lost: LostQuorum) -> Option<()> {
         let brokers = self.nodes_except(CONTROLLER);
         let index = *self.rng.pick(&brokers);
-        let lost = self.kill_others(index);
+        self.kill_others(index);
         self.cluster.machines[CONTROLLER].wipe();
         self.stop_or_kill(index).await;
         let recovery = Recovery { wiped: vec![CONTROLLER], ..self.recover_intact(index, lost).await? };
@@ -105,34 +110,6 @@ impl RecoveryRun<'_> {
             "a dedicated controller is registered as a broker",
         )?;
         self.expect_recovered(&recovery, ledger, &brokers).await
-    }
-
-    /// Restarts the controller with an empty disk and its usual options, so that it founds a second cluster with
-    /// the same id. Whatever the brokers do then, they must retain their logs, even across restarts.
-    pub(super) async fn wipe_controller(&mut self) -> Option<()> {
-        const RESTARTS: usize = 2;
-        let ledger = self.prepare_dedicated_controller().await?;
-        self.suspend_oracles();
-        self.kill(CONTROLLER);
-        self.cluster.machines[CONTROLLER].wipe();
-        self.cluster.start(CONTROLLER).await;
-        self.cluster.run_for(2 * ELECTION_MS).await;
-        let brokers = self.nodes_except(CONTROLLER);
-        for _ in 0..RESTARTS {
-            for broker in &brokers {
-                self.kill(*broker);
-                self.cluster.start(*broker).await;
-            }
-            self.cluster.run_for(ELECTION_MS).await;
-        }
-        let (_, record) = ledger.acked.first_key_value()?;
-        for broker in brokers {
-            let files = disk::essential_files(&self.disk(broker));
-            let has_record =
-                files.values().any(|contents| contents.windows(record.len()).any(|bytes| bytes == record));
-            self.check("O91", has_record, format_args!("node {} has deleted its records", self.id(broker)))?;
-        }
-        Some(())
     }
 
     /// Runs the command on a broker that has missed a topic, while a broker that knows the topic runs. The command

@@ -110,7 +110,7 @@ pub(super) fn files(disk: &SimDisk, dir: &Path, suffix: &str) -> Vec<PathBuf> {
 
 /// Lists the directories of the logs that the node has set aside for the operator.
 pub(super) fn retained_logs(disk: &SimDisk) -> Vec<PathBuf> {
-    files(disk, Path::new(DATA_DIR), "-damaged")
+    ["-damaged", "-stray"].map(|suffix| files(disk, Path::new(DATA_DIR), suffix)).concat()
 }
 
 /// Returns the contents of the files that the node cannot rebuild: its identity, vote, segments and snapshots.

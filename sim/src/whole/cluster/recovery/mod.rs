@@ -15,6 +15,7 @@ mod disk;
 mod expectation;
 mod healing;
 mod internal_topics;
+mod lost_history;
 mod lost_quorum;
 mod old_voters;
 mod procedure;
@@ -35,6 +36,7 @@ use highwater_core::ids::BrokerId;
 use highwater_core::metadata::MetadataImage;
 use highwater_core::sorted::SortedSet;
 use highwater_core::transport::PeerAddress;
+use lost_history::ControllerLoss;
 use madsim::runtime::NodeHandle;
 use std::fmt::Display;
 use std::sync::Arc;
@@ -91,7 +93,12 @@ impl SimCluster {
             RecoveryKind::DecommissionedController => run.replace_dedicated_controller().await,
             RecoveryKind::LostInternalTopics => run.lose_internal_topics().await,
             RecoveryKind::MisconfiguredStarts => run.misconfigure_starts().await,
-            RecoveryKind::WipedController => run.wipe_controller().await,
+            RecoveryKind::WipedController => run.lose_controller_history(ControllerLoss::Wiped).await,
+            RecoveryKind::RolledBackController => {
+                run.lose_controller_history(ControllerLoss::RolledBack).await
+            }
+            RecoveryKind::RolledBackVoters => run.roll_back_voters().await,
+            RecoveryKind::AdoptedLogs => run.adopt_stray_logs().await,
             RecoveryKind::StaleRecovery => run.recover_from_stale_broker().await,
         }
     }

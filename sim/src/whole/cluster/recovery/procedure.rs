@@ -310,7 +310,7 @@ impl RecoveryRun<'_> {
                     .image
                     .partition(id)
                     .is_some_and(|state| state.replicas.contains(&node));
-                let name = format!("{}.{}-damaged", id.partition, id.topic_id);
+                let name = format!("{}.{}.1-stray", id.partition, id.topic_id);
                 let is_safe = !state.replicas.contains(&node)
                     || is_assigned
                     || retained.iter().any(|dir| dir.ends_with(&name));
