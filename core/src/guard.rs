@@ -493,6 +493,15 @@ guards! {
     /// Checks that a replica that may lack committed records is elected only if an unclean election is enabled
     /// or requested.
     ElectionClean,
+    /// Checks that an unclean election picks the highest leader epoch, and then the longest log (KIP-966).
+    ElectionLongestLog,
+    /// Checks that an eligible replica that has restarted without a clean shutdown leads only after a comparison
+    /// with the other replicas.
+    EligibleLogVerified,
+    /// Checks that a report of a log end belongs to the partition's current leader epoch.
+    LogEndLeaderEpoch,
+    /// Checks that a restarted follower continues a compacted log only if it cannot have missed a tombstone.
+    FollowerMissesNoTombstone,
     /// Checks that a reassignment removes replicas only after at least `min.insync.replicas` of the remaining
     /// replicas are in sync, or all of them if fewer remain (KIP-455, KIP-966).
     ReassignmentKeepsMinimum,

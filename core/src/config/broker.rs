@@ -160,6 +160,8 @@ pub struct BrokerConfig {
     pub broker_session_timeout_ms: i32,
     /// `broker.heartbeat.interval.ms`: the interval between a broker's heartbeats to the controller.
     pub broker_heartbeat_interval_ms: i32,
+    /// `highwater.election.wait.ms`: how long an election that compares logs waits for offline replicas.
+    pub election_wait_ms: i32,
 }
 
 /// The connection limits of one listener, which apply in addition to the broker-wide limits.
@@ -374,6 +376,7 @@ impl BrokerConfig {
             controlled_shutdown: reader.boolean("controlled.shutdown.enable"),
             broker_session_timeout_ms: reader.int("broker.session.timeout.ms"),
             broker_heartbeat_interval_ms: reader.int("broker.heartbeat.interval.ms"),
+            election_wait_ms: reader.int("highwater.election.wait.ms"),
         }
     }
 

@@ -59,6 +59,7 @@ impl MetadataImage {
         records.extend(self.store_ownership_changes_since(before));
         records.extend(self.healing().changes_since(before.healing()));
         records.extend(self.membership().changes_since(before.membership()));
+        records.extend(self.evidence_changes_since(before));
         records.extend(self.failures.changes_since(&before.failures));
         records.extend(self.disks.changes_since(&before.disks));
         records.extend(self.security().changes_since(before.security()).into_iter().map(Record::Security));

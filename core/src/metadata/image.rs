@@ -65,6 +65,7 @@ pub struct MetadataImage {
     pub(super) agreed: Arc<ConfigMap>,
     features: CowMap<String, i16>,
     next_producer_id: ProducerId,
+    pub(super) evidence: super::evidence::EvidenceByPartition,
     pub(super) failures: ReplicaFailures,
     pub(super) disks: DiskFaults,
     security: SecurityMetadata,
@@ -378,6 +379,9 @@ impl MetadataImage {
                 }
             }
             Record::DiskHealth { broker, epoch, fault } => self.replay_disk_health(*broker, *epoch, *fault),
+            Record::ElectionEvidence { partition, evidence } => {
+                self.replay_evidence(*partition, evidence.clone());
+            }
             Record::Security(record) => self.security.replay(record),
             Record::Mirror(record) => self.mirrors.replay(record),
             Record::Membership(membership) => self.membership = Arc::new(Membership::clone(membership)),
@@ -465,6 +469,7 @@ impl MetadataImage {
         records.extend(self.store_ownership_changes_since(&Self::default()));
         records.extend(self.healing.changes_since(&HealingImage::default()));
         records.extend(self.membership.changes_since(&Membership::default()));
+        records.extend(self.evidence_changes_since(&Self::default()));
         records.extend(self.failures.snapshot());
         records.extend(self.disks.changes_since(&DiskFaults::default()));
         records.extend(
@@ -554,6 +559,7 @@ impl MetadataImage {
         let name = self.names.remove(&id).unwrap_or_else(|| panic!("no topic has the id {id}"));
         let topic = self.topics.remove(&name).expect("every known topic id has a topic");
         for (index, _) in topic.partitions.iter() {
+            self.evidence.remove(&topic_partition(id, index.0));
             self.pointers.remove(&topic_partition(id, index.0));
             self.healing.remove(topic_partition(id, index.0));
         }
@@ -575,6 +581,7 @@ impl MetadataImage {
         assert!(before.leader_epoch <= state.leader_epoch, "the leader epoch of {partition:?} decreased");
         *before = state.clone();
         self.healing.update_partition(partition, state);
+        self.prune_evidence(partition);
         self.failures.retain_replicas(partition, &state.replicas);
     }
 

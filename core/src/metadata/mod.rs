@@ -16,6 +16,7 @@ mod cow_map;
 mod describe;
 mod difference;
 mod disks;
+mod evidence;
 mod failures;
 mod features;
 mod following;
@@ -37,8 +38,9 @@ pub use agreement::{OverriddenSetting, announce_settings};
 pub(crate) use controller::drained_brokers;
 pub use controller::{
     AlteredPartitions, BrokerRegistrationAttempt, BrokerSessions, CommittedMetadata, Controller,
-    ExpiredSession, Plan, PlanContext, ProducerIdBlock, SessionLimits, TokenContext, TokenExpiryChange,
-    describe_reassignments, leader_imbalance, resource_type,
+    ElectionPreview, ExpiredSession, Plan, PlanContext, PreviewElections, ProducerIdBlock, SessionLimits,
+    TokenContext, TokenExpiryChange, describe_reassignments, leader_imbalance, preview_elections,
+    resource_type,
 };
 pub use cow_map::CowMap;
 pub use describe::{
@@ -46,6 +48,7 @@ pub use describe::{
     describe_metadata, describe_partitions_page, list_config_resources,
 };
 pub use disks::DiskFault;
+pub use evidence::{ElectionEvidence, ReportedLog, UNCLEAN_START};
 pub use features::{
     FORMAT_FEATURE, FORMAT_MIRRORS, FORMAT_NEWEST, FORMAT_REDUNDANCY, FORMAT_REPLICA_HEALTH, FORMAT_SCHEMAS,
     FORMAT_SECURITY, FORMAT_TIERING,

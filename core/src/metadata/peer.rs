@@ -11,6 +11,7 @@
 use super::disks::DiskFault;
 use super::records::{Endpoint, FeatureRange};
 use crate::ids::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch, ProducerId, TopicPartition};
+use crate::replica::LogSummary;
 use crate::tier::PointerProposal;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -77,6 +78,25 @@ pub enum BrokerRequestBody {
     /// Reports the broker's free space and the sizes of its replicas. Requires metadata format level 8. The
     /// broker repeats it periodically, and needs no reply.
     Storage(crate::healing::StorageReport),
+    /// Reports where the broker's logs of leaderless partitions end. Requires metadata format level 8. The reply
+    /// is [`BrokerReplyBody::HealthRecorded`].
+    LogEnds {
+        /// The sender's broker epoch.
+        broker_epoch: BrokerEpoch,
+        items: Vec<LogEndReport>,
+    },
+}
+
+/// A broker's report on its log of a partition that has no leader.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogEndReport {
+    pub partition: TopicPartition,
+    /// The partition's leader epoch in the sender's metadata. The log cannot grow until that epoch ends.
+    pub leader_epoch: LeaderEpoch,
+    /// The log's offsets and epochs, or `None` if the log is offline.
+    pub log: Option<LogSummary>,
+    /// Whether the sender has waited `highwater.election.wait.ms` for the offline replicas.
+    pub has_waited: bool,
 }
 
 /// A broker's report to the controller on the health of its disk.
@@ -194,8 +214,8 @@ pub enum BrokerReplyBody {
         /// The number of producer ids in the block.
         len: i64,
     },
-    /// The controller has committed a `ReplicaHealth` or `DiskHealth` report, ignoring partitions that do not
-    /// exist.
+    /// The controller has committed a `ReplicaHealth`, `DiskHealth` or `LogEnds` report, ignoring partitions that
+    /// do not exist.
     HealthRecorded,
     /// The controller has committed or rejected each item of a `ProposePointers` request. The broker learns the
     /// outcomes from the metadata.
@@ -287,6 +307,13 @@ impl BrokerRequest {
             BrokerRequestBody::Register(register) => register.endpoints.len() + register.features.len(),
             BrokerRequestBody::AlterPartitions { items, .. } => {
                 items.len().max(items.iter().map(|item| item.isr.len()).max().unwrap_or(0))
+            }
+            BrokerRequestBody::LogEnds { items, .. } => {
+                let mut logs = items.iter().filter_map(|item| item.log.as_ref());
+                if logs.any(|log| log.epochs.len() > LogSummary::EPOCHS_MAX) {
+                    return Err(MessageError::Malformed);
+                }
+                items.len()
             }
             BrokerRequestBody::ReplicaHealth { items, .. } => items.len(),
             BrokerRequestBody::ProposePointers { items, .. } => items.len(),

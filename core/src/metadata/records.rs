@@ -146,6 +146,8 @@ pub enum Record {
     /// Replaces the state of the [voter decisions](crate::voters). Requires metadata level
     /// [`FORMAT_REDUNDANCY`](super::FORMAT_REDUNDANCY).
     Membership(Box<crate::voters::Membership>),
+    /// Replaces what the controller knows about a partition's logs. Requires metadata level 8.
+    ElectionEvidence { partition: TopicPartition, evidence: super::ElectionEvidence },
 }
 
 /// A partition's replica assignment, ISR, leader and epochs, as stored in the metadata.

@@ -190,6 +190,10 @@ impl ReceivedBrokerRequest {
                 records: Vec::new(),
                 response: Ok(PlannedBrokerReply::Final(BrokerReplyBody::HealthRecorded)),
             },
+            BrokerRequestBody::LogEnds { broker_epoch, items } => {
+                let plan = controller.plan_log_ends(context, id, *broker_epoch, items);
+                map_plan(plan, |()| PlannedBrokerReply::Final(BrokerReplyBody::HealthRecorded))
+            }
             BrokerRequestBody::ProposePointers { broker_epoch, items } => {
                 let plan = controller.plan_pointers(context, id, *broker_epoch, items);
                 map_plan(plan, |()| PlannedBrokerReply::Final(BrokerReplyBody::PointersDecided))

@@ -26,6 +26,7 @@ pub mod handler;
 mod incarnation;
 pub mod isr;
 mod lease;
+mod log_ends;
 mod requests;
 
 use crate::guard;
@@ -34,11 +35,12 @@ use crate::machine::{Machine, Outbox};
 use crate::metadata::ProducerIdBlock;
 use crate::metadata::peer::{
     AlterPartition, AlterPartitionRejection, AlteredPartition, BrokerHeartbeat, BrokerRejection, BrokerReply,
-    BrokerReplyBody, BrokerRequest, BrokerRequestBody, HeartbeatReply, RegisterBroker,
+    BrokerReplyBody, BrokerRequest, BrokerRequestBody, HeartbeatReply, LogEndReport, RegisterBroker,
 };
 use crate::tier::PointerProposal;
 use crate::time::{Instant, Now};
 use lease::BrokerLease;
+use log_ends::LogEndReports;
 use requests::{HealthReports, ProducerIdRequestState, ProposalQueue};
 
 pub use incarnation::incarnation;
@@ -60,6 +62,8 @@ pub struct LifecycleConfig {
     /// accepts, the broker may assume that no other broker has taken over its partitions. Must not exceed the
     /// shortest time between a heartbeat and the controller fencing that broker.
     pub lease: Duration,
+    /// `highwater.election.wait.ms`: how long the replica of a leaderless partition waits for offline replicas.
+    pub election_wait: Duration,
 }
 
 impl Default for LifecycleConfig {
@@ -69,6 +73,7 @@ impl Default for LifecycleConfig {
             request_timeout: Duration::from_millis(1000),
             retry_backoff: Duration::from_millis(100),
             lease: Duration::from_millis(600),
+            election_wait: Duration::from_secs(10),
         }
     }
 }
@@ -92,6 +97,8 @@ pub enum LifecycleInput {
     /// A partition leader proposes that the metadata point to a new tiered storage manifest, the object that
     /// lists the partition's uploaded data. The leader learns the outcome from the metadata.
     ProposePointer(PointerProposal),
+    /// Partitions have no leader, and the controller needs to know where their local logs end.
+    ReportLogEnds(Vec<LogEndReport>),
     /// A local replica's log failed, or was recreated after a failure. The broker reports this to the
     /// controller.
     Health {
@@ -196,6 +203,7 @@ pub struct BrokerLifecycle {
     isr_proposals: ProposalQueue<AlterPartition>,
     pointer_proposals: ProposalQueue<PointerProposal>,
     health: HealthReports,
+    log_ends: LogEndReports,
     producer_ids: ProducerIdRequestState,
 }
 
@@ -221,6 +229,7 @@ impl BrokerLifecycle {
             isr_proposals: ProposalQueue::default(),
             pointer_proposals: ProposalQueue::default(),
             health: HealthReports::default(),
+            log_ends: LogEndReports::default(),
             producer_ids: ProducerIdRequestState::default(),
         }
     }
@@ -294,6 +303,7 @@ impl BrokerLifecycle {
                 // Report failed logs before the heartbeat that may unfence the broker, so that it is not
                 // elected for those partitions.
                 self.send_health_reports(now, broker_epoch, out);
+                self.send_log_ends(now, broker_epoch, out);
                 let heartbeat = BrokerHeartbeat {
                     broker_epoch,
                     metadata_offset: self.applied_offset,
@@ -346,6 +356,7 @@ impl BrokerLifecycle {
         self.isr_proposals.requeue();
         self.pointer_proposals.requeue();
         self.health.requeue();
+        self.log_ends.queue.requeue();
         self.producer_ids.requeue();
         self.register_or_heartbeat(now, out);
         self.send_pending_requests(now, out);
@@ -370,6 +381,7 @@ impl BrokerLifecycle {
             }
         }
         self.send_health_reports(now, broker_epoch, out);
+        self.send_log_ends(now, broker_epoch, out);
         if self.producer_ids.is_due(now)
             && let Some(correlation) = self.send(BrokerRequestBody::AllocateProducerIds { broker_epoch }, out)
         {
@@ -406,6 +418,8 @@ impl BrokerLifecycle {
             self.handle_pointer_reply(now, reply.body, out);
         } else if self.health.is_in_flight(correlation) {
             self.handle_health_reply(now, reply.body, out);
+        } else if self.log_ends.queue.is_in_flight(correlation) {
+            self.handle_log_ends_reply(now, &reply.body, out);
         } else if self.producer_ids.is_in_flight(correlation) {
             self.handle_producer_ids_reply(now, reply.body, out);
         } else if guard!(ControllerReplyExpected, is_heartbeat) {
@@ -505,6 +519,7 @@ impl BrokerLifecycle {
                 self.isr_proposals.requeue();
                 self.pointer_proposals.requeue();
                 self.health.requeue();
+                self.log_ends.queue.requeue();
                 self.producer_ids.requeue();
                 self.set_state(RegistrationState::Starting, out);
                 self.schedule_contact_soon(now);
@@ -664,6 +679,10 @@ impl Machine for BrokerLifecycle {
                 self.pointer_proposals.enqueue(proposal);
                 self.send_pending_requests(now, out);
             }
+            LifecycleInput::ReportLogEnds(reports) => {
+                self.log_ends.add(reports, now + self.config.election_wait);
+                self.send_pending_requests(now, out);
+            }
             LifecycleInput::Health { partition, is_failed } => {
                 self.health.record(partition, is_failed);
                 self.send_pending_requests(now, out);
@@ -689,6 +708,7 @@ impl Machine for BrokerLifecycle {
         self.isr_proposals.expire_in_flight(now);
         self.pointer_proposals.expire_in_flight(now);
         self.health.expire_in_flight(now);
+        self.log_ends.handle_timeout(now);
         self.producer_ids.expire_in_flight(now);
         self.send_pending_requests(now, out);
     }
@@ -702,6 +722,7 @@ impl Machine for BrokerLifecycle {
                 self.isr_proposals.next_timeout(),
                 self.pointer_proposals.next_timeout(),
                 health,
+                self.log_ends.next_timeout(),
                 self.producer_ids.next_timeout(),
             ];
             deadlines.into_iter().flatten().min()

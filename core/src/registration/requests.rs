@@ -2,7 +2,7 @@
 //! Each queue has at most one request in flight, and retries after a timeout or a rejection.
 
 use crate::ids::TopicPartition;
-use crate::metadata::peer::{AlterPartition, ReplicaHealth};
+use crate::metadata::peer::{AlterPartition, LogEndReport, ReplicaHealth};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::tier::PointerProposal;
 use crate::time::Instant;
@@ -18,13 +18,19 @@ struct InFlightControllerRequest {
     deadline: Instant,
 }
 
-/// A change that a partition leader proposes to the controller: a new ISR, or a new tiered storage manifest for
-/// the metadata to point to.
+/// An item that a replica sends to the controller: a new ISR, a new tiered storage manifest for the metadata to
+/// point to, or the end of its log.
 pub(super) trait PartitionProposal: PartialEq {
     fn partition(&self) -> TopicPartition;
 }
 
 impl PartitionProposal for AlterPartition {
+    fn partition(&self) -> TopicPartition {
+        self.partition
+    }
+}
+
+impl PartitionProposal for LogEndReport {
     fn partition(&self) -> TopicPartition {
         self.partition
     }

@@ -5,7 +5,7 @@ use crate::ids::{LeaderEpoch, Offset};
 use serde::{Deserialize, Serialize};
 
 /// An entry of the leader epoch index: an epoch and its start offset.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EpochStart {
     pub epoch: LeaderEpoch,
     /// The offset of the epoch's first record, or the offset that this record will have if the epoch has

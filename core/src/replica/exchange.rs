@@ -310,6 +310,8 @@ pub enum TruncationReason {
     SourceStartsLater,
     /// An operator has requested the truncation of a mirror's copy (`highwater mirror resume --truncate`).
     OperatorRequest,
+    /// The leader's compaction may have removed tombstones that the local log lacks.
+    MissedTombstones,
 }
 
 /// An action that the [`Replica`](super::Replica) state machine requests from its caller, which performs all

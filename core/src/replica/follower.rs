@@ -204,6 +204,11 @@ impl Replica {
                 self.reset_log(log_start, TruncationReason::BehindLogStart, out);
             }
             LeaderFetchOutcome::Data { high_watermark, log_start, batches } => {
+                let may_miss_tombstones = self.may_miss_tombstones(now.wall, &batches, high_watermark);
+                if !guard!(FollowerMissesNoTombstone, !may_miss_tombstones) {
+                    return self.reset_log(log_start, TruncationReason::MissedTombstones, out);
+                }
+                self.track_recovered_tail(&batches, high_watermark);
                 let ReplicaRole::Follower(follower) = &mut self.role else {
                     unreachable!("only a follower has a fetch position")
                 };
@@ -349,6 +354,7 @@ impl Replica {
         self.tier.deleted_before = self.tier.deleted_before.min(offset);
         self.clear_producer_snapshot();
         self.epochs.clear();
+        self.recovered_tail_timestamp = None;
         self.set_end(offset);
         // The empty log is durable as soon as it exists.
         (self.log.flushed, self.log.flush_requested) = (offset, offset);

@@ -38,7 +38,9 @@ mod recovery;
 mod session;
 mod session_scan;
 mod settings;
+mod summary;
 mod tier;
+mod tombstones;
 mod transactions;
 mod writes;
 
@@ -67,6 +69,7 @@ pub use session::{ReplicaSession, ReplicaSessionConfig, SessionRejection};
 pub(crate) use session_scan::ScanDecision;
 pub use session_scan::{DirtyPartition, PartitionUpdate, SessionScan};
 pub use settings::{BackupRestorePolicy, ReplicaSettings};
+pub use summary::LogSummary;
 pub use tier::RequiredDownload;
 pub use transactions::{AbortedBatches, AbortedIndex, AbortedTxn};
 
@@ -74,7 +77,7 @@ use crate::error_code::ErrorCode;
 use crate::fetch::PartitionWatches;
 use crate::ids::{BrokerId, LeaderEpoch, Offset, PartitionEpoch, Token, TopicPartition};
 use crate::machine::{Machine, Outbox};
-use crate::time::{Instant, Now};
+use crate::time::{Instant, Now, Timestamp};
 use crate::{guard, planted};
 use tier::ReplicaTierState;
 use transactions::UnreplicatedTransactions;
@@ -173,6 +176,9 @@ pub struct Replica {
     unreplicated_transactions: UnreplicatedTransactions,
     watches: PartitionWatches,
     lost: LostOffsets,
+    /// The timestamp of the last batch, while this process continues a compacted log that it found on disk and
+    /// has not caught up yet. See [`tombstones`].
+    recovered_tail_timestamp: Option<Timestamp>,
     tier: ReplicaTierState,
     role: ReplicaRole,
 }
@@ -186,7 +192,8 @@ impl Replica {
         settings: ReplicaSettings,
         recovered: RecoveredLog,
     ) -> Self {
-        let RecoveredLog { log_start, log_end, flushed, high_watermark, epochs, producers } = recovered;
+        let RecoveredLog { log_start, log_end, flushed, high_watermark, epochs, producers, tail_timestamp } =
+            recovered;
         let replica = Self {
             partition,
             broker,
@@ -209,6 +216,7 @@ impl Replica {
             unreplicated_transactions: UnreplicatedTransactions::default(),
             watches: PartitionWatches::default(),
             lost: LostOffsets::default(),
+            recovered_tail_timestamp: tail_timestamp,
             tier: ReplicaTierState::default(),
             role: ReplicaRole::Offline(OfflineReason::Starting),
         };
@@ -243,6 +251,7 @@ impl Replica {
             return;
         }
         assert!(leadership.isr.contains(&self.broker), "a leader is in its ISR");
+        self.recovered_tail_timestamp = None;
         if let ReplicaRole::Leader(leader) = &mut self.role
             && leader.leader_epoch == leadership.leader_epoch
         {

@@ -5,6 +5,7 @@ use super::producers::Producers;
 use crate::batch::{BatchContent, BatchHeader};
 use crate::ids::Offset;
 use crate::planted;
+use crate::time::Timestamp;
 
 /// The error for a batch whose offsets or leader epoch are invalid at its position in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -31,6 +32,8 @@ pub struct RecoveredLog {
     pub epochs: LeaderEpochIndex,
     /// The producer state as of the log end.
     pub producers: Producers,
+    /// The timestamp of the last batch of a compacted log. `None` for an empty log or another cleanup policy.
+    pub tail_timestamp: Option<Timestamp>,
 }
 
 /// Rebuilds a replica's state from the batches of its log, which the caller passes in order.
@@ -126,7 +129,15 @@ impl ReplicaRecovery {
         let Self { log_start, log_end, mut epochs, mut producers, .. } = self;
         producers.aborted_mut().truncate_start(log_start);
         epochs.truncate_start(log_start);
-        RecoveredLog { log_start, log_end, flushed: flushed.min(log_end), high_watermark, epochs, producers }
+        RecoveredLog {
+            log_start,
+            log_end,
+            flushed: flushed.min(log_end),
+            high_watermark,
+            epochs,
+            producers,
+            tail_timestamp: None,
+        }
     }
 }
 

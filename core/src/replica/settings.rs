@@ -27,6 +27,8 @@ pub struct ReplicaSettings {
     /// Whether DeleteRecords requests are permitted. `cleanup.policy` must include `delete`, and a mirror topic
     /// must also apply its own retention instead of following the source cluster's.
     pub allow_deletion: bool,
+    /// `delete.retention.ms`, or `None` if the topic is not compacted.
+    pub tombstone_retention_ms: Option<i64>,
     /// Whether old records move from the local disk to the object store: `remote.storage.enable` is set and the
     /// topic is not compacted.
     pub is_tiering_enabled: bool,
@@ -54,6 +56,7 @@ impl Default for ReplicaSettings {
             producer_check_interval: Duration::from_secs(600),
             lag_max: Duration::from_millis(30_000),
             allow_deletion: true,
+            tombstone_retention_ms: None,
             is_tiering_enabled: false,
             backup: BackupRestorePolicy::None,
             is_mirror: false,

@@ -217,6 +217,7 @@ fn can_replay(image: &MetadataImage, record: &Record) -> bool {
         | Record::ClientQuota { .. }
         | Record::BrokerChange { .. }
         | Record::Feature { .. }
+        | Record::ElectionEvidence { .. }
         | Record::ReplicaHealth { .. }
         | Record::DiskHealth { .. }
         | Record::Security(_)

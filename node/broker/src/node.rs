@@ -511,6 +511,7 @@ impl ControllerHost for Node {
             self.throttles.configure(image);
         }
         self.registrar.metadata_applied(&previous, committed);
+        self.membership.report_log_ends(committed);
         self.membership.metadata_applied(image);
         self.mirrors.metadata_applied(&previous, committed);
         self.applied_offset.send_replace(image.offset());

@@ -92,6 +92,9 @@ definitions! {
     "highwater.broker.replacing", Boolean, Some("false"), ValidValues::Any, Low, PerBroker, Implemented,
         "Whether the node's vote is on its way from a lost disk to a new one. The controller sets it, \
          and clears it when the node votes again. `highwater cluster remove-voter` clears it, too.";
+    "highwater.election.wait.ms", Int, Some("10000"), ValidValues::AtLeast(0), Medium, ReadOnly, Implemented,
+        "Milliseconds for which a replica that may lack records, as after a kill, waits for offline \
+         replicas before it leads. If they return in time, the longest log leads.";
     "highwater.healing", String, None, ValidValues::OneOf(&["on", "advise", "off"]), High, ClusterWide, Implemented,
         "Whether the controller restores lost replicas and voters. With 'advise' it only reports what it \
          would do. Unless you set this, a new cluster has 'on', and an upgraded or restored one 'advise'.";

@@ -7,8 +7,10 @@
 
 use super::changes::{BrokerAvailability, DRAINED_SETTING};
 use super::election::BrokerDataLoss;
+use super::log_ends::mark_unverified;
 use super::{Controller, Plan, PlanContext};
 use crate::ids::{BrokerEpoch, BrokerId, ProducerId};
+use crate::metadata::UNCLEAN_START;
 use crate::metadata::image::MetadataImage;
 use crate::metadata::peer::{BrokerRejection, RegisterBroker};
 use crate::metadata::records::{
@@ -163,6 +165,10 @@ impl Controller {
                 }
             },
         ));
+        let is_unclean_start = registration.request.features.iter().any(|range| range.name == UNCLEAN_START);
+        if (is_unclean_start || data_loss.is_some()) && self.latest.supports_redundancy() {
+            records.extend(mark_unverified(&self.latest.replayed(&records), id));
+        }
         Plan { records, response: Ok(epoch) }
     }
 

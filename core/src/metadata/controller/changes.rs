@@ -1,6 +1,7 @@
 //! Applies one change to many partitions and collects the results in one batch of records, for example when a
 //! broker is fenced or unfenced.
 
+use super::comparison::LogComparison;
 use super::election::{LeaderCandidates, PartitionChange};
 use super::{Controller, PlanContext};
 use crate::config::TopicConfig;
@@ -56,6 +57,17 @@ impl<'a> BrokerAvailability<'a> {
     pub(super) fn is_active(&self, id: BrokerId) -> bool {
         let was_active = self.image.broker(id).is_some_and(|registration| registration.is_active());
         !self.deactivated.contains(&id) && (was_active || self.activated == Some(id))
+    }
+
+    /// Prepares the comparison of a partition's logs. Returns `None` below metadata level 8, at which brokers do
+    /// not report their logs.
+    pub(super) fn compare_logs<'s>(
+        &'s self,
+        partition: TopicPartition,
+        state: &'s PartitionState,
+    ) -> Option<LogComparison<'s>> {
+        let can_lead = |id| self.can_serve(partition, id);
+        self.image.supports_redundancy().then(|| LogComparison::new(self.image, partition, state, &can_lead))
     }
 
     /// Whether broker `id` may lead `partition` and be in its ISR: the broker is active and its replica has not
@@ -135,6 +147,7 @@ fn apply_change(
     };
     let isr_min_of = |leader| brokers.image.effective_insync_replicas_min(leader, partition.topic_id);
     let unchanged =
-        PartitionChange::new(before, config.insync_replicas_min, config.unclean_leader_election, &candidates);
+        PartitionChange::new(before, config.insync_replicas_min, config.unclean_leader_election, &candidates)
+            .with_reported_logs(brokers, partition);
     change(unchanged.with_faulty_brokers(&brokers.faulty).with_isr_min_of(&isr_min_of)).build()
 }

@@ -8,9 +8,11 @@
 //!
 //! An election prefers the current leader, then a member of the ISR, then a member of the ELR, starting with
 //! the last leader. Any other replica can lead only after an unclean election, which
-//! `unclean.leader.election.enable` or an operator must allow.
+//! `unclean.leader.election.enable` or an operator must allow. From metadata level 8, the election
+//! [compares the logs](super::comparison) if no available replica is known to be complete.
 
-use crate::ids::{BrokerId, PartitionEpoch};
+use super::changes::BrokerAvailability;
+use crate::ids::{BrokerId, PartitionEpoch, TopicPartition};
 use crate::metadata::records::PartitionState;
 use crate::{guard, planted};
 
@@ -66,6 +68,8 @@ pub(super) struct PartitionChange<'a> {
     candidates: &'a LeaderCandidates<'a>,
     /// The brokers whose disks are full or stalled.
     faulty: &'a [BrokerId],
+    /// The source of the replicas' log ends, and the partition to look up in it.
+    reported_logs: Option<(&'a BrokerAvailability<'a>, TopicPartition)>,
 }
 
 impl<'a> PartitionChange<'a> {
@@ -91,7 +95,18 @@ impl<'a> PartitionChange<'a> {
             is_unclean_allowed,
             candidates,
             faulty: &[],
+            reported_logs: None,
         }
+    }
+
+    /// Lets the election compare the logs that `brokers` have reported for `partition`.
+    pub(super) const fn with_reported_logs(
+        mut self,
+        brokers: &'a BrokerAvailability<'a>,
+        partition: TopicPartition,
+    ) -> Self {
+        self.reported_logs = Some((brokers, partition));
+        self
     }
 
     /// Sets the brokers whose disks are full or stalled. They lead only if no ISR member is healthy, and they
@@ -286,8 +301,8 @@ impl<'a> PartitionChange<'a> {
 
     /// Makes a broker that lost all its data the last choice for an unclean election, if the ISR is empty.
     ///
-    /// An unclean election picks the last leader, or else the first replica. The empty broker must be neither,
-    /// because the other replicas have more records and would truncate them to follow it.
+    /// Below metadata level 8, an unclean election picks the last leader, or else the first replica. The empty
+    /// broker must be neither, because the other replicas have more records and would truncate them to follow it.
     fn demote_empty_replica(&self, after: &mut PartitionState) {
         let Some(BrokerDataLoss { broker: empty_replica, is_total: true }) = self.data_loss else { return };
         if !after.isr.is_empty() {
@@ -301,7 +316,8 @@ impl<'a> PartitionChange<'a> {
     fn elect(&self, after: &mut PartitionState) {
         match self.choose_leader(after) {
             Some(leader) => {
-                let is_clean = after.isr.contains(&leader) || after.elr.contains(&leader);
+                // A replica wins against an available member of the ELR only if it has that member's records.
+                let is_clean = after.isr.contains(&leader) || self.has_active_eligible(after);
                 if !is_clean {
                     after.elr.clear();
                 }
@@ -342,18 +358,27 @@ impl<'a> PartitionChange<'a> {
         if let Some(best) = best_in_sync.or_else(|| in_order().find(in_sync)) {
             return Some(best);
         }
-        let eligible = |broker: &BrokerId| after.elr.contains(broker) && is_active(broker);
-        if let Some(eligible) = after.last_leader.into_iter().chain(in_order()).find(eligible) {
-            return Some(eligible);
+        self.choose_outside_isr(after)
+    }
+
+    fn choose_outside_isr(&self, after: &PartitionState) -> Option<BrokerId> {
+        let has_eligible = self.has_active_eligible(after);
+        let is_unclean_allowed = self.is_unclean_allowed || self.election == ElectionMode::Unclean;
+        if !has_eligible && !guard!(ElectionClean, is_unclean_allowed) {
+            return None;
         }
-        let is_allowed =
-            guard!(ElectionClean, self.is_unclean_allowed || self.election == ElectionMode::Unclean);
-        let unclean_candidates = after.last_leader.into_iter().chain(in_order());
-        if is_allowed {
-            unclean_candidates.into_iter().find(|b| after.replicas.contains(b) && is_active(b))
-        } else {
-            None
+        if let Some((brokers, partition)) = self.reported_logs
+            && let Some(comparison) = brokers.compare_logs(partition, after)
+        {
+            return comparison.choose(self.election);
         }
+        let electable = if has_eligible { &after.elr } else { &after.replicas };
+        let mut in_order = after.last_leader.iter().chain(&after.replicas).copied();
+        in_order.find(|broker| electable.contains(broker) && (self.candidates.is_active)(*broker))
+    }
+
+    fn has_active_eligible(&self, state: &PartitionState) -> bool {
+        state.elr.iter().any(|broker| (self.candidates.is_active)(*broker))
     }
 }
 

@@ -87,7 +87,8 @@ impl Controller {
                 };
                 let error_message = match self.latest.topic(name) {
                     None => Some(format!("There is no topic named {name}.")),
-                    Some(_) => election_error_message(error_code, name, partition_id),
+                    Some(topic) => missing_report_message(error_code, &brokers, topic, partition_id)
+                        .or_else(|| election_error_message(error_code, name, partition_id)),
                 };
                 partition_result.push(PartitionResult { partition_id, error_code, error_message });
             }
@@ -201,6 +202,24 @@ impl Controller {
             .filter_map(change)
             .collect()
     }
+}
+
+/// Returns the error message for an unclean election that has failed because a replica's log end is unknown.
+fn missing_report_message(
+    code: ErrorCode,
+    brokers: &BrokerAvailability<'_>,
+    topic: &Topic,
+    index: i32,
+) -> Option<String> {
+    if code != ErrorCode::EligibleLeadersNotAvailable {
+        return None;
+    }
+    let state = topic.partitions.get(&PartitionIndex(index))?;
+    let broker = brokers.compare_logs(topic_partition(topic.id, index), state)?.unreported().next()?;
+    Some(format!(
+        "Broker {broker} is running, but has not reported where its log ends. Try again, or stop that broker to \
+         elect without it."
+    ))
 }
 
 fn election_error_message(code: ErrorCode, topic: &str, partition: i32) -> Option<String> {

@@ -471,6 +471,11 @@ impl<'a> MetadataAccess<'a> {
         self.0.image()
     }
 
+    /// Waits until this node has applied metadata that are newer than `image`.
+    pub(super) async fn wait_for_change(self, image: &MetadataImage) {
+        self.0.wait_until_applied(image.offset().plus(1)).await;
+    }
+
     pub(super) fn describe_context(self, listener: &'a str) -> DescribeContext<'a> {
         self.0.describe_context(listener)
     }

@@ -16,6 +16,7 @@ use highwater_core::replica::{
 };
 use highwater_core::sync::RwLock;
 use highwater_core::tier::ManifestPointer;
+use highwater_core::time::Timestamp;
 use highwater_core::{guard, planted};
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -222,6 +223,11 @@ impl PartitionOpener<'_> {
         let mut recovered = recovery.finish(log.flushed_through(), log.log_start());
         // Compaction may have removed the last batches, so only the log knows its end offset (ST-10).
         recovered.log_end = log.end();
+        if self.config.cleanup_policy.compact && log.log_start() < log.end() {
+            // A log whose last batch is gone or unreadable can be of any age.
+            let last_batch = log.batch_before(log.end()).ok().flatten();
+            recovered.tail_timestamp = Some(last_batch.map_or(Timestamp(0), |header| header.max_timestamp));
+        }
         report_undecided(&self.topic, self.id, recovered.producers.undecided());
         let settings = settings::replica_settings(&self.config, &self.broker_config);
         let replica = Replica::new(self.id, self.broker, settings, recovered);

@@ -141,6 +141,7 @@ pub fn replica_settings(topic: &TopicConfig, broker: &BrokerConfig) -> replica::
         lag_max: Duration::from_millis(u64::try_from(broker.replica_lag_ms_max).unwrap_or(0)),
         allow_deletion: topic.cleanup_policy.delete
             && topic.mirror.as_ref().is_none_or(|mirror| mirror.has_local_retention),
+        tombstone_retention_ms: topic.cleanup_policy.compact.then_some(topic.delete_retention_ms),
         is_tiering_enabled: topic.is_tiered(),
         backup: backup_restore_policy(topic),
         is_mirror: topic.mirror.is_some(),

@@ -193,6 +193,9 @@ impl PartitionStorage {
             TruncationReason::SourceStartsLater => {
                 "the log of the mirror's source starts after the local log's end"
             }
+            TruncationReason::MissedTombstones => {
+                "it is older than delete.retention.ms and may lack tombstones, so it is fetched again"
+            }
             TruncationReason::OperatorRequest => "`highwater mirror resume --truncate` requested it",
         };
         tracing::warn!(dir = %self.log.dir().display(), records, end = end.0, "a replica's log was truncated: {cause}");

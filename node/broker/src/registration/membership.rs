@@ -17,7 +17,7 @@ use highwater_core::metadata::peer::{
     AlterPartition, BROKER_MESSAGE_VERSION, BrokerReply, BrokerRequest, BrokerRequestBody, DiskReport,
     RegisterBroker,
 };
-use highwater_core::metadata::{MetadataImage, OverriddenSetting};
+use highwater_core::metadata::{CommittedMetadata, MetadataImage, OverriddenSetting};
 use highwater_core::registration::{
     BrokerLifecycle, LifecycleConfig, LifecycleEffect, LifecycleInput, RegistrationState,
 };
@@ -194,6 +194,20 @@ impl BrokerMembership {
         }
         self.controller_changed();
         self.warn_about_overridden_settings(image);
+    }
+
+    /// Reports to the controller where the local logs of leaderless partitions end. The replicas must already
+    /// have applied `committed`, so that they no longer append.
+    pub(crate) fn report_log_ends(&self, committed: &CommittedMetadata) {
+        if !self.is_registered_in(&committed.image) {
+            return;
+        }
+        let summarize =
+            |id| self.view.partition_table().get(id)?.inspect(|replica, _| replica.log_summary()).ok()?;
+        let reports = committed.image.log_end_reports(&committed.records, self.id, summarize);
+        if !reports.is_empty() {
+            self.drive(|_| true, LifecycleInput::ReportLogEnds(reports));
+        }
     }
 
     fn warn_about_overridden_settings(&self, image: &MetadataImage) {

@@ -1,7 +1,7 @@
 //! Logs leader elections and replica failures for operators, and counts unclean elections.
 
 use crate::runtime::counters::NodeCounters;
-use highwater_core::ids::TopicPartition;
+use highwater_core::ids::{BrokerId, TopicPartition};
 use highwater_core::metadata::{CommittedMetadata, DiskFault, MetadataImage, PartitionState, Record};
 use highwater_core::planted;
 use highwater_core::sorted::SortedMap;
@@ -28,7 +28,16 @@ pub(super) fn log_elections(before: &MetadataImage, committed: &CommittedMetadat
         let topic = committed.image.topic_by_id(partition.topic_id).map(|topic| topic.name.clone());
         let topic = topic.as_deref().unwrap_or("a deleted topic");
         let index = partition.partition.0;
-        if after.is_unclean_election(previous) {
+        let inactive = committed.image.inactive_replicas(*partition, previous);
+        let is_superseded = |id: &BrokerId| before.is_unverified(*partition, *id) && !inactive.contains(id);
+        if after.is_unclean_election(previous) && previous.elr.iter().any(is_superseded) {
+            tracing::warn!(
+                topic,
+                partition = index,
+                leader = ?after.leader.map(|leader| leader.0),
+                "the eligible replicas have restarted with fewer records than another replica, which leads instead"
+            );
+        } else if after.is_unclean_election(previous) {
             counters.unclean_elections.fetch_add(planted!(UncleanElectionCounted, 0, 1), Relaxed);
             tracing::error!(
                 topic,
@@ -110,9 +119,7 @@ fn log_disk_health(broker: i32, fault: Option<DiskFault>) {
 }
 
 fn log_leader_change(topic: &str, partition: i32, previous: &PartitionState, after: &PartitionState) {
-    let ids = |brokers: &[highwater_core::ids::BrokerId]| {
-        brokers.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
-    };
+    let ids = |brokers: &[BrokerId]| brokers.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
     let before = previous.leader.map(|leader| leader.0);
     let (isr, elr, epoch) = (ids(&after.isr), ids(&after.elr), after.leader_epoch.0);
     match after.leader {
@@ -141,7 +148,7 @@ fn log_leader_change(topic: &str, partition: i32, previous: &PartitionState, aft
 #[cfg(test)]
 mod tests {
     use super::*;
-    use highwater_core::ids::{BrokerId, PartitionEpoch, PartitionIndex, TopicId};
+    use highwater_core::ids::{PartitionEpoch, PartitionIndex, TopicId};
     use std::sync::Arc;
 
     const PARTITION: TopicPartition =

@@ -17,7 +17,8 @@ use highwater_core::config::{BrokerConfig, ConfigLayers, ConfigMap};
 use highwater_core::ids::{BrokerEpoch, DirectoryId};
 use highwater_core::metadata::peer::RegisterBroker;
 use highwater_core::metadata::{
-    BrokerRegistrationAttempt, Controller, Endpoint, FeatureRange, HAS_STORE, announce_settings,
+    BrokerRegistrationAttempt, Controller, Endpoint, FeatureRange, HAS_STORE, UNCLEAN_START,
+    announce_settings,
 };
 use highwater_core::quorum::ReplicaKey;
 use highwater_core::registration::{self, LifecycleConfig};
@@ -348,6 +349,7 @@ pub fn lifecycle_config(broker: &BrokerConfig) -> LifecycleConfig {
         heartbeat_interval: limits.heartbeat_interval.max(Duration::from_millis(1)),
         // The shortest time for which the controller keeps a session alive after it received a heartbeat.
         lease: limits.refused_session_timeout,
+        election_wait: Duration::from_millis(broker.election_wait_ms.unsigned_abs().into()),
         ..LifecycleConfig::default()
     }
 }
@@ -382,6 +384,9 @@ fn prepare_registration(
     features.extend(announce_settings(&config.fixed, config.roles.controller));
     if static_broker_config(&config.fixed).tiering.store.is_some() {
         features.push(FeatureRange { name: HAS_STORE.to_owned(), min: 0, max: 0 });
+    }
+    if !data_dir.last_run().was_clean {
+        features.push(FeatureRange { name: UNCLEAN_START.to_owned(), min: 0, max: 0 });
     }
     let announced = RegisterBroker {
         directory_id: data_dir.directory_id().0,

@@ -1,5 +1,7 @@
 //! `highwater cluster elect`: another leader for a partition (KIP-183), also one that misses records (KIP-460).
 
+mod preview;
+
 use super::losses;
 use super::state::{self, LOOK_INTERVAL, Partition, accept};
 use crate::cli::backup::what_the_store_has;
@@ -36,11 +38,12 @@ const TOLD_AFTER_MAX: Duration = Duration::from_secs(5);
       lets the first replica of each partition lead again, if it is in sync; no records are lost
   highwater cluster elect --all
   highwater cluster elect orders:0,2 --unclean
-      shows which partitions have no leader, who could lead them, and whose records would be lost
+      shows which partitions have no leader, where their replicas end, which would lead, and whose records would be lost
   highwater cluster elect orders:0,2 --unclean --execute
 
 A partition without a leader waits for a replica that was in sync. Start such a node if you can. If its disk is lost, \
---unclean takes a replica that may miss the newest records, and the others follow it. Those records are gone then, even if \
+--unclean takes the running replica with the highest leader epoch and then the longest log, and the others follow it. \
+It may miss the newest records. Those records are gone then, even if \
 the node comes back. A replica with an empty disk can lead, too: that brings back a partition whose disks are all lost. \
 --all leaves out __schemas, which must be named.")]
 pub(in crate::cli) struct ElectArgs {
@@ -97,6 +100,12 @@ struct Election {
     complete: Vec<i32>,
     /// Replicas that run, and could lead.
     candidates: Vec<i32>,
+    /// The replica that an unclean election would pick. Only a dry run sets it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    would_lead: Option<i32>,
+    /// The end of each replica's log. Only a dry run sets it.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    log_ends: Vec<preview::ReplicaEnd>,
     /// Why it is as it was.
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,
@@ -186,7 +195,9 @@ async fn unclean(client: &Client, scopes: &[Scope], execute: bool) -> Result<Ele
     advice.extend(what_the_store_has(client, &places).await);
     if !execute {
         tell_complete(client, &mut partitions).await?;
-        let partitions = partitions.into_iter().map(|partition| Election::of(partition, &running)).collect();
+        let mut partitions: Vec<_> =
+            partitions.into_iter().map(|partition| Election::of(partition, &running)).collect();
+        advice.extend(preview::add_log_ends(client, &mut partitions).await?);
         return Ok(Elections { election: Kind::Unclean, executed: false, partitions, advice });
     }
     // The controller refuses the same where a request names no topic.
@@ -356,7 +367,16 @@ impl Election {
     fn of(partition: Partition, running: &SortedSet<i32>) -> Self {
         let Partition { topic, index, leader, replicas, isr } = partition;
         let candidates = replicas.into_iter().filter(|id| running.contains(id)).collect();
-        Self { topic, partition: index, leader, complete: isr, candidates, error: None }
+        Self {
+            topic,
+            partition: index,
+            leader,
+            complete: isr,
+            candidates,
+            would_lead: None,
+            log_ends: Vec::new(),
+            error: None,
+        }
     }
 }
 
@@ -400,6 +420,7 @@ fn human(elections: &Elections) -> String {
             ]);
         }
         out.push_str(&text(&table));
+        out.push_str(&preview::format_log_ends(&elections.partitions));
     }
     out.extend(
         elections.partitions.iter().filter_map(|election| Some(format!("{}\n", election.error.as_ref()?))),

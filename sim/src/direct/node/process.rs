@@ -356,6 +356,11 @@ impl SimProcess {
         }
         self.forget_deleted_topics(env, image);
         self.broker_input(env, LifecycleInput::HealthReportsEnabled(image.supports_replica_health()));
+        let summarize = |id| self.partitions.cells.get(&id)?.replica().log_summary();
+        let reports = image.log_end_reports(records, env.current_node.broker(), summarize);
+        if self.is_in_metadata && !reports.is_empty() {
+            self.broker_input(env, LifecycleInput::ReportLogEnds(reports));
+        }
         self.broker_input(env, LifecycleInput::MetadataApplied(image.offset()));
     }
 

@@ -3,6 +3,7 @@
 //! This module decodes, routes and authorizes an operation. Each submodule implements [`ServeOperation`] for
 //! one family of operations, and [`OPERATIONS`] lists them all.
 
+mod elections;
 mod healing;
 mod health;
 mod strays;
@@ -46,6 +47,7 @@ const OPERATIONS: &[OperationEntry] = &[
     OperationEntry::of::<DescribeControllerHealth>(),
     OperationEntry::of::<DescribeNodeHealth>(),
     OperationEntry::of::<highwater_core::healing::DescribeHealing>(),
+    OperationEntry::of::<highwater_core::metadata::PreviewElections>(),
     OperationEntry::of::<highwater_core::voters::AlterMembership>(),
     OperationEntry::of::<highwater_core::voters::IsVoteMoving>(),
     OperationEntry::of::<ListStrays>(),

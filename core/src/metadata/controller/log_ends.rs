@@ -1,0 +1,126 @@
+//! Records the [evidence](crate::metadata::ElectionEvidence) for elections that compare logs, and describes it
+//! to operators.
+
+use super::changes::BrokerAvailability;
+use super::election::ElectionMode;
+use super::{Controller, Plan, PlanContext};
+use crate::cluster_control::{ControlOperation, ControlTarget};
+use crate::guard;
+use crate::ids::{BrokerEpoch, BrokerId, PartitionIndex, TopicPartition};
+use crate::metadata::peer::{BrokerRejection, LogEndReport};
+use crate::metadata::records::topic_partition;
+use crate::metadata::{MetadataImage, PartitionState, Record, ReportedLog};
+use crate::replica::LogSummary;
+use crate::sorted::SortedMap;
+use serde::{Deserialize, Serialize};
+
+impl Controller {
+    /// Plans to record where a broker's logs of leaderless partitions end, and the elections that have waited
+    /// for these reports.
+    pub fn plan_log_ends(
+        &self,
+        context: PlanContext<'_>,
+        broker: BrokerId,
+        broker_epoch: BrokerEpoch,
+        reports: &[LogEndReport],
+    ) -> Plan<Result<(), BrokerRejection>> {
+        if let Err(reason) = self.check_epoch(broker, broker_epoch) {
+            return Plan { records: Vec::new(), response: Err(reason) };
+        }
+        if !self.latest.supports_redundancy() {
+            return Plan { records: Vec::new(), response: Err(BrokerRejection::UnsupportedVersion) };
+        }
+        let updates = reports.iter().filter(|report| self.is_log_end_update(broker, report));
+        let updates: SortedMap<_, _> = updates.map(|report| (report.partition, report)).collect();
+        let mut records = Vec::new();
+        for (&partition, &report) in &updates {
+            let mut evidence = self.latest.election_evidence(partition);
+            evidence.logs.retain(|log| log.broker != broker);
+            evidence.logs.push(ReportedLog { broker, broker_epoch, report: report.clone() });
+            records.push(Record::ElectionEvidence { partition, evidence });
+        }
+        let after = self.latest.replayed(&records);
+        let brokers = BrokerAvailability::new(&after);
+        for &partition in updates.keys() {
+            let Some(topic) = after.topic_by_id(partition.topic_id) else { continue };
+            let Some(before) = after.partition(partition) else { continue };
+            let topic_and_index = (&**topic, partition.partition);
+            let state = self.change_partition(context, &brokers, topic_and_index, before, |change| change);
+            records.extend(state.map(|state| Record::PartitionChange { partition, state }));
+        }
+        Plan { records, response: Ok(()) }
+    }
+
+    /// Whether `report` describes the partition's current time without a leader, and is not a duplicate.
+    fn is_log_end_update(&self, broker: BrokerId, report: &LogEndReport) -> bool {
+        let Some(state) = self.latest.partition(report.partition) else { return false };
+        let is_current = guard!(LogEndLeaderEpoch, report.leader_epoch == state.leader_epoch);
+        let is_duplicate = self.latest.reported_log(report.partition, broker).is_some_and(|recorded| {
+            recorded.log == report.log && (recorded.has_waited || !report.has_waited)
+        });
+        is_current && state.leader.is_none() && state.replicas.contains(&broker) && !is_duplicate
+    }
+}
+
+/// Returns the records that mark `broker` as unverified in every ELR of `image` that contains it. A sole replica
+/// needs no mark, because there is nothing to compare it with.
+pub(super) fn mark_unverified(image: &MetadataImage, broker: BrokerId) -> Vec<Record> {
+    let mut records = Vec::new();
+    for topic in image.topics() {
+        for (index, state) in topic.partitions.iter() {
+            let partition = topic_partition(topic.id, index.0);
+            if state.elr.contains(&broker)
+                && state.replicas.len() > 1
+                && !image.is_unverified(partition, broker)
+            {
+                let mut evidence = image.election_evidence(partition);
+                evidence.unverified.push(broker);
+                records.push(Record::ElectionEvidence { partition, evidence });
+            }
+        }
+    }
+    records
+}
+
+/// The operation that previews an unclean election of every leaderless partition.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct PreviewElections;
+
+impl ControlOperation for PreviewElections {
+    const NAME: &'static str = "preview-elections";
+    const TARGET: ControlTarget = ControlTarget::Receiver;
+    type Output = Vec<ElectionPreview>;
+
+    fn is_read_only(&self) -> bool {
+        true
+    }
+}
+
+/// The outcome that an operator's unclean election of one partition would have now.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ElectionPreview {
+    pub topic: String,
+    pub partition: PartitionIndex,
+    /// Each replica with its log, which is `None` if the replica is unreachable or has not reported.
+    pub logs: Vec<(BrokerId, Option<LogSummary>)>,
+    /// The running replicas whose reports are still to come.
+    pub unreported: Vec<BrokerId>,
+    /// The replica that would lead, or `None` if the election would fail.
+    pub winner: Option<BrokerId>,
+}
+
+/// Previews an unclean election of every leaderless partition. The result is empty below metadata level 8.
+pub fn preview_elections(image: &MetadataImage) -> Vec<ElectionPreview> {
+    let brokers = BrokerAvailability::new(image);
+    let preview = |(partition, state): (TopicPartition, &PartitionState)| {
+        let comparison = brokers.compare_logs(partition, state)?;
+        Some(ElectionPreview {
+            topic: image.topic_by_id(partition.topic_id)?.name.to_string(),
+            partition: partition.partition,
+            logs: state.replicas.iter().map(|id| (*id, comparison.log(*id).cloned())).collect(),
+            unreported: comparison.unreported().collect(),
+            winner: comparison.choose(ElectionMode::Unclean),
+        })
+    };
+    image.leaderless_partitions().filter_map(preview).collect()
+}

@@ -1,0 +1,147 @@
+//! The evidence on which the controller elects a leader when no replica is known to be complete: where each
+//! replica's log ends, and which eligible replicas may have lost records.
+//!
+//! The evidence is part of the metadata, so it survives a change of controller, and every broker can describe it.
+
+use super::cow_map::CowMap;
+use super::image::MetadataImage;
+use super::peer::LogEndReport;
+use super::records::{PartitionState, Record, topic_partition};
+use crate::ids::{BrokerEpoch, BrokerId, TopicPartition};
+use crate::replica::LogSummary;
+use crate::sorted::SortedSet;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// The feature that a broker announces if its data directory was not closed cleanly. A copy of a running node's
+/// directory looks the same, so the directory may have been rolled back.
+pub const UNCLEAN_START: &str = "highwater.unclean.start";
+
+/// What the controller knows about the logs of one partition, beyond its ISR and ELR.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ElectionEvidence {
+    /// The members of the ELR that have restarted without proof of a clean shutdown. They lead only after a
+    /// comparison with the other replicas.
+    pub unverified: Vec<BrokerId>,
+    /// The latest report of each replica since the partition lost its leader.
+    pub logs: Vec<ReportedLog>,
+}
+
+/// A report on a log, with the broker registration that sent it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReportedLog {
+    pub broker: BrokerId,
+    pub broker_epoch: BrokerEpoch,
+    pub report: LogEndReport,
+}
+
+/// The evidence of all partitions that have any.
+pub(super) type EvidenceByPartition = CowMap<TopicPartition, Arc<ElectionEvidence>>;
+
+impl MetadataImage {
+    /// Returns a copy of the partition's evidence, from which the controller builds the next record.
+    pub(super) fn election_evidence(&self, partition: TopicPartition) -> ElectionEvidence {
+        self.evidence.get(&partition).map(|evidence| (**evidence).clone()).unwrap_or_default()
+    }
+
+    /// Whether `broker` is in the partition's ELR, but may have lost records in a restart.
+    pub fn is_unverified(&self, partition: TopicPartition, broker: BrokerId) -> bool {
+        self.evidence.get(&partition).is_some_and(|evidence| evidence.unverified.contains(&broker))
+    }
+
+    /// Returns what the current process of `broker` has reported since the partition lost its leader.
+    pub fn reported_log(&self, partition: TopicPartition, broker: BrokerId) -> Option<&LogEndReport> {
+        let reported = self.evidence.get(&partition)?.logs.iter().find(|log| log.broker == broker)?;
+        (self.broker(broker)?.epoch == reported.broker_epoch).then_some(&reported.report)
+    }
+
+    /// Iterates over all partitions without a leader. This scans all partitions.
+    pub fn leaderless_partitions(&self) -> impl Iterator<Item = (TopicPartition, &PartitionState)> {
+        self.topics().flat_map(|topic| {
+            let leaderless = topic.partitions.iter().filter(|(_, state)| state.leader.is_none());
+            leaderless.map(|(index, state)| (topic_partition(topic.id, index.0), state))
+        })
+    }
+
+    /// Returns the reports that `broker` must send after it has applied `records`, which led to this image.
+    /// `summarize` reads a local log, and returns `None` if the log is offline.
+    pub fn log_end_reports(
+        &self,
+        records: &[Record],
+        broker: BrokerId,
+        summarize: impl Fn(TopicPartition) -> Option<LogSummary>,
+    ) -> Vec<LogEndReport> {
+        if !self.supports_redundancy() {
+            return Vec::new();
+        }
+        let report = |partition| {
+            let state = self.partition(partition)?;
+            let is_complete = state.elr.contains(&broker) && !self.is_unverified(partition, broker);
+            if state.leader.is_some() || !state.replicas.contains(&broker) || is_complete {
+                return None;
+            }
+            let log = summarize(partition);
+            let is_recorded =
+                self.reported_log(partition, broker).is_some_and(|recorded| recorded.log == log);
+            let report = LogEndReport { partition, leader_epoch: state.leader_epoch, log, has_waited: false };
+            (!is_recorded).then_some(report)
+        };
+        self.partitions_affected_by(records, broker).into_iter().filter_map(report).collect()
+    }
+
+    /// Returns the partitions for which `records` may require a new report from `broker`.
+    fn partitions_affected_by(&self, records: &[Record], broker: BrokerId) -> SortedSet<TopicPartition> {
+        let affects_all = |record: &Record| match record {
+            Record::RegisterBroker { id, .. } | Record::BrokerChange { id, .. } => *id == broker,
+            Record::Feature { .. } => true,
+            _ => false,
+        };
+        if records.iter().any(affects_all) {
+            return self.leaderless_partitions().map(|(partition, _)| partition).collect();
+        }
+        let affected = |record: &Record| match record {
+            Record::Partition { partition, state } | Record::PartitionChange { partition, state } => {
+                state.leader.is_none().then_some(*partition)
+            }
+            Record::ReplicaHealth { partition, .. } => Some(*partition),
+            _ => None,
+        };
+        records.iter().filter_map(affected).collect()
+    }
+
+    /// Stores the part of `evidence` that applies to the partition's current state.
+    pub(super) fn replay_evidence(&mut self, partition: TopicPartition, mut evidence: ElectionEvidence) {
+        let Some(state) = self.partition(partition) else { return };
+        evidence.unverified.retain(|broker| state.elr.contains(broker));
+        evidence.logs.retain(|log| {
+            log.report.leader_epoch == state.leader_epoch && state.replicas.contains(&log.broker)
+        });
+        if evidence == ElectionEvidence::default() {
+            self.evidence.remove(&partition);
+        } else {
+            self.evidence.insert(partition, Arc::new(evidence));
+        }
+    }
+
+    /// Drops the evidence that a change of the partition's state has outdated.
+    pub(super) fn prune_evidence(&mut self, partition: TopicPartition) {
+        if self.evidence.contains_key(&partition) {
+            self.replay_evidence(partition, self.election_evidence(partition));
+        }
+    }
+
+    /// Returns the records that transform the evidence in `before` into this image's. They must be replayed
+    /// after the partition changes.
+    pub(super) fn evidence_changes_since(&self, before: &Self) -> Vec<Record> {
+        let entries = self.evidence.iter().chain(before.evidence.iter());
+        let partitions: SortedSet<TopicPartition> = entries.map(|(partition, _)| *partition).collect();
+        partitions
+            .into_iter()
+            .filter(|partition| self.evidence.get(partition) != before.evidence.get(partition))
+            .map(|partition| Record::ElectionEvidence {
+                partition,
+                evidence: self.election_evidence(partition),
+            })
+            .collect()
+    }
+}
