@@ -85,6 +85,7 @@ const EXEMPT_GUARDS: &[ExemptionGroup] = &[
             Guard::LostTailEndsLife,
             Guard::RetentionOnLeader,
             Guard::TombstoneWaitsForAll,
+            Guard::FollowerMissesNoTombstone,
             Guard::DeletionNeedsNoValue,
             Guard::TokenNotExpired,
             Guard::ReadableBehindDamage,
@@ -165,6 +166,10 @@ const EXEMPT_GUARDS: &[ExemptionGroup] = &[
         &[Guard::FollowerSkipsNoRecords],
     ),
     ("only the full-node driver runs a second cluster on the same store", &[Guard::SweepHoldsClaim]),
+    (
+        "an unclean election rarely finds two running replicas that are out of sync",
+        &[Guard::ElectionLongestLog],
+    ),
     ("no run lasts as long as offsets are kept", &[Guard::OffsetExpiryStable]),
     ("the topic that groups read is never deleted", &[Guard::OffsetTopicId]),
     (

@@ -11,6 +11,7 @@ use super::node::sim_log::SimLog;
 use super::node::step_context::node_of;
 use super::node::{Node, NodeRunState};
 use super::queue::{MILLI, SimTime};
+use crate::shared::check::elections::{LogEnd, find_wrong_winner};
 use highwater_core::batch::StampedBatch;
 use highwater_core::ids::{BrokerId, DirectoryId, Offset, TopicPartition};
 use highwater_core::metadata::MetadataImage;
@@ -509,6 +510,18 @@ impl SimWorld {
                 self.env.oracle_state.check_pointers(bucket.store.lock().objects(), &before);
             }
             self.check_partition_states(&image);
+            self.check_election_winners(&before, &image);
+        }
+    }
+
+    /// Checks the winners of the unclean elections between two images (O102).
+    fn check_election_winners(&mut self, before: &MetadataImage, after: &MetadataImage) {
+        let log_end = |id, broker| {
+            let node = self.nodes.get(node_of(broker)).filter(|node| node.is_registered(after))?;
+            Some(LogEnd::of(node.cell(id)?.replica()))
+        };
+        if let Some(description) = find_wrong_winner(before, after, log_end) {
+            self.env.oracle_state.report_violation("O102", description);
         }
     }
 

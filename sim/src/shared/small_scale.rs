@@ -8,13 +8,14 @@ pub(crate) const TRANSACTION_EPOCH_MAX: i16 = 12;
 /// Scaled-down settings with which a short run reaches the broker's size and time limits. Every production
 /// broker in a simulation uses them, unless the run chooses other values.
 #[cfg(madsim)]
-pub(crate) const SMALL_SCALE: [(&str, i64); 13] = [
+pub(crate) const SMALL_SCALE: [(&str, i64); 14] = [
     ("highwater.checkpoint.grown.bytes", 8 << 10),
     ("highwater.checkpoint.rolled.interval.ms", 10),
     ("highwater.cleaner.step.bytes", 1 << 10),
     ("highwater.cleaner.steps.per.turn", 8),
     ("highwater.disk.full.check.interval.ms", 20),
     ("highwater.disk.spare.bytes", 4 << 10),
+    ("highwater.election.wait.ms", 4000),
     ("highwater.metadata.spare.bytes", 1 << 10),
     ("highwater.scrub.initial.delay.ms", 300),
     ("highwater.scrub.interval.ms", 5000),

@@ -100,6 +100,8 @@ pub struct SimMachine {
     start_outcome: Arc<Mutex<Option<StartOutcome>>>,
     node: Option<Arc<Node>>,
     previous: PreviousIncarnation,
+    /// Whether the files were rolled back since the disk was last remounted, which the node cannot detect.
+    pub(crate) has_hidden_rollback: bool,
     is_suspended: bool,
     incarnation: [u8; 8],
     /// The node ids of the cluster's initial controllers. Empty for a standalone node.
@@ -183,6 +185,7 @@ impl SimMachine {
             start_outcome: Arc::default(),
             node: None,
             previous: PreviousIncarnation::default(),
+            has_hidden_rollback: false,
             is_suspended: false,
             incarnation: [0; 8],
             controllers: Vec::new(),

@@ -125,6 +125,7 @@ pub(crate) const PROOFS: &[GuardProof] = &[
         controller::cluster::isr_changes_are_compare_and_set,
         &[AlterPartitionLeader, AlterPartitionLeaderEpoch, AlterPartitionEpoch, IsrMemberEpoch],
     ),
+    (controller::log_ends::a_report_counts_only_in_its_leader_epoch_and_broker_epoch, &[LogEndLeaderEpoch]),
     (controller::cluster::a_fenced_broker_joins_no_isr, &[IsrMemberActive]),
     (
         controller::cluster::a_reassignment_waits_until_enough_target_replicas_are_in_sync,

@@ -295,7 +295,8 @@ fn detects_retention_right_after_a_clock_jump() {
 
 #[test]
 fn detects_deleted_key_resurrected_by_a_replica() {
-    let faults = Some(vec![PlannedFault { at_ms: 500, fault: Fault::Kill { node: 3 } }]);
+    // A restarted replica would fetch its whole log again.
+    let faults = Some(vec![PlannedFault { at_ms: 1000, fault: Fault::Isolate { node: 3, is_cut: true } }]);
     let base = ClusterPlan {
         has_compacted_topic: true,
         has_ageing_faults: true,

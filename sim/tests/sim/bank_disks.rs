@@ -34,6 +34,21 @@ fn detects_transaction_with_a_lost_marker_taking_a_later_outcome() {
 }
 
 #[test]
+fn detects_rolled_back_files_leading_without_a_comparison() {
+    found_by("EligibleLogVerified", &scenario_plan("last-replica-rolled-back"), &["O103"]);
+}
+
+#[test]
+fn detects_unclean_election_of_a_shorter_log() {
+    found_by("ElectionLongestLog", &scenario_plan("unclean-election-of-the-longest-log"), &["O102"]);
+}
+
+#[test]
+fn detects_deleted_key_resurrected_by_a_rollback() {
+    found_by("FollowerMissesNoTombstone", &scenario_plan("compacted-log-rolled-back"), &["O36"]);
+}
+
+#[test]
 fn detects_remounted_or_rolled_back_disk_counting_as_complete() {
     found_by("LostTailEndsLife", &scenario_plan("disk-remounted-after-a-kill"), &LOST_RECORDS);
     found_by("LostTailEndsLife", &scenario_plan("disk-rolled-back-after-a-kill"), &LOST_RECORDS);

@@ -256,6 +256,7 @@ impl ClusterHarness {
 ///   new directory.
 /// - `fails`, `mends`: the broker reports its log as failed, or as recreated.
 /// - `full`, `well`: the broker reports its disk as full, or as healthy.
+/// - `reports`: the brokers report equal log ends.
 /// - `isr`: the leader changes the ISR to these brokers.
 pub(super) fn run_scenario(lines: &[(&str, &str)]) {
     let mut cluster = ClusterHarness::with_topic();
@@ -288,6 +289,7 @@ pub(super) fn run_scenario(lines: &[(&str, &str)]) {
                 "well" => {
                     cluster.report_disk_health(ids[0], None, Vec::new()).expect("the broker is registered");
                 }
+                "reports" => ids.iter().for_each(|id| cluster.report_log(*id, Default::default())),
                 "beats" => drop(cluster.send_heartbeat(ids[0]).expect("the broker is registered")),
                 "isr" => {
                     let leader = cluster.state().leader.expect("the partition has a leader").0;
@@ -343,7 +345,8 @@ pub(crate) fn a_crashed_replica_leads_only_if_there_is_no_other_candidate() {
         ("crashed 2", "0 - 3"),
         ("beats 1, beats 2", "0 - 3"),
         ("crashed 3", "0 - 3"),
-        ("beats 3", "3 3 -"),
+        ("beats 3", "0 - 3"),
+        ("reports 123", "3 3 -"),
         ("isr 123", "3 123 -"),
     ]);
     run_scenario(&[
@@ -642,6 +645,8 @@ fn enabling_unclean_election_elects_a_leader_immediately() {
     cluster.fence(&[1]);
     cluster.register(2, 2, PreviousShutdown::Wiped, false).expect("the broker id is free");
     cluster.send_heartbeat(2).expect("the broker is registered");
+    cluster.report_log(2, Default::default());
+    cluster.finish_waiting(2);
     assert_eq!(cluster.partition_summary(), "0 - 13");
     cluster.harness.alter(TOPIC, "t", &[("unclean.leader.election.enable", 0, Some("true"))]);
     assert_eq!(cluster.partition_summary(), "2 2 -");

@@ -56,6 +56,9 @@ fn unclean_election_does_not_wait_for_a_failed_log() {
     cluster.send_heartbeat(3).expect("the broker is registered");
     assert_eq!(cluster.partition_summary(), "1 1 -");
     cluster.report_log_health(1, true).expect("the broker is registered");
+    assert_eq!(cluster.partition_summary(), "0 - 1", "broker 2 may return with a longer log");
+    cluster.report_log(3, Default::default());
+    cluster.finish_waiting(3);
     assert_eq!(cluster.partition_summary(), "3 3 -");
     assert_eq!(cluster.elect(0), ErrorCode::PreferredLeaderNotAvailable, "the preferred leader's log failed");
     cluster.report_log_health(3, true).expect("the broker is registered");

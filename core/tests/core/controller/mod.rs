@@ -30,6 +30,7 @@ mod features;
 pub(crate) mod healing;
 #[cfg(not(sim))]
 mod lifecycle;
+pub(crate) mod log_ends;
 #[cfg(not(sim))]
 mod pointers;
 #[cfg(not(sim))]

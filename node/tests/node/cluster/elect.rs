@@ -50,6 +50,12 @@ pub(crate) fn unclean(cluster: &DevCluster) {
         "whose records would be lost"
     );
     assert_eq!((&shown["executed"], &shown["partitions"][0]["leader"]), (&false.into(), &Value::Null));
+    let log_ends = serde_json::json!([
+        { "node": leader, "leader_epoch": null, "end_offset": null },
+        { "node": follower, "leader_epoch": null, "end_offset": 0 },
+    ]);
+    assert_eq!(shown["partitions"][0]["log_ends"], log_ends);
+    assert_eq!(shown["partitions"][0]["would_lead"], follower);
     let elected = json(cluster, "cluster elect lost:0 --unclean --execute");
     assert_eq!(elected["partitions"][0]["leader"], follower, "{elected}");
     cluster.node("start", leader);

@@ -29,7 +29,7 @@ const JOBS: Subjects = &[
     ("Retention and compaction", "log.retention. log.cleaner. log.cleanup. log.segment.delete. log.initial."),
     (
         "Replication",
-        "replica leader. follower. min.insync. unclean. auto.leader. highwater.acks. num.replica. alter.log.",
+        "replica leader. follower. min.insync. unclean. auto.leader. highwater.acks. highwater.election. num.replica. alter.log.",
     ),
     ("Consumer groups", "group. offset"),
     ("Quotas", "quota. controller.quota. client.quota."),

@@ -29,7 +29,8 @@ const SETTINGS_SEED_SALT: u64 = 0x5345_5454_494e_4753;
 const MIGRATION_POLICY: &str = "group.consumer.migration.policy";
 
 /// The broker settings that every run starts from.
-const BASE_SETTINGS: [(&str, &str); 12] = [
+const BASE_SETTINGS: [(&str, &str); 13] = [
+    ("highwater.election.wait.ms", "1000"),
     ("group.min.session.timeout.ms", "100"),
     ("group.initial.rebalance.delay.ms", "50"),
     ("group.share.min.record.lock.duration.ms", "1000"),

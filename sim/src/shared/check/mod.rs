@@ -6,6 +6,7 @@ pub mod compaction;
 pub mod coordinator;
 #[cfg(madsim)]
 pub mod dump;
+pub(crate) mod elections;
 pub mod lease;
 pub mod liveness;
 #[cfg(madsim)]

@@ -13,6 +13,10 @@ pub enum DisasterKind {
     DamagedOffsets,
     /// The only in-sync replica crashes, and an operator triggers an unclean election.
     LostLeader,
+    /// An unclean election chooses between two followers with logs of different lengths. Needs five nodes.
+    LongestLog,
+    /// The only in-sync replica is rolled back to before records that its followers have. Needs five nodes.
+    RolledBackLeader,
     /// All machines lose power at once, and with it their unflushed data.
     Blackout,
     /// An operator unregisters a broker that is still running and leads a partition.

@@ -43,6 +43,8 @@ impl SimCluster {
             DisasterKind::DamagedRecords | DisasterKind::LostLeader | DisasterKind::UnregisteredLeader => {
                 disaster_run.damage_records().await
             }
+            DisasterKind::LongestLog => disaster_run.elect_longest_log().await,
+            DisasterKind::RolledBackLeader => disaster_run.roll_back_last_replica().await,
             DisasterKind::DamagedOffsets => disaster_run.damage_offsets().await,
             DisasterKind::Blackout => disaster_run.blackout().await,
             DisasterKind::LostLastCopy => disaster_run.lose_last_copy_in_every_way().await,

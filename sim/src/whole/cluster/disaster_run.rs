@@ -48,6 +48,15 @@ impl DisasterRun<'_> {
     ) -> Option<(DisasterClient, Vec<usize>)> {
         let (nodes, first) = (self.cluster.len(), self.rng.below(self.cluster.len() as u64) as usize);
         let indexes: Vec<usize> = (0..replicas).map(|step| (first + step) % nodes).collect();
+        self.create_topic_on(indexes, should_flush).await
+    }
+
+    /// Like `create_topic`, with the replicas on the machines at `indexes`.
+    pub(super) async fn create_topic_on(
+        &mut self,
+        indexes: Vec<usize>,
+        should_flush: bool,
+    ) -> Option<(DisasterClient, Vec<usize>)> {
         let brokers = indexes.iter().map(|index| self.cluster.machines[*index].id()).collect();
         let client = SimClient::new(&self.cluster.world, self.rng.fork(), "salvager");
         let disaster_client = self.run_client(DisasterClient::create(client, brokers, should_flush)).await?;

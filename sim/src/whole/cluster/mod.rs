@@ -10,6 +10,7 @@ mod damage;
 mod days;
 mod disaster;
 mod disaster_run;
+mod elections;
 mod expectations;
 mod faults;
 mod final_checks;

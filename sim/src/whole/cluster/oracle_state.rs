@@ -193,10 +193,18 @@ impl OracleState {
     fn check_metadata(&mut self, world: &SimWorld, machines: &[SimMachine], min_isr: usize) {
         let images: Vec<_> =
             live_nodes(machines).map(|(machine, node)| (machine.id(), node.image())).collect();
+        let newest_checked =
+            self.checked_images.values().map(|image| image.offset()).max().unwrap_or_default();
         for (node, image) in &images {
             let before = self.checked_images.insert(*node, image.clone());
-            if before.is_some_and(|before| Arc::ptr_eq(&before, image)) {
+            if before.as_ref().is_some_and(|before| Arc::ptr_eq(before, image)) {
                 continue;
+            }
+            // A lagging node replays elections whose logs have changed since.
+            if let Some(before) = before
+                && image.offset() > newest_checked
+            {
+                super::elections::check_winners(world, machines, &before, image);
             }
             let mut history = world.history();
             history.record_verdict("O38", metadata::check_brokers(*node, image, &mut self.broker_epochs));
@@ -388,7 +396,10 @@ impl OracleState {
             for snapshot in snapshots {
                 let member = BrokerId(snapshot.node);
                 let is_member = state.isr.contains(&member) || state.elr.contains(&member);
-                if is_member && active.contains(&snapshot.node) && snapshot.is_online {
+                // Only the comparison that precedes its election can reveal that such a replica lacks records.
+                let awaits_comparison = image.is_unverified(topic_partition_of(*key), member)
+                    && machines.iter().any(|machine| machine.id() == member.0 && machine.has_hidden_rollback);
+                if is_member && !awaits_comparison && active.contains(&snapshot.node) && snapshot.is_online {
                     history.record_verdict(
                         "O7",
                         replication::check_member_has_committed(topic, snapshot, *committed),

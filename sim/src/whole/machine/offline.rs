@@ -52,6 +52,7 @@ impl SimMachine {
         assert!(self.node.is_none(), "the node must be stopped before its disk is rolled back");
         self.record_key_event("disk rolled back to its snapshot");
         self.disk = self.disk.roll_back(&snapshot.disk);
+        self.has_hidden_rollback = true;
         self.roll_back_checkpoints(snapshot);
         self.previous = PreviousIncarnation::default();
     }
@@ -103,6 +104,7 @@ impl SimMachine {
     pub(crate) fn remount(&mut self) {
         assert!(self.node.is_none(), "the node must be stopped before its disk is remounted");
         self.record_key_event("disk remounted");
+        self.has_hidden_rollback = false;
         self.disk = self.disk.power_cut();
         self.meta.crash();
         self.correct_clock_if_unverifiable();

@@ -3,7 +3,6 @@
 use crate::shared::scenario::OfflineDiskFaultKind as FaultKind;
 use crate::whole::cluster::{SimCluster, oracle_state};
 use crate::whole::machine::CrashKind;
-use highwater_core::ids::TopicId;
 
 /// Whether a fault of `kind` first kills its node.
 pub(super) const fn kills_node(kind: FaultKind) -> bool {
@@ -51,7 +50,8 @@ impl SimCluster {
                 let is_pinned = machine.disk().faults().has_unrenamable_dirs;
                 self.budget.can_lose_disk() && self.can_lose_a_node() && !is_pinned
             }
-            FaultKind::SnapshotDisk | FaultKind::RollBackFiles | FaultKind::FreeDisk => false,
+            FaultKind::RollBackFiles => self.can_roll_back(index) && self.are_three_nodes_in_sync(),
+            FaultKind::SnapshotDisk | FaultKind::FreeDisk => false,
         }
     }
 
@@ -67,12 +67,16 @@ impl SimCluster {
         image.is_some_and(|image| oracle_state::has_other_in_sync_replicas(&self.machines, &image, node))
     }
 
-    /// Whether the disk of the node at `index` can be rolled back. The node then also loses its logs with
-    /// short-lived tombstones, and cannot set one of those aside for a second time.
+    /// Whether every quorum that a rolled-back node can join includes a complete replica of its partitions. The
+    /// node waits only a limited time for the replicas that are offline.
+    fn are_three_nodes_in_sync(&self) -> bool {
+        let Some(image) = self.newest_image() else { return false };
+        let mut states = image.topics().flat_map(|topic| topic.partitions.values());
+        self.len() == 3 && states.all(|state| state.isr.len() == 3)
+    }
+
+    /// Whether the disk of the node at `index` can be rolled back.
     fn can_roll_back(&self, index: usize) -> bool {
-        let has_lost_such_log = self.ever_damaged_replicas().any(|(node, key)| {
-            node == self.machines[index].id() && self.has_short_lived_tombstones(TopicId(key.0.0))
-        });
-        self.can_lose_records(index) && self.is_metadata_on_all_other_nodes(index) && !has_lost_such_log
+        self.can_lose_records(index) && self.is_metadata_on_all_other_nodes(index)
     }
 }

@@ -11,7 +11,6 @@ use crate::whole::machine::{COMPACTED_TOPICS, StoppedLog};
 use highwater_broker::storage::disk::Disk;
 use highwater_core::ids::{BrokerId, TopicId};
 use highwater_core::metadata::ConfigResource;
-use highwater_protocol::Uuid;
 use std::io;
 
 /// A replica whose files were removed or changed while its node was down.
@@ -126,27 +125,6 @@ impl SimCluster {
             log.state = LostLogState::Replaced;
         }
         self.update_damaged_logs();
-    }
-
-    /// Removes the logs whose topic sets `delete.retention.ms` from the stopped node at `index`, after a
-    /// rollback. The other replicas may have dropped tombstones that these logs now lack.
-    pub(super) fn remove_logs_with_short_lived_tombstones(&mut self, index: usize) -> io::Result<()> {
-        let disk = self.machines[index].disk().clone();
-        for log in DataDirFiles(&disk).log_dirs() {
-            let Some(topic_id) = log.topic_id else { continue };
-            if self.has_short_lived_tombstones(topic_id) {
-                LogFiles::of_partition(&disk, &log.topic, log.partition.0).remove()?;
-                self.record_lost_log(index, (Uuid(topic_id.0), log.partition.0), LostLogState::Suspect);
-                self.budget.record_log_loss(self.machines[index].id());
-            }
-        }
-        Ok(())
-    }
-
-    pub(super) fn has_short_lived_tombstones(&self, topic_id: TopicId) -> bool {
-        let image = self.oracle_state.newest_image();
-        image
-            .is_some_and(|it| it.config(&ConfigResource::Topic(topic_id)).contains_key("delete.retention.ms"))
     }
 
     /// Damages files that the stopped node at `index` can rebuild without any loss: those of about a third of

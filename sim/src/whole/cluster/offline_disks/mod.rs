@@ -7,9 +7,7 @@
 //! Random faults avoid these cases, which a node does not survive yet; each has a scenario with a
 //! `known_failure`:
 //!
-//! - a rollback that keeps the identity of the page cache;
 //! - a rollback of a voter to before a vote, or to before metadata that another node lacks;
-//! - a rollback of a compacted log to before tombstones that the other replicas drop;
 //! - a clone of a disk beside its running original.
 
 mod audits;
@@ -60,7 +58,7 @@ const PINNED_PERMILLE: u32 = 250;
 const RETRY_MS: u64 = 50;
 
 /// The kinds of fault that a run can draw.
-const RANDOM_KINDS: [FaultKind; 18] = [
+const RANDOM_KINDS: [FaultKind; 19] = [
     FaultKind::RemoveLog,
     FaultKind::ShortenLog,
     FaultKind::RemoveSegment,
@@ -69,6 +67,7 @@ const RANDOM_KINDS: [FaultKind; 18] = [
     FaultKind::DamageRecoveryPoints,
     FaultKind::Remount,
     FaultKind::RollBackDisk,
+    FaultKind::RollBackFiles,
     FaultKind::DamageMetadataLog,
     FaultKind::DamageMetadataSnapshot,
     FaultKind::RemoveMetadataLog,
@@ -159,7 +158,8 @@ impl OfflineDiskInjector {
         self.next_at_ms = now_ms + RETRY_MS;
         let kind = *self.rng.pick(&self.kinds);
         let index = *self.rng.pick(&victims);
-        if kind == FaultKind::RollBackDisk && !self.has_snapshot_with_current_vote(cluster, index) {
+        let needs_snapshot = matches!(kind, FaultKind::RollBackDisk | FaultKind::RollBackFiles);
+        if needs_snapshot && !self.has_snapshot_with_current_vote(cluster, index) {
             if cluster.can_lose_records(index) {
                 victims.into_iter().for_each(|index| self.take_snapshot(cluster, index));
                 self.next_at_ms = now_ms + self.rng.within(100, 1500);
@@ -187,7 +187,7 @@ impl OfflineDiskInjector {
     }
 
     /// Injects or plans what accompanies the random fault `fault`.
-    fn follow_up(&mut self, cluster: &mut SimCluster, fault: OfflineDiskFault) {
+    fn follow_up(&mut self, cluster: &SimCluster, fault: OfflineDiskFault) {
         match fault.kind {
             FaultKind::FillDisk | FaultKind::ExhaustDisk => {
                 let at_ms = fault.at_ms + self.rng.within(100, 3000);
@@ -195,10 +195,6 @@ impl OfflineDiskInjector {
             }
             FaultKind::ShortenLog | FaultKind::RemoveSegment if self.rng.happens(PINNED_PERMILLE) => {
                 cluster.pin_directories(fault.node - 1);
-            }
-            FaultKind::RollBackDisk => {
-                let removed = cluster.remove_logs_with_short_lived_tombstones(fault.node - 1);
-                removed.expect("the disk has no faults");
             }
             _ => {}
         }

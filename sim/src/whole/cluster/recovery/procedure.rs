@@ -122,17 +122,13 @@ impl RecoveryRun<'_> {
         self.recover(index, &survivor, lost).await
     }
 
-    /// Whether the partition `id` must retain its records: a surviving disk holds it, the recovered metadata still
-    /// assign it there, and no unclean election may prefer an empty replica. The controller does not compare the
-    /// logs, and demotes an empty replica only if that replica was eligible.
+    /// Whether the partition `id` must retain its records: a surviving disk holds it, and the recovered metadata
+    /// still assign it there.
     fn is_preserved(&self, recovery: &Recovery, id: TopicPartition) -> bool {
         let Some(lost) = recovery.lost.image.partition(id) else { return false };
         let Some(state) = recovery.recovered.image.partition(id) else { return false };
         let is_wiped = |node: &BrokerId| recovery.wiped.iter().any(|index| self.id(*index) == *node);
-        let has_copy = lost.replicas.iter().any(|node| !is_wiped(node) && state.replicas.contains(node));
-        let may_need_election = state.elr.iter().any(is_wiped);
-        let may_elect_empty = state.replicas.iter().any(|node| is_wiped(node) && !state.elr.contains(node));
-        has_copy && !(may_need_election && may_elect_empty)
+        lost.replicas.iter().any(|node| !is_wiped(node) && state.replicas.contains(node))
     }
 
     /// Starts the survivor, and checks that it leads exactly the partitions for which it is eligible, and reports
@@ -153,6 +149,13 @@ impl RecoveryRun<'_> {
         self.await_until("O90", "the survivor is an active broker", |cluster| {
             cluster.is_active_broker(index)
                 && cluster.newest_image().is_some_and(|image| image.offset() > recovered_end)
+        })
+        .await?;
+        self.await_until("O90", "the survivor stops waiting for the other replicas", |cluster| {
+            let image = cluster.machines[index].node().map(|node| node.image());
+            image.is_some_and(|image| {
+                !image.leaderless_partitions().any(|(id, _)| image.is_unverified(id, survivor))
+            })
         })
         .await?;
         let node = self.node(index)?;

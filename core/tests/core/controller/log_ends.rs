@@ -1,0 +1,232 @@
+//! Tests the elections that compare the replicas' logs: unclean elections, and elections after a kill.
+
+use super::cluster::{ClusterHarness, PreviousShutdown, TOPIC_ID};
+use super::*;
+use highwater_core::ids::TopicPartition;
+use highwater_core::metadata::peer::{BrokerRejection, LogEndReport};
+use highwater_core::metadata::{DiskFault, UNCLEAN_START, preview_elections};
+use highwater_core::replica::{EpochStart, LogSummary};
+
+const PARTITION: TopicPartition = TopicPartition { topic_id: TOPIC_ID, partition: PartitionIndex(0) };
+const UNCLEAN: i8 = 1;
+
+/// Builds the summary of a log from its pairs of leader epoch and start offset, and its end offset.
+fn log(epochs: &[(i32, i64)], end: i64) -> LogSummary {
+    let entry = |&(epoch, start): &(i32, i64)| EpochStart { epoch: LeaderEpoch(epoch), start: Offset(start) };
+    let start = Offset(epochs.first().map_or(end, |(_, start)| *start));
+    let epochs = epochs.iter().map(entry).collect();
+    LogSummary { start, end: Offset(end), high_watermark: start, epochs, is_damaged: false }
+}
+
+impl ClusterHarness {
+    /// Creates a partition on brokers 1, 2 and 3 that have all been fenced, with only broker 1 eligible.
+    fn offline() -> Self {
+        let mut cluster = Self::new(3, &[]);
+        cluster.harness.create_one(assigned("t", &[(0, &[1, 2, 3])]));
+        cluster.fence(&[2, 3]);
+        cluster.fence(&[1]);
+        assert_eq!(cluster.partition_summary(), "0 - 1");
+        cluster
+    }
+
+    fn send_log_end(&mut self, id: i32, report: LogEndReport) {
+        let before = self.harness.image().clone();
+        let context = self.harness.context();
+        let plan = self.harness.controller.plan_log_ends(context, BrokerId(id), self.epoch(id), &[report]);
+        self.harness.commit(plan).unwrap();
+        let image: &MetadataImage = self.harness.image();
+        assert_eq!(MetadataImage::restore(&image.snapshot(), image.offset()), *image);
+        let records = [before.snapshot(), image.changes_since(&before)].concat();
+        assert_eq!(MetadataImage::restore(&records, image.offset()), *image);
+    }
+
+    fn log_end_report(&self, log: LogSummary) -> LogEndReport {
+        let leader_epoch = self.state().leader_epoch;
+        LogEndReport { partition: PARTITION, leader_epoch, log: Some(log), has_waited: false }
+    }
+
+    pub(super) fn report_log(&mut self, id: i32, log: LogSummary) {
+        self.send_log_end(id, self.log_end_report(log));
+    }
+
+    fn return_with(&mut self, id: i32, log: LogSummary) {
+        self.report_log(id, log);
+        self.send_heartbeat(id).unwrap();
+    }
+
+    pub(super) fn finish_waiting(&mut self, id: i32) {
+        let report = self.harness.image().reported_log(PARTITION, BrokerId(id)).unwrap().clone();
+        self.send_log_end(id, LogEndReport { has_waited: true, ..report });
+    }
+
+    /// Registers broker `id` after a kill that its page cache has survived.
+    fn register_after_kill(&mut self, id: i32) {
+        let mut attempt = self.registration(id, 2, PreviousShutdown::Clean);
+        attempt.request.features.push(FeatureRange { name: UNCLEAN_START.into(), min: 0, max: 0 });
+        let plan = self.harness.controller.plan_register_broker(self.harness.context(), &attempt, false);
+        self.harness.commit(plan).unwrap();
+    }
+
+    fn leader(&self) -> Option<i32> {
+        self.state().leader.map(|leader| leader.0)
+    }
+}
+
+#[test]
+fn an_unclean_election_picks_the_highest_epoch_and_then_the_longest_log() {
+    for (second, third, winner) in [
+        (log(&[(0, 0)], 10), log(&[(0, 0)], 110), 3),
+        (log(&[(0, 0)], 110), log(&[(0, 0), (1, 10)], 11), 3),
+        (log(&[(0, 0)], 10), log(&[(0, 0)], 10), 2),
+        (log(&[], 0), log(&[(0, 0)], 1), 3),
+        // Retention has emptied the newer log.
+        (log(&[(0, 0)], 10), log(&[], 110), 3),
+    ] {
+        let mut cluster = ClusterHarness::offline();
+        cluster.return_with(2, second.clone());
+        cluster.return_with(3, third.clone());
+        let preview = preview_elections(cluster.harness.image()).remove(0);
+        assert_eq!(
+            preview.logs,
+            [(BrokerId(1), None), (BrokerId(2), Some(second)), (BrokerId(3), Some(third))]
+        );
+        assert_eq!(preview.winner, Some(BrokerId(winner)));
+        assert_eq!(cluster.elect(UNCLEAN), ErrorCode::None);
+        assert_eq!(cluster.leader(), Some(winner));
+    }
+}
+
+#[test]
+fn an_unclean_election_needs_the_report_of_each_running_replica_whose_disk_responds() {
+    let mut cluster = ClusterHarness::offline();
+    cluster.return_with(2, log(&[(0, 0)], 10));
+    cluster.finish_waiting(2);
+    cluster.send_heartbeat(3).unwrap();
+    assert_eq!(cluster.elect(UNCLEAN), ErrorCode::EligibleLeadersNotAvailable);
+    cluster.report_disk_health(3, Some(DiskFault::Stalled), Vec::new()).unwrap();
+    assert_eq!(cluster.elect(UNCLEAN), ErrorCode::None);
+    assert_eq!(cluster.leader(), Some(2));
+}
+
+#[test]
+fn the_unclean_setting_waits_a_limited_time_for_other_followers() {
+    let waiting = || {
+        let mut cluster = ClusterHarness::offline();
+        cluster.harness.alter(TOPIC, "t", &[("unclean.leader.election.enable", 0, Some("true"))]);
+        cluster.return_with(2, log(&[(0, 0)], 10));
+        assert_eq!(cluster.leader(), None);
+        cluster
+    };
+    let mut cluster = waiting();
+    cluster.return_with(3, log(&[(0, 0)], 110));
+    assert_eq!(cluster.leader(), Some(3));
+    let mut cluster = waiting();
+    cluster.finish_waiting(2);
+    assert_eq!(cluster.leader(), Some(2));
+}
+
+#[test]
+pub(crate) fn a_report_counts_only_in_its_leader_epoch_and_broker_epoch() {
+    let mut cluster = ClusterHarness::offline();
+    let late = cluster.log_end_report(log(&[(0, 0)], 5));
+    cluster.send_heartbeat(1).unwrap();
+    cluster.fence(&[1]);
+    let current = cluster.log_end_report(log(&[(0, 0)], 110));
+    cluster.send_log_end(3, current.clone());
+    cluster.send_log_end(3, late);
+    assert_eq!(cluster.harness.image().reported_log(PARTITION, BrokerId(3)), Some(&current));
+
+    let old_epoch = cluster.epoch(3);
+    cluster.register(3, 2, PreviousShutdown::Wiped, false).unwrap();
+    assert_eq!(cluster.harness.image().reported_log(PARTITION, BrokerId(3)), None);
+    let plan = cluster.harness.controller.plan_log_ends(
+        cluster.harness.context(),
+        BrokerId(3),
+        old_epoch,
+        &[current],
+    );
+    assert_eq!(plan.response, Err(BrokerRejection::StaleBrokerEpoch));
+}
+
+#[test]
+fn a_killed_replica_yields_only_to_a_log_that_has_all_its_committed_records() {
+    let diverged = log(&[(0, 5), (1, 8)], 20);
+    for (other, winner) in [
+        (log(&[(0, 5)], 10), 1),
+        (log(&[(0, 5)], 20), 3),
+        (log(&[(0, 5), (1, 10)], 20), 3),
+        // Broker 1 may have committed offsets 8 and 9 in a later epoch.
+        (diverged.clone(), 1),
+        (LogSummary { high_watermark: Offset(15), ..diverged }, 3),
+        (LogSummary { is_damaged: true, ..log(&[(0, 5)], 20) }, 1),
+        // Broker 3 has missed a deletion of records.
+        (log(&[(0, 0)], 20), 1),
+        (log(&[], 20), 1),
+    ] {
+        let mut cluster = ClusterHarness::offline();
+        cluster.register_after_kill(1);
+        cluster.return_with(1, log(&[(0, 5)], 10));
+        cluster.return_with(2, log(&[(0, 5)], 7));
+        assert_eq!(cluster.leader(), None);
+        cluster.return_with(3, other.clone());
+        assert_eq!(cluster.leader(), Some(winner), "{other:?}");
+    }
+}
+
+#[test]
+fn a_killed_replica_leads_alone_after_the_wait_or_at_an_operators_request() {
+    let ways: [fn(&mut ClusterHarness); 2] =
+        [|cluster| cluster.finish_waiting(1), |cluster| assert_eq!(cluster.elect(UNCLEAN), ErrorCode::None)];
+    for end_wait in ways {
+        let mut cluster = ClusterHarness::offline();
+        cluster.register_after_kill(1);
+        // A clean restart in between proves nothing about the earlier kill.
+        cluster.register(1, 3, PreviousShutdown::Clean, false).unwrap();
+        cluster.return_with(1, log(&[(0, 0)], 10));
+        assert_eq!(cluster.leader(), None);
+        end_wait(&mut cluster);
+        assert_eq!(cluster.leader(), Some(1));
+        assert!(!cluster.harness.image().is_unverified(PARTITION, BrokerId(1)));
+    }
+}
+
+#[test]
+fn a_copy_from_an_earlier_clean_stop_is_compared() {
+    let mut cluster = ClusterHarness::offline();
+    let copy = cluster.registration(1, 3, PreviousShutdown::Clean);
+    cluster.register(1, 2, PreviousShutdown::Clean, false).unwrap();
+    cluster.send_heartbeat(1).unwrap();
+    assert_eq!(cluster.leader(), Some(1), "a clean restart needs no comparison");
+    cluster.fence(&[1]);
+    let plan = cluster.harness.controller.plan_register_broker(cluster.harness.context(), &copy, false);
+    cluster.harness.commit(plan).unwrap();
+    cluster.return_with(1, log(&[(0, 0)], 10));
+    cluster.return_with(2, log(&[(0, 0), (2, 10)], 20));
+    cluster.return_with(3, log(&[(0, 0)], 10));
+    assert_eq!(cluster.leader(), Some(2));
+}
+
+#[test]
+fn a_killed_sole_replica_leads_immediately() {
+    let mut cluster = ClusterHarness::new(2, &[]);
+    cluster.harness.create_one(assigned("t", &[(0, &[1])]));
+    cluster.register_after_kill(1);
+    assert_eq!(cluster.leader(), None);
+    cluster.send_heartbeat(1).unwrap();
+    assert_eq!(cluster.leader(), Some(1));
+}
+
+#[test]
+fn below_level_8_elections_compare_nothing() {
+    let mut cluster = ClusterHarness::offline();
+    cluster.force_format_level(7);
+    cluster.register_after_kill(1);
+    assert!(!cluster.harness.image().is_unverified(PARTITION, BrokerId(1)));
+    cluster.send_heartbeat(1).unwrap();
+    assert_eq!(cluster.leader(), Some(1));
+    cluster.fence(&[1]);
+    cluster.send_heartbeat(2).unwrap();
+    cluster.send_heartbeat(3).unwrap();
+    assert_eq!(cluster.elect(UNCLEAN), ErrorCode::None);
+    assert_eq!(cluster.leader(), Some(2));
+}
