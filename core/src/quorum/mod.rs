@@ -47,6 +47,7 @@ mod log;
 mod message;
 mod random;
 mod reconfiguration;
+pub mod recovery_source;
 mod scan;
 mod superseding;
 mod voters;

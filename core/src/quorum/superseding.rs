@@ -60,7 +60,7 @@ pub fn recovery_epoch(known_epoch: LeaderEpoch, survivor: BrokerId) -> Option<Le
 
 /// Returns whether two epochs belong to separate recoveries of the same lost quorum. Does not detect two
 /// recoveries for which `recovery_slot` selected the same epoch range.
-fn are_rivals(epoch: LeaderEpoch, other: LeaderEpoch) -> bool {
+pub(super) fn are_rivals(epoch: LeaderEpoch, other: LeaderEpoch) -> bool {
     let generation = epoch.0 / GENERATION_EPOCHS;
     let is_same_generation = generation > 0 && generation == other.0 / GENERATION_EPOCHS;
     is_same_generation && has_recovery_between(epoch.min(other), epoch.max(other))

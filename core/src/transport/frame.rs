@@ -70,11 +70,13 @@ pub enum FrameKind {
     Backup = 14,
     /// A request between the HTTP servers of two nodes, or its reply.
     Call = 15,
+    /// A request of `recover-quorum` for a running node's copy of the metadata, or its reply.
+    MetadataCopy = 16,
 }
 
 impl FrameKind {
     /// All frame kinds that reach a handler: every kind except `Link`.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::Quorum,
         Self::ReplicaFetch,
         Self::ReplicaFetchReply,
@@ -90,6 +92,7 @@ impl FrameKind {
         Self::Mirror,
         Self::Backup,
         Self::Call,
+        Self::MetadataCopy,
     ];
 
     /// Converts a wire code to a frame kind. Returns `None` if this build does not know the code.
@@ -111,6 +114,7 @@ impl FrameKind {
             13 => Self::Mirror,
             14 => Self::Backup,
             15 => Self::Call,
+            16 => Self::MetadataCopy,
             _ => return None,
         })
     }
@@ -139,6 +143,7 @@ impl FrameKind {
             Self::Mirror => "mirror",
             Self::Backup => "backup",
             Self::Call => "call",
+            Self::MetadataCopy => "metadata_copy",
         }
     }
 }

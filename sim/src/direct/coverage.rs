@@ -188,7 +188,7 @@ const EXEMPT_GUARDS: &[ExemptionGroup] = &[
     ("wall clocks jump only in scenarios that request it", &[Guard::ClockJumpWaits]),
     (
         "only the full-node driver recovers a lost quorum",
-        &[Guard::QuorumLogNotSuperseded, Guard::QuorumRivalRefused],
+        &[Guard::QuorumLogNotSuperseded, Guard::QuorumRivalRefused, Guard::RecoverySourceNewest],
     ),
     ("with three voters, one vote besides the candidate's own is a majority", &[Guard::QuorumMajority]),
     (

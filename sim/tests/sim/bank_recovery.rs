@@ -17,3 +17,8 @@ fn detects_one_recovered_quorum_following_its_rival() {
 fn detects_node_of_another_cluster_being_admitted() {
     found_by("PeerClusterId", &scenario_plan("quorum-lost-with-most-disks"), &["O89"]);
 }
+
+#[test]
+fn detects_recovery_that_ignores_newer_metadata() {
+    found_by("RecoverySourceNewest", &scenario_plan("quorum-recovered-from-a-stale-broker"), &["O99"]);
+}

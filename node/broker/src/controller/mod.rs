@@ -23,7 +23,7 @@
 //! - `disk_worker`: the quorum's own syncs
 //! - `bootstrap`: the voters of a new cluster
 //! - `repair`: handling of damaged metadata
-//! - `rescue` and `rescue_command`: recovery of a lost quorum
+//! - `rescue`, `rescue_command` and `metadata_copy`: recovery of a lost quorum
 
 mod bootstrap;
 mod continuity;
@@ -32,11 +32,11 @@ mod error;
 mod event_log;
 mod files;
 mod inputs;
+mod metadata_copy;
 mod recovery;
 mod repair;
 pub mod rescue;
 pub mod rescue_command;
-mod running_voters;
 mod salvage;
 mod snapshot;
 mod snapshot_check;
@@ -132,6 +132,7 @@ pub struct ControllerCell {
     leader: AtomicI32,
     history_boundary: HistoryBoundary,
     is_checking_snapshot: AtomicBool,
+    copy_server: Arc<metadata_copy::MetadataCopyServer>,
 }
 
 impl fmt::Debug for ControllerCell {
@@ -287,6 +288,7 @@ impl StartingController {
             leader: AtomicI32::new(leader_of(&self.state)),
             history_boundary: HistoryBoundary::default(),
             is_checking_snapshot: AtomicBool::new(false),
+            copy_server: metadata_copy::MetadataCopyServer::new(weak_self.clone()),
             cell: CellLock::new(self.state),
         })
     }
@@ -306,6 +308,8 @@ impl ControllerCell {
         }
         let weak_self: Weak<Self> = self.weak_self.clone();
         self.shell.peers.register_handler(FrameKind::Quorum, weak_self.clone());
+        let copy_server = Arc::downgrade(&self.copy_server);
+        self.shell.peers.register_handler(FrameKind::MetadataCopy, copy_server);
         self.shell.peers.watch_links(weak_self.clone());
         let voters = self.cell.lock().map(|state| state.cell.quorum().voters().clone()).unwrap_or_default();
         self.register_voter_addresses(&voters);

@@ -5,11 +5,9 @@
 //! voter. The next startup resets the log to that snapshot, as it does for a fetched snapshot. An interruption
 //! therefore leaves either the old quorum or the new one.
 
-use super::bootstrap::to_peer_address;
 use super::salvage::{self, SalvagedMetadata};
 use super::vote_file::{self, VoteState};
-use super::{InitialController, MetadataError, recovery, repair, snapshot};
-use crate::registration::peer_address;
+use super::{InitialController, MetadataError, continuity, recovery, repair, snapshot};
 use crate::start::features::FINALIZED;
 use crate::storage::disk::{Disk, OpenMode};
 use crate::storage::log::{DataDir, LogError, METADATA_FILE, dir_name};
@@ -17,11 +15,10 @@ use highwater_core::cell::quorum::SnapshotToWrite;
 use highwater_core::ids::{BrokerId, Offset, TopicPartition};
 use highwater_core::metadata::rescue::{LocalPartitionLog, RescuedMetadata, SurvivingNode};
 use highwater_core::metadata::{Controller, METADATA_TOPIC, MetadataImage};
+use highwater_core::quorum::recovery_source::MetadataSummary;
 use highwater_core::quorum::{Lineage, ReplicaKey, SnapshotId, Voter, VoterSet, recovery_epoch};
-use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
-use highwater_core::transport::{PEER_LISTENER, PeerAddress};
-use std::io;
+use highwater_core::transport::PEER_LISTENER;
 use std::path::{Path, PathBuf};
 
 /// The reason why a quorum cannot be recovered from a data directory.
@@ -56,8 +53,8 @@ impl From<LogError> for RescueError {
 pub struct RescuePlan {
     /// The surviving node's identity in the quorum.
     pub me: ReplicaKey,
-    /// The other voters of the lost quorum, with their peer addresses if known.
-    pub other_voters: SortedMap<BrokerId, Option<PeerAddress>>,
+    /// The other voters of the lost quorum.
+    pub other_voters: Vec<BrokerId>,
     /// The end offset of the metadata in this directory. Recovering from the survivor with the highest offset
     /// loses the least.
     pub known_end: Offset,
@@ -69,7 +66,7 @@ pub struct RescuePlan {
     pub damaged: Option<PathBuf>,
     /// The metadata for the new quorum.
     pub rescued: RescuedMetadata,
-    /// Whether no recovery is needed, because the node is already the only voter and its metadata are intact.
+    /// Whether no recovery is needed, because the node is already the only voter and its metadata are intact and the newest.
     pub is_unnecessary: bool,
     snapshot: SnapshotId,
     voters: VoterSet,
@@ -77,21 +74,65 @@ pub struct RescuePlan {
     now: Timestamp,
 }
 
-impl RescuePlan {
-    /// Reads a stopped node's data directory and plans how to make the node the only voter of a new quorum.
+/// The metadata and the vote in a stopped node's data directory.
+#[derive(Debug)]
+pub(super) struct LocalMetadata {
+    me: ReplicaKey,
+    vote: VoteState,
+    copy: SalvagedMetadata,
+}
+
+impl LocalMetadata {
     /// Changes the directory no more than a normal startup would, which truncates a torn batch.
-    pub fn plan(data_dir: &DataDir, id: BrokerId, now: Timestamp) -> Result<Self, RescueError> {
-        let vote = match vote_file::read(&*data_dir.context().disk, data_dir.path()) {
+    pub(super) fn read(data_dir: &DataDir, id: BrokerId, now: Timestamp) -> Result<Self, RescueError> {
+        let paths = recovery::QuorumPaths {
+            disk: data_dir.context().disk.clone(),
+            data_dir: data_dir.path().to_owned(),
+            log_dir: repair::log_dir(data_dir.path()),
+        };
+        let vote = match vote_file::read(&*paths.disk, &paths.data_dir) {
             Err(error) if !vote_file::is_damage(&error) => return Err(MetadataError::Vote(error).into()),
             read => read.ok().flatten().unwrap_or_default(),
         };
         let me = ReplicaKey { id, directory_id: vote.replica.unwrap_or(data_dir.directory_id()) };
-        let mut salvaged = longest_copy(data_dir, now)?;
-        let known_end = salvaged.image.offset();
-        let has_no_metadata = salvaged.image.cluster_id().is_none();
-        if has_no_metadata {
-            salvaged.damaged.get_or_insert_with(|| repair::log_dir(data_dir.path()));
+        let mut copy = salvage::longest_copy(data_dir)?;
+        let end = copy.image.offset();
+        let stored_end = continuity::read_committed_point(&paths).map_or(Offset::ZERO, |point| point.end);
+        let is_sole_voter = copy.voters.keys().eq([me]);
+        copy.committed =
+            if is_sole_voter { end } else { copy.committed.max(vote.committed).max(stored_end).min(end) };
+        // Files that are individually readable may still be incomplete or contradict each other.
+        if copy.damaged.is_none()
+            && (recovery::is_damaged(data_dir, now)? || copy.image.cluster_id().is_none())
+        {
+            copy.damaged = Some(paths.log_dir);
         }
+        Ok(Self { me, vote, copy })
+    }
+
+    pub(super) fn summary(&self, data_dir: &DataDir) -> MetadataSummary {
+        summarize(data_dir, &self.copy, self.me.id)
+    }
+}
+
+impl RescuePlan {
+    /// Plans how to make a stopped node the only voter of a new quorum. The quorum starts from `newer`, the metadata
+    /// of another node, if there are any.
+    pub(super) fn plan(
+        data_dir: &DataDir,
+        local: LocalMetadata,
+        newer: Option<SalvagedMetadata>,
+        now: Timestamp,
+    ) -> Result<Self, RescueError> {
+        let LocalMetadata { me, vote, copy } = local;
+        let id = me.id;
+        let known_end = copy.image.offset();
+        let changed_at = copy.changed_at;
+        let damaged = copy.damaged.clone();
+        let is_local_usable = damaged.is_none() && newer.is_none();
+        let mut salvaged = newer.unwrap_or(copy);
+        let has_no_metadata = salvaged.image.cluster_id().is_none();
+        // A local log must not override another node's metadata, in which its topic may have been deleted or recreated.
         let logs = if salvaged.damaged.is_some() { local_partitions(data_dir)? } else { Vec::new() };
         if has_no_metadata {
             let cluster_id = data_dir.cluster_id().ok_or(RescueError::Empty)?;
@@ -101,10 +142,10 @@ impl RescuePlan {
             let bootstrap_plan = Controller::new(salvaged.image.clone()).plan_cluster(&cluster_id, FINALIZED);
             salvaged.image = salvaged.image.replayed(&bootstrap_plan.records);
         }
-        let other_voters = other_voters(data_dir, &salvaged, id);
-        let lost_voters: Vec<BrokerId> = other_voters.keys().copied().collect();
+        let mut other_voters = summarize(data_dir, &salvaged, id).voters;
+        other_voters.retain(|voter| *voter != id);
         let history_lost_at = has_no_metadata.then_some(now);
-        let survivor = SurvivingNode { id, lost_voters: &lost_voters, logs: &logs, history_lost_at };
+        let survivor = SurvivingNode { id, lost_voters: &other_voters, logs: &logs, history_lost_at };
         let epoch = recovery_epoch(salvaged.last_epoch.max(vote.vote.epoch), id);
         let epoch = epoch.ok_or(RescueError::NoEpochLeft)?;
         let rescued = survivor.rescue(&salvaged.image);
@@ -114,11 +155,11 @@ impl RescuePlan {
             me,
             other_voters,
             known_end,
-            changed_at: salvaged.changed_at,
-            is_unnecessary: is_sole && salvaged.damaged.is_none(),
+            changed_at,
+            is_unnecessary: is_sole && is_local_usable,
             snapshot: SnapshotId { end: rescued.image.offset(), epoch },
             voters: VoterSet::new([(id, as_voter(&salvaged, me))]),
-            damaged: salvaged.damaged,
+            damaged,
             rescued,
             vote,
             now,
@@ -168,27 +209,6 @@ fn sync_topic_id(disk: &dyn Disk, log_dir: &Path) -> Result<(), LogError> {
     })
 }
 
-/// Returns the copy of the metadata in `data_dir` whose intact part reaches the highest offset. The candidates
-/// are the current metadata log and the damaged logs that earlier startups renamed to `metadata.N-damaged`. A
-/// renamed log can be the longest if the node never finished fetching its replacement.
-fn longest_copy(data_dir: &DataDir, now: Timestamp) -> Result<SalvagedMetadata, MetadataError> {
-    let (disk, path) = (&*data_dir.context().disk, data_dir.path());
-    let mut longest = salvage::read_metadata(disk, &repair::log_dir(path))?;
-    // Files that are individually readable may still be incomplete or contradict each other.
-    if longest.damaged.is_none() && recovery::is_damaged(data_dir, now)? {
-        longest.damaged = Some(repair::log_dir(path));
-    }
-    let list_error = |source: io::Error| LogError::Io { what: "list", path: path.to_owned(), source };
-    for dir in repair::damaged_logs(disk, path).map_err(list_error)? {
-        let mut copy = salvage::read_metadata(disk, &dir)?;
-        if copy.image.offset() > longest.image.offset() {
-            copy.damaged.get_or_insert(dir);
-            longest = copy;
-        }
-    }
-    Ok(longest)
-}
-
 fn local_partitions(data_dir: &DataDir) -> Result<Vec<LocalPartitionLog>, LogError> {
     let mut partitions = Vec::new();
     for log_dir in data_dir.logs()?.into_iter().filter(|log_dir| log_dir.topic != METADATA_TOPIC) {
@@ -202,26 +222,18 @@ fn local_partitions(data_dir: &DataDir) -> Result<Vec<LocalPartitionLog>, LogErr
     Ok(partitions)
 }
 
-/// Returns the lost quorum's voters other than `me`, with their addresses if known. If the salvaged metadata
-/// name no voters, uses the controllers with which the directory was formatted.
-fn other_voters(
-    data_dir: &DataDir,
-    salvaged: &SalvagedMetadata,
-    me: BrokerId,
-) -> SortedMap<BrokerId, Option<PeerAddress>> {
-    let mut voters = SortedMap::new();
-    for (id, voter) in salvaged.voters.iter() {
-        let registered = || salvaged.image.broker(id).and_then(|broker| peer_address(broker));
-        voters.insert(id, voter.endpoints.first().map(to_peer_address).or_else(registered));
-    }
-    if voters.is_empty() {
+/// Describes `copy`. If it names no voters, uses the controllers with which the directory was formatted.
+fn summarize(data_dir: &DataDir, copy: &SalvagedMetadata, me: BrokerId) -> MetadataSummary {
+    let mut summary = copy.summary(me);
+    if summary.voters.is_empty() {
         let configured = InitialController::split(data_dir.initial_controllers().unwrap_or_default());
         for controller in configured.unwrap_or_default() {
-            voters.insert(controller.id, Some(controller.address()));
+            summary.voters.push(controller.id);
+            summary.nodes.push((controller.id, Some(controller.address())));
         }
+        summary.voters.sort_unstable();
     }
-    voters.remove(&me);
-    voters
+    summary
 }
 
 fn as_voter(salvaged: &SalvagedMetadata, me: ReplicaKey) -> Voter {

@@ -1,15 +1,18 @@
-//! Reads the intact part of a stopped node's logs directly from their files. Writes nothing, and stops at
+//! Reads the intact part of a node's logs directly from their files. Writes nothing, and stops at
 //! damage without returning an error.
 
-use super::{MetadataError, snapshot};
+use super::bootstrap::to_peer_address;
+use super::{MetadataError, repair, snapshot};
+use crate::registration::peer_address;
 use crate::storage::disk::{Disk, OpenMode, read_all, read_exact_at};
-use crate::storage::log::LogError;
+use crate::storage::log::{DataDir, LogError};
 use bytes::Bytes;
 use highwater_core::batch::{BatchHeader, HEADER_BYTES};
 use highwater_core::cell::quorum::decode_records;
-use highwater_core::ids::{LeaderEpoch, Offset};
+use highwater_core::ids::{BrokerId, LeaderEpoch, Offset};
 use highwater_core::metadata::MetadataImage;
-use highwater_core::quorum::{ControlRecord, LogBatch, VoterSet, control_records};
+use highwater_core::quorum::recovery_source::MetadataSummary;
+use highwater_core::quorum::{ControlRecord, Lineage, LogBatch, SnapshotId, VoterSet, control_records};
 use highwater_core::time::Timestamp;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -24,6 +27,9 @@ pub(super) struct SalvagedMetadata {
     pub(super) image: MetadataImage,
     pub(super) voters: VoterSet,
     pub(super) last_epoch: LeaderEpoch,
+    pub(super) lineage: Lineage,
+    /// The end of the records that are known to be committed, which include those of the snapshot.
+    pub(super) committed: Offset,
     /// The timestamp of the last replayed metadata batch; `None` if no batch was replayed.
     pub(super) changed_at: Option<Timestamp>,
     /// The segment at which reading stopped because of damage or a gap, a segment with a damaged epoch, or an
@@ -31,13 +37,33 @@ pub(super) struct SalvagedMetadata {
     pub(super) damaged: Option<PathBuf>,
 }
 
+/// Returns the copy of the metadata in `data_dir` whose intact part reaches the highest offset. The candidates
+/// are the current metadata log and the damaged logs that earlier startups renamed to `metadata.N-damaged`. A
+/// renamed log can be the longest if the node never finished fetching its replacement.
+pub(super) fn longest_copy(data_dir: &DataDir) -> Result<SalvagedMetadata, MetadataError> {
+    let disk = &*data_dir.context().disk;
+    let path = data_dir.path();
+    let mut longest = read_metadata(disk, &repair::log_dir(path))?;
+    let list_error = |source: io::Error| LogError::Io { what: "list", path: path.to_owned(), source };
+    for dir in repair::damaged_logs(disk, path).map_err(list_error)? {
+        let mut copy = read_metadata(disk, &dir)?;
+        if copy.image.offset() > longest.image.offset() {
+            copy.damaged.get_or_insert(dir);
+            longest = copy;
+        }
+    }
+    Ok(longest)
+}
+
 /// Reads the newest intact snapshot in `dir`, and replays the batches after it up to the first damage, which
 /// the result reports. Fails if `dir` cannot be listed or an intact batch cannot be decoded.
-pub(super) fn read_metadata(disk: &dyn Disk, dir: &Path) -> Result<SalvagedMetadata, MetadataError> {
+fn read_metadata(disk: &dyn Disk, dir: &Path) -> Result<SalvagedMetadata, MetadataError> {
     let mut salvaged = SalvagedMetadata {
         image: MetadataImage::default(),
         voters: VoterSet::default(),
         last_epoch: LeaderEpoch::NONE,
+        lineage: Lineage::default(),
+        committed: Offset::ZERO,
         changed_at: None,
         damaged: None,
     };
@@ -48,9 +74,7 @@ pub(super) fn read_metadata(disk: &dyn Disk, dir: &Path) -> Result<SalvagedMetad
         let loaded = snapshot::read(disk, &path, id);
         newest_snapshot.get_or_insert((id.end, path));
         if let Ok(loaded) = loaded {
-            salvaged.image = loaded.image;
-            salvaged.voters = loaded.voters.unwrap_or_default();
-            salvaged.last_epoch = id.epoch;
+            salvaged = SalvagedMetadata::from_snapshot(id, loaded);
             break;
         }
     }
@@ -76,6 +100,32 @@ pub(super) fn read_metadata(disk: &dyn Disk, dir: &Path) -> Result<SalvagedMetad
 }
 
 impl SalvagedMetadata {
+    pub(super) fn from_snapshot(id: SnapshotId, loaded: snapshot::LoadedSnapshot) -> Self {
+        Self {
+            image: loaded.image,
+            voters: loaded.voters.unwrap_or_default(),
+            last_epoch: id.epoch,
+            lineage: loaded.lineage,
+            committed: id.end,
+            changed_at: None,
+            damaged: None,
+        }
+    }
+
+    /// Describes this copy, which belongs to node `owner`.
+    pub(super) fn summary(&self, owner: BrokerId) -> MetadataSummary {
+        let voters = self.voters.iter().map(|(id, voter)| (id, voter.endpoints.first().map(to_peer_address)));
+        let brokers = self.image.brokers().map(|(id, broker)| (id, peer_address(broker)));
+        MetadataSummary {
+            lineage: self.lineage.clone(),
+            committed: self.committed,
+            is_damaged: self.damaged.is_some(),
+            is_broker: self.image.broker(owner).is_some(),
+            voters: self.voters.iter().map(|(id, _)| id).collect(),
+            nodes: voters.chain(brokers).collect(),
+        }
+    }
+
     /// Applies a segment's batches to the salvaged metadata image, skipping those that it already covers.
     /// Returns `false` if it stopped at an offset gap or at damage.
     fn replay_segment(&mut self, path: &Path, bytes: &Bytes) -> Result<bool, MetadataError> {
@@ -101,6 +151,7 @@ impl SalvagedMetadata {
 
     fn replay_batch(&mut self, batch: &LogBatch) -> Result<(), MetadataError> {
         let header = &batch.header;
+        self.lineage.observe(header);
         self.changed_at = Some(header.max_timestamp);
         self.last_epoch = self.last_epoch.max(header.leader_epoch);
         if !header.attributes.is_control() {

@@ -82,7 +82,7 @@ pub(super) fn write(
     replace_file(disk, &path(dir, snapshot.id), &encode(snapshot, now))
 }
 
-fn encode(snapshot: &SnapshotToWrite, now: Timestamp) -> Vec<u8> {
+pub(super) fn encode(snapshot: &SnapshotToWrite, now: Timestamp) -> Vec<u8> {
     let SnapshotToWrite { id, image, voters, lineage } = snapshot;
     let mut bytes = Vec::new();
     let mut next = Offset::ZERO;
@@ -114,7 +114,7 @@ pub(super) fn read(disk: &dyn Disk, path: &Path, id: SnapshotId) -> io::Result<L
         .map_err(|cause| io::Error::new(io::ErrorKind::InvalidData, format!("{}: {cause}", path.display())))
 }
 
-fn decode(bytes: Bytes, id: SnapshotId) -> Result<LoadedSnapshot, String> {
+pub(super) fn decode(bytes: Bytes, id: SnapshotId) -> Result<LoadedSnapshot, String> {
     let mut records = Vec::new();
     let mut voters = None;
     let mut lineage = Lineage::unknown_before(id);

@@ -2,7 +2,9 @@
 
 use super::partitions::ids;
 use clap::Args;
-use highwater_broker::controller::rescue_command::{RescueCommand, RescueMode, RescueReport, owner_of};
+use highwater_broker::controller::rescue_command::{
+    OtherNode, RescueCommand, RescueMode, RescueReport, owner_of,
+};
 use highwater_broker::runtime::clock::Clock;
 use highwater_broker::storage::disk::RealDisk;
 use highwater_cli_common::Output;
@@ -11,6 +13,7 @@ use highwater_cli_common::output::note;
 use highwater_cli_common::waiting::format_name_list;
 use highwater_client::TcpDial;
 use highwater_core::ids::DirectoryId;
+use highwater_core::quorum::recovery_source::{CopyStatus, RecoveryObstacle, UnknownCause};
 use highwater_report::random::random;
 use highwater_report::{CliError, datetime};
 use serde::Serialize;
@@ -23,11 +26,12 @@ use std::sync::Arc;
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   highwater cluster recover-quorum --data-dir /data/highwater
-      on each node that has survived, after you have stopped it: shows how much it knows, and what may be lost
+      on each voter that has survived, after you have stopped it: shows how much it knows, and what may be lost
   highwater cluster recover-quorum --data-dir /data/highwater --execute
       on the one that knows most: it becomes the only voter. Start it first, and then the other nodes
 
-Use it only if most voters are gone for good, or if the only copy of the metadata is damaged. The former voters get their \
+Use it only if most voters are gone for good, or if the only copy of the metadata is damaged. Leave the brokers that do not vote \
+running: the command fetches their metadata if those are newer. The former voters get their \
 votes back when they have caught up, with an empty disk or with their old one.")]
 pub(in crate::cli) struct RecoverQuorumArgs {
     /// The data directory of a stopped node
@@ -36,7 +40,7 @@ pub(in crate::cli) struct RecoverQuorumArgs {
     /// Accept the loss, and make this node the only voter
     #[arg(long)]
     execute: bool,
-    /// Go on although a program answers at the address of another voter
+    /// Go on although a program answers at the address of another voter, or a running node has metadata that would be lost or cannot be read
     #[arg(long, requires = "execute")]
     force: bool,
 }
@@ -55,12 +59,56 @@ struct Recovery {
     last_change: Option<String>,
     /// The file at which its metadata are damaged; `null` if they are whole.
     damaged: Option<String>,
+    /// The metadata of a running node from which the recovery starts; `null` if no node has sent newer ones.
+    newer_metadata: Option<NewerMetadataView>,
+    other_nodes: Vec<OtherNodeView>,
     other_voters: Vec<i32>,
     topics: usize,
     /// Topics that the damaged metadata did not know.
     rebuilt_topics: Vec<String>,
     /// Partitions that this node cannot lead, as `TOPIC:PARTITION`.
     partitions_waiting: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct NewerMetadataView {
+    node: i32,
+    metadata_end_offset: i64,
+    last_change: Option<String>,
+}
+
+#[derive(Serialize)]
+struct OtherNodeView {
+    node: i32,
+    /// `covered`, `diverged` or `unknown`.
+    metadata: &'static str,
+    metadata_end_offset: Option<i64>,
+    description: String,
+}
+
+impl OtherNodeView {
+    fn new(node: &OtherNode) -> Self {
+        let (metadata, end, consequence) = match node.status {
+            CopyStatus::Covered { end } => ("covered", Some(end.0), ""),
+            CopyStatus::Diverged { end } => (
+                "diverged",
+                Some(end.0),
+                ": they belong to another history, as after a wipe or a rollback, and the recovery discards them",
+            ),
+            CopyStatus::Unknown(_) if node.obstacle == Some(RecoveryObstacle::Unreadable) => (
+                "unknown",
+                None,
+                ": it cannot be asked, so its metadata are unknown and may be newer. To compare them, stop it and run this command there",
+            ),
+            CopyStatus::Unknown(_) => ("unknown", None, ": its metadata are unknown, and may be newer"),
+        };
+        Self {
+            node: node.id.0,
+            metadata,
+            metadata_end_offset: end,
+            description: format!("{node}{consequence}"),
+        }
+    }
 }
 
 /// Shows what a recovery from this directory costs, and with `--execute` does it.
@@ -82,13 +130,16 @@ pub(super) fn run(args: &RecoverQuorumArgs, output: Output) -> Result<(), CliErr
             dial: TcpDial::default(),
             clock: Clock::start(),
             directory_id_if_missing: DirectoryId(random()?),
-            incarnation: random()?,
         };
-        let outcome = command.run(|id, address| {
-            note(format!("node {id} cannot be reached at {address}: make sure that it does not run"));
-        });
-        outcome.await.map_err(CliError::new)
+        command.run().await.map_err(CliError::new)
     })?;
+    for node in &report.other_nodes {
+        if node.status == CopyStatus::Unknown(UnknownCause::Unreachable)
+            && report.other_voters.contains(&node.id)
+        {
+            note(format!("{node}: make sure that it does not run"));
+        }
+    }
     output.print(&Recovery::from_report(&args.data_dir, report), human)
 }
 
@@ -118,6 +169,12 @@ impl Recovery {
             metadata_end_offset: report.metadata_end.0,
             last_change: report.changed_at.map(datetime::format),
             damaged: report.damaged.map(|path| path.display().to_string()),
+            newer_metadata: report.newer.map(|newer| NewerMetadataView {
+                node: newer.node.0,
+                metadata_end_offset: newer.end.0,
+                last_change: newer.changed_at.map(datetime::format),
+            }),
+            other_nodes: report.other_nodes.iter().map(OtherNodeView::new).collect(),
             other_voters: report.other_voters.iter().map(|id| id.0).collect(),
             topics: report.topic_count,
             rebuilt_topics: report.rebuilt_topics,
@@ -128,15 +185,17 @@ impl Recovery {
     /// What may be lost, a sentence each.
     fn losses(&self) -> Vec<String> {
         let node = self.node;
-        let later = match &self.last_change {
+        let newer = self.newer_metadata.as_ref();
+        let end = newer.map_or(self.metadata_end_offset, |newer| newer.metadata_end_offset);
+        let later = match newer.map_or(&self.last_change, |newer| &newer.last_change) {
             Some(time) => format!("after {time}"),
-            None => format!("after offset {}", self.metadata_end_offset),
+            None => format!("after offset {end}"),
         };
-        let mut losses = vec![match self.metadata_end_offset {
+        let mut losses = vec![match end {
             0 => "All settings, users, ACLs, quotas and mirrors, and what tiered topics have only in the object store.".to_owned(),
             _ => format!("Changes of the metadata {later}: topics, settings, users, ACLs, moves, and uploads to an object store."),
         }];
-        if self.metadata_end_offset > 0 {
+        if end > 0 {
             losses.push("Records that only a later, longer retention has kept: the earlier one deletes them at the start.".to_owned());
         }
         if !self.other_voters.is_empty() {
@@ -171,10 +230,20 @@ fn human(recovery: &Recovery) -> String {
         );
     }
     let cluster = recovery.cluster_id.as_deref().unwrap_or("unknown");
-    let mut out =
-        format!("node {node} of cluster {cluster} has the metadata up to offset {end}; topics: {topics}\n");
+    let mut out = format!("node {node} of cluster {cluster} has the metadata up to offset {end}");
+    if let Some(NewerMetadataView { node, metadata_end_offset: end, .. }) = &recovery.newer_metadata {
+        let _ =
+            write!(out, "\nthe recovery starts from the newer metadata of node {node}, up to offset {end}");
+    }
+    let _ = writeln!(out, "; topics: {topics}");
     if let Some(damaged) = &recovery.damaged {
         let _ = writeln!(out, "its metadata are damaged: {damaged}");
+    }
+    if !recovery.other_nodes.is_empty() {
+        out.push_str("\nOther nodes:\n");
+    }
+    for other in &recovery.other_nodes {
+        let _ = writeln!(out, "  - {}", other.description);
     }
     out.push_str("\nWhat may be lost:\n");
     for loss in recovery.losses() {
@@ -184,7 +253,8 @@ fn human(recovery: &Recovery) -> String {
     if !recovery.executed {
         let _ = writeln!(
             out,
-            "Nothing was changed. If several nodes have survived, choose the one with the largest offset. To accept the loss, run \
+            "Nothing was changed. If a node with unknown metadata has survived, run this command there too, and choose the \
+             node with the largest offset. To accept the loss, run \
              `highwater cluster recover-quorum --data-dir {data_dir} --execute`"
         );
         return out;

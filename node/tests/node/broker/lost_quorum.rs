@@ -161,6 +161,32 @@ fn a_lost_quorum_is_recovered_from_the_survivor() {
 }
 
 #[test]
+fn a_recovery_starts_from_the_newer_metadata_of_a_running_broker() {
+    let cluster = Three::new();
+    let [one, two, three] = cluster.start([1, 2, 3]);
+    let controllers =
+        Vec::from_iter((1..).zip(&cluster.peers).map(|(id, peer)| format!("{id}@{peer}"))).join(",");
+    let four = Serve::at(&cluster.dir(4))
+        .args(["--node-id", "4", "--peer-listen", "127.0.0.1:0", "--initial-controllers", &controllers])
+        .set("process.roles=broker")
+        .start();
+    // Node 1 learns of this topic after it has learned of broker 4.
+    done(&one, &["topic", "create", "known", "--partitions", "1"]);
+    one.stop_cleanly();
+    until(&two, &["topic", "create", "missed", "--partitions", "1", "--replication-factor", "1"], |_| true);
+    done(&two, &["cluster", "reassign", "missed", "--to", "4"]);
+    write(&four, "missed", "kept");
+    two.kill();
+    three.kill();
+
+    let report = recover(&cluster.dir(1), &["--execute"]).unwrap();
+    assert!(report.contains("starts from the newer metadata of node 4"), "{report}");
+    assert_eq!(report.matches("its metadata are unknown").count(), 2, "{report}");
+    let [one] = cluster.start([1]);
+    has_records(&one, "missed", "kept\n");
+}
+
+#[test]
 fn a_voter_that_is_gone_for_good_is_not_waited_for_after_its_removal() {
     let cluster = Three::new();
     cluster.start([1, 2, 3]).into_iter().for_each(Broker::kill);

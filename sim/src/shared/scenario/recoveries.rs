@@ -42,8 +42,7 @@ pub enum RecoveryKind {
     RolledBackVoters,
     /// All nodes lose their metadata, and the operator adopts the brokers' logs.
     AdoptedLogs,
-    /// The operator recovers the quorum from a broker although another broker runs with newer metadata. A known
-    /// failure.
+    /// The operator recovers the quorum from a broker although another broker runs with newer metadata.
     StaleRecovery,
 }
 
@@ -60,6 +59,7 @@ impl RecoveryKind {
         Self::RivalRecoveries,
         Self::RefusedRecovery,
         Self::LostController,
+        Self::StaleRecovery,
         Self::GrowingQuorum,
         Self::DecommissionedController,
         Self::WipedController,

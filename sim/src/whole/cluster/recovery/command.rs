@@ -14,8 +14,11 @@ use highwater_broker::controller::rescue_command::{
     RescueCommand, RescueCommandError, RescueMode, RescueReport,
 };
 use highwater_broker::storage::disk::Disk;
+use highwater_client::Dial;
 use highwater_core::batch::crc32c;
 use highwater_core::ids::{BrokerId, DirectoryId, Offset};
+use highwater_core::quorum::recovery_source::{CopyStatus, UnknownCause};
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -26,8 +29,20 @@ const TAIL_RECORDS: i64 = 8;
 #[derive(Debug)]
 pub(super) struct CommandOutcome {
     pub(super) result: Result<RescueReport, RescueCommandError>,
-    /// The voters about which the command has warned, because their hosts do not respond.
+    /// The nodes that the report lists as unknown because their hosts do not respond.
     pub(super) unreachable: Vec<BrokerId>,
+}
+
+/// The network of one run of the command. Without a dialer, all other nodes appear to be stopped.
+#[derive(Clone, Debug)]
+struct CommandDial(Option<SimDial>);
+
+impl Dial for CommandDial {
+    type Stream = <SimDial as Dial>::Stream;
+
+    async fn dial(&self, host: &str, port: u16) -> io::Result<Self::Stream> {
+        self.0.as_ref().ok_or(io::ErrorKind::ConnectionRefused)?.dial(host, port).await
+    }
 }
 
 impl RecoveryRun<'_> {
@@ -75,26 +90,25 @@ impl RecoveryRun<'_> {
         Survivor { id, data_dir, metadata }
     }
 
-    /// Runs `recover-quorum` on `disk`, with the network of the machine at `index`.
-    pub(super) async fn run_command(
-        &mut self,
-        index: usize,
-        disk: &SimDisk,
-        mode: RescueMode,
-    ) -> CommandOutcome {
+    /// Runs `recover-quorum` on `disk`, with the network of the machine at `index`. A forced run reaches no other node,
+    /// because the audits use that mode on copies of disks while the cluster continues.
+    pub(super) async fn run_command(&self, index: usize, disk: &SimDisk, mode: RescueMode) -> CommandOutcome {
         let world = &self.cluster.world;
+        let dial = SimDial { faults: world.net.clone(), local_ip: self.cluster.ip(index), disk: None };
         let command = RescueCommand {
             disk: Arc::new(disk.clone()),
             data_dir: DATA_DIR.into(),
             mode,
-            dial: SimDial { faults: world.net.clone(), local_ip: self.cluster.ip(index), disk: None },
+            dial: CommandDial((mode != RescueMode::Force).then_some(dial)),
             clock: world.fast_forward.clock(),
             directory_id_if_missing: DirectoryId::UNKNOWN,
-            incarnation: u128::from(self.rng.next_u64()).to_be_bytes(),
         };
         let task = self.clients.spawn(async move {
-            let mut unreachable = Vec::new();
-            let result = command.run(|id, _| unreachable.push(id)).await;
+            let result = command.run().await;
+            let nodes = result.iter().flat_map(|report| &report.other_nodes);
+            let unreachable =
+                nodes.filter(|node| node.status == CopyStatus::Unknown(UnknownCause::Unreachable));
+            let unreachable = unreachable.map(|node| node.id).collect();
             CommandOutcome { result, unreachable }
         });
         task.await.expect("client tasks are never cancelled, and a panic in one ends the run")
@@ -103,7 +117,7 @@ impl RecoveryRun<'_> {
     /// Runs the command, and checks that it changes none of the node's data, nor whether the node counts as
     /// cleanly shut down.
     pub(super) async fn run_without_effect(
-        &mut self,
+        &self,
         index: usize,
         disk: &SimDisk,
         mode: RescueMode,
@@ -131,7 +145,7 @@ impl RecoveryRun<'_> {
     }
 
     /// Checks a dry run on the machine at `index`. No other voter may run.
-    pub(super) async fn dry_run(&mut self, index: usize, survivor: &Survivor) -> Option<()> {
+    pub(super) async fn dry_run(&self, index: usize, survivor: &Survivor) -> Option<()> {
         let outcome = self.run_without_effect(index, &self.disk(index), RescueMode::DryRun).await?;
         let report = self.expect_success(outcome)?;
         self.record_comparison(survivor, survivor.check_report(&report, false))

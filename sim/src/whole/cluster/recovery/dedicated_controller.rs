@@ -7,7 +7,6 @@ use super::expectation::LostQuorum;
 use super::procedure::Recovery;
 use crate::whole::machine::StartOptions;
 use highwater_broker::config::Roles;
-use highwater_broker::controller::rescue_command::RescueMode;
 
 /// The index of the dedicated controller.
 pub(super) const CONTROLLER: usize = 0;
@@ -78,11 +77,22 @@ impl RecoveryRun<'_> {
         self.cluster.machines[CONTROLLER].wipe();
         self.stop_or_kill(index).await;
         let recovery = Recovery { wiped: vec![CONTROLLER], ..self.recover_intact(index, lost).await? };
+        self.complete_recovery_from_broker(&recovery, ledger).await
+    }
+
+    /// Starts the recovered broker, the other brokers unless they run, and the empty controller.
+    pub(super) async fn complete_recovery_from_broker(
+        &mut self,
+        recovery: &Recovery,
+        ledger: Ledger,
+    ) -> Option<()> {
+        let brokers = self.nodes_except(CONTROLLER);
+        let index = recovery.index;
         self.expect_refused_start(index, "and the only one").await?;
         let initial_controllers = Some(self.controllers(&[CONTROLLER]));
         self.cluster.machines[index]
             .set_start_options(StartOptions { initial_controllers, ..StartOptions::default() });
-        self.start_survivor(&recovery).await?;
+        self.start_survivor(recovery).await?;
 
         // The other brokers' logs name only the lost controller.
         for broker in &brokers {
@@ -109,25 +119,6 @@ impl RecoveryRun<'_> {
             self.image().broker(id).is_none(),
             "a dedicated controller is registered as a broker",
         )?;
-        self.expect_recovered(&recovery, ledger, &brokers).await
-    }
-
-    /// Runs the command on a broker that has missed a topic, while a broker that knows the topic runs. The command
-    /// must refuse, or recover that topic too.
-    pub(super) async fn recover_from_stale_broker(&mut self) -> Option<()> {
-        self.prepare_dedicated_controller().await?;
-        let brokers = self.nodes_except(CONTROLLER);
-        let (stale, current) = brokers.split_first()?;
-        self.kill(*stale);
-        let missed = self.create_ledger("missed", current).await?.topic.name;
-        self.kill(CONTROLLER);
-        let is_refused =
-            self.run_command(*stale, &self.disk(*stale), RescueMode::Execute).await.result.is_err();
-        let is_recovered = self.inspect(*stale, &self.disk(*stale)).metadata.image.topic(&missed).is_some();
-        self.check(
-            "O89",
-            is_refused || is_recovered,
-            "a recovery discards metadata that a running broker has",
-        )
+        self.expect_recovered(recovery, ledger, &brokers).await
     }
 }

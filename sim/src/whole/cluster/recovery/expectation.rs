@@ -125,13 +125,19 @@ impl Survivor {
             waiting_partitions.extend(waiting.map(|(index, _)| (topic.name.clone(), PartitionIndex(index))));
         }
         expect_equal("whether it reports damage", report.damaged.is_some(), self.metadata.is_damaged)?;
+        let source_end = report.newer.map_or(report.metadata_end, |newer| newer.end);
+        expect_equal("the end of the metadata", source_end, self.metadata.image.offset())?;
+        let changed_at = report.newer.map_or(report.changed_at, |newer| newer.changed_at);
+        expect_equal("the last change", changed_at, self.metadata.changed_at)?;
         let expected = RescueReport {
             node: self.id,
             cluster_id: self.data_dir.cluster_id.clone(),
             is_needed: self.needs_recovery(),
             is_executed,
-            metadata_end: self.metadata.image.offset(),
-            changed_at: self.metadata.changed_at,
+            metadata_end: report.metadata_end,
+            changed_at: report.changed_at,
+            newer: report.newer,
+            other_nodes: report.other_nodes.clone(),
             damaged: report.damaged.clone(),
             other_voters: self.other_voters(),
             topic_count: topics.len(),

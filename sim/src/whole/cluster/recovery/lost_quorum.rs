@@ -10,10 +10,11 @@ use crate::whole::cluster::{SimCluster, oracle_state};
 use crate::whole::machine::SimMachine;
 use crate::whole::store::partition_key;
 use highwater_broker::controller::rescue::RescueError;
-use highwater_broker::controller::rescue_command::{RescueCommandError, RescueMode, RunningVoter};
+use highwater_broker::controller::rescue_command::{RescueCommandError, RescueMode};
 use highwater_core::ids::Offset;
 use highwater_core::metadata::is_internal;
 use highwater_core::quorum::ReplicaKey;
+use highwater_core::quorum::recovery_source::{CopyStatus, UnknownCause};
 
 impl SimCluster {
     /// Whether a running node at one of `indexes` leads a quorum.
@@ -57,7 +58,7 @@ impl RecoveryRun<'_> {
     }
 
     /// Checks that the command refuses an empty disk, and a copy of the disk at `index`, which has no metadata.
-    pub(super) async fn expect_nothing_to_recover(&mut self, index: usize) -> Option<()> {
+    pub(super) async fn expect_nothing_to_recover(&self, index: usize) -> Option<()> {
         let empty = SimDisk::new(0);
         let result = self.run_command(index, &empty, RescueMode::Force).await.result;
         let is_refused = matches!(result, Err(RescueCommandError::NotFormatted(_))) && empty.op_count() == 0;
@@ -227,21 +228,23 @@ impl RecoveryRun<'_> {
     }
 
     /// Checks that the command refuses on the stopped node at `index`, and names all other nodes as the reason.
-    async fn expect_voters_found(&mut self, index: usize, mode: RescueMode) -> Option<()> {
+    async fn expect_voters_found(&self, index: usize, mode: RescueMode) -> Option<()> {
         let running = |other: usize| {
             let machine = &self.cluster.machines[other];
-            RunningVoter {
-                id: self.id(other),
-                address: machine.peer_address(),
-                is_identified: !machine.is_suspended(),
-            }
+            (self.id(other), machine.peer_address(), machine.is_suspended())
         };
         let expected: Vec<_> = self.nodes_except(index).into_iter().map(running).collect();
         let outcome = self.run_without_effect(index, &self.disk(index), mode).await?;
-        let is_refused =
-            matches!(&outcome.result, Err(RescueCommandError::VotersRunning(found)) if *found == expected);
+        let found: Vec<_> = match &outcome.result {
+            Err(RescueCommandError::VotersRunning(nodes)) => nodes.clone(),
+            _ => Vec::new(),
+        };
+        let unidentified = CopyStatus::Unknown(UnknownCause::Unidentified);
+        let found =
+            found.into_iter().filter_map(|node| Some((node.id, node.address?, node.status == unidentified)));
+        let is_refused = found.eq(expected.iter().cloned());
         let reason = outcome.result.as_ref().err().map(ToString::to_string).unwrap_or_default();
-        let names_all = expected.iter().all(|voter| reason.contains(&voter.address.to_string()));
+        let names_all = expected.iter().all(|(_, address, _)| reason.contains(&address.to_string()));
         self.check(
             "O89",
             is_refused && names_all,

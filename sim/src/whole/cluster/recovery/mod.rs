@@ -19,6 +19,7 @@ mod lost_history;
 mod lost_quorum;
 mod old_voters;
 mod procedure;
+mod stale_broker;
 mod starts;
 mod stored_metadata;
 mod voters;
