@@ -42,8 +42,8 @@ spec:
     metadata:
       labels: {app.kubernetes.io/name: highwater}
     spec:
-      # Leaders are handed over and logs are closed first.
-      terminationGracePeriodSeconds: 60
+      # The longest wait of the preStop hook, and two minutes to hand over leaders and close logs.
+      terminationGracePeriodSeconds: 604920
       securityContext:
         runAsNonRoot: true
         runAsUser: 65532
@@ -96,13 +96,20 @@ spec:
               containerPort: 9192
             - name: admin
               containerPort: 9644
-          # A new pod counts as started only when its replicas and its vote are back, so that the next one waits. It has a day.
+          # An update ignores the disruption budget, and can delete this pod while another is down. The hook keeps the
+          # node serving, for up to a week, until the other is back.
+          lifecycle:
+            preStop:
+              exec:
+                command: ["highwater", "health", "--config", "/etc/highwater/server.properties", "--before-stop", "604800"]
+          # A new pod counts as started only when its replicas and its vote are back, so that the next one waits. That also
+          # depends on other nodes, so this probe never gives up.
           startupProbe:
             httpGet:
               path: /syncz
               port: admin
             periodSeconds: 5
-            failureThreshold: 17280
+            failureThreshold: 2147483647
           livenessProbe:
             httpGet:
               path: /livez
@@ -110,6 +117,7 @@ spec:
             initialDelaySeconds: 10
             periodSeconds: 10
             failureThreshold: 6
+            terminationGracePeriodSeconds: 60
           readinessProbe:
             httpGet:
               path: /readyz

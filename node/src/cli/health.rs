@@ -52,6 +52,9 @@ pub(super) struct HealthArgs {
     /// Like --sync, but also fail on any risk or finding, or if they are unknown
     #[arg(long, conflicts_with = "live")]
     strict: bool,
+    /// For a hook before a stop: wait up to this long while the node serves clients and another replica or voter is missing
+    #[arg(long, value_name = "SECONDS", conflicts_with_all = ["live", "sync", "strict"])]
+    before_stop: Option<u32>,
 }
 
 #[derive(Serialize)]
@@ -73,6 +76,10 @@ pub(super) fn run(args: &HealthArgs, output: Output) -> Result<(), CliError> {
     let tls = NodeCredentials::load_admin_tls(&config)
         .map_err(CliError::usage)?
         .map(|own| own.tls.current().loopback_client());
+    if let Some(seconds) = args.before_stop {
+        let answer = block_on(wait_until_stoppable(&at, tls, Duration::from_secs(seconds.into())))?;
+        return output.print(&Health { healthy: true, answer, summary: None }, human);
+    }
     let checks_sync = args.sync || args.strict;
     let path = match (args.live, checks_sync) {
         (true, _) => "/livez",
@@ -99,6 +106,37 @@ pub(super) fn run(args: &HealthArgs, output: Output) -> Result<(), CliError> {
     }
     output.print(&health, human)?;
     if health.healthy { Ok(()) } else { Err(CliError::new(health.answer)) }
+}
+
+/// Waits until the node's partitions and the voters are in sync. A node that serves no clients need not wait,
+/// because the cluster already works without it, and a restart may be what it needs.
+async fn wait_until_stoppable(
+    at: &HostPort,
+    tls: Option<Arc<TlsContext>>,
+    wait_max: Duration,
+) -> Result<&'static str, CliError> {
+    // One slow response does not show that the node is out of service.
+    const FAILED_PROBES_MAX: u32 = 5;
+    let started_at = tokio::time::Instant::now();
+    let probe =
+        async |path: &str| tokio::time::timeout(ANSWER_MAX, ask(at, tls.clone(), path)).await.ok()?.ok();
+    let mut failed_probes = 0;
+    loop {
+        let obstacle = match probe("/syncz").await {
+            Some((200, _)) => return Ok("ok"),
+            Some((_, reason)) => reason,
+            None => format!("no node responds at {at}"),
+        };
+        let is_serving = matches!(probe("/readyz").await, Some((200, _)));
+        failed_probes = if is_serving { 0 } else { failed_probes + 1 };
+        if failed_probes == FAILED_PROBES_MAX {
+            return Ok("the node serves no clients");
+        }
+        if started_at.elapsed() >= wait_max {
+            return Err(CliError::new(obstacle.trim()));
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
+    }
 }
 
 /// Omits the reason for a failure, which goes to standard error.
