@@ -5,6 +5,12 @@
 //! ages are computed from the earlier of the two. Data that was about to expire still expires, and nothing
 //! expires because of the jump. If the wall clock stays at its new time for long enough, the node accepts that
 //! time.
+//!
+//! A node of a cluster also compares its clock with those of the other nodes ([`PeerClocks`]).
+
+mod peer_clocks;
+
+pub use peer_clocks::{ClockAgreement, PeerClocks};
 
 use crate::guard;
 use crate::time::millis;

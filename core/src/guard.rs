@@ -207,12 +207,23 @@ guards! {
     /// Checks that age-based deletion does not use a wall clock that has just jumped (oracle O1: acknowledged
     /// records are retained; oracle O15: producer state matches a replay of the log).
     ClockJumpWaits,
+    /// Checks that age-based deletion does not use a wall clock that the other nodes contradict (oracle O105: a
+    /// wrong clock deletes no record).
+    ClockAgreesWithPeers,
     // -- peers
     /// Checks that the peer handshake rejects a node of a different cluster.
     PeerClusterId,
     /// Checks that the peer handshake rejects a node whose id is in use by a node with a different data
     /// directory.
     PeerDirectoryId,
+    /// Checks that the peer handshake rejects a new process of a node whose previous process is still connected
+    /// (oracle O92: a second process evicts nobody).
+    PeerSingleProcess,
+    /// Checks that a node without metadata founds no cluster while its own calls it (oracle O104).
+    FounderNotCalled,
+    /// Checks that frames use an accepted connection instead of waiting for a dial attempt (oracle O106: a
+    /// firewall in front of one node stalls no partition).
+    PeerUsesAcceptedLink,
     /// Checks that a node executes a forwarded request only before its sender can have reported a timeout (oracle
     /// O97: such a request overwrites no later change).
     ForwardedBeforeDeadline,

@@ -18,6 +18,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use std::time::Duration;
 
 /// The magic bytes at the start of both handshake messages, `Hello` and `HelloReply`.
 const MAGIC: [u8; 4] = *b"HWP1";
@@ -49,6 +50,10 @@ pub struct Hello {
     /// address can switch immediately. It is encoded after the other fields, where older releases ignore it.
     #[serde(skip)]
     pub address: Option<PeerAddress>,
+    /// Whether the connecting node has metadata that list a voter other than the receiver. It is encoded after
+    /// `address`, and only with it.
+    #[serde(skip)]
+    pub has_other_voters: bool,
 }
 
 /// The second handshake message on a peer connection: the accepting node's reply to the connecting node's
@@ -104,8 +109,11 @@ pub enum HandshakeRejection {
     Malformed,
     /// The rejecting node is shutting down.
     Stopping,
-    /// The rejecting node has reached its limit of peer connections.
+    /// The rejecting node has reached its limit of peer connections, or does not know yet whether the previous
+    /// process with the same node id has exited.
     Busy,
+    /// Another process with the same node id and directory id is running, and started `holder_uptime` ago.
+    DuplicateProcess { holder_uptime: Duration },
 }
 
 impl fmt::Display for HandshakeRejection {
@@ -124,7 +132,12 @@ impl fmt::Display for HandshakeRejection {
             Self::WrongNode { id } => write!(f, "the node at this address has id {id}"),
             Self::Malformed => f.write_str("the hello is malformed"),
             Self::Stopping => f.write_str("the node is stopping"),
-            Self::Busy => f.write_str("the node has as many connections as it takes"),
+            Self::Busy => f.write_str(
+                "the previous process with this id is still connected, or the node has too many connections",
+            ),
+            Self::DuplicateProcess { .. } => f.write_str(
+                "another process with this id is running, and one of the two data directories is a copy",
+            ),
         }
     }
 }
@@ -189,6 +202,9 @@ impl Hello {
         let mut fields = encode_fields(self);
         if let Some(address) = self.address.as_ref().filter(|address| address.host.len() <= HOST_BYTES_MAX) {
             fields.extend(self::encode_fields(address));
+            if self.has_other_voters {
+                fields.extend(self::encode_fields(&true));
+            }
         }
         add_prefix(&fields)
     }
@@ -197,8 +213,11 @@ impl Hello {
     /// `None` while it is incomplete.
     pub fn decode(bytes: &[u8]) -> Result<Option<(Self, usize)>, HelloError> {
         let Some((hello, trailing, total_bytes)) = decode::<Self>(bytes)? else { return Ok(None) };
-        let address = postcard::take_from_bytes(trailing).ok().map(|(address, _)| address);
-        Ok(Some((Self { address, ..hello }, total_bytes)))
+        let Ok((address, trailing)) = postcard::take_from_bytes(trailing) else {
+            return Ok(Some((hello, total_bytes)));
+        };
+        let has_other_voters = postcard::from_bytes(trailing).unwrap_or(false);
+        Ok(Some((Self { address: Some(address), has_other_voters, ..hello }, total_bytes)))
     }
 }
 
@@ -256,7 +275,15 @@ impl LocalPeer {
     /// Builds the handshake request that this node sends when it connects to node `to`.
     pub fn hello(&self, to: BrokerId, class: TrafficClass) -> Hello {
         let (cluster_id, address) = (self.cluster_id.clone(), self.address.clone());
-        Hello { formats: FORMATS, cluster_id, from: self.identity, to, class, address }
+        Hello {
+            formats: FORMATS,
+            cluster_id,
+            from: self.identity,
+            to,
+            class,
+            address,
+            has_other_voters: false,
+        }
     }
 
     /// Validates a received handshake request and negotiates the frame format. Rejects it if there is no common

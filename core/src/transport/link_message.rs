@@ -4,7 +4,9 @@
 use super::hello::HOST_BYTES_MAX;
 use super::{Frame, FrameError, FrameKind, HandshakeRejection, PeerAddress};
 use crate::ids::BrokerId;
+use crate::time::Timestamp;
 use serde::{Deserialize, Serialize};
+use std::time::Duration;
 
 /// The frame version that [`LinkMessage::to_frame`] writes.
 const VERSION: u8 = 0;
@@ -29,6 +31,16 @@ pub enum LinkMessage {
         /// The moved node's new listening address.
         to: PeerAddress,
     },
+    /// The time on the sender's wall clock.
+    WallTime(Timestamp),
+    /// Requests a [`LinkMessage::ProbeReply`], because the process with the incarnation id `challenger` claims the
+    /// receiver's node id.
+    Probe { challenger: [u8; 16] },
+    /// Proves that the sender, which started `uptime` ago, still ran after `challenger` had started.
+    ProbeReply { challenger: [u8; 16], uptime: Duration },
+    /// The sender now uses this connection for its traffic class. The receiver drops the frames that still arrive
+    /// on a connection with a lower number, because later frames may have overtaken them.
+    Route(u64),
 }
 
 impl LinkMessage {
@@ -41,7 +53,7 @@ impl LinkMessage {
     /// Decodes the message in a [`FrameKind::Link`] frame. Returns `None` for a variant or version that only a
     /// later build knows.
     pub fn decode(frame: &Frame) -> Result<Option<Self>, FrameError> {
-        const KNOWN_VARIANTS: u8 = 4;
+        const KNOWN_VARIANTS: u8 = 8;
         match frame.header.first() {
             None => Err(FrameError::MalformedLinkMessage),
             Some(kind) if *kind >= KNOWN_VARIANTS || frame.version > VERSION => Ok(None),

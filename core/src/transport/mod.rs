@@ -15,6 +15,7 @@
 //!
 //! - Messages are one-way.
 //! - Frames of one class to one peer arrive in the order in which they were sent.
+//! - Only one process with a given node id is connected at a time ([`IdChallenges`]).
 //! - Any frame may be lost at any time, without notification. State machines retry after their timeouts.
 //! - No call blocks, and every queue is bounded.
 //! - A frame that arrives is complete and unmodified, and comes from the process that its [`PeerIdentity`]
@@ -22,13 +23,18 @@
 //! - A frame's *content* may still be stale; receivers detect that by the epochs in its header.
 
 mod deadline;
+mod duplicates;
+mod founding;
 mod frame;
 mod hello;
 mod link_message;
 mod part;
 mod pending_requests;
+mod status;
 
 pub use deadline::{ClockReading, RemoteDeadline};
+pub use duplicates::{IdChallenges, must_yield};
+pub use founding::ClusterCall;
 pub use frame::{
     FORMATS, FRAME_HEADER_BYTES_MAX, FRAME_LENGTH_BYTES, FRAME_PARTS_MAX, FormatRange, Frame, FrameError,
     FrameFormat, FrameKind,
@@ -40,8 +46,10 @@ pub use hello::{
 pub use link_message::LinkMessage;
 pub use part::{FilePart, PayloadPart};
 pub use pending_requests::PendingRequests;
+pub use status::{DialFailure, PeerStatus};
 
 use crate::ids::BrokerId;
+use crate::time::Timestamp;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -203,6 +211,15 @@ pub trait PeerTransport: Send + Sync {
         let _ = address;
     }
 
+    /// Checks in the background whether another process of this node still runs at `address`, where the cluster
+    /// last knew the node. If so, the transport calls [`PeerHandler::on_rejected_as_duplicate`].
+    fn probe_former_address(&self, _address: PeerAddress) {}
+
+    /// Returns the state of the connections to each known node. Empty if the transport has no connections.
+    fn statuses(&self) -> Vec<PeerStatus> {
+        Vec::new()
+    }
+
     /// Sets the cluster id, once a node that started without one has learned it.
     fn set_cluster_id(&self, cluster_id: &str);
 
@@ -235,4 +252,25 @@ pub trait PeerHandler: Send + Sync {
         // Not every handler reports this to operators.
         let _ = (peer, cluster_id);
     }
+
+    /// Notifies the handler that a node of another cluster has called this node as one of its members.
+    fn on_foreign_call(&self, _call: &ClusterCall) {}
+
+    /// Notifies the handler that this process must stop, because node `witness` knows an older running process
+    /// with the same node id and directory id.
+    fn on_rejected_as_duplicate(&self, _witness: BrokerId) {}
+
+    /// Returns the value of [`Hello::has_other_voters`] for a hello to `peer`.
+    fn has_voters_besides(&self, _peer: BrokerId) -> bool {
+        false
+    }
+
+    /// Returns the wall time to report to peers, or `None` to report none.
+    fn time_to_report(&self) -> Option<Timestamp> {
+        None
+    }
+
+    /// Receives the wall time of `peer`: before the first frame of each control connection, and then about once
+    /// a second. `None` means that the peer reports no time, as older releases do.
+    fn on_peer_time(&self, _peer: BrokerId, _wall: Option<Timestamp>) {}
 }

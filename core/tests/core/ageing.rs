@@ -1,7 +1,8 @@
 //! Tests `ClockJumpDetector`, which supplies the time for computing ages and delays the effect of a forward
 //! jump of the wall clock on that time.
 
-use highwater_core::ageing::{ClockEvent, ClockJumpDetector};
+use highwater_core::ageing::{ClockAgreement, ClockEvent, ClockJumpDetector, PeerClocks};
+use highwater_core::ids::BrokerId;
 use highwater_core::time::{Instant, Now, Timestamp};
 use std::time::Duration;
 
@@ -74,4 +75,64 @@ fn a_start_long_after_the_last_process_counts_as_a_jump() {
     assert_eq!(detector.check(clocks_at(5, 0), WAIT), None, "the jump was already reported at startup");
     assert_eq!(detector.ageing_time(clocks_at(5, 0)), true_time(-6));
     assert!(matches!(detector.check(clocks_at(60, 0), WAIT), Some(ClockEvent::Accepted(_))));
+}
+
+/// Returns the reports, received at minute 0, of peers whose clocks are ahead by these minutes.
+fn peers_ahead(minutes: &[i64]) -> PeerClocks {
+    let mut peers = PeerClocks::default();
+    for (id, ahead) in (2..).zip(minutes) {
+        peers.record(clocks_at(0, 0), BrokerId(id), true_time(*ahead));
+    }
+    peers
+}
+
+#[test]
+fn data_age_by_the_latest_time_that_a_majority_has_reached() {
+    // The local clock, the peers' clocks, the ageing time, and whether the local clock is trusted.
+    let cases: [(i64, &[i64], i64, bool); 9] = [
+        (120, &[], 120, true),
+        (1, &[0, 0], 1, true),
+        (120, &[0], 0, false),
+        (0, &[120], 0, false),
+        (120, &[0, 0], 0, false),
+        (0, &[0, -120], 0, true),
+        (-120, &[0, 0], -120, false),
+        (120, &[120, 0, 0], 0, false),
+        (120, &[0, -120], 0, false),
+    ];
+    for (local, peers, expected, is_trusted) in cases {
+        let now = clocks_at(0, local);
+        let agreement = peers_ahead(peers).agreement(now);
+        assert_eq!(agreement.ageing_time(now.wall), true_time(expected), "{local} and {peers:?}");
+        assert_eq!(agreement.is_trusted(), is_trusted, "{local} and {peers:?}");
+    }
+}
+
+#[test]
+fn nothing_ages_until_a_peer_has_reported_its_time() {
+    let now = clocks_at(0, 0);
+    let mut peers = PeerClocks::default();
+    peers.await_peers();
+    assert_eq!(peers.agreement(now).ageing_time(now.wall), Timestamp(0));
+    peers.record(now, BrokerId(2), now.wall);
+    assert_eq!(peers.agreement(now), ClockAgreement::Agreed);
+}
+
+#[test]
+fn stopped_peers_count_until_two_others_report() {
+    let now = clocks_at(600, 120);
+    let mut peers = peers_ahead(&[0, 0, 0]);
+    peers.record(now, BrokerId(8), now.wall);
+    assert_eq!(peers.agreement(now).ageing_time(now.wall), true_time(600));
+    peers.record(now, BrokerId(9), now.wall);
+    assert_eq!(peers.agreement(now), ClockAgreement::Agreed);
+}
+
+#[test]
+fn extreme_reports_never_advance_the_ageing_time() {
+    for wall in [i64::MIN, i64::MAX] {
+        let mut peers = PeerClocks::default();
+        peers.record(clocks_at(0, 0), BrokerId(2), Timestamp(wall));
+        assert!(peers.agreement(clocks_at(1, 0)).ageing_time(true_time(1)) <= true_time(1));
+    }
 }

@@ -70,6 +70,7 @@ fn hellos_of_released_versions() {
         to: BrokerId(7),
         class: TrafficClass::Bulk,
         address: None,
+        has_other_voters: false,
     };
     assert_eq!(hex(&hello.encode()), format!("485750310029 0101 01026331 06{aa}{bb} 0e 01").replace(' ', ""));
     let without_cluster_id = Hello { cluster_id: None, class: TrafficClass::Control, ..hello.clone() };
@@ -81,7 +82,10 @@ fn hellos_of_released_versions() {
     let with_address = Hello { address, ..hello.clone() };
     let bytes = format!("48575031002d 0101 01026331 06{aa}{bb} 0e 01 0168 ac02").replace(' ', "");
     assert_eq!(hex(&with_address.encode()), bytes);
-    for hello in [hello, without_cluster_id, with_address] {
+    let with_voters = Hello { has_other_voters: true, ..with_address.clone() };
+    let bytes = format!("48575031002e 0101 01026331 06{aa}{bb} 0e 01 0168 ac02 01").replace(' ', "");
+    assert_eq!(hex(&with_voters.encode()), bytes);
+    for hello in [hello, without_cluster_id, with_address, with_voters] {
         let bytes = hello.encode();
         assert_eq!(Hello::decode(&bytes), Ok(Some((hello, bytes.len()))));
     }
@@ -199,6 +203,7 @@ fn hello_decoding_waits_for_more_bytes_only_while_the_prefix_is_valid() {
         to: BrokerId(7),
         class: TrafficClass::Control,
         address: None,
+        has_other_voters: false,
     };
     let bytes = hello.encode();
     for length in 0..bytes.len() {
@@ -221,7 +226,7 @@ fn hello_decoding_waits_for_more_bytes_only_while_the_prefix_is_valid() {
 
 #[test]
 fn link_messages_of_a_later_release_are_skipped() {
-    let later = Frame::new(FrameKind::Link, 0, vec![4, 1, 2]);
+    let later = Frame::new(FrameKind::Link, 0, vec![8, 1, 2]);
     assert_eq!(LinkMessage::decode(&later), Ok(None));
     let newer = Frame::new(FrameKind::Link, 1, vec![0]);
     assert_eq!(LinkMessage::decode(&newer), Ok(None));

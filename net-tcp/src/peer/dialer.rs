@@ -91,6 +91,7 @@ struct RetryState {
     has_transient_failure: bool,
     /// The last error logged for each address. A repetition of the same error is logged only at debug level.
     logged_errors: SortedMap<PeerAddress, String>,
+    is_unreachable_logged: bool,
     /// The peer's addresses that failed with a permanent error, each with the instant until which dial attempts
     /// skip it. If every address is skipped, the preferred one is dialed anyway.
     suspended_until: SortedMap<PeerAddress, Instant>,
@@ -119,13 +120,12 @@ impl<D: Dial> TransportContext<D> {
             let started_at = Instant::now();
             let result = self.dial(&target, class, &attempt).await;
             let has_connected = result.is_ok();
-            let is_handshake_aborted =
-                matches!(result, Err(DialError::Connect(ConnectError::Handshake(HandshakeError::Io(_)))));
-            self.peer_table.lock().record_attempt(&target, class, is_handshake_aborted);
+
             let next_backoff = match result {
                 Ok((stream, accepted)) => {
                     retry.tried.clear();
                     retry.logged_errors.clear();
+                    retry.is_unreachable_logged = false;
                     retry.suspended_until.clear();
                     self.counters.links_dialed.fetch_add(1, Relaxed);
                     self.report_connected(&target, &attempt.address, class);
@@ -190,7 +190,9 @@ impl<D: Dial> TransportContext<D> {
         attempt: &DialAttempt,
     ) -> Result<(D::Stream, AcceptedHandshake), DialError> {
         let local = self.local();
-        let hello = local.hello(target.peer, class);
+        let mut hello = local.hello(target.peer, class);
+        hello.has_other_voters =
+            self.handler.upgrade().is_some_and(|handler| handler.has_voters_besides(target.peer));
         let HandshakeResult { mut stream, reply, .. } =
             self.connect_and_handshake(&attempt.address, &hello).await.map_err(DialError::Connect)?;
         let validated = self.peer_table.lock().accept_reply(&local, target, class, &reply, attempt);
@@ -198,7 +200,9 @@ impl<D: Dial> TransportContext<D> {
             Ok(accepted) => Ok((stream, accepted)),
             Err((rejection, by_peer)) => {
                 self.counters.hellos_refused.fetch_add(1, Relaxed);
-                if !by_peer {
+                if by_peer {
+                    self.yield_if_duplicate(target.peer, &rejection);
+                } else {
                     self.send_rejection(&mut stream, &rejection).await;
                 }
                 let HandshakeRejection::ForeignCluster { cluster_id: rejecting_cluster_id } = &rejection
@@ -306,12 +310,34 @@ impl<D: Dial> TransportContext<D> {
         } else {
             tracing::info!("node {peer} at {address} cannot be reached: {message}; trying again");
         }
+        if class == TrafficClass::Control && attempt.is_preferred {
+            self.report_dial_failure(target, retry, address, &message);
+        }
         retry.logged_errors.insert(address.clone(), message);
         if attempt.is_last_in_round {
             retry.tried.clear();
             retry.has_transient_failure = false;
         }
         backoff
+    }
+
+    /// Records a failure in the peer's status, and warns once if the peer runs but its address stays unreachable.
+    fn report_dial_failure(
+        &self,
+        target: &DialTarget,
+        retry: &mut RetryState,
+        address: &PeerAddress,
+        error: &str,
+    ) {
+        let status = self.peer_table.lock().record_dial_failure(target, address, error);
+        let is_unreachable = status.is_some_and(|status| status.unreachable_address().is_some());
+        if is_unreachable && !std::mem::replace(&mut retry.is_unreachable_logged, true) {
+            tracing::warn!(
+                "node {} has connected to this node, but cannot be reached at {address}: {error}. Using its connections \
+                 instead; check the firewall and its highwater.peer.advertised.listener",
+                target.peer
+            );
+        }
     }
 
     fn next_backoff(&self, backoff: Duration) -> Duration {
@@ -341,6 +367,9 @@ impl<D: Dial> TransportContext<D> {
         };
         self.counters.links_ended.fetch_add(1, Relaxed);
         match close_reason {
+            LinkCloseReason::RejectedByPeer(HandshakeRejection::Busy) => {
+                tracing::debug!("node {id} is still connected to this node's previous process");
+            }
             LinkCloseReason::Frame(_)
             | LinkCloseReason::FrameLength(_)
             | LinkCloseReason::RejectedByPeer(_) => {

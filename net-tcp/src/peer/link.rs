@@ -30,7 +30,7 @@ use std::fmt;
 use std::future::poll_fn;
 use std::io;
 use std::pin::Pin;
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
@@ -132,8 +132,11 @@ struct ClosingState {
     has_shut_down: bool,
 }
 
-/// Receives the address changes that one peer reports about another peer.
-pub(super) trait PeerAddressSink: Send + Sync {
+/// Receives the link messages that concern the peer table.
+pub(super) trait LinkMessageSink: Send + Sync {
+    /// Records a [`LinkMessage::ProbeReply`].
+    fn report_probe_reply(&self, from: &PeerIdentity, challenger: [u8; 16], uptime: Duration);
+
     /// Records that `peer` has reportedly moved to `address`.
     fn report_address(&self, peer: BrokerId, address: PeerAddress);
 }
@@ -146,7 +149,16 @@ pub(super) struct PeerLink<T> {
     format: FrameFormat,
     queue: Arc<SendQueue>,
     handler: Weak<dyn PeerHandler>,
-    address_sink: Weak<dyn PeerAddressSink>,
+    sink: Weak<dyn LinkMessageSink>,
+    transport_started_at: Instant,
+    /// When the local wall time is next sent. `None` on a bulk connection.
+    report_time_at: Option<Instant>,
+    /// Whether this is a control connection that has received no frame yet.
+    is_awaiting_peer_time: bool,
+    /// The number of the last [`LinkMessage::Route`] on this connection.
+    route: u64,
+    /// The highest such number on any connection of this class with the same process.
+    newest_route: Arc<AtomicU64>,
     options: PeerOptions,
     counters: Arc<PeerCounters>,
     frames: FrameReader,
@@ -171,9 +183,16 @@ impl<T: Stream> PeerLink<T> {
         queue: Arc<SendQueue>,
     ) -> Self {
         let now = Instant::now();
-        let address_sink: Arc<dyn PeerAddressSink> = shared.clone();
+        let sink: Arc<dyn LinkMessageSink> = shared.clone();
+        let newest_route = shared.peer_table.lock().newest_route(&accepted.peer, class);
+        let is_control = class == TrafficClass::Control;
         Self {
-            address_sink: Arc::downgrade(&address_sink),
+            sink: Arc::downgrade(&sink),
+            transport_started_at: shared.started_at,
+            report_time_at: is_control.then_some(now),
+            is_awaiting_peer_time: is_control,
+            route: 0,
+            newest_route,
             stream,
             peer: accepted.peer,
             class,
@@ -243,10 +262,24 @@ impl<T: Stream> PeerLink<T> {
         self.unwritten_bytes < self.options.write_bytes_max
     }
 
+    /// Buffers the local wall time if it is due. This needs no timer, because keep-alives wake the connection.
+    fn report_time(&mut self, now: Instant) {
+        // A keep-alive that is due goes first, because it also releases the buffers of an idle connection.
+        let is_keep_alive_due = self.next_timeout().0 <= now && !self.is_awaiting_peer_time;
+        if self.report_time_at.is_none_or(|at| at > now) || is_keep_alive_due || !self.has_write_capacity() {
+            return;
+        }
+        self.report_time_at = Some(now + self.options.keep_alive_interval);
+        if let Some(wall) = self.handler.upgrade().and_then(|handler| handler.time_to_report()) {
+            self.buffer_frame(LinkMessage::WallTime(wall).to_frame().into(), now);
+        }
+    }
+
     fn dequeue_frames(&mut self, now: Instant) {
         if self.closing.is_some() {
             return;
         }
+        self.report_time(now);
         let capacity = self.options.write_bytes_max.saturating_sub(self.unwritten_bytes);
         let mut batch = std::mem::take(&mut self.batch);
         let close_reason = self.queue.take(capacity, &mut batch);
@@ -354,23 +387,57 @@ impl<T: Stream> PeerLink<T> {
             let frame = self.format.decode(bytes).map_err(LinkCloseReason::Frame)?;
             self.counters.frames_in.fetch_add(1, Relaxed);
             if frame.kind == FrameKind::Link {
-                match LinkMessage::decode(&frame).map_err(LinkCloseReason::Frame)? {
-                    Some(LinkMessage::Stopping) => return Err(LinkCloseReason::PeerStopping),
-                    Some(LinkMessage::Rejected(rejection)) => {
-                        return Err(LinkCloseReason::RejectedByPeer(rejection));
-                    }
-                    Some(LinkMessage::Moved { peer, to }) => {
-                        if let Some(address_sink) = self.address_sink.upgrade() {
-                            address_sink.report_address(peer, to);
-                        }
-                    }
-                    Some(LinkMessage::KeepAlive) | None => {}
+                if let Some(message) = LinkMessage::decode(&frame).map_err(LinkCloseReason::Frame)? {
+                    self.apply(message)?;
                 }
                 continue;
             }
+            if self.route < self.newest_route.load(Relaxed) {
+                self.counters.frames_lost.fetch_add(1, Relaxed);
+                continue;
+            }
             let Some(handler) = self.handler.upgrade() else { return Err(LinkCloseReason::Stopped) };
+            if std::mem::take(&mut self.is_awaiting_peer_time) {
+                handler.on_peer_time(self.peer.id, None);
+            }
             handler.on_frame(&self.peer, self.class, frame);
         }
+    }
+
+    /// Applies a message of the peer's transport. Returns an error if the connection must close.
+    fn apply(&mut self, message: LinkMessage) -> Result<(), LinkCloseReason> {
+        match message {
+            LinkMessage::KeepAlive => {}
+            LinkMessage::Route(route) => {
+                self.route = route;
+                self.newest_route.fetch_max(route, Relaxed);
+            }
+            LinkMessage::Stopping => return Err(LinkCloseReason::PeerStopping),
+            LinkMessage::Rejected(rejection) => return Err(LinkCloseReason::RejectedByPeer(rejection)),
+            LinkMessage::Moved { peer, to } => {
+                if let Some(sink) = self.sink.upgrade() {
+                    sink.report_address(peer, to);
+                }
+            }
+            LinkMessage::WallTime(wall) => {
+                self.is_awaiting_peer_time = false;
+                if let Some(handler) = self.handler.upgrade() {
+                    handler.on_peer_time(self.peer.id, Some(wall));
+                }
+            }
+            LinkMessage::Probe { challenger } => {
+                let reply =
+                    LinkMessage::ProbeReply { challenger, uptime: self.transport_started_at.elapsed() };
+                // If the queue is full, the peer probes again at the challenger's next attempt.
+                let _ = self.queue.push(reply.to_frame().into());
+            }
+            LinkMessage::ProbeReply { challenger, uptime } => {
+                if let Some(sink) = self.sink.upgrade() {
+                    sink.report_probe_reply(&self.peer, challenger, uptime);
+                }
+            }
+        }
+        Ok(())
     }
 
     /// Starts to close the connection: stops accepting frames in both directions, and buffers the message that

@@ -9,7 +9,7 @@ use crate::listener::{Listen, Stream};
 use crate::pending_connections::{PendingConnectionPermit, PendingConnections};
 use highwater_client::Dial;
 use highwater_core::transport::{
-    ANY_PEER, AcceptedHandshake, HandshakeRejection, Hello, HelloReply, LinkEvent, TrafficClass,
+    ANY_PEER, AcceptedHandshake, ClusterCall, HandshakeRejection, Hello, HelloReply, LinkEvent, TrafficClass,
 };
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -131,13 +131,25 @@ impl<D: Dial> TransportContext<D> {
     ) {
         self.counters.hellos_refused.fetch_add(1, Relaxed);
         let peer = PeerLabel(&hello.from);
-        if *rejection == HandshakeRejection::Stopping || hello.to == ANY_PEER {
+        let may_be_restart = *rejection == HandshakeRejection::Busy
+            && !self.peer_table.lock().is_full(self.options.accepted_max);
+        let is_own_probe = hello.from == self.local().identity;
+        if *rejection == HandshakeRejection::Stopping
+            || hello.to == ANY_PEER
+            || may_be_restart
+            || is_own_probe
+        {
             tracing::debug!("{peer} at {address} was rejected: {rejection}");
         } else if let HandshakeRejection::ForeignCluster { cluster_id } = rejection {
             let remote_cluster_id = hello.cluster_id.as_deref().unwrap_or_default();
             let reason =
                 format!("it belongs to cluster {remote_cluster_id}, and this node to cluster {cluster_id}");
             self.warn_rejected_peer(&peer, address, &reason);
+            if let Some(call) = ClusterCall::from_hello(hello, self.id)
+                && let Some(handler) = self.handler.upgrade()
+            {
+                handler.on_foreign_call(&call);
+            }
         } else {
             self.warn_rejected_peer(&peer, address, &rejection.to_string());
         }

@@ -8,7 +8,7 @@
 //! ```
 //!
 //! For each peer there are two connections that this node dialed (one per [`TrafficClass`]) and two that the peer
-//! dialed. A node sends on the connections that it dialed if it knows the peer's address, and otherwise on the
+//! dialed. A node sends on the connections that it dialed if it can reach the peer, and otherwise on the
 //! accepted ones. It receives on all four. A [`link`] is a connection that has completed the hello handshake.
 //! One task serves each link: it passes received frames to the handler, and writes queued frames with one flush
 //! per batch, without copying payloads.
@@ -26,6 +26,8 @@ mod connect;
 mod counters;
 mod dialer;
 mod discovery;
+mod duplicates;
+mod first_call;
 mod handshake;
 mod link;
 mod listener;
@@ -34,6 +36,7 @@ mod peer_table;
 mod queue;
 
 pub use counters::{PeerCounters, PeerCountersSnapshot};
+pub use first_call::first_call;
 pub use options::{PeerOptions, QueueLimits};
 
 use crate::listener::Listen;
@@ -47,9 +50,9 @@ use highwater_core::sync::Mutex;
 use highwater_core::time::Instant as CoreInstant;
 use highwater_core::transport::{
     CLUSTER_ID_BYTES_MAX, Frame, FrameKind, LinkEvent, LocalPeer, PayloadPart, PeerAddress, PeerHandler,
-    PeerIdentity, PeerTransport, SendError, TrafficClass,
+    PeerIdentity, PeerStatus, PeerTransport, SendError, TrafficClass,
 };
-use link::{LinkCloseReason, PeerAddressSink};
+use link::{LinkCloseReason, LinkMessageSink};
 use peer_table::PeerTable;
 use queue::{OutgoingFrame, SendQueue};
 use std::fmt;
@@ -120,6 +123,8 @@ struct TransportContext<D> {
     /// few seconds.
     rejection_log_limiter: Mutex<LogRateLimiter<String>>,
     started_at: Instant,
+    /// When this node first dialed a peer. It opens its logs before that, which can take minutes.
+    first_dial_at: Mutex<Option<Instant>>,
 }
 
 impl<D: Dial> fmt::Debug for TcpPeers<D> {
@@ -142,7 +147,7 @@ impl<D: Dial> TcpPeers<D> {
             bulk,
             counters,
             pool: Arc::new(BufferPool::new(POOLED_BUFFERS_MAX)),
-            peer_table: Mutex::default(),
+            peer_table: Mutex::new(PeerTable::new()),
             loopback_queues: TrafficClass::ALL
                 .map(|class| Arc::new(SendQueue::new(options.queue_limits(class)))),
             options,
@@ -151,6 +156,7 @@ impl<D: Dial> TcpPeers<D> {
             warning_budget: Mutex::default(),
             rejection_log_limiter: Mutex::default(),
             started_at: Instant::now(),
+            first_dial_at: Mutex::default(),
         });
         for class in TrafficClass::ALL {
             let loopback_context = shared.clone();
@@ -208,6 +214,15 @@ impl<D: Dial> PeerTransport for TcpPeers<D> {
         self.shared.control.spawn(async move { shared.discover(address).await });
     }
 
+    fn probe_former_address(&self, address: PeerAddress) {
+        let shared = self.shared.clone();
+        self.shared.control.spawn(async move { shared.probe_former_address(address).await });
+    }
+
+    fn statuses(&self) -> Vec<PeerStatus> {
+        self.shared.peer_table.lock().statuses()
+    }
+
     fn set_cluster_id(&self, cluster_id: &str) {
         assert!(cluster_id.len() <= CLUSTER_ID_BYTES_MAX, "the cluster id is too long for a hello");
         self.shared.local.lock().cluster_id = Some(cluster_id.to_owned());
@@ -241,6 +256,7 @@ impl<D: Dial> TransportContext<D> {
     /// heartbeats) and bulk (replication and forwarded requests). Each task reconnects until `target` is
     /// cancelled.
     fn spawn_dialers(self: &Arc<Self>, target: &DialTarget) {
+        self.first_dial_at.lock().get_or_insert_with(Instant::now);
         for class in TrafficClass::ALL {
             let (shared, target) = (self.clone(), target.clone());
             self.runtime(class).spawn(async move { shared.run_dialer(target, class).await });
@@ -332,7 +348,11 @@ impl<D: Dial> TransportContext<D> {
     }
 }
 
-impl<D: Dial> PeerAddressSink for TransportContext<D> {
+impl<D: Dial> LinkMessageSink for TransportContext<D> {
+    fn report_probe_reply(&self, from: &PeerIdentity, challenger: [u8; 16], uptime: Duration) {
+        self.peer_table.lock().record_probe_reply(from, challenger, uptime);
+    }
+
     fn report_address(&self, peer: BrokerId, address: PeerAddress) {
         if peer != self.id {
             tracing::debug!("node {peer} has reportedly moved to {address}");

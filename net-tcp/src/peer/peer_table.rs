@@ -1,22 +1,32 @@
 //! The peer table, which tracks each peer's addresses and connections. It selects the connection for each
 //! outgoing frame and decides which handshakes to accept. It performs no I/O.
 
+mod admission;
+mod routing;
+mod status;
+
 use super::link::LinkCloseReason;
 use super::queue::SendQueue;
 use super::{DialTarget, QueueLimits};
 use highwater_core::ids::BrokerId;
 use highwater_core::sorted::SortedMap;
 use highwater_core::transport::{
-    AcceptedHandshake, HandshakeRejection, Hello, HelloReply, LinkMessage, LocalPeer, PeerAddress,
-    PeerIdentity, SendError, TrafficClass,
+    AcceptedHandshake, HandshakeRejection, Hello, HelloReply, IdChallenges, LinkMessage, LocalPeer,
+    PeerAddress, PeerIdentity, TrafficClass,
 };
+use routing::Route;
+use status::FailedDials;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
 
 /// The addresses, dial state and established connections of all known peers.
-#[derive(Default)]
 pub(super) struct PeerTable {
+    started_at: Instant,
     peers: SortedMap<BrokerId, PeerEntry>,
+    /// The number of the last `LinkMessage::Route` that this node has sent.
+    last_route: u64,
     accepted_count: usize,
     is_stopped: bool,
 }
@@ -25,13 +35,20 @@ pub(super) struct PeerTable {
 #[derive(Default)]
 struct PeerEntry {
     dial_state: Option<DialState>,
-    /// The peer's incarnation id at the time of this node's last successful dial.
-    dialed_incarnation: Option<[u8; 16]>,
+    /// The peer's incarnation id at the time of this node's last successful dial, indexed by `TrafficClass`.
+    dialed_incarnation: [Option<[u8; 16]>; 2],
     /// The peer's new address, which this node forwards to its other peers. Set when the peer advertises an
     /// unknown address in its handshake, unless this node already has an outgoing connection to that process.
     moved_to: Option<PeerAddress>,
     /// The peer's established connections, oldest first.
     links: Vec<LinkEntry>,
+    /// When the last outgoing connection ended, indexed by `TrafficClass`.
+    outgoing_ended_at: [Option<Instant>; 2],
+    /// The queue that received the last frame, indexed by `TrafficClass`.
+    routes: [Option<Route>; 2],
+    challenges: IdChallenges,
+    /// When a second running process with this node id was last rejected.
+    duplicate_rejected_at: Option<Instant>,
 }
 
 /// The maximum number of candidate addresses stored for one peer.
@@ -49,10 +66,8 @@ struct DialState {
     /// The send queue of the current dial attempt or outgoing connection, for each of the two connections to
     /// the peer, indexed by `TrafficClass`. `None` before the first attempt and between attempts.
     queues: [Option<Arc<SendQueue>>; 2],
-    /// Whether the last dial attempt ended with an I/O error during the handshake, typically because the peer
-    /// closed the connection. Has one entry for each of the two connections to the peer, indexed by
-    /// `TrafficClass`.
-    is_handshake_aborted: [bool; 2],
+    /// The failures to open the control connection since it last existed, or since the peer returned.
+    failed_dials: Option<FailedDials>,
 }
 
 /// The peer table's record of one established connection.
@@ -61,6 +76,8 @@ struct LinkEntry {
     class: TrafficClass,
     is_accepted: bool,
     queue: Arc<SendQueue>,
+    /// See [`PeerTable::newest_route`].
+    newest_route: Arc<AtomicU64>,
 }
 
 /// One attempt to dial a peer: the address to try, and the queue in which frames wait for the outcome.
@@ -75,42 +92,19 @@ pub(super) struct DialAttempt {
 }
 
 impl PeerTable {
-    /// Selects the send queue for frames of `class` to peer `to`. Fails if the peer is unknown or has no usable
-    /// connection.
-    ///
-    /// The connection that this node dialed is preferred, unless the last dial attempt was aborted during the
-    /// handshake. An accepted connection is usable only if the peer has no known address, or if this node has
-    /// not yet dialed the peer's current incarnation. A peer that restarts at a new address thus receives
-    /// replies before it can announce that address. In other cases there is no fallback, because frames stalled
-    /// on one connection would arrive after later frames on the other.
-    pub(super) fn queue_to(&self, to: BrokerId, class: TrafficClass) -> Result<Arc<SendQueue>, SendError> {
-        let peer = self.peers.get(&to).ok_or(SendError::UnknownPeer)?;
-        let dialed = peer.dial_state.as_ref().and_then(|dialed| dialed.queues[class as usize].as_ref());
-        let is_usable = |link: &&LinkEntry| {
-            let is_unreached =
-                peer.dial_state.is_none() || peer.dialed_incarnation != Some(link.peer.incarnation);
-            is_unreached && link.is_accepted && link.class == class
-        };
-        let accepted = peer.links.iter().rev().find(is_usable);
-        let accepted = accepted.map(|link| &link.queue);
-        // A broker that requires secure peer connections can dial a plaintext controller, but aborts each
-        // handshake from it. Frames queued for such attempts would be lost, so prefer the accepted connection.
-        let is_handshake_aborted =
-            peer.dial_state.as_ref().is_some_and(|dialed| dialed.is_handshake_aborted[class as usize]);
-        let queue = if is_handshake_aborted { accepted.or(dialed) } else { dialed.or(accepted) };
-        queue.cloned().ok_or(SendError::NotConnected)
+    pub(super) fn new() -> Self {
+        Self {
+            started_at: Instant::now(),
+            peers: SortedMap::new(),
+            last_route: 0,
+            accepted_count: 0,
+            is_stopped: false,
+        }
     }
 
-    /// Records whether the latest dial attempt for `class` was aborted during the handshake.
-    pub(super) fn record_attempt(
-        &mut self,
-        target: &DialTarget,
-        class: TrafficClass,
-        is_handshake_aborted: bool,
-    ) {
-        if let Some(dial_state) = self.dial_state_mut(target) {
-            dial_state.is_handshake_aborted[class as usize] = is_handshake_aborted;
-        }
+    /// Whether `accepted_max` accepted connections exist.
+    pub(super) const fn is_full(&self, accepted_max: usize) -> bool {
+        self.accepted_count >= accepted_max
     }
 
     /// Sets a peer's address, or stops dialing the peer if `address` is `None`. Does nothing after the
@@ -153,7 +147,7 @@ impl PeerTable {
             _cancel_on_drop: sender,
             retry_now: retry_now.clone(),
             queues: [None, None],
-            is_handshake_aborted: [false; 2],
+            failed_dials: None,
         });
         Some(DialTarget { peer: id, cancelled, retry_now })
     }
@@ -285,10 +279,16 @@ impl PeerTable {
         if self.is_stopped {
             return Err(HandshakeRejection::Stopping);
         }
-        if self.accepted_count >= accepted_max {
+        if self.is_full(accepted_max) {
             return Err(HandshakeRejection::Busy);
         }
-        let accepted = local.accept(hello, self.connected_identity(hello.from.id).as_ref())?;
+        let validated = local.accept(hello, self.connected_identity(hello.from.id).as_ref());
+        if matches!(validated, Err(HandshakeRejection::IdInUse { .. })) {
+            // The rejection stands. The probe reveals a dead holder sooner, and a running one gets reported.
+            let _ = self.admit_process(local, &hello.from);
+        }
+        let accepted = validated?;
+        self.admit_process(local, &accepted.peer)?;
         self.insert_link(accepted.peer, hello.class, true, queue);
         Ok(accepted)
     }
@@ -306,8 +306,10 @@ impl PeerTable {
     ) -> Result<AcceptedHandshake, (HandshakeRejection, bool)> {
         let to = target.peer;
         let accepted = local.check_reply(to, reply, self.connected_identity(to).as_ref())?;
+        self.admit_process(local, &accepted.peer).map_err(|rejection| (rejection, false))?;
         self.insert_link(accepted.peer, class, false, &attempt.queue);
-        self.peers.entry(to).or_default().dialed_incarnation = Some(accepted.peer.incarnation);
+        self.peers.entry(to).or_default().dialed_incarnation[class as usize] =
+            Some(accepted.peer.incarnation);
         if let Some(DialState { addresses, .. }) = self.dial_state_mut(target)
             && let Some(index) = addresses.iter().position(|known| *known == attempt.address)
         {
@@ -331,31 +333,42 @@ impl PeerTable {
     ) {
         let peer = self.peers.entry(identity.id).or_default();
         for old in &peer.links {
-            // Only one process can lock a data directory, so a different incarnation on it is the successor.
+            // A new incarnation is admitted only after its predecessor's control connections have ended.
             // Also, a peer that reconnects has abandoned its previous connection.
             let is_older_incarnation = old.peer.incarnation != identity.incarnation;
             if is_older_incarnation || (old.class == class && old.is_accepted == is_accepted) {
                 old.queue.close(LinkCloseReason::Superseded);
             }
         }
-        if let Some(dial_state) = &peer.dial_state
-            && is_accepted
-        {
-            dial_state.retry_now.notify_waiters();
+        if let Some(dial_state) = &mut peer.dial_state {
+            // Dials that failed while the peer was down say nothing about its address.
+            let has_returned = peer.links.is_empty();
+            if has_returned || (!is_accepted && class == TrafficClass::Control) {
+                dial_state.failed_dials = None;
+            }
+            if is_accepted {
+                dial_state.retry_now.notify_waiters();
+            }
         }
         self.accepted_count += usize::from(is_accepted);
         if class == TrafficClass::Control {
             self.send_moved_addresses(identity.id, queue);
         }
+        let newest_route = self.newest_route(&identity, class);
         let peer = self.peers.entry(identity.id).or_default();
-        peer.links.push(LinkEntry { peer: identity, class, is_accepted, queue: queue.clone() });
+        peer.links.push(LinkEntry { peer: identity, class, is_accepted, queue: queue.clone(), newest_route });
     }
 
     /// Removes the ended connection that owns `queue` from the entry of peer `id`.
     pub(super) fn remove_link(&mut self, id: BrokerId, queue: &Arc<SendQueue>) {
         let Some(peer) = self.peers.get_mut(&id) else { return };
         if let Some(index) = peer.links.iter().position(|link| Arc::ptr_eq(&link.queue, queue)) {
-            self.accepted_count -= usize::from(peer.links.remove(index).is_accepted);
+            let link = peer.links.remove(index);
+            if link.is_accepted {
+                self.accepted_count -= 1;
+            } else {
+                peer.outgoing_ended_at[link.class as usize] = Some(Instant::now());
+            }
         }
         self.remove_if_unused(id);
     }

@@ -6,6 +6,7 @@
 //! only after that.
 
 mod health;
+mod peer_events;
 mod startup;
 
 pub use crate::start::setup::{ExternalConnectors, NodeSetup, OpenMetaStore, Platform, StartError};

@@ -117,6 +117,11 @@ impl PeerDemultiplexer {
         }
     }
 
+    /// Closes the connections that are not routed yet, and returns the socket.
+    pub(crate) fn into_listener(self) -> TcpListen {
+        self.listener
+    }
+
     fn log_rejection(&mut self, remote_address: SocketAddr, reason: impl std::fmt::Display) {
         let line = format!(
             "a connection from {} to the listener for nodes is closed: {reason}",

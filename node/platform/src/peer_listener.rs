@@ -7,8 +7,9 @@
 use crate::NodeCredentials;
 use crate::internal_clients::{InternalClientListener, PeerDemultiplexer, PeerDial, internal_client_channel};
 use highwater_broker::peers::{MoveDoor, OpenPeers, over_with};
+use highwater_broker::start::founder::Founder;
 use highwater_core::sync::{Mutex, MutexGuard};
-use highwater_core::transport::PeerAddress;
+use highwater_core::transport::{ClusterCall, PeerAddress};
 use highwater_net_tcp::peer::PeerOptions;
 use highwater_net_tcp::{Listen, SocketOptions, TcpListen};
 use std::io;
@@ -57,6 +58,17 @@ impl PeerListener {
         self.bound().address
     }
 
+    /// Runs [`Founder::listen`] on this socket. Callers must pass the same TLS and authentication as peers.
+    pub async fn listen_for_cluster(&self, founder: &Founder, pending_max: usize) -> Option<ClusterCall> {
+        let listener = self.bound().listener.take()?;
+        let (client_sender, _) = internal_client_channel(self.clone(), 1);
+        let mut demultiplexer =
+            PeerDemultiplexer::new(listener, client_sender, self.credentials.clone(), pending_max.max(1));
+        let call = founder.listen(&mut demultiplexer).await;
+        self.bound().listener = Some(demultiplexer.into_listener());
+        call
+    }
+
     /// Returns the function that starts the peer transport on this socket, and the listener for the internal
     /// Kafka clients that connect to the same port.
     ///
@@ -94,7 +106,11 @@ impl PeerListener {
         let peer_listener = self.clone();
         Box::new(move |advertised: &PeerAddress| {
             let host = host.as_deref().unwrap_or(&advertised.host);
-            let listener = bind_with_retry(&bind_addresses(host, advertised.port)?)?;
+            let addresses = bind_addresses(host, advertised.port)?;
+            if addresses.contains(&peer_listener.local_addr()) {
+                return Ok(());
+            }
+            let listener = bind_with_retry(&addresses)?;
             listener.set_nonblocking(true)?;
             let address = listener.local_addr()?;
             let _runtime_guard = peer_listener.control.enter();

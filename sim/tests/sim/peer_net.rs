@@ -3,6 +3,7 @@
 #![cfg(madsim)]
 
 use highwater_broker::peers::{FrameHandler, LinkWatcher, Peers};
+use highwater_broker::runtime::clock::Clock;
 use highwater_core::ids::BrokerId;
 use highwater_core::transport::{
     Frame, FrameKind, LinkEvent, LocalPeer, PeerAddress, PeerIdentity, SendError, TrafficClass,
@@ -44,7 +45,7 @@ impl TestNode {
         let identity =
             PeerIdentity { id: BrokerId(id), incarnation: [incarnation; 16], directory_id: [id as u8; 16] };
         let local = LocalPeer { identity, cluster_id: None, address: None };
-        let peers = Peers::open(net.open(), local, Handle::current(), Handle::current(), 0);
+        let peers = Peers::open(net.open(), local, Handle::current(), Handle::current(), Clock::start(), 0);
         let recorder = Arc::new(EventRecorder::default());
         peers.register_handler(FrameKind::Quorum, Arc::downgrade(&recorder) as Weak<dyn FrameHandler>);
         peers.watch_links(Arc::downgrade(&recorder) as Weak<dyn LinkWatcher>);

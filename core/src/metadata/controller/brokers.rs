@@ -138,8 +138,8 @@ impl Controller {
             let records = if is_same { Vec::new() } else { vec![record] };
             return Plan { records, response: Ok(before.epoch) };
         }
-        // Only one process at a time can lock a directory. A new process with the same directory therefore
-        // proves that the previous process has exited, however recent its last heartbeat is.
+        // The transport admits a new process only after the previous one has disconnected (`IdChallenges`). With
+        // the same directory, it is therefore a restart, however recent the last heartbeat is.
         let is_same_directory = before.directory_id == registration.request.directory_id;
         let is_id_in_use = is_alive && before.is_active() && !is_same_directory;
         if !guard!(RegistrationNotDuplicate, !is_id_in_use) {

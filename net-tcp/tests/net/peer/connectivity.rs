@@ -153,6 +153,20 @@ async fn peer_is_dialed_at_the_address_in_its_hello() {
 }
 
 #[tokio::test]
+async fn accepted_connections_carry_frames_while_dials_hang() {
+    let net = MemoryNet::default();
+    let (one, mut two) = pair_with_blackholed_address(&net);
+    net.blackhole(two.address.port);
+    two.add_peer(&one);
+    one.wait_for_counters("the peer has connected", |counts| counts.links_accepted == 2).await;
+    for class in TrafficClass::ALL {
+        one.send(&two, class, frame("past the firewall")).expect("the peer is connected");
+        assert_eq!(two.next_frame().await.2, frame("past the firewall"));
+    }
+    assert_eq!(one.counts().links_dialed, 0);
+}
+
+#[tokio::test]
 async fn removed_peer_is_not_dialed_again() {
     let (one, two) = connected_pair().await;
     one.transport.set_address(two.id, None);

@@ -84,15 +84,30 @@ async fn hello_addressed_to_another_node_is_rejected() {
 }
 
 #[tokio::test]
-async fn new_incarnation_supersedes_the_previous_one() {
+async fn second_process_on_the_same_directory_id_evicts_nobody() {
+    let (one, mut two) = connected_pair().await;
+    let copy = TestNodeConfig { incarnation: 2, ..node_config(2) }.start().await;
+    copy.add_peer(&one);
+    one.wait_for_counters("the copy is reported", |_| one.transport.statuses()[0].has_duplicate).await;
+    assert_eq!(one.counts().links_ended, 0);
+    assert_eq!(copy.counts().links_dialed, 0);
+    one.send(&two, TrafficClass::Control, frame("to the original")).expect("they are connected");
+    assert_eq!(two.next_frame().await.2, frame("to the original"));
+}
+
+#[tokio::test]
+async fn new_incarnation_is_admitted_once_the_previous_one_has_disconnected() {
     let mut one = node_config(1).start().await;
     let (mut old, _) = RawPeer::handshake(&one, &node_config(2), TrafficClass::Control).await;
     one.wait_for_link_event(BrokerId(2), LinkEvent::Up).await;
-    let (mut new, reply) =
-        RawPeer::handshake(&one, &TestNodeConfig { incarnation: 2, ..node_config(2) }, TrafficClass::Control)
-            .await;
+    let restarted = TestNodeConfig { incarnation: 2, ..node_config(2) };
+    let (_, reply) = RawPeer::handshake(&one, &restarted, TrafficClass::Control).await;
+    assert_eq!(reply, HelloReply::Rejected(HandshakeRejection::Busy));
+    assert_eq!(old.read_link_message().await, Some(LinkMessage::Probe { challenger: [2; 16] }));
+    drop(old);
+    one.wait_for_link_event(BrokerId(2), LinkEvent::Reset).await;
+    let (mut new, reply) = RawPeer::handshake(&one, &restarted, TrafficClass::Control).await;
     assert!(matches!(reply, HelloReply::Accepted { .. }));
-    old.wait_until_closed().await;
     one.wait_for_link_event(BrokerId(2), LinkEvent::Up).await;
     one.transport
         .try_send(BrokerId(2), TrafficClass::Control, frame("to the living"))

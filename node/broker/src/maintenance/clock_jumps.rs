@@ -3,8 +3,8 @@
 
 use super::worker::MaintenanceContext;
 use crate::partition::Partition;
-use highwater_core::ageing::{ClockEvent, ClockJump};
-use highwater_core::time::Timestamp;
+use highwater_core::ageing::{ClockAgreement, ClockEvent, ClockJump};
+use highwater_core::time::{Instant, Timestamp};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,6 +42,10 @@ impl ClockJumpMonitor {
             }
             store_time(context);
         }
+        if clock.mono().since(Instant::ZERO) >= wait {
+            // The other nodes may never return, and the disk would fill up.
+            clock.peer_clocks().stop_waiting();
+        }
         let Some(event) = clock.check_for_jump(wait) else { return };
         self.is_delay_logged = false;
         match event {
@@ -72,13 +76,25 @@ impl ClockJumpMonitor {
         partitions: &[Arc<Partition>],
     ) {
         let clock = &context.shell.clock;
-        if self.is_delay_logged || clock.is_wall_clock_trusted() {
+        // A clock that the other nodes contradict has a warning of its own.
+        let agreement = clock.agreement();
+        if self.is_delay_logged
+            || matches!(agreement, ClockAgreement::Skewed { .. })
+            || clock.is_wall_clock_trusted()
+        {
             return;
         }
         let wall = clock.timestamp();
         let delayed = partitions.iter().filter(|partition| has_expired_records_at(partition, wall)).count();
         if delayed > 0 {
             self.is_delay_logged = true;
+            if agreement == ClockAgreement::Unknown {
+                return tracing::warn!(
+                    partitions = delayed,
+                    "retention waits until another node confirms this node's clock. If the clock is right, \
+                     highwater.clock.jump.wait.ms=0 ends the wait"
+                );
+            }
             tracing::warn!(
                 partitions = delayed,
                 wait_s = context.view.broker_config().maintenance.clock_jump_wait.as_secs(),

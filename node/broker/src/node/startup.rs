@@ -91,6 +91,7 @@ impl Node {
         node.membership.register_as_isr_channel();
         node.update_presence(&node.image());
         node.replicas.start()?;
+        node.peers().set_host(node.weak_self.clone());
         node.start_workers(&control);
         node.backups.start();
         node.start_uploads();

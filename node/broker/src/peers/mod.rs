@@ -17,24 +17,40 @@
 
 mod alone;
 pub mod calls;
+mod clocks;
 mod network;
 
 pub use alone::alone;
 pub use network::{over, over_with};
 
+use crate::runtime::clock::Clock;
+use clocks::ClockSkewMonitor;
 use highwater_core::ids::BrokerId;
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::{Mutex, MutexGuard, RwLock};
+use highwater_core::time::{Instant, Timestamp};
 use highwater_core::transport::{
-    Frame, FrameKind, LinkEvent, LocalPeer, PayloadPart, PeerAddress, PeerHandler, PeerIdentity,
-    PeerTransport, SendError, TrafficClass,
+    ClusterCall, Frame, FrameKind, LinkEvent, LocalPeer, PayloadPart, PeerAddress, PeerHandler, PeerIdentity,
+    PeerStatus, PeerTransport, SendError, TrafficClass,
 };
 use highwater_net_tcp::peer::PeerCounters;
 use serde::de::DeserializeOwned;
 use std::fmt;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 use tokio::runtime::Handle;
+
+/// How long the call of another cluster stays reported. A rejected node calls again every few seconds.
+const FOREIGN_CALL_REPORTED_FOR: Duration = Duration::from_secs(30);
+
+/// The part of [`PeerHandler`] that needs the whole node.
+pub(crate) trait PeerHost: Send + Sync {
+    fn has_voters_besides(&self, peer: BrokerId) -> bool;
+    fn on_rejected_as_duplicate(&self, witness: BrokerId);
+    /// Called only after [`Peers::report_foreign_calls`].
+    fn on_foreign_call(&self, call: &ClusterCall);
+}
 
 /// Handles all incoming peer frames of one [`FrameKind`].
 pub trait FrameHandler: Send + Sync {
@@ -93,8 +109,11 @@ pub type MoveDoor = Box<dyn FnMut(&PeerAddress) -> std::io::Result<()> + Send>;
 
 /// Dispatches incoming frames and link events to the registered handlers. It is created before the transport,
 /// so that nothing from the first connection is missed.
-#[derive(Default)]
 struct PeerDispatcher {
+    clock_skew: ClockSkewMonitor,
+    /// The latest call from another cluster that counts this node as a member, and when it arrived.
+    foreign_call: Mutex<Option<(ClusterCall, Instant)>>,
+    should_report_foreign_calls: AtomicBool,
     handlers: RwLock<PeerHandlers>,
     unhandled: AtomicU64,
     /// The listening address that each peer announced when it connected.
@@ -110,10 +129,14 @@ struct PeerHandlers {
     /// The frame handlers, indexed by the code of their `FrameKind`.
     frames: Vec<Option<Weak<dyn FrameHandler>>>,
     links: Vec<Weak<dyn LinkWatcher>>,
+    host: Option<Weak<dyn PeerHost>>,
+    /// The node that has rejected this process as a duplicate, retained for a host that is set later.
+    duplicate_witness: Option<BrokerId>,
 }
 
 /// A node's handle for exchanging frames with all other nodes.
 pub struct Peers {
+    local_id: BrokerId,
     transport: Arc<dyn PeerTransport>,
     counters: Arc<PeerCounters>,
     dispatcher: Arc<PeerDispatcher>,
@@ -131,12 +154,28 @@ impl Peers {
     /// Creates the transport with `open` and starts listening. No frame handlers are registered yet. The
     /// runtimes `control` and `bulk` drive the connections for control traffic and bulk traffic, and `seed`
     /// seeds the jitter of backoff delays.
-    pub fn open(open: OpenPeers, local: LocalPeer, control: Handle, bulk: Handle, seed: u64) -> Arc<Self> {
-        let dispatcher = Arc::new(PeerDispatcher::default());
+    pub fn open(
+        open: OpenPeers,
+        local: LocalPeer,
+        control: Handle,
+        bulk: Handle,
+        clock: Clock,
+        seed: u64,
+    ) -> Arc<Self> {
+        let dispatcher = Arc::new(PeerDispatcher {
+            clock_skew: ClockSkewMonitor::new(clock),
+            foreign_call: Mutex::default(),
+            should_report_foreign_calls: AtomicBool::new(false),
+            handlers: RwLock::default(),
+            unhandled: AtomicU64::new(0),
+            announced_addresses: Mutex::default(),
+            foreign_clusters: Mutex::default(),
+        });
         let handler: Weak<dyn PeerHandler> = Arc::downgrade(&dispatcher) as Weak<dyn PeerHandler>;
         let counters = Arc::new(PeerCounters::default());
         let setup = PeersSetup { local, control, bulk, seed, handler, counters: counters.clone() };
         Arc::new(Self {
+            local_id: setup.local.identity.id,
             transport: open(setup),
             counters,
             dispatcher,
@@ -154,6 +193,43 @@ impl Peers {
             handlers.frames.resize(index + 1, None);
         }
         handlers.frames[index] = Some(handler);
+    }
+
+    /// Connects the node, once it has been built.
+    pub(crate) fn set_host(&self, host: Weak<dyn PeerHost>) {
+        let mut handlers = self.dispatcher.handlers.write();
+        handlers.host = Some(host);
+        let witness = handlers.duplicate_witness;
+        drop(handlers);
+        if let Some(witness) = witness {
+            self.dispatcher.on_rejected_as_duplicate(witness);
+        }
+    }
+
+    /// Passes the calls of other clusters to the host from now on, starting with one that has already arrived.
+    pub(crate) fn report_foreign_calls(&self) {
+        self.dispatcher.should_report_foreign_calls.store(true, Relaxed);
+        if let Some(call) = self.foreign_call() {
+            self.dispatcher.on_foreign_call(&call);
+        }
+    }
+
+    /// Returns a recent call from another cluster that counts this node as a member.
+    pub fn foreign_call(&self) -> Option<ClusterCall> {
+        let (call, received_at) = self.dispatcher.foreign_call.lock().clone()?;
+        let age = self.dispatcher.clock_skew.clock.mono().since(received_at);
+        (age < FOREIGN_CALL_REPORTED_FOR).then_some(call)
+    }
+
+    /// Returns the state of the connections to each known node.
+    pub fn statuses(&self) -> Vec<PeerStatus> {
+        self.transport.statuses()
+    }
+
+    /// Whether `id` is this node, or a connected node that this node does not fail to dial.
+    pub fn is_reachable(&self, id: BrokerId) -> bool {
+        let is_reached = |status: &PeerStatus| status.is_connected && status.dial_failure.is_none();
+        id == self.local_id || self.statuses().iter().any(|status| status.id == id && is_reached(status))
     }
 
     /// Registers `watcher` for link events, for as long as the watcher is alive.
@@ -198,6 +274,9 @@ impl Peers {
     /// responds at the new address, the transport falls back on earlier addresses.
     pub fn set_address(&self, peer: BrokerId, address: Option<PeerAddress>) {
         let is_removed = address.is_none();
+        if is_removed {
+            self.dispatcher.clock_skew.clock.peer_clocks().remove(peer);
+        }
         self.transport.set_address(peer, address);
         let configured = || self.configured_addresses.lock().get(&peer).cloned();
         if let (true, Some(configured)) = (is_removed, configured()) {
@@ -262,9 +341,41 @@ impl PeerHandler for PeerDispatcher {
         self.announced_addresses.lock().insert(peer, from.clone());
         self.watchers().for_each(|watcher| watcher.peer_connected(peer, from));
     }
+
+    fn on_foreign_call(&self, call: &ClusterCall) {
+        *self.foreign_call.lock() = Some((call.clone(), self.clock_skew.clock.mono()));
+        if self.should_report_foreign_calls.load(Relaxed)
+            && let Some(host) = self.host()
+        {
+            host.on_foreign_call(call);
+        }
+    }
+
+    fn on_rejected_as_duplicate(&self, witness: BrokerId) {
+        self.handlers.write().duplicate_witness = Some(witness);
+        if let Some(host) = self.host() {
+            host.on_rejected_as_duplicate(witness);
+        }
+    }
+
+    fn has_voters_besides(&self, peer: BrokerId) -> bool {
+        self.host().is_some_and(|host| host.has_voters_besides(peer))
+    }
+
+    fn time_to_report(&self) -> Option<Timestamp> {
+        Some(self.clock_skew.clock.unskipped().wall)
+    }
+
+    fn on_peer_time(&self, peer: BrokerId, wall: Option<Timestamp>) {
+        self.clock_skew.record(peer, wall);
+    }
 }
 
 impl PeerDispatcher {
+    fn host(&self) -> Option<Arc<dyn PeerHost>> {
+        self.handlers.read().host.as_ref()?.upgrade()
+    }
+
     fn foreign_clusters(&self) -> MutexGuard<'_, SortedMap<BrokerId, String>> {
         self.foreign_clusters.lock()
     }

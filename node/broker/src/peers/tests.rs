@@ -34,7 +34,7 @@ fn peer(id: i32) -> PeerIdentity {
 fn open() -> Arc<Peers> {
     let local = LocalPeer { identity: peer(1), cluster_id: None, address: None };
     let runtime = Handle::current();
-    Peers::open(alone(), local, runtime.clone(), runtime, 0)
+    Peers::open(alone(), local, runtime.clone(), runtime, Clock::start(), 0)
 }
 
 fn frame(kind: FrameKind) -> Frame {
@@ -102,7 +102,7 @@ async fn a_removed_peer_falls_back_to_its_configured_address() {
     let transport = recorder.clone();
     let local = LocalPeer { identity: peer(1), cluster_id: None, address: None };
     let runtime = Handle::current();
-    let peers = Peers::open(Box::new(move |_| transport), local, runtime.clone(), runtime, 0);
+    let peers = Peers::open(Box::new(move |_| transport), local, runtime.clone(), runtime, Clock::start(), 0);
     let address = |host: &str| PeerAddress { host: host.to_owned(), port: 1 };
     peers.set_configured_address(BrokerId(2), address("configured"));
     peers.set_address(BrokerId(2), Some(address("registered")));

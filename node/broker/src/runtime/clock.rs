@@ -5,8 +5,9 @@
 //! real system skip time with a [`FastForward`].
 
 use super::background::{WeakWorkerNotifier, WorkerNotifier};
-use highwater_core::ageing::{ClockEvent, ClockJump, ClockJumpDetector};
-use highwater_core::sync::Mutex;
+use highwater_core::ageing::{ClockAgreement, ClockEvent, ClockJump, ClockJumpDetector, PeerClocks};
+use highwater_core::ids::BrokerId;
+use highwater_core::sync::{Mutex, MutexGuard};
 use highwater_core::time::millis;
 use highwater_core::time::{Instant, Now, Timestamp};
 use std::future::Future;
@@ -28,6 +29,7 @@ pub struct Clock {
     is_steady: bool,
     wall_offset: Option<WallClockOffset>,
     jump_detector: Arc<Mutex<ClockJumpDetector>>,
+    peer_clocks: Arc<Mutex<PeerClocks>>,
 }
 
 /// Offsets a node's wall clock, for tests and the simulator. Unlike a [`FastForward`], it does not affect the
@@ -94,6 +96,7 @@ impl Clock {
             is_steady: false,
             wall_offset: None,
             jump_detector,
+            peer_clocks: Arc::default(),
         }
     }
 
@@ -162,16 +165,54 @@ impl Clock {
 
     /// Returns the time against which ages are measured, for example for retention. This is the wall time,
     /// unless the wall clock has recently jumped ahead; then it is the wall time expected without the jump. A
-    /// test's [`FastForward`] does not count as a jump.
+    /// test's [`FastForward`] does not count as a jump. The result is never far ahead of the other nodes' clocks.
     pub(crate) fn ageing_time(&self) -> Timestamp {
-        self.jump_detector.lock().ageing_time(self.now())
+        let now = self.now();
+        let agreed_time = self.agreement().ageing_time(now.wall);
+        self.jump_detector.lock().ageing_time(now).min(agreed_time)
+    }
+
+    /// Returns the time that nodes compare. It excludes the skips of a [`FastForward`], which would make a report
+    /// that is in flight look like a slow clock.
+    pub(crate) fn unskipped(&self) -> Now {
+        Now { mono: Instant::ZERO + self.start.elapsed(), wall: self.wall_with_skips(Duration::ZERO) }
+    }
+
+    /// Returns the times that the other nodes have reported.
+    pub(crate) fn peer_clocks(&self) -> MutexGuard<'_, PeerClocks> {
+        self.peer_clocks.lock()
+    }
+
+    /// Records the wall time of `peer`, or that it runs a release that reports none.
+    pub(crate) fn record_peer_time(&self, peer: BrokerId, wall: Option<Timestamp>) {
+        let mut peer_clocks = self.peer_clocks();
+        if let Some(wall) = wall {
+            peer_clocks.record(self.unskipped(), peer, wall);
+        } else {
+            peer_clocks.remove(peer);
+            peer_clocks.stop_waiting();
+        }
+    }
+
+    /// Compares the wall clock with the clocks of the other nodes.
+    pub(crate) fn agreement(&self) -> ClockAgreement {
+        self.peer_clocks().agreement(self.unskipped())
+    }
+
+    /// Returns how far the wall clock is ahead of the other nodes' clocks, if no majority agrees with it.
+    #[doc(hidden)]
+    pub fn skew_ms(&self) -> Option<i64> {
+        match self.agreement() {
+            ClockAgreement::Skewed { ahead_ms, .. } => Some(ahead_ms),
+            ClockAgreement::Agreed | ClockAgreement::Unknown => None,
+        }
     }
 
     /// Whether the wall clock is within one minute of the time that the monotonic clock predicts for it. After
     /// a jump, the result is `false` until the wall clock jumps back or `check_for_jump` accepts the new time
-    /// as correct.
+    /// as correct. In a cluster, a majority of the nodes must also agree with the clock.
     pub(crate) fn is_wall_clock_trusted(&self) -> bool {
-        self.jump_detector.lock().is_trusted(self.now())
+        self.agreement().is_trusted() && self.jump_detector.lock().is_trusted(self.now())
     }
 
     /// Compares the wall clock with the monotonic clock, to detect jumps of the wall clock. If the wall clock

@@ -52,6 +52,7 @@ impl StartupResources {
         let now = clock.now();
         check_new_data_dir(&config, &*platform.disk)?;
         let data_dir = open_data_dir(&config, &platform.disk, &static_broker_config(&config.fixed))?;
+        super::refusal::check(&*platform.disk, data_dir.path())?;
         let has_named_controllers = !config.initial_controllers.is_empty();
         if !has_named_controllers {
             config.initial_controllers = stored_initial_controllers(&data_dir)?;
@@ -84,6 +85,11 @@ impl StartupResources {
         bind_listed_peer_address(&mut config, &starting_controller, platform.move_door)?;
         let dedicated_endpoint = if config.roles.broker { None } else { peer_endpoint(&config) };
         starting_controller.configure_voters(&config.fixed, dedicated_endpoint);
+        let mut former_address = None;
+        if !is_only_node(&config, &starting_controller) {
+            clock.peer_clocks().await_peers();
+            former_address = former_peer_address(&config, &data_dir, &starting_controller);
+        }
         let initial_registration = prepare_registration(&config, &data_dir, &mut starting_controller, now)?;
         let peers = open_peers(
             &config,
@@ -91,8 +97,12 @@ impl StartupResources {
             starting_controller.replica_key(),
             platform.open_peers,
             &platform.control,
+            &clock,
             seed,
         );
+        if let Some(address) = former_address {
+            peers.transport().probe_former_address(address);
+        }
         let (data_dir, checkpoints) = (Arc::new(data_dir), Checkpoints::new(store));
         Ok(Self {
             config,
@@ -326,13 +336,33 @@ fn open_peers(
     replica: ReplicaKey,
     open: OpenPeers,
     control: &tokio::runtime::Handle,
+    clock: &Clock,
     random: u64,
 ) -> Arc<Peers> {
     let incarnation = incarnation(config, data_dir);
     let identity = PeerIdentity { id: replica.id, incarnation, directory_id: replica.directory_id.0 };
     let address = config.peer_address.clone();
     let local = LocalPeer { identity, cluster_id: data_dir.cluster_id(), address };
-    Peers::open(open, local, control.clone(), tokio::runtime::Handle::current(), random)
+    Peers::open(open, local, control.clone(), tokio::runtime::Handle::current(), clock.steady(), random)
+}
+
+/// Returns the address at which the cluster knows this data directory, if the node now has another one. If the
+/// directory is a copy, its original may still run there.
+fn former_peer_address(
+    config: &NodeSetup,
+    data_dir: &DataDir,
+    starting_controller: &StartingController,
+) -> Option<PeerAddress> {
+    data_dir.cluster_id()?;
+    // A copy of a running node may not know that the record of its address is committed.
+    let named = config.initial_controllers.iter().find(|controller| controller.id == config.node_id);
+    let known = starting_controller.recorded_peer_address().or_else(|| named.map(InitialController::address));
+    known.filter(|known| Some(known) != config.peer_address.as_ref())
+}
+
+/// Whether this node is the only voter, and no other broker is registered.
+fn is_only_node(config: &NodeSetup, starting_controller: &StartingController) -> bool {
+    starting_controller.is_leading() && is_only_broker(starting_controller.image(), config.node_id)
 }
 
 /// Resolves the broker configuration from the static settings alone, for use before a metadata image with
@@ -375,8 +405,7 @@ fn prepare_registration(
         starting_controller.image().broker(config.node_id).map(|registration| registration.epoch);
     // Other brokers may have records that this broker lost in a power loss. If any exist, even the only voter
     // registers in the normal way.
-    let is_alone =
-        starting_controller.is_leading() && is_only_broker(starting_controller.image(), config.node_id);
+    let is_alone = is_only_node(config, starting_controller);
     let mut endpoints = config.endpoints.clone();
     endpoints.extend(peer_endpoint(config));
     let mut features =

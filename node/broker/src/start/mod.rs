@@ -3,4 +3,6 @@
 pub mod bootstrap;
 pub mod features;
 pub(crate) mod first_users;
+pub mod founder;
+pub(crate) mod refusal;
 pub mod setup;

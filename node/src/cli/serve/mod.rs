@@ -6,6 +6,7 @@
 mod advice;
 mod ends;
 mod ephemeral;
+mod founder;
 mod http;
 mod log_output;
 mod open_files;
@@ -240,14 +241,14 @@ async fn serve(
         (PortKind::Http, records.as_ref().map(|port| port.address)),
     ];
     let (open_peers, visitors) = door.open(open_files.peer_callers, open_files.peer_links);
-    let setup = NodeSetup {
+    let mut setup = NodeSetup {
         endpoints: clients.endpoints.clone(),
         peer_address: Some(peers.advertised.clone()),
         open_files_max: open_files.logs,
         connections_max: open_files.clients,
         ..node_setup(args, config, data_dir)?
     };
-    let platform = Platform {
+    let mut platform = Platform {
         disk: Arc::new(RealDisk),
         open_meta_store: Box::new(open_meta_store),
         open_peers,
@@ -257,8 +258,16 @@ async fn serve(
         }),
         control: control.clone(),
     };
+    // Only `highwater dev` passes --page-port. Its nodes, like ephemeral ones, have no earlier cluster.
+    let is_disposable = args.ephemeral || args.page_port.is_some();
+    let may_be_called = !is_disposable
+        && founder::join_calling_cluster(&door, open_files.peer_callers, &mut setup, &mut platform).await?
+            == founder::CallOutcome::NotCalledYet;
     let started = start_broker(setup, platform, store::opener(), open_registry);
     let mut broker = started.map_err(|error| CliError::new(NoStart(error)))?;
+    if may_be_called {
+        broker.node().yield_to_calling_cluster();
+    }
     keys.clone()
         .attach_to(broker.node())
         .map_err(|error| CliError::new(format!("no thread for the keys: {error}")))?;

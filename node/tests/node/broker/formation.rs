@@ -162,8 +162,12 @@ fn a_wiped_disk_neither_votes_nor_founds_its_cluster_again() {
     three_.kill();
     std::fs::remove_dir_all(three.dirs[2].path()).expect("a dead node's directory can be removed");
 
-    // Nobody named to it: it is a node of another cluster, with which nobody speaks, whatever its id.
-    let stray = three.serve(2).args(["--node-id", "3", "--peer-listen", &three.peers[2]]).start();
+    // With another cluster id, the node founds its own cluster, and rejects its former peers.
+    let stray = three
+        .serve(2)
+        .under(&["env", "KAFKA_NUM_PARTITIONS=1", "CLUSTER_ID=c2VwYXJhdGUtY2x1c3Rlcg"])
+        .args(["--node-id", "3", "--peer-listen", &three.peers[2]])
+        .start();
     assert_ne!(stray.told("cluster_id"), Some(three.cluster_id.as_str()));
     stray.says("founded a new cluster");
     stray.says("was rejected: it belongs to cluster ");

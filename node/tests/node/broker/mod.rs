@@ -14,6 +14,7 @@ mod dead_letters;
 mod disk_full;
 mod disks;
 mod doors;
+mod duplicates;
 mod fetching;
 mod formation;
 mod forwarding;

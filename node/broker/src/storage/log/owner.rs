@@ -37,6 +37,8 @@ pub struct StoredOwner {
     pub cluster_id: Option<String>,
     /// The directory id, as text.
     pub directory_id: Option<String>,
+    /// The controllers with which the directory was formatted, or `None` if its node was to be the only voter.
+    pub initial_controllers: Option<String>,
 }
 
 /// Reads the owner of a data directory from `meta.properties`, without modifying anything. Returns `None` if
@@ -47,6 +49,7 @@ pub fn read_owner(disk: &dyn Disk, dir: &Path) -> Result<Option<StoredOwner>, Da
         node_id: properties.node_id.and_then(|id| id.parse().ok()).map(BrokerId),
         cluster_id: properties.cluster_id,
         directory_id: properties.directory_id,
+        initial_controllers: properties.initial_controllers,
     }))
 }
 

@@ -1,0 +1,109 @@
+//! Tells a restart from a second process that runs on a copy of a node's data directory.
+//!
+//! Both present the node's id and directory id with a new incarnation. The connected process, the *holder*,
+//! keeps the id until its connections end, so no frame of the *challenger* reaches the quorum or the controller.
+//! The receiver meanwhile probes the holder:
+//!
+//! | the holder | the challenger |
+//! | --- | --- |
+//! | has exited, so its host resets the connections | is admitted at its next attempt |
+//! | is silent | is admitted when the connections time out |
+//! | responds | is rejected as a duplicate, and stops if [`must_yield`] says so |
+
+use super::{HandshakeRejection, PeerIdentity};
+use crate::guard;
+use crate::sorted::SortedMap;
+use crate::time::Instant;
+use std::time::Duration;
+
+/// How long a challenger must keep calling to count as running. The hellos of a process that has exited may
+/// still arrive after its successor has connected.
+const CHALLENGE_TIME_MIN: Duration = Duration::from_millis(100);
+
+/// A holder of an older release ignores probes. It counts as running once its connection has outlived the idle
+/// timeout by far.
+const UNANSWERED_TIME_MAX: Duration = Duration::from_secs(10);
+
+/// How long after its first dial a process may still be stopped as a duplicate.
+const YIELD_PERIOD: Duration = Duration::from_secs(60);
+
+const CHALLENGERS_MAX: usize = 8;
+
+/// The processes that claim the id of one connected peer; see the [module](self).
+#[derive(Debug, Default)]
+pub struct IdChallenges {
+    holder: Option<PeerIdentity>,
+    by_incarnation: SortedMap<[u8; 16], Challenge>,
+}
+
+#[derive(Debug)]
+struct Challenge {
+    started_at: Instant,
+    reply: Option<ProbeReply>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct ProbeReply {
+    received_at: Instant,
+    holder_uptime: Duration,
+}
+
+impl IdChallenges {
+    /// Decides whether `caller` may connect while `holder` is connected under the same node id.
+    ///
+    /// # Errors
+    /// [`HandshakeRejection::Busy`] means that the holder may have exited, and that the transport must probe it.
+    /// Any other rejection means that both processes run.
+    pub fn admit(
+        &mut self,
+        now: Instant,
+        holder: &PeerIdentity,
+        caller: &PeerIdentity,
+    ) -> Result<(), HandshakeRejection> {
+        if guard!(PeerSingleProcess, holder.incarnation == caller.incarnation) {
+            return Ok(());
+        }
+        let is_new_holder = self.holder.replace(*holder) != Some(*holder);
+        if is_new_holder || self.by_incarnation.len() > CHALLENGERS_MAX {
+            self.by_incarnation.clear();
+        }
+        let challenge = self
+            .by_incarnation
+            .entry(caller.incarnation)
+            .or_insert(Challenge { started_at: now, reply: None });
+        let duration = now.since(challenge.started_at);
+        Err(match challenge.reply {
+            Some(reply) if duration >= CHALLENGE_TIME_MIN => HandshakeRejection::DuplicateProcess {
+                holder_uptime: reply.holder_uptime.saturating_add(now.since(reply.received_at)),
+            },
+            None if duration >= UNANSWERED_TIME_MAX => {
+                HandshakeRejection::IdInUse { id: holder.id, directory_id: holder.directory_id }
+            }
+            _ => HandshakeRejection::Busy,
+        })
+    }
+
+    /// Records that `from` has responded to the probe about `challenger`, and so has outlived that process's
+    /// start.
+    pub fn record_reply(
+        &mut self,
+        now: Instant,
+        from: &PeerIdentity,
+        challenger: [u8; 16],
+        uptime: Duration,
+    ) {
+        if self.holder == Some(*from)
+            && let Some(challenge) = self.by_incarnation.get_mut(&challenger)
+        {
+            challenge.reply = Some(ProbeReply { received_at: now, holder_uptime: uptime });
+        }
+    }
+}
+
+/// Whether a process that was rejected as a duplicate must stop.
+///
+/// A peer that has just restarted may have admitted the copy first, so the older process never stops. Neither
+/// does a process that has been dialing for a minute, because it may have acknowledged records by then.
+pub fn must_yield(uptime: Duration, since_first_dial: Duration, holder_uptime: Duration) -> bool {
+    uptime < holder_uptime && since_first_dial < YIELD_PERIOD
+}

@@ -1,0 +1,45 @@
+//! Decides whether a node without metadata may found a cluster although another node calls it.
+//!
+//! The first node of a cluster names no other node, so after the loss of its disk only the calls of its former
+//! peers show that the cluster exists.
+
+use super::{Hello, PeerAddress};
+use crate::guard;
+use crate::ids::BrokerId;
+
+/// A hello from a member of a cluster that expects this node's id at this node's address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClusterCall {
+    pub cluster_id: String,
+    pub caller: BrokerId,
+    /// The caller's peer address.
+    pub address: PeerAddress,
+    has_other_voters: bool,
+}
+
+impl ClusterCall {
+    /// Returns `None` if `hello` is meant for another node than `local_id`, or if its sender has no cluster or no
+    /// address.
+    pub fn from_hello(hello: &Hello, local_id: BrokerId) -> Option<Self> {
+        if hello.to != local_id || hello.from.id == local_id || hello.from.id.0 < 0 {
+            return None;
+        }
+        Some(Self {
+            cluster_id: hello.cluster_id.clone()?,
+            caller: hello.from.id,
+            address: hello.address.clone()?,
+            has_other_voters: hello.has_other_voters,
+        })
+    }
+
+    /// Whether the receiver may still found a cluster. `assigned_id` is the cluster id that an operator gave it.
+    ///
+    /// Another id states that the operator wants another cluster. A caller with the same id may be a new node that
+    /// waits for this founder, unless it knows other voters.
+    pub fn allows_founding(&self, assigned_id: Option<&str>) -> bool {
+        guard!(
+            FounderNotCalled,
+            assigned_id.is_some_and(|id| id != self.cluster_id || !self.has_other_voters)
+        )
+    }
+}

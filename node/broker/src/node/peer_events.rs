@@ -1,0 +1,54 @@
+//! The node's reaction to what its peers reveal: that it is a copy of a running node, that it has founded a
+//! cluster by mistake, or that a clock or an address is wrong.
+
+use super::Node;
+use crate::controller::ControllerHost;
+use crate::peers::PeerHost;
+use crate::registration::is_only_broker;
+use crate::start::{founder, refusal};
+use highwater_core::ids::BrokerId;
+use highwater_core::transport::ClusterCall;
+
+impl Node {
+    /// Makes this node, which has just founded a cluster, stop if another cluster calls it as a member. The node
+    /// keeps running once it has a topic or a second node.
+    pub fn yield_to_calling_cluster(&self) {
+        self.peers().report_foreign_calls();
+    }
+
+    /// Disconnects from all peers and halts the node. It does not start again until an operator allows it.
+    fn refuse_to_run(&self, reason: String) {
+        self.peers().transport().stop();
+        let node = self.weak_self.clone();
+        self.jobs().submit(move || {
+            if let Some(node) = node.upgrade().filter(|node| node.halt_reason().is_none()) {
+                node.halt(refusal::record(&*node.data_dir.context().disk, node.data_dir.path(), &reason));
+            }
+        });
+    }
+}
+
+impl PeerHost for Node {
+    fn has_voters_besides(&self, peer: BrokerId) -> bool {
+        self.image().cluster_id().is_some() && self.controller.voters().iter().any(|(id, _)| id != peer)
+    }
+
+    fn on_rejected_as_duplicate(&self, witness: BrokerId) {
+        self.refuse_to_run(format!(
+            "this data directory is a copy, or has been copied: node {witness} reported that node {} was already \
+             running with the same directory id. Only one of the two may run, and a copy lacks what the original has \
+             stored since. To add a node, start the copy with an empty directory and a new --node-id",
+            self.id()
+        ));
+    }
+
+    fn on_foreign_call(&self, call: &ClusterCall) {
+        let image = self.image();
+        let is_unused = image.topics().next().is_none()
+            && is_only_broker(&image, self.id())
+            && !self.has_voters_besides(self.id());
+        if is_unused && !call.allows_founding(self.config.cluster_id.as_deref()) {
+            self.refuse_to_run(founder::second_cluster_message(call));
+        }
+    }
+}

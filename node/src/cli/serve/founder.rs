@@ -1,0 +1,40 @@
+//! Before a node founds a cluster, listens for the calls of a cluster in which it has lost its disk.
+
+use super::advice::NoStart;
+use highwater_broker::node::{NodeSetup, Platform};
+use highwater_broker::start::founder::Founder;
+use highwater_platform::PeerListener;
+use highwater_report::CliError;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum CallOutcome {
+    /// The node founds no cluster, or no other node can know its port. It has not waited.
+    NotApplicable,
+    Joining,
+    NotCalledYet,
+}
+
+/// Changes `setup` so that the node joins the cluster that calls it, if one does.
+pub(super) async fn join_calling_cluster(
+    listener: &PeerListener,
+    pending_max: usize,
+    setup: &mut NodeSetup,
+    platform: &mut Platform,
+) -> Result<CallOutcome, CliError> {
+    let Some(founder) = Founder::detect(setup, &*platform.disk) else {
+        return Ok(CallOutcome::NotApplicable);
+    };
+    let is_at_known_port = match &mut platform.move_door {
+        None => true,
+        // If this fails, the start tries again and reports the error.
+        Some(rebind) => setup.initial_controllers.first().is_some_and(|own| rebind(&own.address()).is_ok()),
+    };
+    if !is_at_known_port {
+        return Ok(CallOutcome::NotApplicable);
+    }
+    let Some(call) = listener.listen_for_cluster(&founder, pending_max).await else {
+        return Ok(CallOutcome::NotCalledYet);
+    };
+    founder.join(&call, setup).map_err(|error| CliError::new(NoStart(error)))?;
+    Ok(CallOutcome::Joining)
+}
