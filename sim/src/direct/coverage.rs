@@ -76,6 +76,9 @@ const EXEMPT_GUARDS: &[ExemptionGroup] = &[
         &[
             Guard::PeerClusterId,
             Guard::PeerDirectoryId,
+            Guard::PeerSingleProcess,
+            Guard::FounderNotCalled,
+            Guard::PeerUsesAcceptedLink,
             Guard::LogNamesOnceSynced,
             Guard::SnapshotFitsLog,
             Guard::IndexSpan,
@@ -185,7 +188,10 @@ const EXEMPT_GUARDS: &[ExemptionGroup] = &[
         "a disk is lost only in scenarios that request it",
         &[Guard::QuorumDirectoryId, Guard::RegistrationNotDuplicate],
     ),
-    ("wall clocks jump only in scenarios that request it", &[Guard::ClockJumpWaits]),
+    (
+        "wall clocks jump only in scenarios that request it",
+        &[Guard::ClockJumpWaits, Guard::ClockAgreesWithPeers],
+    ),
     (
         "only the full-node driver recovers a lost quorum",
         &[Guard::QuorumLogNotSuperseded, Guard::QuorumRivalRefused, Guard::RecoverySourceNewest],

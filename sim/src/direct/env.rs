@@ -11,7 +11,7 @@ use super::oracles::oracle_state::OracleState;
 use super::queue::{EventQueue, MICRO, MILLI, SimTime};
 use super::trace::RunTrace;
 use crate::shared::rng::Rng;
-use highwater_core::ageing::ClockJumpDetector;
+use highwater_core::ageing::{ClockJumpDetector, PeerClocks};
 use highwater_core::cell::{FollowChange, IsrProposal};
 use highwater_core::coordinator::group::GroupRequest;
 use highwater_core::coordinator::share_state::ShareStateReply;
@@ -302,7 +302,23 @@ impl SimEnv {
     /// Returns the time from which the current node computes the age of data for expiry. This is normally its
     /// wall clock, but the true time if that clock has jumped far ahead. The node is assumed to have started
     /// with a correct clock, and no run lasts long enough for it to trust the clock again after a jump.
+    ///
+    /// A cluster's only wrong clock counts as wrong since boot if it is years ahead. Only the comparison with the
+    /// other nodes' clocks reveals that.
     pub(crate) fn ageing_time(&self) -> Timestamp {
+        const YEAR_MS: i64 = 365 * 24 * 3_600_000;
+        let skews_ms = &self.clock_skews_ms;
+        let is_wrong_since_boot = skews_ms[self.current_node.node] > YEAR_MS
+            && skews_ms.len() > 1
+            && skews_ms.iter().filter(|ms| **ms != 0).count() == 1;
+        if is_wrong_since_boot {
+            let now = self.clock();
+            let mut peer_clocks = PeerClocks::default();
+            for (id, _) in (1..).zip(skews_ms).filter(|(_, ms)| **ms == 0) {
+                peer_clocks.record(now, highwater_core::ids::BrokerId(id), self.true_clock().wall);
+            }
+            return peer_clocks.agreement(now).ageing_time(now.wall);
+        }
         ClockJumpDetector::new(self.true_clock()).ageing_time(self.clock())
     }
 

@@ -30,6 +30,7 @@ use highwater_broker::partition::Partition;
 use highwater_broker::runtime::Runtime;
 use highwater_broker::runtime::background::Workers;
 use highwater_broker::runtime::clock::WallClockOffset;
+use highwater_broker::start::founder::Founder;
 use highwater_broker::storage::log::{Log, LogError};
 use highwater_core::config::ConfigMap;
 use highwater_core::ids::BrokerId;
@@ -301,6 +302,8 @@ impl SimMachine {
         let disk = self.disk.clone();
         let mut config = self.node_config();
         let move_door = self.apply_start_options(&mut config);
+        let mut founder =
+            self.start_options.listens_for_cluster.then(|| Founder::detect(&config, &disk)).flatten();
         self.logs = NodeLogReaders::new(&disk);
         let logs = self.logs.clone();
         self.source_clients = SourceClients::default();
@@ -318,7 +321,13 @@ impl SimMachine {
             let open_peers = match is_single_node {
                 true => highwater_broker::peers::alone(),
                 false => {
-                    let listener = listen(ip, peer_port, &world, &disk).await;
+                    let mut listener = listen(ip, peer_port, &world, &disk).await;
+                    if let Some(called) = &founder
+                        && let Some(call) = called.listen(&mut listener).await
+                    {
+                        called.join(&call, &mut config).expect("no simulated disk is formatted in advance");
+                        founder = None;
+                    }
                     highwater_broker::peers::over(dial, listener)
                 }
             };
@@ -336,6 +345,9 @@ impl SimMachine {
                 Runtime { workers: Workers::Tasks, clock: wall_error.apply_to(world.fast_forward.clock()) };
             let started = match Broker::start_with(runtime, config, platform, connectors, clients) {
                 Ok(broker) => {
+                    if founder.is_some() {
+                        broker.node().yield_to_calling_cluster();
+                    }
                     check_after_start(&world, broker.node(), &logs, &previous);
                     StartOutcome::Running(broker)
                 }

@@ -48,6 +48,8 @@ struct NetFaultState {
     reset_permille: u32,
     /// The blocked links, as pairs of sender and receiver.
     blocked_links: SortedSet<(IpAddr, IpAddr)>,
+    /// The machine whose peer port is behind a firewall.
+    firewalled: Option<IpAddr>,
     /// The wakers of the tasks that wait for a link to be unblocked.
     blocked_tasks: Vec<Waker>,
     request_coverage: RequestCoverage,
@@ -62,6 +64,7 @@ impl NetFaults {
             rng,
             reset_permille,
             blocked_links: SortedSet::new(),
+            firewalled: None,
             blocked_tasks: Vec::new(),
             request_coverage: RequestCoverage::default(),
             forwarding: ForwardingFaults::default(),
@@ -78,6 +81,12 @@ impl NetFaults {
     pub fn unblock_link(&self, from: IpAddr, to: IpAddr) {
         self.state().blocked_links.remove(&(from, to));
         self.wake_blocked_tasks();
+    }
+
+    /// Resets the connections that other nodes have dialed to `machine`, and makes their new attempts hang. The
+    /// machine's own connections and those of clients still work.
+    pub(crate) fn set_firewalled(&self, machine: Option<IpAddr>) {
+        self.state().firewalled = machine;
     }
 
     /// Unblocks all links.
@@ -214,6 +223,7 @@ impl SimStream {
                 state.request_coverage.count(bytes).expect("a client flushes complete requests");
                 FlushOutcome::Send
             }
+            StreamEnd::Peer(_) if state.firewalled == Some(self.remote_ip) => FlushOutcome::Reset,
             StreamEnd::Peer(sender) => {
                 state.forwarding.inspect(PeerFlush { sender, receiver: self.remote_ip, bytes })
             }
@@ -361,6 +371,10 @@ impl Dial for SimDial {
     async fn dial(&self, host: &str, port: u16) -> io::Result<SimStream> {
         let remote_ip = host.parse::<IpAddr>().map_err(|_| io::ErrorKind::InvalidInput)?;
         self.faults.wait_until_connected(self.local_ip, remote_ip).await;
+        let is_firewalled = self.faults.state().firewalled == Some(remote_ip);
+        if is_firewalled && port != BROKER_PORT && self.disk.is_some() {
+            return std::future::pending().await;
+        }
         let inner = TcpStream::connect(SocketAddr::new(remote_ip, port)).await?;
         let end = match (port, &self.disk) {
             (BROKER_PORT, _) => StreamEnd::Client,

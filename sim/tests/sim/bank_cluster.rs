@@ -288,7 +288,8 @@ fn detects_follower_deleting_records_that_its_leader_retains() {
 fn detects_retention_right_after_a_clock_jump() {
     found_by(
         "ClockJumpWaits",
-        &ClusterPlan { has_ageing_faults: true, ..plan(FaultProfile::None, 3) },
+        // Other nodes would reveal the wrong clock even without this guard.
+        &ClusterPlan { nodes: Some(1), has_ageing_faults: true, ..plan(FaultProfile::None, 3) },
         &["O1"],
     );
 }

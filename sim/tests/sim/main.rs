@@ -4,6 +4,7 @@
 mod bank;
 mod bank_cluster;
 mod bank_disks;
+mod bank_peers;
 mod bank_recovery;
 mod bank_requests;
 mod bank_settings;

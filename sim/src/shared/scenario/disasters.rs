@@ -41,6 +41,10 @@ pub enum DisasterKind {
     DuplicateNodeId,
     /// A second process starts on a copy of the disk of a running node.
     ClonedNode,
+    /// The only replica of a partition boots with a clock that is far ahead.
+    WrongClock,
+    /// A node reaches the others, but their connections to its peer port are dropped.
+    FirewalledNode,
 }
 
 impl DisasterKind {

@@ -32,6 +32,8 @@ pub enum RecoveryKind {
     DecommissionedController,
     /// Partitions of all four coordinators' topics lose their only replica.
     LostInternalTopics,
+    /// A voter that names no other node returns with an empty disk.
+    WipedFounder,
     /// An operator builds a cluster node by node, and gets the start options wrong along the way.
     MisconfiguredStarts,
     /// The only dedicated controller returns with an empty disk under the same cluster id.
@@ -67,6 +69,7 @@ impl RecoveryKind {
         Self::RolledBackVoters,
         Self::AdoptedLogs,
         Self::LostInternalTopics,
+        Self::WipedFounder,
         Self::MisconfiguredStarts,
     ];
 }

@@ -57,6 +57,8 @@ impl SimCluster {
             DisasterKind::SearchDuringStall => disaster_run.audit_search_during_stall().await,
             DisasterKind::DuplicateNodeId => disaster_run.audit_duplicate_node_id().await,
             DisasterKind::ClonedNode => disaster_run.audit_cloned_node().await,
+            DisasterKind::WrongClock => disaster_run.audit_wrong_clock().await,
+            DisasterKind::FirewalledNode => disaster_run.audit_firewalled_node().await,
         }
     }
 }

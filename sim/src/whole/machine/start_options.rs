@@ -25,6 +25,9 @@ pub(crate) struct StartOptions {
     /// For a node without `--peer-listen`, the port that the operating system assigns to its peer listener. The
     /// node can move the listener only to the machine's peer port, because all other ports are taken.
     pub(crate) assigned_port: Option<u16>,
+    /// Whether the node listens for the calls of an existing cluster before it founds one, as `highwater serve`
+    /// does and an embedded broker does not.
+    pub(crate) listens_for_cluster: bool,
 }
 
 impl SimMachine {

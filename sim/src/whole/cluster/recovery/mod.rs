@@ -13,6 +13,7 @@ mod command;
 mod dedicated_controller;
 mod disk;
 mod expectation;
+mod founder;
 mod healing;
 mod internal_topics;
 mod lost_history;
@@ -93,6 +94,7 @@ impl SimCluster {
             RecoveryKind::GrowingQuorum => run.grow_quorum().await,
             RecoveryKind::DecommissionedController => run.replace_dedicated_controller().await,
             RecoveryKind::LostInternalTopics => run.lose_internal_topics().await,
+            RecoveryKind::WipedFounder => run.wipe_founder().await,
             RecoveryKind::MisconfiguredStarts => run.misconfigure_starts().await,
             RecoveryKind::WipedController => run.lose_controller_history(ControllerLoss::Wiped).await,
             RecoveryKind::RolledBackController => {

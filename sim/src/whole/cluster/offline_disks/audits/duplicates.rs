@@ -4,6 +4,7 @@
 use crate::shared::disk::SimDisk;
 use crate::whole::cluster::disaster_run::DisasterRun;
 use crate::whole::cluster::oracle_state;
+use crate::whole::machine::CrashKind;
 
 /// The time, in milliseconds, for which the second process runs.
 const DUPLICATE_MS: u64 = 2000;
@@ -39,6 +40,9 @@ impl DisasterRun<'_> {
             DuplicateDisk::Empty => SimDisk::new(self.rng.next_u64()),
             DuplicateDisk::CopyOfOriginal => self.cluster.copy_disk(original, &mut self.rng),
         };
+        // A copy also calls the original. If it cannot, the other nodes alone must reject it.
+        let is_original_hidden = self.rng.happens(700);
+        self.cluster.set_link_blocked(host, original, is_original_hidden);
         let own_storage = self.cluster.machine(host).attach_disk(attached);
         self.cluster.machine(host).start_duplicate_of(&node).await;
         let mut is_evicted = false;
@@ -48,9 +52,24 @@ impl DisasterRun<'_> {
             is_evicted |=
                 image.is_none_or(|it| !oracle_state::is_active(&self.cluster.machines[original], &it));
         }
-        self.cluster.machine(host).reattach(own_storage);
+        let is_reported = self.cluster.machines.iter().filter_map(|it| it.node()).any(|witness| {
+            witness.peers().statuses().iter().any(|status| status.id == node.id() && status.has_duplicate)
+        });
+        let machine = self.cluster.machine(host);
+        // A node with an empty disk may be a replacement, so it keeps waiting for the id.
+        let mut can_copy_restart = false;
+        if matches!(disk, DuplicateDisk::CopyOfOriginal) {
+            machine.crash(CrashKind::Kill);
+            machine.start_duplicate_of(&node).await;
+            can_copy_restart = machine.start_error().is_none_or(|error| !error.contains("is a copy"));
+        }
+        machine.reattach(own_storage);
         let description = format_args!("node {} is evicted by a second process ({disk:?})", node.id());
         self.cluster.require("O92", !is_evicted, description)?;
+        self.cluster.require("O92", !can_copy_restart, "a copy of a running node starts a second time")?;
+        let must_be_reported = matches!(disk, DuplicateDisk::CopyOfOriginal);
+        self.cluster.require("O92", is_reported || !must_be_reported, "no node reports a second process")?;
+        self.cluster.world.net.unblock_all();
         self.cluster.start(host).await;
         self.cluster.await_health().await;
         (!self.cluster.world.is_stopping()).then_some(())

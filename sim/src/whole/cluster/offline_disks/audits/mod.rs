@@ -7,6 +7,7 @@ mod duplicates;
 mod full_disk;
 mod last_copy;
 mod lost_marker;
+mod peers;
 mod quarantine;
 mod removal;
 mod stalls;
@@ -59,6 +60,15 @@ impl SimCluster {
         }
         if run.rng.happens(100) {
             run.audit_duplicate_node_id().await?;
+        }
+        if run.rng.happens(150) {
+            run.audit_cloned_node().await?;
+        }
+        if run.rng.happens(150) {
+            run.audit_wrong_clock().await?;
+        }
+        if run.rng.happens(150) {
+            run.audit_firewalled_node().await?;
         }
         if plan.has_disasters && run.rng.happens(500) {
             run.lose_last_copy_in_random_ways().await?;
