@@ -7,6 +7,7 @@
 
 mod health;
 mod peer_events;
+mod peer_findings;
 mod startup;
 
 pub use crate::start::setup::{ExternalConnectors, NodeSetup, OpenMetaStore, Platform, StartError};
