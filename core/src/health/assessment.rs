@@ -20,7 +20,7 @@ pub struct Assessment {
     /// At most one risk for each failure and consequence. Present outages come first, then the most severe risks.
     pub risks: Vec<Risk>,
     /// The nodes whose rack is unknown although other nodes have one. No rack's risks include them. Dedicated
-    /// controllers do not register, so their racks are always unknown.
+    /// controllers register their racks only from metadata level 8 on.
     pub nodes_without_rack: Vec<BrokerId>,
 }
 
@@ -112,40 +112,42 @@ struct NodeView<'a> {
 struct ClusterView<'a> {
     image: &'a MetadataImage,
     quorum: &'a QuorumHealth,
-    brokers: SortedMap<BrokerId, NodeView<'a>>,
+    /// The brokers and the voters.
+    nodes: SortedMap<BrokerId, NodeView<'a>>,
 }
 
 impl<'a> ClusterView<'a> {
     fn new(image: &'a MetadataImage, quorum: &'a QuorumHealth) -> Self {
+        let ids: SortedSet<_> =
+            image.brokers().map(|(id, _)| id).chain(quorum.voters.iter().copied()).collect();
         let mut rack_sizes: SortedMap<&str, usize> = SortedMap::new();
-        for rack in image.brokers().filter_map(|(_, broker)| broker.rack.as_deref()) {
+        for rack in ids.iter().filter_map(|id| image.node_rack(*id)) {
             *rack_sizes.entry(rack).or_default() += 1;
         }
         let silent: SortedSet<_> = quorum.silent_nodes.iter().copied().collect();
-        let brokers = image.brokers().map(|(id, broker)| {
+        let nodes = ids.into_iter().map(|id| {
             let node = NodeView {
                 id,
-                shared_rack: broker.rack.as_deref().filter(|rack| rack_sizes[rack] > 1),
-                can_lead: broker.is_active() && !silent.contains(&id),
+                shared_rack: image.node_rack(id).filter(|rack| rack_sizes[rack] > 1),
+                can_lead: image.broker(id).is_some_and(|broker| broker.is_active()) && !silent.contains(&id),
                 has_disk_fault: image.disk_fault(id).is_some(),
             };
             (id, node)
         });
-        Self { image, quorum, brokers: brokers.collect() }
+        Self { image, quorum, nodes: nodes.collect() }
     }
 
-    /// Also accepts the id of a dedicated controller or of an unregistered broker.
+    /// Also accepts an unregistered broker, which may still have replicas.
     fn node(&self, id: BrokerId) -> NodeView<'a> {
-        self.brokers.get(&id).copied().unwrap_or(NodeView { id, ..NodeView::default() })
+        self.nodes.get(&id).copied().unwrap_or(NodeView { id, ..NodeView::default() })
     }
 
     fn nodes_without_rack(&self) -> Vec<BrokerId> {
-        let has_rack = |id: &BrokerId| self.image.broker(*id).is_some_and(|broker| broker.rack.is_some());
-        let nodes: SortedSet<_> = self.brokers.keys().chain(&self.quorum.voters).copied().collect();
-        if !nodes.iter().any(has_rack) {
+        let has_rack = |id: &BrokerId| self.image.node_rack(*id).is_some();
+        if !self.nodes.keys().any(has_rack) {
             return Vec::new();
         }
-        nodes.into_iter().filter(|id| !has_rack(id)).collect()
+        self.nodes.keys().copied().filter(|id| !has_rack(id)).collect()
     }
 
     /// The controller may fence a crashed broker before its vote counts as missing. A fenced broker without

@@ -8,8 +8,10 @@ use highwater_core::ids::{
     BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch, PartitionIndex, TopicId, TopicPartition,
 };
 use highwater_core::metadata::{
-    BrokerRegistration, BrokerState, ConfigResource, DiskFault, MetadataImage, PartitionState, Record,
+    BrokerRegistration, BrokerState, ConfigResource, DiskFault, Endpoint, MetadataImage, PartitionState,
+    Record,
 };
+use highwater_core::voters::{ControllerRegistration, Membership};
 use highwater_protocol::messages::{DescribeQuorumResponsePartitionData, DescribeQuorumResponseReplicaState};
 
 const EPOCH: BrokerEpoch = BrokerEpoch(1);
@@ -135,6 +137,21 @@ fn a_rack_with_two_voters_or_two_replicas_is_a_risk() {
     let mut cluster = Cluster::new("aabb", &[1, 2, 3]);
     cluster.add_topic("orders", 2, &[partition(&[1, 3, 4], &[1, 3, 4])]);
     cluster.expect(&[("rack a", QuorumLost, VotersShareRack), ("rack b", WritesStop, ReplicasShareRack)]);
+}
+
+#[test]
+fn dedicated_controllers_count_in_their_racks() {
+    let mut cluster = Cluster::new("abc", &[7, 8, 9]);
+    let mut membership = Membership::default();
+    for (id, rack) in [(7, "a"), (8, "d"), (9, "d")] {
+        let endpoint = Endpoint { listener: "PEER".to_owned(), host: "localhost".to_owned(), port: 1 };
+        membership
+            .controllers
+            .insert(BrokerId(id), ControllerRegistration { endpoint, rack: Some(rack.to_owned()) });
+    }
+    cluster.image.replay(&Record::Membership(Box::new(membership)));
+    cluster.expect(&[("rack d", QuorumLost, VotersShareRack)]);
+    assert_eq!(cluster.assess().nodes_without_rack, []);
 }
 
 #[test]

@@ -1,7 +1,8 @@
 //! Collects what the node's components know about the health of the cluster.
 
 use super::Node;
-use highwater_core::health::{Assessment, NodeFinding, QuorumHealth, assess};
+use highwater_core::health::{Assessment, FindingKind, NodeFinding, QuorumHealth, assess};
+use highwater_core::quorum::HistoryConflict;
 
 impl Node {
     /// Assesses the cluster's risks, which visits every partition. Returns `None` unless this node is the active
@@ -16,6 +17,23 @@ impl Node {
 
     /// Returns the problems that this node has detected in itself or in other nodes. Does not access the disk.
     pub fn health_findings(&self) -> Vec<NodeFinding> {
-        Vec::new()
+        self.history_finding().into_iter().chain(self.stray_logs_finding()).collect()
+    }
+
+    fn history_finding(&self) -> Option<NodeFinding> {
+        let problem = self.controller().history_conflict()?.problem();
+        let remedy = format!("{}.", HistoryConflict::REMEDY);
+        Some(NodeFinding::new(self.id(), FindingKind::HistoryRefused, problem, remedy))
+    }
+
+    fn stray_logs_finding(&self) -> Option<NodeFinding> {
+        let logs = match self.data_dir().stray_count() {
+            0 => return None,
+            1 => "1 log".to_owned(),
+            count => format!("{count} logs"),
+        };
+        let problem = format!("it has set aside {logs} that the metadata do not explain");
+        let remedy = "List, adopt or delete such logs with `highwater cluster strays`.";
+        Some(NodeFinding::new(self.id(), FindingKind::SetAsideLogs, problem, remedy))
     }
 }
