@@ -19,7 +19,7 @@ const ASSETS: &[Asset] = assets! {
     "main.js" "dom.js" "format.js" "json.js" "live.js" "list.js" "chart.js" "command.js"
     "doors.js" "parts.js" "record.js" "stream.js" "worker.js"
     "overview.js" "topics.js" "topic.js" "messages.js" "groups.js" "group.js" "share.js" "letters.js" "transactions.js"
-    "schemas.js" "subject.js" "mirrors.js"
+    "schemas.js" "subject.js" "mirrors.js" "health.js"
     "action.js" "topic-actions.js" "settings.js" "group-actions.js" "schema-actions.js" "access.js" "login.js" "actions.css"
     "records.css" "search.js" "send.js" "record-actions.js"
 };

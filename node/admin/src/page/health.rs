@@ -1,38 +1,54 @@
-//! The view of the cluster's risks and of the nodes' findings, as `highwater cluster nodes` prints them.
+//! The view of the cluster's risks, the nodes' findings and the status of healing.
 
+use super::healing::{HealingSnapshot, HealingSummary};
 use super::live::View;
+use super::shared::{Seen, next};
 use super::viewer::Viewer;
 use crate::Admin;
 use highwater_core::security::{Operation, Resource};
 use highwater_report::health::HealthSummary;
+use serde::Serialize;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{Instant, sleep_until};
 
-const REFRESH_INTERVAL: Duration = Duration::from_secs(3);
+/// How long browsers share one health report.
+const REPORT_AGE_MAX: Duration = Duration::from_secs(2);
 
+/// Updates with each new snapshot of healing.
 #[derive(Debug)]
 pub(super) struct HealthView {
     admin: Admin,
     viewer: Arc<Viewer>,
-    refresh_at: Instant,
+    healing: Seen<HealingSnapshot>,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct HealthResponse {
+    #[serde(flatten)]
+    summary: HealthSummary,
+    healing: Option<HealingSummary>,
+    /// Why `healing` is `None`.
+    healing_error: Option<String>,
 }
 
 impl HealthView {
     pub(super) fn new(admin: Admin, viewer: Arc<Viewer>) -> Self {
-        Self { admin, viewer, refresh_at: Instant::now() }
+        Self { admin, healing: viewer.healing.look(), viewer }
     }
 }
 
 impl View for HealthView {
-    type Look = HealthSummary;
+    type Look = HealthResponse;
 
     async fn next(&mut self) -> Result<Self::Look, String> {
-        sleep_until(self.refresh_at).await;
+        let snapshot = next(&mut self.healing).await.ok_or("the node stops")?;
         self.viewer.require(Operation::Describe, Resource::CLUSTER)?;
-        let summary =
-            self.admin.health_summary(REFRESH_INTERVAL, |topic| self.viewer.shows_topic(topic)).await;
-        self.refresh_at = Instant::now() + REFRESH_INTERVAL;
-        Ok(summary)
+        let summary = self.admin.health_summary(REPORT_AGE_MAX, |topic| self.viewer.shows_topic(topic)).await;
+        let healing = (*snapshot).as_ref();
+        Ok(HealthResponse {
+            summary,
+            healing: healing.ok().map(|status| HealingSummary::new(status, &self.viewer)),
+            healing_error: healing.err().map(ToString::to_string),
+        })
     }
 }

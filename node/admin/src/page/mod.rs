@@ -11,6 +11,7 @@ mod cluster;
 mod decoding;
 mod groups;
 mod guard;
+mod healing;
 mod health;
 mod late;
 mod letters;

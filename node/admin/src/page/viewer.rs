@@ -8,7 +8,7 @@ use super::decoding::Schemas;
 use super::groups::{self, Groups};
 use super::shared::Shared;
 use super::starts::{self, Starts};
-use super::{mirrors, transactions};
+use super::{healing, mirrors, transactions};
 use highwater_broker::audit;
 use highwater_broker::node::Node;
 use highwater_broker::security::{UiUser, UserPermissions};
@@ -32,6 +32,7 @@ const CALL_MAX: Duration = Duration::from_secs(5);
 
 const CLUSTER_INTERVAL: Duration = Duration::from_secs(1);
 const GROUPS_INTERVAL: Duration = Duration::from_secs(2);
+const HEALING_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The most people whose connections and cached schemas are kept between their requests.
 const PEOPLE_MAX: usize = 32;
@@ -63,6 +64,7 @@ pub(crate) struct Viewer {
     pub(super) cluster: Arc<Shared<Snapshot>>,
     pub(super) groups: Arc<Shared<Groups>>,
     pub(super) transactions: Arc<Shared<Result<transactions::Look, String>>>,
+    pub(super) healing: Arc<Shared<healing::HealingSnapshot>>,
     pub(super) mirrors: Arc<Shared<Result<mirrors::Look, String>>>,
 }
 
@@ -85,6 +87,7 @@ impl Viewer {
         Arc::new_cyclic(|me: &Weak<Self>| {
             let (of_cluster, of_groups, of_transactions) = (me.clone(), me.clone(), me.clone());
             let of_mirrors = me.clone();
+            let of_healing = me.clone();
             let of_starts = me.clone();
             Self {
                 node: Arc::downgrade(node),
@@ -106,6 +109,10 @@ impl Viewer {
                 transactions: Shared::new(
                     GROUPS_INTERVAL,
                     Box::new(move |_| Box::pin(transactions::look(of_transactions.clone()))),
+                ),
+                healing: Shared::new(
+                    HEALING_INTERVAL,
+                    Box::new(move |_| Box::pin(healing::query(of_healing.clone()))),
                 ),
                 mirrors: Shared::new(
                     GROUPS_INTERVAL,
@@ -138,6 +145,7 @@ impl Viewer {
                 cluster: self.cluster.clone(),
                 groups: self.groups.clone(),
                 transactions: self.transactions.clone(),
+                healing: self.healing.clone(),
                 mirrors: self.mirrors.clone(),
             }),
         };

@@ -46,6 +46,7 @@ fn each_view_shows_a_cluster_that_lives_and_loses_a_node() {
     browser.until("/Topics\\s+2\\s+Partitions\\s+8 \\+ \\d+ internal/.test(document.querySelector('.figures').innerText)");
     browser.until("document.querySelector('#doors')?.innerText.includes('the listener for nodes') === true");
     browser.until(r"/^\d+ \w*B\n\d+ \w*B\n0 B$/.test(document.querySelectorAll('.values')[1].innerText)");
+    browser.until("/survives|Without node/.test(document.querySelector('#health')?.innerText)");
     pictures(&mut browser, "overview");
 
     browser.open(&format!("{page}#/topics"));

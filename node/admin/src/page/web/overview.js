@@ -8,6 +8,7 @@ import { about, command } from "./command.js";
 import { doors } from "./doors.js";
 import { h, show } from "./dom.js";
 import { bytes, counted, duration, known, number, short } from "./format.js";
+import { healingSection, healthSection } from "./health.js";
 import { ask, follow } from "./live.js";
 import { figure, staleness } from "./parts.js";
 
@@ -109,8 +110,9 @@ function partitions({ partitions: all, internal_partitions: internal }) {
 /**
  * @param {any} look
  * @param {any} doorTable `null` until the node has answered
+ * @param {any} health `null` until the node has responded, or if the user may not describe the cluster
  */
-function render(look, doorTable) {
+function render(look, doorTable, health) {
   const perSecond = (/** @type {number} */ n) => `${short(n)}/s`;
   const trouble = (/** @type {number | null} */ n) => (n === null ? "warn" : n > 0 ? "bad" : "good");
   const headings = ["Node", "State", "Role", "Address", "Disk", "Connections", "Leads", "Behind", "Produced", "Fetched"];
@@ -150,6 +152,8 @@ function render(look, doorTable) {
       storeTroubles(look.nodes),
       command("cluster", "nodes"),
     ),
+    health !== null && healthSection(health),
+    health !== null && healingSection(health),
     h(
       "section",
       { id: "late" },
@@ -169,10 +173,15 @@ export function openOverview(main) {
   const onProblem = (/** @type {string} */ why) => show(main, h("p", { class: "problem" }, why));
   /** @type {any} */
   let doorTable = null;
+  /** @type {any} */
+  let health = null;
   const onLook = (/** @type {any} */ look) => {
     // The table is fixed while the node runs. The next look shows it, and asks again if there was no answer.
     if (doorTable === null) ask("doors").then((table) => (doorTable = table), () => {});
-    show(main, render(look, doorTable));
+    show(main, render(look, doorTable, health));
   };
-  return follow("overview", {}, onLook, onProblem);
+  const stops = [follow("overview", {}, onLook, onProblem)];
+  // The overview's next update displays a new health report.
+  if (!about.user || about.may.see_cluster) stops.push(follow("health", {}, (report) => (health = report), () => (health = null)));
+  return () => stops.forEach((stop) => stop());
 }
