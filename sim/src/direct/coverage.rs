@@ -60,6 +60,7 @@ const EXEMPT_GUARDS: &[ExemptionGroup] = &[
             Guard::InheritedTransactionTimed,
             Guard::AbortedListWhole,
             Guard::MinIsrAsSet,
+            Guard::RisksCountMissingVoters,
             Guard::CommitsQueuedUnderLock,
             Guard::UploadBelowStable,
             Guard::PieceHasAborted,

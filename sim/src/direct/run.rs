@@ -21,8 +21,8 @@ use super::network::{EndpointId, SimNetwork};
 use super::node::Node;
 use super::node::config::NodeConfig;
 use super::node::sharing::SHARE_STATE_TOPIC;
-use super::oracles::liveness;
 use super::oracles::oracle_state::{OracleState, Violation};
+use super::oracles::{liveness, survival};
 use super::queue::{MICRO, SECOND};
 use super::trace::RunTrace;
 use super::world::SimWorld;
@@ -149,6 +149,7 @@ pub fn run(scenario: &Scenario, options: RunOptions) -> Result<RunResult, Scenar
             let healed_at = world.env.now;
             liveness::run(&mut world, healed_at);
             super::lost_history::run(scenario.seed, &mut world.env.oracle_state);
+            survival::run(&mut world, &mut rng);
         }
     }));
     let panic_message = result.err().map(|payload| {

@@ -64,6 +64,12 @@ fn detects_follower_truncating_to_its_high_watermark() {
     found_by("FollowerKeepsTail", &scenario(FaultProfile::FastElections), &["O1", "O2", "O7"], 200);
 }
 
+#[test]
+fn detects_health_assessment_relying_on_a_dead_voter() {
+    let base = Scenario { seconds: 5, ..scenario(FaultProfile::Mixed) };
+    found_by("RisksCountMissingVoters", &base, &["O112"], 100);
+}
+
 /// Checks that the oracles detect a coordinator that serves committed offsets before it has loaded its entire
 /// log (OF-04, KAFKA-5600).
 #[test]

@@ -10,5 +10,6 @@ pub(super) mod locks;
 pub(super) mod oracle_state;
 pub(super) mod probes;
 pub(super) mod quorum_observer;
+pub(super) mod survival;
 pub(super) mod tiers;
 pub(super) mod voters;

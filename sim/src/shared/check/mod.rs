@@ -21,3 +21,4 @@ pub mod records;
 #[cfg(madsim)]
 pub mod replication;
 pub mod sharing;
+pub(crate) mod survival;

@@ -37,6 +37,7 @@ const EXPIRY_CHECK_PERMILLE: u32 = 500;
 /// These salts give the audits their own random generators, like those in `run`.
 const AUDIT_SALT: u64 = 0x4155_4449_5453_0000;
 const AUDIT_LOG_SALT: u64 = 0x4155_4449_544c_4f47;
+const SURVIVAL_SALT: u64 = 0x5355_5256_4956_414c;
 const STORE_AUDIT_SALT: u64 = 0x4255_434b_4554_0000;
 
 /// Runs the checks after the faults: groups stabilise, clients finish, and all acknowledged data is present.
@@ -168,6 +169,7 @@ async fn run_idle_audits(
             .await?;
         if should_kill_leader {
             cluster.audit_takeover(clients, client("auditor"), orders_topic).await?;
+            cluster.audit_survival(&mut Rng::new(plan.seed ^ SURVIVAL_SALT)).await?;
         }
     }
     if plan.has_tools {

@@ -30,6 +30,7 @@ mod settings;
 mod shrink;
 mod store_endings;
 mod store_faults;
+mod survival;
 mod takeover;
 mod tiers;
 
