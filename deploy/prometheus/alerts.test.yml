@@ -545,3 +545,154 @@ tests:
             exp_annotations:
               summary: n1 fails over 5% of its HTTP requests for records.
               runbook_url: docs/operations.md#http-requests-fail
+
+  - name: CriticalNode
+    interval: 1m
+    input_series:
+      - { series: 'highwater_critical_nodes{job="highwater",instance="n1",consequence="writes_stop"}', values: 0x30 2x60 }
+      - { series: 'highwater_brokers{job="highwater",instance="n1",state="active"}', values: 3x91 }
+      - { series: 'highwater_critical_nodes{job="highwater-single",instance="s1",consequence="quorum_lost"}', values: 1x91 }
+      - { series: 'highwater_brokers{job="highwater-single",instance="s1",state="active"}', values: 1x91 }
+    alert_rule_test:
+      - { eval_time: 30m, alertname: HighwaterCriticalNode, exp_alerts: [] }
+      - { eval_time: 60m, alertname: HighwaterCriticalNode, exp_alerts: [] }
+      - eval_time: 61m
+        alertname: HighwaterCriticalNode
+        exp_alerts:
+          - exp_labels: { severity: warning, job: highwater }
+            exp_annotations:
+              summary: The failure of one node would stop highwater, or some of its partitions.
+              runbook_url: docs/health.md#one-failure-would-stop-the-cluster
+
+  - name: CriticalRack
+    interval: 1m
+    input_series:
+      - { series: 'highwater_critical_racks{job="highwater",instance="n1",consequence="quorum_lost"}', values: 0x30 1x60 }
+    alert_rule_test:
+      - { eval_time: 30m, alertname: HighwaterCriticalRack, exp_alerts: [] }
+      - { eval_time: 60m, alertname: HighwaterCriticalRack, exp_alerts: [] }
+      - eval_time: 61m
+        alertname: HighwaterCriticalRack
+        exp_alerts:
+          - exp_labels: { severity: warning, job: highwater }
+            exp_annotations:
+              summary: The failure of one rack would stop highwater, or some of its partitions.
+              runbook_url: docs/health.md#one-failure-would-stop-the-cluster
+
+  - name: HealingBlocked
+    interval: 1m
+    input_series:
+      - { series: 'highwater_healing_blocked_moves{job="highwater",instance="n1",obstacle="no_space"}', values: 0x30 4x60 }
+      - { series: 'highwater_healing_blocked_moves{job="highwater",instance="n1",obstacle="drained"}', values: 4x91 }
+    alert_rule_test:
+      - { eval_time: 30m, alertname: HighwaterHealingBlocked, exp_alerts: [] }
+      - { eval_time: 45m, alertname: HighwaterHealingBlocked, exp_alerts: [] }
+      - eval_time: 46m
+        alertname: HighwaterHealingBlocked
+        exp_alerts:
+          - exp_labels: { severity: warning, job: highwater }
+            exp_annotations:
+              summary: The controller of highwater cannot restore some replicas.
+              runbook_url: docs/health.md#healing-is-blocked
+
+  - name: ClockSkew
+    interval: 1m
+    input_series:
+      - { series: 'highwater_node_findings{job="highwater",instance="n1",kind="clock_skew"}', values: 0x30 1x60 }
+    alert_rule_test:
+      - { eval_time: 30m, alertname: HighwaterClockSkew, exp_alerts: [] }
+      - { eval_time: 35m, alertname: HighwaterClockSkew, exp_alerts: [] }
+      - eval_time: 36m
+        alertname: HighwaterClockSkew
+        exp_alerts:
+          - exp_labels: { severity: warning, job: highwater, instance: n1, kind: clock_skew }
+            exp_annotations:
+              summary: The clock of n1 is far from those of the other nodes.
+              runbook_url: docs/health.md#a-clock-is-wrong
+
+  - name: PeerAddressUnreachable
+    interval: 1m
+    input_series:
+      - { series: 'highwater_node_findings{job="highwater",instance="n1",kind="peer_address_unreachable"}', values: 0x30 1x60 }
+    alert_rule_test:
+      - { eval_time: 30m, alertname: HighwaterPeerAddressUnreachable, exp_alerts: [] }
+      - { eval_time: 35m, alertname: HighwaterPeerAddressUnreachable, exp_alerts: [] }
+      - eval_time: 36m
+        alertname: HighwaterPeerAddressUnreachable
+        exp_alerts:
+          - exp_labels: { severity: warning, job: highwater, instance: n1, kind: peer_address_unreachable }
+            exp_annotations:
+              summary: n1 cannot connect to the address of a running node.
+              runbook_url: docs/health.md#a-peer-address-is-unreachable
+
+  - name: DuplicateNode
+    interval: 1m
+    input_series:
+      - { series: 'highwater_node_findings{job="highwater",instance="n1",kind="duplicate_node"}', values: 0x30 1x60 }
+    alert_rule_test:
+      - { eval_time: 30m, alertname: HighwaterDuplicateNode, exp_alerts: [] }
+      - eval_time: 31m
+        alertname: HighwaterDuplicateNode
+        exp_alerts:
+          - exp_labels: { severity: warning, job: highwater, instance: n1, kind: duplicate_node }
+            exp_annotations:
+              summary: n1 has detected that a node id is used twice.
+              runbook_url: docs/health.md#two-processes-use-one-node-id
+
+  - name: SetAsideLogs
+    interval: 1m
+    input_series:
+      - { series: 'highwater_node_findings{job="highwater",instance="n1",kind="set_aside_logs"}', values: 0x30 1x60 }
+    alert_rule_test:
+      - { eval_time: 30m, alertname: HighwaterSetAsideLogs, exp_alerts: [] }
+      - { eval_time: 35m, alertname: HighwaterSetAsideLogs, exp_alerts: [] }
+      - eval_time: 36m
+        alertname: HighwaterSetAsideLogs
+        exp_alerts:
+          - exp_labels: { severity: warning, job: highwater, instance: n1, kind: set_aside_logs }
+            exp_annotations:
+              summary: n1 has logs that the metadata do not explain.
+              runbook_url: docs/health.md#logs-are-set-aside
+
+  - name: HistoryRefused
+    interval: 1m
+    input_series:
+      - { series: 'highwater_node_findings{job="highwater",instance="n1",kind="history_refused"}', values: 0x30 1x60 }
+    alert_rule_test:
+      - { eval_time: 30m, alertname: HighwaterHistoryRefused, exp_alerts: [] }
+      - { eval_time: 31m, alertname: HighwaterHistoryRefused, exp_alerts: [] }
+      - eval_time: 32m
+        alertname: HighwaterHistoryRefused
+        exp_alerts:
+          - exp_labels: { severity: critical, job: highwater, instance: n1, kind: history_refused }
+            exp_annotations:
+              summary: n1 refuses the controllers, because they lack committed metadata.
+              runbook_url: docs/health.md#the-controllers-have-lost-metadata
+
+  - name: CertificateExpiresSoon
+    interval: 1m
+    input_series:
+      - { series: 'highwater_certificate_expiry_time_seconds{job="highwater",instance="n1"}', values: 2593830x91 }
+    alert_rule_test:
+      - { eval_time: 30m, alertname: HighwaterCertificateExpiresSoon, exp_alerts: [] }
+      - eval_time: 31m
+        alertname: HighwaterCertificateExpiresSoon
+        exp_alerts:
+          - exp_labels: { severity: warning, job: highwater, instance: n1 }
+            exp_annotations:
+              summary: A certificate of n1 expires within 30 days.
+              runbook_url: docs/health.md#a-certificate-expires
+
+  - name: CertificateExpiryImminent
+    interval: 1m
+    input_series:
+      - { series: 'highwater_certificate_expiry_time_seconds{job="highwater",instance="n1"}', values: 606630x91 }
+    alert_rule_test:
+      - { eval_time: 30m, alertname: HighwaterCertificateExpiryImminent, exp_alerts: [] }
+      - eval_time: 31m
+        alertname: HighwaterCertificateExpiryImminent
+        exp_alerts:
+          - exp_labels: { severity: critical, job: highwater, instance: n1 }
+            exp_annotations:
+              summary: A certificate of n1 expires within 7 days, or has expired.
+              runbook_url: docs/health.md#a-certificate-expires

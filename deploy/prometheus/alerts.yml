@@ -93,6 +93,97 @@ groups:
           summary: "Partitions led by {{ $labels.instance }} have a replica out of sync."
           runbook_url: docs/operations.md#replicas-out-of-sync
 
+  - name: highwater-health
+    rules:
+      # The wait leaves time for a rolling restart, and for healing to replace a dead node.
+      - alert: HighwaterCriticalNode
+        expr: sum by (job) (highwater_critical_nodes) > 0 and sum by (job) (highwater_brokers) > 1
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The failure of one node would stop {{ $labels.job }}, or some of its partitions."
+          runbook_url: docs/health.md#one-failure-would-stop-the-cluster
+
+      - alert: HighwaterCriticalRack
+        expr: sum by (job) (highwater_critical_racks) > 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The failure of one rack would stop {{ $labels.job }}, or some of its partitions."
+          runbook_url: docs/health.md#one-failure-would-stop-the-cluster
+
+      - alert: HighwaterHealingBlocked
+        expr: sum by (job) (highwater_healing_blocked_moves{obstacle!="drained"}) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The controller of {{ $labels.job }} cannot restore some replicas."
+          runbook_url: docs/health.md#healing-is-blocked
+
+      - alert: HighwaterClockSkew
+        expr: highwater_node_findings{kind="clock_skew"} > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The clock of {{ $labels.instance }} is far from those of the other nodes."
+          runbook_url: docs/health.md#a-clock-is-wrong
+
+      - alert: HighwaterPeerAddressUnreachable
+        expr: highwater_node_findings{kind="peer_address_unreachable"} > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} cannot connect to the address of a running node."
+          runbook_url: docs/health.md#a-peer-address-is-unreachable
+
+      - alert: HighwaterDuplicateNode
+        expr: highwater_node_findings{kind="duplicate_node"} > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has detected that a node id is used twice."
+          runbook_url: docs/health.md#two-processes-use-one-node-id
+
+      - alert: HighwaterSetAsideLogs
+        expr: highwater_node_findings{kind="set_aside_logs"} > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} has logs that the metadata do not explain."
+          runbook_url: docs/health.md#logs-are-set-aside
+
+      - alert: HighwaterHistoryRefused
+        expr: highwater_node_findings{kind="history_refused"} > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} refuses the controllers, because they lack committed metadata."
+          runbook_url: docs/health.md#the-controllers-have-lost-metadata
+
+      # Shorten both thresholds if your certificates are short-lived.
+      - alert: HighwaterCertificateExpiresSoon
+        expr: highwater_certificate_expiry_time_seconds - time() < 30 * 86400
+        labels:
+          severity: warning
+        annotations:
+          summary: "A certificate of {{ $labels.instance }} expires within 30 days."
+          runbook_url: docs/health.md#a-certificate-expires
+
+      - alert: HighwaterCertificateExpiryImminent
+        expr: highwater_certificate_expiry_time_seconds - time() < 7 * 86400
+        labels:
+          severity: critical
+        annotations:
+          summary: "A certificate of {{ $labels.instance }} expires within 7 days, or has expired."
+          runbook_url: docs/health.md#a-certificate-expires
+
   - name: highwater-disks
     rules:
       - alert: HighwaterDiskAlmostFull

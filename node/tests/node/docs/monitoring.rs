@@ -31,14 +31,13 @@ fn every_alert_asks_for_what_a_node_shows() {
 
 #[test]
 fn every_alert_has_a_severity_and_a_runbook_that_names_it() {
-    let manual = read("docs/operations.md");
-    let anchors = anchors(&path("operations.md"));
     for alert in alerts() {
         let name = &alert.name;
         assert!(["critical", "warning"].contains(&alert.field("severity")), "{name}");
-        let anchor =
-            alert.field("runbook_url").strip_prefix("docs/operations.md#").expect("a link to the manual");
-        assert!(anchors.contains(anchor), "{name}: docs/operations.md has no heading #{anchor}");
+        let link = alert.field("runbook_url").strip_prefix("docs/").expect("a link to the manual");
+        let (page, anchor) = link.split_once('#').expect("a link to a section");
+        assert!(anchors(&path(page)).contains(anchor), "{name}: docs/{page} has no heading #{anchor}");
+        let manual = read(&format!("docs/{page}"));
         let is_runbook = |section: &&str| {
             let heading = section.lines().next().unwrap_or_default();
             heading.to_lowercase().replace(' ', "-") == anchor
