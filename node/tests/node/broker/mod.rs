@@ -21,6 +21,7 @@ mod forwarding;
 mod groups;
 mod growth;
 pub(crate) mod harness;
+mod health;
 mod image;
 mod live_damage;
 mod lost_quorum;

@@ -31,7 +31,7 @@ pub(super) fn syncz(drill: &mut Drill) -> Result<(), String> {
     for node in drill.nodes() {
         let ran = drill.shell.run(&format!("syncz {node}"));
         if !ran.is_ok() {
-            return Err(format!("/syncz of node {node}: {}", ran.said()));
+            return Err(format!("/syncz of node {node}: {}", ran.stderr));
         }
     }
     Ok(())

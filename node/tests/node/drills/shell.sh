@@ -96,8 +96,8 @@ crash() {
   unset "pids[$1]"
 }
 
-# syncz N: asks /syncz of the node.
-syncz() { timeout -k1 10 highwater health --sync --admin "127.0.0.1:$((ports[0] + 100 + $1))"; }
+# syncz N [FLAGS]: queries /syncz and /riskz of the node.
+syncz() { timeout -k1 10 highwater health --sync --admin "127.0.0.1:$((ports[0] + 100 + $1))" "${@:2}"; }
 
 # empty N: the node's disk is replaced by an empty one.
 empty() { find "d$1" -mindepth 1 -delete; }

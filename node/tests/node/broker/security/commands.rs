@@ -85,6 +85,22 @@ fn acl_allow_and_deny_report_which_rules_already_exist() {
 }
 
 #[test]
+fn risks_name_only_the_topics_that_the_reader_may_describe() {
+    let closed = Closed::start(|serve| serve);
+    closed.run("admin", "topic create orders payroll", &[]);
+    closed.run("admin", "user add ada --save .", &[]);
+    closed.run("admin", "cluster nodes", &["of orders, payroll"]);
+    closed.run("ada", "cluster nodes", &["needs the describe permission on the cluster"]);
+    closed.run("admin", "acl allow -u ada -o describe -t orders --cluster", &["added"]);
+    closed.run("ada", "cluster nodes", &["of orders and 1 other topic"]);
+    let (_, unauthenticated) = closed.broker.page("/riskz");
+    assert!(
+        unauthenticated.contains("of 2 topics") && !unauthenticated.contains("orders"),
+        "{unauthenticated}"
+    );
+}
+
+#[test]
 fn users_get_what_their_rules_allow_also_after_a_kill() {
     let closed = Closed::start(|serve| serve);
     closed.run("admin", "topic create orders payroll --config retention.ms=900000", &["payroll"]);

@@ -8,6 +8,7 @@ mod cluster;
 mod data;
 mod disks;
 mod healing;
+mod health;
 mod http;
 mod mirrors;
 mod nodes;

@@ -63,7 +63,7 @@ pub(super) fn trust_syncz(drill: &mut Drill, dice: &mut Dice) -> Checked {
     }
     drill.commands.push("for n in $(seq $nodes); do until syncz $n; do sleep 1; done; done".to_owned());
     claims::replicas_are_complete(drill)?;
-    // Fewer than three voters are the operator's own choice, and `/syncz` does not speak of room.
+    // `/syncz` ignores lasting risks, such as fewer than three voters, and full disks.
     let mut voters = views::voters(drill).unwrap_or_default();
     if voters.len() < 3 || !drill.full.is_empty() {
         return Ok(());
@@ -74,7 +74,11 @@ pub(super) fn trust_syncz(drill: &mut Drill, dice: &mut Dice) -> Checked {
     data::insist_on_setting(drill).map_err(|failure| {
         Failure::new(Oracle::SuccessIsTrue, "/syncz allowed a stop that ended the quorum", failure.detail)
     })?;
-    drill.start(next)
+    drill.start(next)?;
+    if drill.retry(drill.staleness_max, claims::syncz).is_err() {
+        return Ok(());
+    }
+    super::health::trust_risks(drill, dice)
 }
 
 /// The replicas of a partition go down one after the other while a producer goes on, and come back in any order. The volume of

@@ -123,6 +123,11 @@ impl Comparison {
             &self.tab.get("doors").1["doors"][0],
         );
         self.viewed("mirrors", self.shows_sizes().await, "mirrors");
+        let health = self.viewed("health", self.shows_sizes().await, "health");
+        for name in NAMES {
+            let is_visible = self.shows_sizes().await && self.ada.topics().await.contains_key(name);
+            self.note("topic at risk", is_visible, health["risks"].to_string().contains(name), &health);
+        }
         self.viewed("acls", passes(ask(&self.ada, AclFilter::describe_all()).await.error_code), "acls");
         self.viewed(
             "users",

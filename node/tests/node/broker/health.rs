@@ -1,0 +1,86 @@
+//! The commands, the probes and the metrics report what the next failure would stop.
+
+use super::harness::{Broker, PATIENCE, Serve, http_page_at};
+use super::quorum::{done, until};
+use crate::ports::lasting_addresses;
+use crate::retry::{Retry, ensure};
+use serde_json::{Value, json};
+use std::process::Command;
+
+/// Runs `highwater health` until it exits with `code`, and prints `text`.
+#[track_caller]
+fn expect_health(node: &Broker, flags: &[&str], code: i32, text: &str) {
+    let admin = node.told("admin").expect("an admin port");
+    Retry::within(PATIENCE).run(|| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_highwater"));
+        let output =
+            command.args(["health", "--admin", admin]).args(flags).output().expect("the command starts");
+        let has_text = String::from_utf8_lossy(&output.stdout).contains(text);
+        ensure(output.status.code() == Some(code) && has_text, || format!("{output:?}"))
+    });
+}
+
+#[test]
+fn a_lasting_risk_fails_only_the_strict_check() {
+    let node = Serve::ephemeral().args(["--admin", "127.0.0.1:0"]).start();
+    done(&node, &["topic", "create", "orders", "--partitions", "2"]);
+    let problem = "without node 1, no complete copy remains of 2 partitions of orders";
+    expect_health(&node, &[], 0, "ok");
+    expect_health(&node, &["--sync"], 0, problem);
+    expect_health(&node, &["--strict"], 1, problem);
+    assert_eq!(node.page("/syncz"), (200, "ok\n".to_owned()));
+    assert_eq!(node.page("/riskz").0, 503);
+    let admin = node.told("admin").expect("an admin port");
+    assert!(http_page_at(admin.parse().unwrap(), admin, "/api/health").1.contains(problem));
+    assert!(node.page("/metrics").1.contains("highwater_critical_nodes{consequence=\"last_copy_lost\"} 1"));
+
+    let report: Value = serde_json::from_str(&done(&node, &["cluster", "nodes", "--json"])).unwrap();
+    assert_eq!(report["risks"][0]["failure"], json!({ "node": 1 }));
+    assert_eq!(report["risks"][0]["consequence"], "quorum_lost");
+    assert_eq!(report["risks"][1]["topics"], json!(["orders"]));
+}
+
+#[test]
+fn risks_appear_after_one_failure_and_are_unknown_after_two() {
+    let root = tempfile::tempdir().unwrap();
+    let peers: [String; 3] = lasting_addresses();
+    let controllers = format!("1@{},2@{},3@{}", peers[0], peers[1], peers[2]);
+    let mut nodes = [1, 2, 3].map(|id: usize| {
+        Serve::at(&root.path().join(id.to_string()))
+            .args(["--node-id", &id.to_string(), "--peer-listen", &peers[id - 1]])
+            .args(["--initial-controllers", &controllers, "--admin", "127.0.0.1:0"])
+            .set("min.insync.replicas=2")
+            .spawn()
+    });
+    nodes.iter_mut().for_each(Broker::wait_ready);
+    let [one, two, three] = nodes;
+    done(&one, &["topic", "create", "orders", "--partitions", "1", "--replication-factor", "3"]);
+    expect_health(&one, &["--strict"], 0, "ok");
+
+    three.kill();
+    until(&one, &["cluster", "nodes"], |output| {
+        output.contains("without node 2, the quorum has no majority")
+            && output.contains("without node 2, too few replicas are in sync")
+            && !output.contains("advertised address")
+    });
+
+    two.kill();
+    expect_health(&one, &["--strict", "--json"], 1, "\"risks\":null");
+}
+
+#[test]
+fn a_wrong_client_address_is_reported() {
+    let root = tempfile::tempdir().unwrap();
+    let one = Serve::at(&root.path().join("1")).start();
+    let controllers = format!("1@{}", one.told("peer").expect("a peer listener"));
+    let join = |id: &str, advertised: &str| {
+        let flags = ["--node-id", id, "--initial-controllers", &controllers, "--advertise", advertised];
+        Serve::at(&root.path().join(id)).args(flags).start()
+    };
+    let [unused] = lasting_addresses();
+    let _two = join("2", &unused);
+    let _three = join("3", &format!("localhost:{}", one.address().port()));
+    let output = until(&one, &["cluster", "nodes"], |output| output.contains("node 1 responds there"));
+    let unreachable = format!("node 2: this machine cannot reach it at its advertised address {unused}");
+    assert!(output.contains(&unreachable) && !output.contains("node 1: "), "{output}");
+}
