@@ -119,3 +119,34 @@ impl MetadataImage {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ids::LeaderEpoch;
+    use crate::quorum::QuorumMessage;
+
+    #[test]
+    fn the_stored_and_sent_bytes_do_not_change() {
+        let endpoint = Endpoint { listener: "P".to_owned(), host: "h".to_owned(), port: 9 };
+        let registration = ControllerRegistration { endpoint, rack: Some("r".to_owned()) };
+        let registration_bytes = [1, b'P', 1, b'h', 9, 1, 1, b'r'];
+        let record = Record::Membership(Box::new(Membership {
+            choices: [(BrokerId(1), VoteChoice::Pinned), (BrokerId(2), VoteChoice::Excluded)].into(),
+            decommissioning: [BrokerId(3)].into(),
+            controllers: [(BrokerId(4), registration.clone())].into(),
+            transition: Some(VoterTransition {
+                add: BrokerId(4),
+                remove: Some(BrokerId(3)),
+                reason: VoterChangeReason::SharedRack,
+                initial_size: 5,
+                offset: Offset(7),
+            }),
+        }));
+        let bytes =
+            [&[1, 21, 2, 2, 1, 4, 2, 1, 6, 1, 8][..], &registration_bytes, &[1, 8, 1, 6, 3, 5, 14]].concat();
+        assert_eq!(record.encode(), bytes);
+        let message = QuorumMessage::RegisterController { epoch: LeaderEpoch(3), registration };
+        assert_eq!(message.encode(), [&[8, 6][..], &registration_bytes].concat());
+    }
+}

@@ -34,7 +34,13 @@ impl FrameHandler for ControllerCell {
         self.locate_unknown_leader(from.id, &message);
         let payload = concat_payload(frame.payload);
         let from = ReplicaKey { id: from.id, directory_id: DirectoryId(from.directory_id) };
-        self.run_step(|state, now| state.step(now, QuorumInput::Received { from, message, payload }));
+        let is_reachable = self.is_active().then(|| self.shell.peers.is_reachable(from.id));
+        self.run_step(|state, now| {
+            if let Some(is_reachable) = is_reachable {
+                state.cell.set_peer_reachable(from.id, is_reachable);
+            }
+            state.step(now, QuorumInput::Received { from, message, payload })
+        });
     }
 }
 
