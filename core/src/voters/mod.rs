@@ -25,5 +25,5 @@ pub use membership::{ControllerRegistration, Membership, VoteChoice, VoterTransi
 pub use operations::{AlterMembership, IsVoteMoving, MembershipAction};
 pub use plan::VOTERS_MIN;
 pub use reachability::reachability_error;
-pub use supervisor::VoterSettings;
+pub use supervisor::{DISCOVERY_TIME, VoterSettings};
 pub(crate) use supervisor::{INTERNAL_TOKEN, VoterStep, VoterSupervisor};

@@ -84,7 +84,8 @@ impl AlterMembership {
 }
 
 /// Queries whether the controller is still handing over the vote of a node that is being decommissioned. Once
-/// the output is `false`, the node either has no vote or gets no successor.
+/// the output is `false`, the node either has no vote or gets no successor, and the controller has led long
+/// enough to know which nodes run.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct IsVoteMoving {
     pub node: BrokerId,

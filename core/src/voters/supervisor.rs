@@ -37,7 +37,7 @@ const REVIEW_INTERVAL: Duration = Duration::from_millis(250);
 const SETTLE_TIME: Duration = Duration::from_secs(5);
 
 /// The time after an election within which every running node has found the new leader.
-const DISCOVERY_TIME: Duration = Duration::from_secs(3);
+pub const DISCOVERY_TIME: Duration = Duration::from_secs(3);
 
 /// The local node's configuration, as far as voter decisions depend on it.
 #[derive(Clone, Debug, Default)]
@@ -251,10 +251,10 @@ impl VoterSupervisor {
         id: BrokerId,
         now: Instant,
     ) -> bool {
-        let may_start =
-            |change: WantedVoterChange| change.obstacle.is_none() || !knows_running_nodes(quorum, now);
-        image.membership().transition.is_some()
-            || VoterPlanner::new(quorum, image, &self.unreachable, now).handover(id).is_some_and(may_start)
+        let handover = VoterPlanner::new(quorum, image, &self.unreachable, now).handover(id);
+        !knows_running_nodes(quorum, now)
+            || image.membership().transition.is_some()
+            || handover.is_some_and(|change| change.obstacle.is_none())
     }
 }
 

@@ -116,9 +116,10 @@ fn voter_change_error(error: VoterChangeError, id: i32) -> (ErrorCode, String) {
             (ErrorCode::VoterNotFound, format!("no voter has the id {id} and this directory id"))
         }
         // Kafka also reports VOTER_NOT_FOUND, because no voter set exists without the last voter.
-        VoterChangeError::LastVoter => {
-            (ErrorCode::VoterNotFound, format!("node {id} is the last voter and cannot be removed"))
-        }
+        VoterChangeError::LastVoter => (
+            ErrorCode::VoterNotFound,
+            format!("node {id} is the last voter and cannot be removed: add another voter first"),
+        ),
     }
 }
 

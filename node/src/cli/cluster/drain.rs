@@ -185,7 +185,12 @@ async fn decommission(client: &Client, node: i32, dry_run: bool) -> Result<Decom
     }
     // A Kafka cluster with ZooKeeper has no quorum.
     if had_vote || quorum::describe(client).await.is_ok() {
-        release_vote(client, node).await?;
+        await_handover(client, node).await?;
+        voters::take_vote(client, node).await.inspect_err(|_| {
+            note(format!(
+                "node {node} gets no new replicas unless you run `highwater cluster undrain {node}`"
+            ));
+        })?;
     }
     if had_vote {
         report_voters(client).await?;
@@ -208,9 +213,8 @@ async fn decommission_controller(
     if had_vote {
         warn_about_loss(client, node).await;
     }
-    let was_running = follows_quorum(client, node).await;
     let done = Decommissioned { node, partitions: 0, dry_run, unregistered: false };
-    if dry_run && (had_vote || was_running) {
+    if dry_run && (had_vote || follows_quorum(client, node).await) {
         return Ok(done);
     }
     let is_marked = !dry_run && alter_membership(client, node, MembershipAction::Decommission).await?;
@@ -218,12 +222,15 @@ async fn decommission_controller(
         note(format!("no node {node} is in the cluster, so nothing is left to do"));
         return Ok(Decommissioned { unregistered: true, ..done });
     }
-    release_vote(client, node).await?;
+    await_handover(client, node).await?;
+    // The removal of the vote may cause an election, after which the leader knows no nodes at first.
+    let is_running = follows_quorum(client, node).await;
+    voters::take_vote(client, node).await?;
     if had_vote {
         report_voters(client).await?;
     }
-    // A running controller would register again. One query is not enough, because a new leader knows no nodes yet.
-    if was_running || follows_quorum(client, node).await {
+    // A running controller would register again.
+    if is_running {
         return Ok(done);
     }
     alter_membership(client, node, MembershipAction::Forget).await?;
@@ -238,9 +245,9 @@ async fn follows_quorum(client: &Client, node: i32) -> bool {
     quorum::describe(client).await.is_ok_and(|quorum| quorum.role(node).is_some() && !quorum.is_silent(node))
 }
 
-/// Waits while the controller hands the node's vote over, and removes the vote if there is no successor.
-async fn release_vote(client: &Client, node: i32) -> Result<(), CliError> {
-    let status = format!("node {node} is still handing over its vote");
+/// Waits while the controller hands the node's vote over. The node still votes afterwards if it has no successor.
+async fn await_handover(client: &Client, node: i32) -> Result<(), CliError> {
+    let status = format!("the controller has not yet confirmed who votes without node {node}");
     let pending = || async {
         let outcome = voters::send_operation(client, &IsVoteMoving { node: BrokerId(node) }).await;
         let is_moving = outcome.map_err(|error| CliError::call(&status, &error))? == Some(true);
@@ -251,7 +258,7 @@ async fn release_vote(client: &Client, node: i32) -> Result<(), CliError> {
             "{status}: start the voters that `highwater cluster quorum` shows as silent, and repeat this command"
         )));
     }
-    voters::take_vote(client, node).await
+    Ok(())
 }
 
 async fn report_voters(client: &Client) -> Result<(), CliError> {

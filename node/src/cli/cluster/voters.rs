@@ -15,7 +15,7 @@ use highwater_client::ClientError;
 use highwater_core::cluster_control::ControlOperation;
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::voting::REPLACING_SETTING;
-use highwater_core::voters::{AlterMembership, MembershipAction};
+use highwater_core::voters::{AlterMembership, DISCOVERY_TIME, MembershipAction};
 use highwater_protocol::messages::{AddRaftVoterRequest, Listener, RemoveRaftVoterRequest};
 use highwater_protocol::{ErrorCode, Request, Uuid};
 use highwater_report::CliError;
@@ -103,10 +103,8 @@ struct Replaced {
 pub(super) fn run_add(args: &AddVoterArgs, output: Output) -> Result<(), CliError> {
     let node = args.node.id;
     let voters = args.connect.run(|client| async move {
-        let quorum = quorum::describe(&client).await?;
-        if !quorum.members.iter().any(|member| member.id == node && votes(member)) {
-            let observer = quorum.observer(node).ok_or_else(|| no_observer(node))?;
-            add(&client, node, observer.directory_id, args.address.as_ref()).await?;
+        if let Some(directory_id) = directory_to_add(&client, node).await? {
+            add(&client, node, directory_id, args.address.as_ref()).await?;
             end_replacing(&client, node).await?;
             tell_of_drawn_port(&client, node).await;
             internal::remind(&client).await;
@@ -116,6 +114,23 @@ pub(super) fn run_add(args: &AddVoterArgs, output: Output) -> Result<(), CliErro
         voters(&client).await
     })?;
     output.print(&voters, human)
+}
+
+/// Returns the directory with which `node` follows the quorum, or `None` if the node votes already.
+async fn directory_to_add(client: &Client, node: i32) -> Result<Option<Uuid>, CliError> {
+    let deadline = Instant::now() + DISCOVERY_TIME;
+    loop {
+        let quorum = quorum::describe(client).await?;
+        if voter_ids(&quorum).contains(&node) {
+            return Ok(None);
+        }
+        match quorum.observer(node) {
+            Some(observer) => return Ok(Some(observer.directory_id)),
+            // The removal of a voter may just have caused an election.
+            None if Instant::now() < deadline => sleep(LOOK_INTERVAL).await,
+            None => return Err(no_observer(node)),
+        }
+    }
 }
 
 /// Takes a node's vote.
