@@ -95,12 +95,15 @@ impl LogModel<'_> {
         let is_between = |one: i64, other: i64| (one.min(other)..=one.max(other)).contains(&response.offset);
         // The tiered offsets do not exist without uploaded records, and the end offset of a backup can also
         // decrease.
-        let has_uploaded_records =
-            |pointer: &ManifestPointer| pointer.is_tiered() && pointer.end.0 > after.start;
+        let has_uploaded_records = |pointer: &ManifestPointer| {
+            pointer.is_tiered() && pointer.has_records() && pointer.end.0 > after.start
+        };
         let is_uploaded = has_uploaded_records(&before.pointer) && has_uploaded_records(&after.pointer);
+        let is_store_empty = before.pointer == after.pointer && !after.pointer.has_records();
         let is_correct = match timestamp {
             EARLIEST => is_between(before.start, after.start),
             EARLIEST_LOCAL => is_between(before.local_start, after.local_start),
+            LATEST_TIERED if is_store_empty => response.offset == -1,
             LATEST_TIERED => !is_uploaded || is_between(before.pointer.end.0 - 1, after.pointer.end.0 - 1),
             EARLIEST_PENDING => !is_uploaded || is_between(before.pointer.end.0, after.pointer.end.0),
             MAX_TIMESTAMP => self.has_max_timestamp(response),
@@ -172,5 +175,26 @@ impl LogModel<'_> {
         Err(format!(
             "epoch {leader_epoch} has offset {offset}, the next epoch starts at {next:?}, but a reader received {response:?}"
         ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use highwater_core::ids::Offset;
+    use highwater_core::tier::PointerKind;
+
+    /// A replica's log start offset follows the pointer only as far as its high watermark has advanced.
+    #[test]
+    fn an_emptied_store_has_no_last_tiered_offset_even_if_the_log_start_lags() {
+        let pointer = ManifestPointer::empty(3, PointerKind::Tiered, Offset(10));
+        let bounds = ReplicaBounds { start: 0, local_start: 0, end: 0, pointer };
+        let log = CommittedLog::default();
+        let model = LogModel { log: &log, before: bounds, after: bounds, is_read_committed: false };
+        let accepts = |offset| {
+            let response = wire::ListOffsetsPartitionResponse { offset, ..Default::default() };
+            model.check_list_offset(LATEST_TIERED, &response).is_ok()
+        };
+        assert_eq!([-1, 9].map(accepts), [true, false]);
     }
 }
