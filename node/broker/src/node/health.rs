@@ -17,7 +17,10 @@ impl Node {
 
     /// Returns the problems that this node has detected in itself or in other nodes. Does not access the disk.
     pub fn health_findings(&self) -> Vec<NodeFinding> {
-        self.history_finding().into_iter().chain(self.stray_logs_finding()).collect()
+        let mut findings = self.peer_findings();
+        findings.extend(self.history_finding());
+        findings.extend(self.stray_logs_finding());
+        findings
     }
 
     fn history_finding(&self) -> Option<NodeFinding> {
