@@ -71,7 +71,9 @@ impl<'a> RepairPlanner<'a> {
             MoveReason::NodeDown
         } else if let Some(reason) = running {
             reason
-        } else if replicas.len() < self.intended_replicas(topic) {
+        } else if replicas.len() < self.intended_replicas(topic)
+            && !self.snapshot.image.healing().has_reduced_factor(partition)
+        {
             MoveReason::TooFewReplicas
         } else if self.crowded_replica(&replicas).is_some() {
             MoveReason::SharedRack

@@ -45,6 +45,9 @@ pub enum HealingRecord {
     AdviseByDefault,
     /// Sets or removes a partition's mark. It follows the `PartitionChange` that it describes.
     Mark { partition: TopicPartition, mark: Option<HealingMark> },
+    /// Records that an operator has lowered the replication factor of an internal topic's partition, which the
+    /// controller must not undo, or has raised it again.
+    ReducedFactor { partition: TopicPartition, is_reduced: bool },
 }
 
 /// The healing metadata of a [`MetadataImage`](super::MetadataImage).
@@ -52,6 +55,7 @@ pub enum HealingRecord {
 pub struct HealingImage {
     is_advising_by_default: bool,
     marks: CowMap<TopicPartition, HealingMark>,
+    reduced_factors: CowMap<TopicPartition, ()>,
 }
 
 impl HealingImage {
@@ -70,6 +74,11 @@ impl HealingImage {
         matches!(self.mark(partition), Some(HealingMark::Moving(_)))
     }
 
+    /// Whether an operator has deliberately lowered the replication factor of this internal partition.
+    pub fn has_reduced_factor(&self, partition: TopicPartition) -> bool {
+        self.reduced_factors.contains_key(&partition)
+    }
+
     /// Iterates over the marked partitions.
     pub fn marks(&self) -> impl Iterator<Item = (TopicPartition, HealingMark)> {
         self.marks.iter().map(|(partition, mark)| (*partition, *mark))
@@ -81,18 +90,28 @@ impl HealingImage {
             HealingRecord::Mark { partition, mark: Some(mark) } => {
                 self.marks.insert(partition, mark);
             }
-            HealingRecord::Mark { partition, mark: None } => self.remove(partition),
+            HealingRecord::Mark { partition, mark: None } => {
+                self.marks.remove(&partition);
+            }
+            HealingRecord::ReducedFactor { partition, is_reduced: true } => {
+                self.reduced_factors.insert(partition, ());
+            }
+            HealingRecord::ReducedFactor { partition, is_reduced: false } => {
+                self.reduced_factors.remove(&partition);
+            }
         }
     }
 
     /// Removes the mark of a move that has ended with the partition's new `state`.
     pub(super) fn update_partition(&mut self, partition: TopicPartition, state: &PartitionState) {
         if !state.is_reassigning() && self.is_moving(partition) {
-            self.remove(partition);
+            self.marks.remove(&partition);
         }
     }
 
+    /// Forgets a deleted partition.
     pub(super) fn remove(&mut self, partition: TopicPartition) {
+        self.reduced_factors.remove(&partition);
         self.marks.remove(&partition);
     }
 
@@ -109,6 +128,12 @@ impl HealingImage {
             self.marks().filter(|(partition, mark)| before.mark(*partition) != Some(*mark))
         {
             records.push(HealingRecord::Mark { partition, mark: Some(mark) });
+        }
+        for (&partition, ()) in before.reduced_factors.iter().chain(self.reduced_factors.iter()) {
+            let is_reduced = self.has_reduced_factor(partition);
+            if is_reduced != before.has_reduced_factor(partition) {
+                records.push(HealingRecord::ReducedFactor { partition, is_reduced });
+            }
         }
         records.into_iter().map(Record::Healing).collect()
     }

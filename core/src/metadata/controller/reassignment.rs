@@ -102,6 +102,16 @@ impl Controller {
             let mark = is_reverted.then_some(HealingMark::Cancelled);
             records.push(Record::Healing(HealingRecord::Mark { partition, mark }));
         }
+        if let Some(target) = &requested.replicas
+            && topic.is_internal()
+            && self.latest.supports_redundancy()
+        {
+            let factor = before.target_replicas().len();
+            if target.len() != factor {
+                let is_reduced = target.len() < factor;
+                records.push(Record::Healing(HealingRecord::ReducedFactor { partition, is_reduced }));
+            }
+        }
         Ok(records)
     }
 

@@ -23,7 +23,10 @@ fn short(at: &Broker) -> (usize, Vec<String>) {
 #[test]
 fn what_a_cluster_keeps_for_itself_grows_with_it_when_asked() {
     let dirs = [(); 3].map(|()| tempfile::tempdir().expect("a directory"));
-    let one = Serve::at(dirs[0].path()).set("offsets.topic.num.partitions=3").start();
+    let one = Serve::at(dirs[0].path())
+        .set("offsets.topic.num.partitions=3")
+        .set("highwater.healing=advise")
+        .start();
     done(&one, &["topic", "create", "alone"]);
     done(&one, &["topic", "create", "orders"]);
     super::orders::produce(&one, &["one".to_owned()]);

@@ -205,6 +205,20 @@ fn only_internal_topics_get_more_replicas() {
 }
 
 #[test]
+fn an_internal_topic_keeps_a_factor_that_an_operator_has_lowered() {
+    let mut healing = HealingHarness::new("---", &[&[1]]);
+    let harness = &mut healing.cluster.harness;
+    harness.create_one(assigned("__consumer_offsets", &[(0, &[1, 2, 3])]));
+    let partitions = vec![ReassignablePartition { partition_index: 0, replicas: Some(vec![1]) }];
+    let topics = vec![ReassignableTopic { name: "__consumer_offsets".into(), partitions }];
+    let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
+    harness.commit(harness.controller.plan_alter_reassignments(harness.context(), &request));
+    let restored = MetadataImage::restore(&harness.image().snapshot(), harness.image().offset());
+    harness.controller = Controller::new(restored);
+    assert_eq!(healing.replicas_after_round(), "1 1");
+}
+
+#[test]
 fn replicas_are_kept_in_different_racks() {
     let mut healing = HealingHarness::new("abcab", &[&[1, 2, 3]]);
     healing.lose(&[2]);
