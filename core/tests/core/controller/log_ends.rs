@@ -3,8 +3,8 @@
 use super::cluster::{ClusterHarness, PreviousShutdown, TOPIC_ID};
 use super::*;
 use highwater_core::ids::TopicPartition;
-use highwater_core::metadata::peer::{BrokerRejection, LogEndReport};
-use highwater_core::metadata::{DiskFault, UNCLEAN_START, preview_elections};
+use highwater_core::metadata::peer::{BrokerRejection, BrokerRequest, BrokerRequestBody, LogEndReport};
+use highwater_core::metadata::{DiskFault, ElectionEvidence, ReportedLog, UNCLEAN_START, preview_elections};
 use highwater_core::replica::{EpochStart, LogSummary};
 
 const PARTITION: TopicPartition = TopicPartition { topic_id: TOPIC_ID, partition: PartitionIndex(0) };
@@ -229,4 +229,21 @@ fn below_level_8_elections_compare_nothing() {
     cluster.send_heartbeat(3).unwrap();
     assert_eq!(cluster.elect(UNCLEAN), ErrorCode::None);
     assert_eq!(cluster.leader(), Some(2));
+}
+
+#[test]
+fn the_encodings_of_reports_and_evidence_are_pinned() {
+    let log = Some(log(&[(1, 5)], 10));
+    let report = LogEndReport { partition: PARTITION, leader_epoch: LeaderEpoch(2), log, has_waited: true };
+    let report_bytes = [&TOPIC_ID.0[..], &[0, 4, 1, 10, 20, 10, 1, 2, 10, 0, 1]].concat();
+    let broker_epoch = BrokerEpoch(7);
+
+    let body = BrokerRequestBody::LogEnds { broker_epoch, items: vec![report.clone()] };
+    let request = BrokerRequest { incarnation: [9; 16], correlation: 3, body };
+    assert_eq!(request.encode(), [&[9; 16][..], &[3, 8, 14, 1], &report_bytes].concat());
+
+    let logs = vec![ReportedLog { broker: BrokerId(3), broker_epoch, report }];
+    let evidence = ElectionEvidence { unverified: vec![BrokerId(1)], logs };
+    let record = Record::ElectionEvidence { partition: PARTITION, evidence };
+    assert_eq!(record.encode(), [&[1, 22][..], &TOPIC_ID.0, &[0, 1, 2, 1, 6, 14], &report_bytes].concat());
 }
