@@ -226,7 +226,8 @@ fn human(recovery: &Recovery) -> String {
     let Recovery { node, data_dir, topics, metadata_end_offset: end, .. } = recovery;
     if !recovery.needed {
         return format!(
-            "node {node} is the only voter, and its metadata are whole: there is nothing to recover. Start it.\n"
+            "node {node} is the only voter, and its metadata are whole: there is nothing to recover. Start it. If its disk was \
+             wiped or rolled back, run this command on a stopped broker instead.\n"
         );
     }
     let cluster = recovery.cluster_id.as_deref().unwrap_or("unknown");
@@ -259,11 +260,14 @@ fn human(recovery: &Recovery) -> String {
         );
         return out;
     }
-    let _ = writeln!(out, "Node {node} is the only voter now. Start it, with the role controller.");
+    let _ = writeln!(
+        out,
+        "Node {node} is the only voter now. Start it with the role controller, and add it to its controller.quorum.voters if that is set and lacks it."
+    );
     if !recovery.other_voters.is_empty() {
         let _ = writeln!(
             out,
-            "Only then start the former voters ({}), with empty or with their old disks, and with --initial-controllers \
+            "Only then start or restart the former voters ({}), with empty or with their old disks, and with --initial-controllers \
              naming node {node}. Old ones that cannot reach node {node} \
              would go on as a second cluster. Each gets its vote back when it has caught up. For one that is gone for good, run \
              `highwater cluster remove-voter NODE`.",
