@@ -56,6 +56,7 @@ fn risks_appear_after_one_failure_and_are_unknown_after_two() {
     let [one, two, three] = nodes;
     done(&one, &["topic", "create", "orders", "--partitions", "1", "--replication-factor", "3"]);
     expect_health(&one, &["--strict"], 0, "ok");
+    expect_health(&one, &["--before-stop", "30"], 0, "ok");
 
     three.kill();
     until(&one, &["cluster", "nodes"], |output| {
@@ -64,8 +65,11 @@ fn risks_appear_after_one_failure_and_are_unknown_after_two() {
             && !output.contains("advertised address")
     });
 
+    expect_health(&one, &["--before-stop", "1"], 1, "");
+
     two.kill();
     expect_health(&one, &["--strict", "--json"], 1, "\"risks\":null");
+    expect_health(&one, &["--before-stop", "30"], 0, "serves no clients");
 }
 
 #[test]
