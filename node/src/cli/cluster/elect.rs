@@ -407,6 +407,10 @@ fn human(elections: &Elections) -> String {
             let lost = match (election.candidates.as_slice(), election.complete.as_slice()) {
                 ([], _) => "nothing: no replica runs, so nobody can be elected".to_owned(),
                 (_, []) => "up to all records: no replica that had them is left".to_owned(),
+                // A running replica that was complete waits only if it may have lost records since.
+                (running, complete) if complete.iter().any(|id| running.contains(id)) => {
+                    "records that only the offline replicas still have".to_owned()
+                }
                 (_, [only]) => format!("records that only node {only} had"),
                 (_, complete) => format!("records that only nodes {} had", ids(complete)),
             };
