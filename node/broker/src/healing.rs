@@ -124,13 +124,13 @@ impl HealingService {
         let replicas = self.view.partition_table().all();
         let sizes =
             replicas.iter().filter_map(|replica| Some((replica.id(), replica.size_bytes().ok()?))).collect();
-        match self.data_dir.space() {
+        match self.data_dir.usable_space() {
             Ok(space) => {
                 let space = DiskSpace { total_bytes: space.total, available_bytes: space.available };
                 self.membership.send_report(BrokerRequestBody::Storage(StorageReport::new(space, sizes)));
             }
             Err(error) => {
-                tracing::warn!(%error, "cannot measure the free space, so healing will not use this node")
+                tracing::warn!(%error, "cannot measure the free space, so healing will not use this node");
             }
         }
     }

@@ -154,8 +154,17 @@ pub fn lock_exclusive(fd: BorrowedFd<'_>) -> io::Result<()> {
     check(|| unsafe { libc::flock(fd.as_raw_fd(), libc::LOCK_EX | libc::LOCK_NB) })
 }
 
-/// Returns the total and the available bytes of the file system that contains `path`.
-pub fn file_system_space(path: &Path) -> io::Result<(u64, u64)> {
+/// The capacity of a file system, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct FileSystemSpace {
+    pub total: u64,
+    pub free: u64,
+    /// The part of `free` that an unprivileged process can use.
+    pub available: u64,
+}
+
+/// Returns the capacity of the file system that contains `path`.
+pub fn file_system_space(path: &Path) -> io::Result<FileSystemSpace> {
     let path = CString::new(path.as_os_str().as_bytes())?;
     let mut stat = std::mem::MaybeUninit::<libc::statvfs>::uninit();
     // SAFETY: `path` is NUL-terminated and `stat` is valid for writes.
@@ -163,10 +172,11 @@ pub fn file_system_space(path: &Path) -> io::Result<(u64, u64)> {
     // SAFETY: the call succeeded, so it filled `stat`.
     let stat = unsafe { stat.assume_init() };
     #[allow(clippy::unnecessary_cast)] // the fields' widths differ between platforms
-    Ok((
-        (stat.f_blocks as u64).saturating_mul(stat.f_frsize as u64),
-        (stat.f_bavail as u64).saturating_mul(stat.f_frsize as u64),
-    ))
+    Ok(FileSystemSpace {
+        total: (stat.f_blocks as u64).saturating_mul(stat.f_frsize as u64),
+        free: (stat.f_bfree as u64).saturating_mul(stat.f_frsize as u64),
+        available: (stat.f_bavail as u64).saturating_mul(stat.f_frsize as u64),
+    })
 }
 
 /// Splits a device id into its major and minor numbers.

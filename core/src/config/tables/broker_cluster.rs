@@ -107,7 +107,7 @@ definitions! {
          vote elsewhere. It must be at least ten times broker.session.timeout.ms.";
     "highwater.healing.disk.percent.max", Int, Some("80"), ValidValues::Between(1, 100), Low, ClusterWide, Implemented,
         "Percent of a disk below which its usage must stay for the controller to restore a replica there. \
-         Space that is not available to the node counts as used.";
+         The usage is the one that df shows.";
     "initial.broker.registration.timeout.ms", Int, Some("60000"), ValidValues::Any, Medium, ReadOnly, Accepted,
         "Milliseconds after which a Kafka broker gives up its start if no controller has registered \
          it.";

@@ -215,6 +215,10 @@ impl Disk for MeteredDisk {
         self.disk.space(path)
     }
 
+    fn reserved_bytes(&self, path: &Path) -> io::Result<u64> {
+        self.disk.reserved_bytes(path)
+    }
+
     fn dirty_memory(&self) -> Option<DirtyMemory> {
         self.disk.dirty_memory()
     }

@@ -196,6 +196,11 @@ pub trait Disk: Debug + Send + Sync {
     /// Returns the size and the free space of the file system that contains `path`.
     fn space(&self, path: &Path) -> io::Result<Space>;
 
+    /// Returns the bytes of the file system that are free, but that an unprivileged process cannot use.
+    fn reserved_bytes(&self, _path: &Path) -> io::Result<u64> {
+        Ok(0)
+    }
+
     /// Returns the amount of dirty page cache, or `None` if the system does not report it.
     fn dirty_memory(&self) -> Option<DirtyMemory> {
         None

@@ -92,7 +92,11 @@ impl Disk for RealDisk {
     }
 
     fn space(&self, path: &Path) -> io::Result<Space> {
-        os::file_system_space(path).map(|(total, available)| Space { total, available })
+        os::file_system_space(path).map(|space| Space { total: space.total, available: space.available })
+    }
+
+    fn reserved_bytes(&self, path: &Path) -> io::Result<u64> {
+        os::file_system_space(path).map(|space| space.free.saturating_sub(space.available))
     }
 
     fn dirty_memory(&self) -> Option<DirtyMemory> {

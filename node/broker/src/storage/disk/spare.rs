@@ -334,6 +334,10 @@ impl Disk for SpareSpaceDisk {
         self.0.disk.space(path)
     }
 
+    fn reserved_bytes(&self, path: &Path) -> io::Result<u64> {
+        self.0.disk.reserved_bytes(path)
+    }
+
     fn dirty_memory(&self) -> Option<DirtyMemory> {
         self.0.disk.dirty_memory()
     }

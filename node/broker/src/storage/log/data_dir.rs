@@ -351,6 +351,13 @@ impl DataDir {
         self.context.disk.space(&self.path)
     }
 
+    /// Returns the disk's space without its reserved bytes, so that the usage is the one that `df` shows.
+    pub(crate) fn usable_space(&self) -> io::Result<Space> {
+        let space = self.space()?;
+        let reserved = self.context.disk.reserved_bytes(&self.path)?;
+        Ok(Space { total: space.total.saturating_sub(reserved), ..space })
+    }
+
     /// Returns whether the available disk space is below the configured minimum.
     pub fn is_low_on_space(&self) -> io::Result<bool> {
         Ok(self.space()?.available < self.available_bytes_min)
