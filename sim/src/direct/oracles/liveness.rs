@@ -104,7 +104,7 @@ fn check_recovered(world: &SimWorld) -> Result<(), OracleFailure> {
     }
     transactions_have_ended(world)?;
     share_group_has_finished(world)?;
-    super::voters::check_settled(world).map_err(|description| ("O111", description))?;
+    super::voters::check_settled(world).map_err(|violation| ("O111", violation.to_string()))?;
     world.check_store_settled()
 }
 

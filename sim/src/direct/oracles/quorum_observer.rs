@@ -76,7 +76,7 @@ impl QuorumObserver {
         }
         if env.oracle_state.is_checking {
             let verdict = self.voters.observe_step(env.clock().mono, cell, &disk.config.settings);
-            env.oracle_state.check("O110", verdict);
+            env.oracle_state.check("O110", verdict.map_err(|violation| violation.to_string()));
         }
         if env.oracle_state.is_checking && cell.is_leader() {
             let committed = env.oracle_state.metadata_high_watermark().max(quorum.high_watermark());

@@ -12,6 +12,23 @@ use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::time::Instant;
 use highwater_core::voters::{VoteChoice, VoterTransition};
 
+/// A violation of O110 or O111.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum VoterViolation {
+    #[error("the controller starts {0:?} without a cause, under {1:?}")]
+    NoCause(VoterTransition, HealingPolicy),
+    #[error("node {0} becomes a voter although an operator has removed its vote")]
+    OptOutIgnored(BrokerId),
+    #[error("voter {0} is removed without a successor or an opt-out")]
+    NoSuccessor(BrokerId),
+    #[error("no controller is active")]
+    NoController,
+    #[error("{0:?} does not end")]
+    Unfinished(VoterTransition),
+    #[error("the quorum has {actual} voters instead of {expected}")]
+    WrongSize { actual: usize, expected: usize },
+}
+
 /// The voters as the active controller had them after one of its steps.
 #[derive(Debug)]
 struct VoterSnapshot {
@@ -38,7 +55,7 @@ impl VoterObserver {
         now: Instant,
         cell: &QuorumCell<T, V>,
         settings: &ConfigMap,
-    ) -> Result<(), String> {
+    ) -> Result<(), VoterViolation> {
         let active = cell.controller().image().brokers().filter(|(_, broker)| broker.is_active());
         self.active_at.extend(active.map(|(id, _)| (id, now)));
         let image = cell.controller().latest();
@@ -53,9 +70,7 @@ impl VoterObserver {
             if let (None, Some(started)) = (previous.transition, current.transition) {
                 let policy = image.healing_policy(cell.quorum().local_key().id, settings);
                 if !self.has_cause(now, image, policy, &current.voters, started) {
-                    return Err(format!(
-                        "the controller starts {started:?} without a cause, under {policy:?}"
-                    ));
+                    return Err(VoterViolation::NoCause(started, policy));
                 }
             }
         }
@@ -86,33 +101,33 @@ fn check_change(
     image: &MetadataImage,
     previous: &VoterSnapshot,
     current: &VoterSnapshot,
-) -> Result<(), String> {
+) -> Result<(), VoterViolation> {
     let is_excluded = |id: BrokerId| image.membership().choice(id) == Some(VoteChoice::Excluded);
     let keeps_disk = |id: &&BrokerId| !image.is_pending_voter(**id);
     if let Some(id) =
         current.voters.difference(&previous.voters).filter(keeps_disk).find(|id| is_excluded(**id))
     {
-        return Err(format!("node {id} becomes a voter although an operator has removed its vote"));
+        return Err(VoterViolation::OptOutIgnored(*id));
     }
     let size = current.voters.len() + image.pending_voters().count();
     let was_surplus = current.transition.is_some_and(|transition| size >= transition.initial_size);
     match previous.voters.difference(&current.voters).filter(keeps_disk).find(|id| !is_excluded(**id)) {
-        Some(id) if !was_surplus => Err(format!("voter {id} is removed without a successor or an opt-out")),
+        Some(id) if !was_surplus => Err(VoterViolation::NoSuccessor(*id)),
         _ => Ok(()),
     }
 }
 
 /// Checks O111 while all nodes run: no change is in progress, and the quorum has its initial size or has grown
 /// to three voters, unless an operator has changed it.
-pub(crate) fn check_settled(world: &SimWorld) -> Result<(), String> {
+pub(crate) fn check_settled(world: &SimWorld) -> Result<(), VoterViolation> {
     let is_active = |node: &&Node| node.meta().is_some_and(|meta| meta.quorum().is_active());
     let Some(node) = world.nodes.iter().find(is_active) else {
-        return Err("no controller is active".to_owned());
+        return Err(VoterViolation::NoController);
     };
     let meta = node.meta().expect("the controller is running");
     let image = meta.controller().latest();
     if let Some(transition) = image.membership().transition {
-        return Err(format!("{transition:?} does not end"));
+        return Err(VoterViolation::Unfinished(transition));
     }
     let config = &node.meta_disk().config;
     let voters = meta.quorum().voters();
@@ -123,7 +138,7 @@ pub(crate) fn check_settled(world: &SimWorld) -> Result<(), String> {
     let expected =
         if is_healing && world.nodes.len() >= 3 { config.voters.len().max(3) } else { config.voters.len() };
     if voters.len() != expected && !has_operator_choice {
-        return Err(format!("the voters are {voters}, but should be {expected} nodes"));
+        return Err(VoterViolation::WrongSize { actual: voters.len(), expected });
     }
     Ok(())
 }
