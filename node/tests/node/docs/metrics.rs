@@ -31,7 +31,7 @@ const SUBJECTS: Subjects = &[
          highwater_preferred highwater_quorum highwater_metadata",
     ),
     ("Security", "highwater_tls highwater_logins highwater_access highwater_certificate"),
-    ("Health", "highwater_critical highwater_node_findings"),
+    ("Health", "highwater_critical highwater_node_findings highwater_healing"),
     ("Consumer groups", "highwater_group"),
     ("Transactions", "highwater_open_transactions highwater_oldest_open"),
     ("Share groups", "highwater_share highwater_dead"),
