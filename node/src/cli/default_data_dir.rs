@@ -4,8 +4,6 @@
 //! default directory although its file names another one, where it must not start empty.
 
 use highwater_broker::config::{ConfigLoader, NodeConfig};
-use highwater_broker::storage::disk::RealDisk;
-use highwater_broker::storage::log::read_owner;
 use highwater_report::CliError;
 use std::path::Path;
 
@@ -74,9 +72,9 @@ fn is_data_dir_set(config: &NodeConfig) -> bool {
     ["log.dirs", "log.dir"].iter().any(|name| config.origins.contains_key(*name))
 }
 
-/// Whether a node has used `dir`. A `meta.properties` that exists but cannot be read counts as data.
+/// Whether a node has used `dir`. Either entry suffices, because the node can rebuild the other one.
 fn has_node_data(dir: &Path) -> bool {
-    read_owner(&RealDisk, dir).map_or_else(|_| dir.join("meta.properties").exists(), |owner| owner.is_some())
+    ["meta.properties", "__cluster_metadata-0"].iter().any(|name| dir.join(name).exists())
 }
 
 /// Whether both paths lead to one directory, also through a symbolic link or a bind mount.
@@ -118,7 +116,7 @@ mod tests {
         assert_eq!(choose(None, &default), Ok((default.clone(), None)));
         assert_eq!(choose(Some(&disk), &default), Ok((disk.clone(), None)));
 
-        add_node_data(&default);
+        std::fs::create_dir_all(default.join("__cluster_metadata-0")).unwrap();
         for ignored in [&disk, Path::new("/disk1,/disk2")] {
             let (chosen, warning) = choose(Some(ignored), &default).unwrap();
             assert_eq!(chosen, default);
