@@ -117,22 +117,31 @@ async fn wait_until_stoppable(
 ) -> Result<&'static str, CliError> {
     // One slow response does not show that the node is out of service.
     const FAILED_PROBES_MAX: u32 = 5;
+    // A node that has just died counts as in sync until its session expires, so one success proves little.
+    const SYNCED_PROBES_MIN: u32 = 10;
     let started_at = tokio::time::Instant::now();
     let probe =
         async |path: &str| tokio::time::timeout(ANSWER_MAX, ask(at, tls.clone(), path)).await.ok()?.ok();
     let mut failed_probes = 0;
+    let mut synced_probes = 0;
     loop {
         let obstacle = match probe("/syncz").await {
-            Some((200, _)) => return Ok("ok"),
-            Some((_, reason)) => reason,
-            None => format!("no node responds at {at}"),
+            Some((200, _)) => None,
+            Some((_, reason)) => Some(reason),
+            None => Some(format!("no node responds at {at}")),
         };
+        synced_probes = if obstacle.is_none() { synced_probes + 1 } else { 0 };
+        if synced_probes > SYNCED_PROBES_MIN {
+            return Ok("ok");
+        }
         let is_serving = matches!(probe("/readyz").await, Some((200, _)));
         failed_probes = if is_serving { 0 } else { failed_probes + 1 };
         if failed_probes == FAILED_PROBES_MAX {
             return Ok("the node serves no clients");
         }
-        if started_at.elapsed() >= wait_max {
+        if let Some(obstacle) = obstacle
+            && started_at.elapsed() >= wait_max
+        {
             return Err(CliError::new(obstacle.trim()));
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
