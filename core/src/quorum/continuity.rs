@@ -48,8 +48,8 @@ pub struct HistoryConflict {
 impl HistoryConflict {
     /// The operator's choices.
     pub const REMEDY: &str = "Start the controllers on their current disks, or stop them and run `highwater cluster \
-         recover-quorum --data-dir DIR` on a stopped broker. To accept the loss instead, stop this node and remove \
-         __cluster_metadata-0 from its data directory; it then sets the logs of unknown topics aside";
+         recover-quorum --data-dir DIR` on a stopped broker. Do not remove this node's metadata: outdated controllers \
+         can truncate its records. See docs/lost-metadata.md";
 
     /// Describes the conflict for an operator, without the remedy.
     pub fn problem(&self) -> String {
