@@ -141,6 +141,7 @@ impl LocalReplicas {
     fn open_all(&self) -> Result<(), LogError> {
         let image = self.view.image();
         let started = self.shell.clock.mono();
+        let is_history_interrupted = self.data_dir.is_history_interrupted();
         self.remove_unassigned_logs(&image)?;
         let empty_image = MetadataImage::default();
         let mut updater = ReplicaUpdater::new(self, &empty_image, &image);
@@ -150,6 +151,9 @@ impl LocalReplicas {
                     updater.open(topic, TopicPartition { topic_id: topic.id, partition: *partition });
                 }
             }
+        }
+        if is_history_interrupted {
+            self.check_logs_not_ahead(&image)?;
         }
         let (partitions, offline) = self.view.partition_table().counts();
         let LogOpenStats { bytes_read, bytes_replayed, bytes_truncated, indexes_rebuilt } =

@@ -15,6 +15,10 @@ use highwater_core::metadata::strays::can_delete_unassigned_log;
 use highwater_core::metadata::{METADATA_TOPIC, MetadataImage, PartitionState, Topic};
 use std::io;
 
+/// The largest lead of a log's epoch over the metadata that elections explain. A larger lead stems from the epoch
+/// jump of a rival quorum recovery, which the operator has abandoned.
+const ELECTION_EPOCH_LEAD_MAX: i32 = 5_000;
+
 impl LocalReplicas {
     /// Reconciles the local logs with `image`, the first metadata after a lost controller quorum was recovered,
     /// which may be out of date. Marks missing logs as damaged. Must run before the broker acts on `image`.
@@ -108,6 +112,30 @@ impl LocalReplicas {
             }
         }
         self.data_dir.clear_history_interruption();
+        Ok(())
+    }
+
+    /// Fails if an open log has a leader epoch that `image` has not reached, which proves that the controllers
+    /// were rolled back. Must run before the replicas get their roles: such a log cannot lead, and would be
+    /// truncated as a follower.
+    pub(super) fn check_logs_not_ahead(&self, image: &MetadataImage) -> Result<(), LogError> {
+        for partition in self.view.partition_table().all() {
+            let Some(state) = image.partition(partition.id()) else { continue };
+            let Ok(log_epoch) = partition.inspect(|_, log| log.epoch_last().0) else { continue };
+            let metadata_epoch = state.leader_epoch.0;
+            if (1..=ELECTION_EPOCH_LEAD_MAX).contains(&log_epoch.saturating_sub(metadata_epoch)) {
+                // The next start must repeat this check.
+                self.data_dir.mark_history_interrupted()?;
+                let path = self.data_dir.path().join(dir_name(partition.topic(), partition.id().partition));
+                let source = io::Error::other(format!(
+                    "its leader epoch is {log_epoch}, but the metadata have only reached {metadata_epoch}, so the \
+                     controllers were rolled back. Its records are kept. Stop all nodes. Then run `highwater cluster \
+                     recover-quorum --data-dir DIR` on a broker that still has its own metadata, or follow \"Start with \
+                     empty metadata\" in docs/lost-metadata.md"
+                ));
+                return Err(LogError::Io { what: "serve", path, source });
+            }
+        }
         Ok(())
     }
 

@@ -3,6 +3,7 @@
 use crate::broker::harness::{Broker, PATIENCE, Serve};
 use crate::ports::cluster_ports;
 use crate::retry::{Retry, ensure};
+use std::process::Command;
 
 /// Returns a cluster in which node 1 is a dedicated controller, with the commands that start its nodes.
 fn dedicated_cluster() -> (super::Cluster, Vec<Serve>) {
@@ -75,4 +76,45 @@ fn topics_return_from_their_longest_logs_after_all_metadata_are_lost() {
     cluster.produce("orders", 20..30);
     assert_eq!(cluster.consume("orders"), Vec::from_iter(0..30));
     assert_eq!(cluster.consume("renamed"), Vec::from_iter(0..10));
+}
+
+#[test]
+fn a_broker_refuses_metadata_that_are_older_than_its_logs() {
+    let (mut cluster, commands) = dedicated_cluster();
+    let controller_dir = cluster.dir.path().join("1");
+    let snapshot = cluster.dir.path().join("snapshot");
+    let broker_metadata = cluster.topic_dir(2, "__cluster_metadata-0");
+    let controller = commands[0].start();
+    cluster.nodes[1] = Some(commands[1].start());
+    cluster.run(&["topic", "create", "orders", "--partitions", "1", "--replication-factor", "1"], "");
+    cluster.nodes[1].take().unwrap().stop_cleanly();
+    controller.kill();
+    assert!(Command::new("cp").arg("-a").args([&controller_dir, &snapshot]).status().unwrap().success());
+
+    let controller = commands[0].start();
+    // Each restart raises the leader epoch.
+    for number in 0..4 {
+        cluster.nodes[1] = Some(commands[1].start());
+        cluster.produce("orders", number..number + 1);
+        cluster.nodes[1].take().unwrap().stop_cleanly();
+    }
+    controller.kill();
+    std::fs::remove_dir_all(&controller_dir).unwrap();
+    std::fs::rename(&snapshot, &controller_dir).unwrap();
+    std::fs::remove_dir_all(&broker_metadata).unwrap();
+    let controller = commands[0].start();
+    for _ in 0..2 {
+        let mut broker = commands[1].spawn();
+        assert!(!broker.wait_end().success());
+        assert!(broker.log().contains("Start with empty metadata"), "{}", broker.log());
+    }
+
+    controller.kill();
+    std::fs::remove_dir_all(&controller_dir).unwrap();
+    std::fs::remove_dir_all(&broker_metadata).unwrap();
+    let _controller = commands[0].start();
+    cluster.nodes[1] = Some(commands[1].start());
+    Retry::within(PATIENCE)
+        .run(|| cluster.try_run(&["cluster", "strays", "adopt", "orders", "--execute"], ""));
+    assert_eq!(cluster.consume("orders"), Vec::from_iter(0..4));
 }
