@@ -79,9 +79,13 @@ impl Founder {
         }
         tracing::warn!(
             cluster_id = call.cluster_id,
-            "this node has no metadata, but node {} at {} counts it as a member: joining that cluster instead of founding one",
+            "this node has no metadata, but node {} at {} counts it as a member: joining that cluster instead of founding one. \
+             If this node was the only voter, no controller can be elected: stop it, and run `highwater cluster recover-quorum \
+             --data-dir DIR` on a stopped broker. If no broker has metadata either, empty this node's data directory, and run \
+             `highwater format` on it with --cluster-id={}. See docs/lost-metadata.md",
             call.caller,
-            call.address
+            call.address,
+            call.cluster_id
         );
         setup.initial_controllers.push(caller);
         setup.bootstrap_servers.push(call.address.clone());
