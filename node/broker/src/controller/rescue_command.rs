@@ -66,7 +66,8 @@ pub enum RescueCommandError {
     #[error(
         "other nodes may have newer metadata, but cannot be asked for them: {}. They require TLS or authentication, run an \
          older release, or hang. Stop them, run this command without --execute on each, and recover from the node with the \
-         largest offset. To accept the loss of their metadata, add --force",
+         largest offset, unless it was wiped or rolled back, or has followed such a controller. \
+         To accept the loss of their metadata, add --force",
         describe(.0)
     )]
     NodesUnreadable(Vec<OtherNode>),
