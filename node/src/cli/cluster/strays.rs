@@ -165,8 +165,9 @@ impl StraysArgs {
             match outcome {
                 Ok(affected) if self.action == StrayAction::Adopt && affected.len() < topic.logs.len() => {
                     report.errors.push(format!(
-                        "{name}: logs stay aside, because their partitions have other logs. Read them with `highwater log \
-                         dump DIRECTORY`, and then delete them"
+                        "{name}: logs stay aside, because their partitions have other logs. They may have the only copy of \
+                         their records: read them with `highwater log dump DIRECTORY`. To adopt them instead, first delete \
+                         the topic, which discards the current records of all its partitions"
                     ));
                 }
                 Ok(_) => {}
