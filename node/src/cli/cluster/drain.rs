@@ -171,6 +171,12 @@ async fn decommission(client: &Client, node: i32, dry_run: bool) -> Result<Decom
             "moving {} away from node {node}",
             count(moves.len() as u64, "partition", "partitions")
         ));
+        if held.iter().any(|partition| partition.leader.is_none()) {
+            note(
+                "partitions without a leader cannot move until a complete replica returns. If none will, \
+                 `highwater cluster elect --all --unclean` shows how to give up their records",
+            );
+        }
         moving::carry_out(client, &moves).await?;
         moving::wait(client, &moves).await;
         let taken_over: Vec<Place> = holds.into_iter().filter(|place| placement.is_moving(place)).collect();
