@@ -118,8 +118,9 @@ pub(crate) const PROOFS: &[GuardProof] = &[
     ),
     (
         controller::cluster::a_crashed_replica_leads_only_if_there_is_no_other_candidate,
-        &[UncleanRestartLeaves, ElectionClean],
+        &[UncleanRestartLeaves],
     ),
+    (controller::cluster::enabling_unclean_election_elects_a_leader_immediately, &[ElectionClean]),
     (controller::cluster::a_broker_is_unfenced_once_it_has_applied_its_registration, &[UnfenceCaughtUp]),
     (
         controller::cluster::isr_changes_are_compare_and_set,

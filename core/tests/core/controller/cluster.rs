@@ -639,7 +639,7 @@ fn a_lower_minimum_empties_the_elr_in_the_same_batch() {
 }
 
 #[test]
-fn enabling_unclean_election_elects_a_leader_immediately() {
+pub(crate) fn enabling_unclean_election_elects_a_leader_immediately() {
     let mut cluster = ClusterHarness::with_topic();
     cluster.fence(&[2, 3]);
     cluster.fence(&[1]);

@@ -138,6 +138,7 @@ pub(crate) fn a_move_is_dropped_if_its_partition_has_changed() {
     assert_eq!(actions.len(), 1);
     assert_eq!(healing.cluster.reassign(Some(&[1, 3])), ErrorCode::None);
     healing.apply(&actions);
+    assert!(!healing.cluster.state().is_reassigning(), "the outdated move must not start");
     assert_eq!(healing.replicas_after_round(), "13", "the user's replication factor stays");
 }
 
