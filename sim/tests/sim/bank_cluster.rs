@@ -97,9 +97,7 @@ fn detects_high_watermark_ignoring_the_proposed_isr() {
 /// power loss (PR-06, KIP-966).
 #[test]
 fn detects_last_replica_leading_after_losing_records() {
-    // O20, the oracle for committed offsets, is included because the lost record may be an offset commit.
-    let expect = ["O1", "O7", "O9", "O14", "O20"];
-    found_by("EligibleLeadersKept", &plan(FaultProfile::PowerLoss, 8), &expect);
+    found_by("EligibleLeadersKept", &scenario_plan("last-in-sync-replica-loses-its-tail"), &["O102"]);
 }
 
 /// Returns the plan of the file `name` in `scenarios/`.
