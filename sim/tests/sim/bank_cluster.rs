@@ -116,37 +116,12 @@ fn detects_metadata_acknowledged_before_flush() {
     found_by("QuorumFetchFlushed", &base, &["O39"]);
 }
 
-/// Returns `rounds` rounds of faults for five nodes. In each round, two nodes are killed, so that a third is
-/// the only in-sync replica for a while. Then the third is killed and the first two restart. The third restarts
-/// last.
-fn sole_isr_member_faults(rounds: u64) -> Vec<PlannedFault> {
-    let round = |round: u64| {
-        let [first, second, sole_member] = [0, 1, 2].map(|n| ((round + n) % 5 + 1) as usize);
-        let fault =
-            |after_ms: u64, fault: Fault| PlannedFault { at_ms: 1500 + round * 7000 + after_ms, fault };
-        [
-            fault(0, Fault::Kill { node: first }),
-            fault(0, Fault::Kill { node: second }),
-            fault(3500, Fault::Kill { node: sole_member }),
-            fault(3510, Fault::Start { node: first }),
-            fault(3510, Fault::Start { node: second }),
-            fault(6000, Fault::Start { node: sole_member }),
-        ]
-    };
-    (0..rounds).flat_map(round).collect()
-}
-
 /// Checks that the oracles detect deleted records that reappear (KIP-107, KIP-966). DeleteRecords does not wait
 /// for replicas outside the ISR, so if it succeeds while the ISR is below its minimum, such a replica may be
 /// elected and expose the records again.
 #[test]
 fn detects_leader_resurrecting_deleted_records() {
-    let base = ClusterPlan {
-        nodes: Some(5),
-        faults: Some(sole_isr_member_faults(3)),
-        ..plan(FaultProfile::None, 23)
-    };
-    found_by("DeletionMinIsr", &base, &["O13"]);
+    found_by("DeletionMinIsr", &scenario_plan("records-deleted-on-the-last-in-sync-replica"), &["O13"]);
 }
 
 /// Checks that the oracles detect a coordinator that accepts an offset commit from a member of an old group
