@@ -134,9 +134,7 @@ const EXEMPT_GUARDS: &[ExemptionGroup] = &[
             Guard::ReplicaBatchEpoch,
             // A snapshot part always belongs to the current download (QuorumFetchReplyCurrent).
             Guard::QuorumSnapshotPieceNext,
-            // A leader has all committed records, and nodes snapshot only committed metadata. These guards
-            // reject only a faulty peer.
-            Guard::QuorumTruncateUncommitted,
+            // Nodes snapshot only committed metadata, so this guard rejects only a faulty peer.
             Guard::QuorumSnapshotCommitted,
             // Health reports are applied in order, and a replica reports its failure before it is recreated
             // (HealthReportInOrder).

@@ -19,7 +19,7 @@ use super::world::SimWorld;
 use crate::shared::rng::Rng;
 use crate::shared::scenario::Scenario;
 use highwater_core::metadata::{ConfigResource, Record};
-use highwater_core::quorum::{Containment, Quorum, Voter, VoterSet};
+use highwater_core::quorum::{Containment, HistoryPoint, Quorum, Voter, VoterSet};
 use std::sync::Arc;
 
 const RNG_STREAM: u64 = 0x4849_5354_4f52_5900;
@@ -37,10 +37,22 @@ type Unmet = &'static str;
 pub(super) fn run(seed: u64, oracle_state: &mut OracleState) {
     if seed.is_multiple_of(SEED_INTERVAL)
         && oracle_state.violation().is_none()
-        && let Err(expectation) = SideCluster::new(Rng::new(seed ^ RNG_STREAM)).lose_history()
+        && let Err(expectation) = run_side_clusters(Rng::new(seed ^ RNG_STREAM))
     {
         oracle_state.report_violation("O100", format_args!("expected in the side cluster: {expectation}"));
     }
+}
+
+fn run_side_clusters(mut rng: Rng) -> Result<(), Unmet> {
+    SideCluster::new(rng.clone(), ControllerRelease::Current).lose_history()?;
+    SideCluster::new(rng.fork(), ControllerRelease::Older).roll_back_older_controller()
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ControllerRelease {
+    Current,
+    /// A release that does not compare histories.
+    Older,
 }
 
 /// One or three controllers, and one broker that does not vote.
@@ -52,13 +64,15 @@ struct SideCluster {
 }
 
 impl SideCluster {
-    fn new(mut rng: Rng) -> Self {
-        let broker = *rng.pick(&[1, 3]);
+    fn new(mut rng: Rng, release: ControllerRelease) -> Self {
+        // An older release cannot reveal a reused epoch, and a single voter holds no further elections.
+        let broker = if release == ControllerRelease::Older { 1 } else { *rng.pick(&[1, 3]) };
         let count = broker + 1;
         let mut config = NodeConfig::generate(&Scenario::default(), false, &[], &mut rng);
         let voter = |index| Voter { directory_id: initial_directory_id(index), endpoints: Vec::new() };
         config.voters = VoterSet::new((0..broker).map(|index| (broker_of(index), voter(index))));
         config.settings.insert("highwater.healing".to_owned(), "off".to_owned());
+        config.is_history_ignored = release == ControllerRelease::Older;
         let config = Arc::new(config);
         let faults = NetworkFaults { drop_permille: 10, duplicate_permille: 10, ..NetworkFaults::default() };
         let network = SimNetwork::new(rng.fork(), count, count, faults);
@@ -100,10 +114,7 @@ impl SideCluster {
             cluster.broker_quorum().history_conflict().is_some()
         })?;
         self.world.run(self.world.env.now + SECOND);
-        let quorum = self.broker_quorum();
-        if quorum.lineage_at(quorum.log_end()).find(committed) != Containment::Contained {
-            return Err("the broker retains its committed metadata");
-        }
+        self.check_broker_retains(committed)?;
         let is_registered =
             |meta: &MetadataReplica| self.world.nodes[self.broker].is_registered(meta.image());
         if is_broker_restarted && self.world.nodes.iter().filter_map(Node::meta).any(is_registered) {
@@ -111,6 +122,29 @@ impl SideCluster {
         }
         self.restart_controllers(original);
         self.commit_on_broker()
+    }
+
+    /// Rolls the controller back within its first term. It then tells the broker to truncate committed records.
+    fn roll_back_older_controller(&mut self) -> Result<(), Unmet> {
+        self.world.start();
+        self.await_until("a controller is elected", |cluster| cluster.active_controller().is_some())?;
+        let outdated = self.controller_disks();
+        self.commit_on_broker()?;
+        let committed = self.broker_quorum().committed_point();
+        self.restart_controllers(outdated);
+        self.await_until("the broker learns of the new term", |cluster| {
+            cluster.broker_quorum().epoch() > committed.epoch
+        })?;
+        self.world.run(self.world.env.now + SECOND);
+        self.check_broker_retains(committed)
+    }
+
+    fn check_broker_retains(&self, committed: HistoryPoint) -> Result<(), Unmet> {
+        let quorum = self.broker_quorum();
+        if quorum.lineage_at(quorum.log_end()).find(committed) != Containment::Contained {
+            return Err("the broker retains its committed metadata");
+        }
+        Ok(())
     }
 
     fn broker_quorum(&self) -> &Quorum {

@@ -87,6 +87,8 @@ pub(crate) struct NodeConfig {
     pub(crate) session: ReplicaSessionConfig,
     /// Whether a produce request with acks=all is acknowledged only after its records are flushed to disk.
     pub(crate) is_durable: bool,
+    /// Whether controllers ignore the history that a quorum fetch carries, as releases up to 0.1.5 do.
+    pub(crate) is_history_ignored: bool,
 }
 
 impl NodeConfig {
@@ -146,7 +148,7 @@ impl NodeConfig {
             (broker_of(index), Voter { directory_id: initial_directory_id(index), endpoints: Vec::new() })
         };
         let voters = VoterSet::new((0..scenario.voters.unwrap_or(scenario.nodes)).map(voter));
-        Self { voters, settings, broker, session, is_durable }
+        Self { voters, settings, broker, session, is_durable, is_history_ignored: false }
     }
 
     /// Whether the run sets `group.consumer.migration.policy`, so that a non-empty group may reject members

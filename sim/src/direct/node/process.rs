@@ -93,7 +93,12 @@ impl SimProcess {
                 }
             }
             SimMessage::SimResponse { .. } => unreachable!("nodes send no requests to clients"),
-            SimMessage::Quorum { from, message, payload } => {
+            SimMessage::Quorum { from, message, mut payload } => {
+                if self.meta.disk.config.is_history_ignored
+                    && matches!(message, quorum::QuorumMessage::Fetch(_))
+                {
+                    payload.clear();
+                }
                 self.meta.input(env, quorum::QuorumInput::Received { from, message, payload });
             }
             SimMessage::BrokerRequest(BrokerRequest {
