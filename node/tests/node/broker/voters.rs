@@ -1,7 +1,7 @@
 //! Automatic voters and `highwater cluster decommission`, with real processes.
 
 use super::harness::{Broker, Serve};
-use super::quorum::{done, until};
+use super::quorum::{cli, done, until};
 use std::path::Path;
 
 fn node(dir: &Path, id: &str) -> Serve {
@@ -39,6 +39,22 @@ fn a_growing_cluster_gets_three_voters_and_keeps_them_without_its_founder() {
     done(&five, &["topic", "create", "orders", "--replication-factor", "4"]);
     one.stop_cleanly();
     until(&two, &["cluster", "decommission", "1"], |output| output == "node 1 is forgotten\n");
+}
+
+#[test]
+fn decommission_does_not_let_an_empty_replica_replace_a_stopped_node() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let one = node(dir.path(), "1").start();
+    let two = join(node(dir.path(), "2"), &one);
+    let create = "topic create solo --partitions 2 --replication-factor 1 --config unclean.leader.election.enable=true";
+    done(&one, &Vec::from_iter(create.split(' ')));
+    two.stop_cleanly();
+    until(&one, &["cluster", "under-replicated"], |output| output.contains("none"));
+    let refusal = cli(&one, &["cluster", "decommission", "2"]).expect_err("the records would be lost");
+    assert!(refusal.contains("an empty replica would take over"), "{refusal}");
+
+    let _two = join(node(dir.path(), "2"), &one);
+    until(&one, &["cluster", "decommission", "2"], |output| output.contains("holds nothing any more"));
 }
 
 #[test]
