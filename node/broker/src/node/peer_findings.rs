@@ -32,7 +32,8 @@ impl Node {
                     status.id,
                     FindingKind::DuplicateNode,
                     "a second process with its id was refused in the last ten minutes",
-                    "Give that process an empty data directory and a new --node-id. The logs name its address.",
+                    "Find out which of the two has the node's current disk: it may be the refused one, whose address the \
+                     logs name. Stop the other, and give it a new --node-id.",
                 ));
             }
         }
