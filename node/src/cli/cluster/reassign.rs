@@ -304,7 +304,7 @@ pub(super) fn spread_over(
 /// Why there is no plan, in words.
 pub(super) fn too_few(few: TooFewBrokers) -> CliError {
     CliError::new(format!(
-        "{} cannot be on {}: add brokers, or lower the replication factor first",
+        "{} cannot be on {}: add, start or undrain brokers, or lower the replication factor first",
         count(few.replicas as u64, "replica", "replicas"),
         count(few.brokers as u64, "broker", "brokers")
     ))
