@@ -157,9 +157,9 @@ async fn decommission(client: &Client, node: i32, dry_run: bool) -> Result<Decom
     placement.keep_within(&to, |partition| holds.contains(&partition.place()));
     let all = &placement.partitions;
     let held: Vec<_> = all.iter().filter(|partition| holds.contains(&partition.place())).cloned().collect();
-    check_no_empty_leader(client, node, &held).await?;
     let moves = placement
         .with_under_way(reassign::spread_over(all, &held, &to, None, AssignmentGoal::Evacuate)?, &held);
+    moving::check_no_empty_leader(client, &placement, &moves).await?;
     let done = Decommissioned { node, partitions: moves.len(), dry_run, unregistered: false };
     if dry_run {
         return Ok(done);
@@ -208,29 +208,6 @@ async fn decommission(client: &Client, node: i32, dry_run: bool) -> Result<Decom
     set_drained(client, node, false).await?;
     unregister(client, node).await?;
     Ok(Decommissioned { unregistered: true, ..done })
-}
-
-/// Refuses to move a leaderless partition whose topic allows unclean elections. Its new, empty replica would be
-/// elected, and the returning node would truncate all its records.
-async fn check_no_empty_leader(client: &Client, node: i32, held: &[Partition]) -> Result<(), CliError> {
-    const UNCLEAN_ELECTIONS: &str = "unclean.leader.election.enable";
-    let leaderless = held.iter().filter(|partition| partition.leader.is_none());
-    let topics: SortedSet<&str> = leaderless.map(|partition| partition.topic.as_str()).collect();
-    for topic in topics {
-        let settings = highwater_report::topics::settings::describe(client, topic).await?;
-        let setting = settings.into_iter().find(|setting| setting.name == UNCLEAN_ELECTIONS);
-        if setting
-            .and_then(|setting| setting.value)
-            .is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
-        {
-            return Err(CliError::new(format!(
-                "nothing was moved: topic {topic} has partitions without a leader and {UNCLEAN_ELECTIONS}=true, so an \
-                 empty replica would take over. Start node {node} and repeat this command, or give up the records: \
-                 `highwater cluster elect {topic} --unclean` shows how"
-            )));
-        }
-    }
-    Ok(())
 }
 
 /// Decommissions a node that is not a broker: a dedicated controller, or a node that is already forgotten.

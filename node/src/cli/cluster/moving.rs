@@ -162,6 +162,39 @@ pub(super) async fn carry_out(client: &Client, moves: &[Move]) -> Result<(), Cli
     alter(client, targets).await
 }
 
+/// Refuses to add a replica to a leaderless partition whose topic allows unclean elections. The new, empty
+/// replica would be elected, and a returning node would truncate all its records.
+pub(super) async fn check_no_empty_leader(
+    client: &Client,
+    placement: &Placement,
+    moves: &[Move],
+) -> Result<(), CliError> {
+    const UNCLEAN_ELECTIONS: &str = "unclean.leader.election.enable";
+    let leaderless = placement.partitions.iter().filter(|partition| partition.leader.is_none());
+    let leaderless: SortedSet<Place> = leaderless.map(Partition::place).collect();
+    let is_at_risk = |planned: &&Move| {
+        leaderless.contains(&planned.place())
+            && planned.replicas.iter().any(|id| !placement.origin(planned).contains(id))
+    };
+    let topics: SortedSet<&str> =
+        moves.iter().filter(is_at_risk).map(|planned| planned.topic.as_str()).collect();
+    for topic in topics {
+        let settings = highwater_report::topics::settings::describe(client, topic).await?;
+        let value = settings
+            .into_iter()
+            .find(|setting| setting.name == UNCLEAN_ELECTIONS)
+            .and_then(|setting| setting.value);
+        if value.is_some_and(|value| value.trim().eq_ignore_ascii_case("true")) {
+            return Err(CliError::new(format!(
+                "topic {topic} has partitions without a leader and allows unclean elections, so an empty replica would \
+                 take over. Start a node that has the records, or run `highwater topic alter {topic} --config \
+                 {UNCLEAN_ELECTIONS}=false`. Then repeat this command"
+            )));
+        }
+    }
+    Ok(())
+}
+
 /// Undoes moves. One that has just ended stays as it is.
 pub(super) async fn cancel(client: &Client, moves: &[Moving]) -> Result<(), CliError> {
     alter(client, moves.iter().map(|moving| (moving.topic.as_str(), moving.partition, None))).await

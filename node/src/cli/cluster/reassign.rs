@@ -179,6 +179,7 @@ pub(super) async fn carry_out(
     moves: &[Move],
     named: &[Place],
 ) -> Result<bool, CliError> {
+    moving::check_no_empty_leader(client, placement, moves).await?;
     let rates = match pace.throttle {
         Some(bytes_per_second) if !moves.is_empty() => {
             let moves: Vec<_> = moves.iter().map(|planned| (placement.origin(planned), planned)).collect();

@@ -50,8 +50,10 @@ fn decommission_does_not_let_an_empty_replica_replace_a_stopped_node() {
     done(&one, &Vec::from_iter(create.split(' ')));
     two.stop_cleanly();
     until(&one, &["cluster", "under-replicated"], |output| output.contains("none"));
-    let refusal = cli(&one, &["cluster", "decommission", "2"]).expect_err("the records would be lost");
-    assert!(refusal.contains("an empty replica would take over"), "{refusal}");
+    for command in ["cluster decommission 2", "cluster reassign solo --to 1"] {
+        let refusal = cli(&one, &Vec::from_iter(command.split(' '))).expect_err("the records would be lost");
+        assert!(refusal.contains("an empty replica would take over"), "{refusal}");
+    }
 
     let _two = join(node(dir.path(), "2"), &one);
     until(&one, &["cluster", "decommission", "2"], |output| output.contains("holds nothing any more"));
