@@ -151,7 +151,10 @@ async fn decommission(client: &Client, node: i32, dry_run: bool) -> Result<Decom
     if holds.is_empty() && !is_broker {
         return decommission_controller(client, node, dry_run).await;
     }
-    check_known(client, node).await?;
+    let is_fenced = check_known(client, node).await?;
+    if !is_fenced {
+        super::strays::check_none_on(client, node).await?;
+    }
     warn_about_loss(client, node).await;
     let to = reassign::usable(client, &[node]).await?;
     placement.keep_within(&to, |partition| holds.contains(&partition.place()));

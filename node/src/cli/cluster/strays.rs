@@ -9,6 +9,7 @@ use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::{align_right, bytes, note, table, text};
 use highwater_client::ClientError;
 use highwater_core::cluster_control::ControlOperation;
+use highwater_core::coordinator::internal_topics::TRANSACTIONS_TOPIC;
 use highwater_core::ids::{BrokerId, LeaderEpoch};
 use highwater_core::metadata::is_internal;
 use highwater_core::metadata::strays::{
@@ -25,6 +26,9 @@ use tokio::time::{Instant, sleep};
 
 /// How long the brokers may take to open the adopted logs of one topic and to get leaders.
 const ADOPTION_TIMEOUT: Duration = Duration::from_secs(120);
+
+const PREMATURE_ADOPTION: &str = "adopt or delete the other topics first, or their aborted records could become \
+     visible. If you will never adopt them, add --allow-incomplete";
 
 /// Flags of `highwater cluster strays`.
 #[derive(Debug, Args)]
@@ -147,8 +151,18 @@ impl StraysArgs {
         }
         let mut report =
             StraysReport { executed: self.execute, logs: Vec::new(), unknown_nodes, errors: Vec::new() };
-        for topic in self.select(StrayTopic::group(listings.answers))? {
+        let all_topics = StrayTopic::group(listings.answers);
+        let topic_count = all_topics.len();
+        let mut topics = self.select(all_topics)?;
+        let are_all_selected = topics.len() == topic_count;
+        // A coordinator sends no marker to a topic that does not exist. The topic's open transactions would then
+        // take the outcome of their producers' next ones.
+        topics.sort_by_key(is_transaction_log);
+        for topic in topics {
+            let are_others_done = are_all_selected && report.errors.is_empty();
+            let is_premature = is_transaction_log(&topic) && !are_others_done && !self.allow_incomplete;
             let (verb, outcome) = match self.action {
+                StrayAction::Adopt if is_premature => ("adopt", Err(CliError::new(PREMATURE_ADOPTION))),
                 StrayAction::List => ("keep", Ok(AffectedLogs::new())),
                 StrayAction::Adopt => ("adopt", self.adopt(client, &topic).await),
                 StrayAction::Delete => ("delete", self.delete(client, &topic).await),
@@ -238,6 +252,22 @@ impl StraysArgs {
             }
         }
         Ok(affected)
+    }
+}
+
+fn is_transaction_log(topic: &StrayTopic) -> bool {
+    topic.name.as_deref() == Some(TRANSACTIONS_TOPIC)
+}
+
+/// Fails if `node` lists stray logs, which no reassignment moves. A node that is down, or that has no such
+/// operation, lists none.
+pub(super) async fn check_none_on(client: &Client, node: i32) -> Result<(), CliError> {
+    match send_to(client, BrokerId(node), &ListStrays).await {
+        Ok(logs) if !logs.is_empty() => Err(CliError::new(format!(
+            "node {node} has logs that are set aside, and may be the only copies: adopt or delete them with \
+             `highwater cluster strays`, and repeat this command"
+        ))),
+        _ => Ok(()),
     }
 }
 

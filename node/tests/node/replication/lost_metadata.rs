@@ -67,6 +67,7 @@ fn topics_return_from_their_longest_logs_after_all_metadata_are_lost() {
     strays("adopt orders").unwrap();
     assert!(strays("delete --execute").unwrap_err().contains("name the topics"));
     assert!(strays("adopt reused --execute").unwrap_err().contains("--as"));
+    assert!(cluster.try_run(&["cluster", "decommission", "3"], "").unwrap_err().contains("set aside"));
     assert_eq!(count(), 6, "dry runs and refusals change nothing");
 
     strays("delete unwanted --execute").unwrap();
