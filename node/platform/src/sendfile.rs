@@ -262,7 +262,7 @@ mod tests {
     async fn range_larger_than_the_socket_buffer_arrives_intact_after_its_header() {
         let dir = tempfile::tempdir().unwrap();
         let (from, len) = (13, FILE_BYTES - 20);
-        let part = RegionPart(FileRegion { file: file(dir.path()), from: from as u64, len });
+        let part = RegionPart(FileRegion::new(file(dir.path()), from as u64, len));
         let (mut stream, peer) = connect().await;
         assert!(stream.sends_files(&part));
         let head = poll_fn(|cx| Pin::new(&mut stream).poll_write_before_file(cx, b"head")).await.unwrap();
@@ -288,7 +288,7 @@ mod tests {
         let content = std::fs::read(path).unwrap();
         let disk: Arc<dyn Disk> = Arc::new(RealDisk);
         let file = SegmentFile::existing(disk, OpenFiles::new(4), path.to_owned());
-        let part = RegionPart(FileRegion { file, from: 1, len: content.len() - 1 });
+        let part = RegionPart(FileRegion::new(file, 1, content.len() - 1));
         let (mut stream, peer) = connect().await;
         assert!(stream.sends_files(&part));
         let sent = poll_fn(|cx| Pin::new(&mut stream).poll_send_file(cx, &part, 0, part.len())).await;
@@ -301,7 +301,7 @@ mod tests {
     #[tokio::test]
     async fn file_shorter_than_its_region_is_an_error() {
         let dir = tempfile::tempdir().unwrap();
-        let part = RegionPart(FileRegion { file: file(dir.path()), from: FILE_BYTES as u64, len: 100_000 });
+        let part = RegionPart(FileRegion::new(file(dir.path()), FILE_BYTES as u64, 100_000));
         let (mut stream, _peer) = connect().await;
         let sent = poll_fn(|cx| Pin::new(&mut stream).poll_send_file(cx, &part, 0, 100_000)).await;
         assert_eq!(sent.unwrap_err().kind(), io::ErrorKind::UnexpectedEof);
@@ -333,9 +333,9 @@ mod tests {
     async fn remote_region_is_served_through_the_buffer() {
         const LEN: usize = 300_000;
         let dir = tempfile::tempdir().unwrap();
-        let local = FileRegion { file: file(dir.path()), from: 13 + LEN as u64, len: LEN };
+        let local = FileRegion::new(file(dir.path()), 13 + LEN as u64, LEN);
         let file = SegmentFile::remote(Arc::new(RealDisk), OpenFiles::new(4), local.file.path());
-        let remote = FileRegion { file, from: 13, len: LEN };
+        let remote = FileRegion::new(file, 13, LEN);
         let (stream, _peer) = connect().await;
         assert!(!stream.sends_files(&RegionPart(remote.clone())));
         assert!(stream.sends_files(&RegionPart(local.clone())));

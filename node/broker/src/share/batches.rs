@@ -129,7 +129,7 @@ impl BatchClassifier {
                 self.classify(&header, BatchLocation::File(batch));
             }
             if len > 0 {
-                classified.push(FileRegion { len, ..region.clone() });
+                classified.push(region.slice(0, len));
             }
             // If a damaged length hid the rest of this region, the next region's batches would make the hidden
             // ones look like a gap left by compaction.
@@ -214,7 +214,7 @@ impl<'a> BatchHeaderReader<'a> {
         if self.needs_read() {
             self.window.resize(remaining.min(PEEK_BYTES), 0);
             self.window_position = self.position;
-            let window = FileRegion { len: self.window.len(), ..self.region_at(self.position) };
+            let window = self.region.slice(self.position, self.window.len());
             window.read_into(&mut self.window)?;
         }
         let header = BatchHeader::parse(&self.window[self.position - self.window_position..]);
@@ -223,12 +223,8 @@ impl<'a> BatchHeaderReader<'a> {
         if header.size_bytes() > remaining {
             return Ok(None);
         }
-        let batch = FileRegion { len: header.size_bytes(), ..self.region_at(self.position) };
+        let batch = self.region.slice(self.position, header.size_bytes());
         self.position += header.size_bytes();
         Ok(Some((header, batch)))
-    }
-
-    fn region_at(&self, position: usize) -> FileRegion {
-        FileRegion { from: self.region.from + position as u64, ..self.region.clone() }
     }
 }

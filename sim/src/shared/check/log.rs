@@ -4,7 +4,7 @@
 use super::dump::LogDump;
 use super::producers::{ProducerModel, is_promoted_in};
 use highwater_broker::partition::Partition;
-use highwater_broker::storage::log::{FileRegion, Log, LogError, ReadPlan};
+use highwater_broker::storage::log::{Log, LogError, ReadPlan};
 use highwater_core::batch::{BatchContent, BatchHeader, HEADER_BYTES};
 use highwater_core::ids::{Offset, ProducerId, Sequence};
 use highwater_core::metadata::MetadataImage;
@@ -117,7 +117,7 @@ pub fn read_as_client(partition: &Partition, offset: Offset) -> Result<Option<Of
 fn first_base_offset(plan: &ReadPlan) -> Result<Option<Offset>, String> {
     let Some(region) = plan.regions.first() else { return Ok(None) };
     let mut bytes = [0; HEADER_BYTES];
-    let header = FileRegion { len: HEADER_BYTES, ..region.clone() };
+    let header = region.slice(0, HEADER_BYTES);
     header.read_into(&mut bytes).map_err(|error| format!("cannot read a fetched batch: {error}"))?;
     BatchHeader::parse(&bytes).map(|header| Some(header.base_offset)).map_err(|error| error.to_string())
 }

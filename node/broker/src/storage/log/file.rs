@@ -213,7 +213,7 @@ impl SegmentFile {
     }
 
     /// Returns the number of times that the file has been truncated.
-    pub(crate) fn truncation_count(&self) -> u64 {
+    fn truncation_count(&self) -> u64 {
         self.truncation_count.load(Ordering::SeqCst)
     }
 
@@ -233,9 +233,27 @@ pub struct FileRegion {
     pub from: u64,
     /// The length of the region in bytes.
     pub len: usize,
+    /// The number of times that the file had been truncated when the region was created.
+    truncation_count: u64,
 }
 
 impl FileRegion {
+    /// Creates the region of `len` bytes at the position `from` of the file's current contents.
+    pub fn new(file: Arc<SegmentFile>, from: u64, len: usize) -> Self {
+        Self { truncation_count: file.truncation_count(), file, from, len }
+    }
+
+    /// Returns the `len` bytes that start `position` bytes into this region.
+    #[must_use]
+    pub fn slice(&self, position: usize, len: usize) -> Self {
+        Self { from: self.from + position as u64, len, ..self.clone() }
+    }
+
+    /// Whether the file was truncated since the region was created, so that it may now have other batches there.
+    pub(super) fn is_invalidated(&self) -> bool {
+        self.file.truncation_count() != self.truncation_count
+    }
+
     /// Returns whether the region's file is in a data directory. A [remote](SegmentFile::remote) file must be
     /// served through a buffer.
     pub fn is_local(&self) -> bool {
@@ -261,7 +279,8 @@ impl FileRegion {
     /// Reports that reading the region for a response failed. If the error indicates data loss, marks the
     /// region as unverified, so that the next reader checks it and detects the damage.
     pub fn report_read_error(&self, error: &io::Error) {
-        if is_data_loss(error) {
+        // After a truncation the missing bytes are no loss, and the region's bounds may lie inside new batches.
+        if is_data_loss(error) && !self.is_invalidated() {
             self.file.verification().mark_unverified(self.range());
         }
     }
@@ -350,7 +369,7 @@ mod tests {
             other.handle().unwrap();
         }
         let mut bytes = [0; 4];
-        FileRegion { file, from: 0, len: 4 }.read_into(&mut bytes).unwrap();
+        FileRegion::new(file, 0, 4).read_into(&mut bytes).unwrap();
         assert_eq!(&bytes, b"kept");
     }
 
@@ -361,7 +380,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let file =
             SegmentFile::create(Arc::new(RealDisk), OpenFiles::new(2), dir.path().join("log")).unwrap();
-        let region = |from, len| FileRegion { file: file.clone(), from, len };
+        let region = |from, len| FileRegion::new(file.clone(), from, len);
         let planned = region(0, 150);
         file.verification().add_hole(super::super::verification::DamagedRange { from: 100, to: 200 });
         assert!(!planned.is_checked());

@@ -176,7 +176,7 @@ impl Log {
         let unflushed = self.segments.iter().filter(|segment| segment.end > through);
         let region = |segment: &super::Segment| {
             let from = if segment.base == position.segment { position.position.min(segment.size) } else { 0 };
-            FileRegion { file: segment.file.clone(), from, len: (segment.size - from) as usize }
+            FileRegion::new(segment.file.clone(), from, (segment.size - from) as usize)
         };
         unflushed.map(region).filter(|region| region.len > 0).collect()
     }

@@ -29,17 +29,13 @@ pub struct ReadPlan {
     pub first_offset: Option<Offset>,
     /// The size in bytes of the first batch that the fetch returns, or 0 if it returns none.
     pub first_batch_bytes: usize,
-    /// The sum of the truncation counters of the segment files to be read, taken when the read was planned. A
-    /// different sum later shows that one of the files was truncated.
-    truncation_count: u64,
 }
 
 impl ReadPlan {
     /// Returns whether one of the segment files to be sent was truncated since the read was planned, so that
     /// `regions` may now contain other batches. Call this after reading the regions.
     pub fn is_invalidated(&self) -> bool {
-        let truncation_count: u64 = self.regions.iter().map(|region| region.file.truncation_count()).sum();
-        !guard!(ReadPlanNotCut, truncation_count == self.truncation_count)
+        !guard!(ReadPlanNotCut, !self.regions.iter().any(FileRegion::is_invalidated))
     }
 
     /// Verifies the batches that the fetch returns, except those that this process wrote or has already
@@ -173,9 +169,8 @@ impl Log {
             }
         }
         if len > 0 {
-            plan.regions.push(FileRegion { file: segment.file.clone(), from, len });
+            plan.regions.push(FileRegion::new(segment.file.clone(), from, len));
             plan.bytes += len;
-            plan.truncation_count += segment.file.truncation_count();
         }
         Ok(from + len as u64)
     }
@@ -283,7 +278,6 @@ fn extend_to_first_batch(plan: &mut ReadPlan, first_bytes: usize, min_one_batch:
     }
     let Some(region) = plan.regions.first_mut() else { return false };
     region.len = first_bytes;
-    plan.truncation_count = region.file.truncation_count();
     plan.regions.truncate(1);
     plan.bytes = first_bytes;
     plan.bytes_available = first_bytes;

@@ -1,7 +1,7 @@
 //! Tests of logs with a damaged range.
 
-use super::{LogFixture, append_batch, batch, fill, read_offsets, small_segments};
-use highwater_broker::storage::log::{Log, LogError};
+use super::{LogFixture, append, append_batch, batch, fill, read_offsets, small_segments};
+use highwater_broker::storage::log::{Log, LogConfig, LogError};
 use highwater_core::batch::Codec;
 use highwater_core::ids::Offset;
 use highwater_core::time::Timestamp;
@@ -123,4 +123,17 @@ fn a_removed_segment_is_noticed_among_legitimate_gaps_without_indexes() {
         let error = fixture.try_open().unwrap_err();
         assert!(matches!(&error, LogError::Corrupt(lost) if lost.offset == Offset(1)), "{error}");
     }
+}
+
+#[test]
+fn a_read_that_a_truncation_overtakes_does_not_make_later_batches_look_corrupt() {
+    let fixture = LogFixture::new(LogConfig::default());
+    let (mut log, _) = fixture.open();
+    fill(&mut log, 4);
+    let outdated = log.read(Offset(2), 1 << 20, log.end(), true).unwrap();
+    log.truncate_to(Offset(2), Timestamp(0)).unwrap();
+    assert!(outdated.read().is_err());
+    // This batch is longer than the truncated one, so the outdated region ends inside it.
+    append(&mut log, 1, &[2, 3, 4]).unwrap();
+    verified_read(&log, 0).unwrap();
 }
