@@ -147,7 +147,8 @@ impl LocalReplicas {
         id: TopicPartition,
     ) -> bool {
         let Some(epoch) = last_copy_epoch(image, provenance, id) else { return false };
-        if !self.data_dir.has_records(topic, id.partition) {
+        let may_have_records = self.data_dir.has_records(topic, id.partition).unwrap_or(true);
+        if !may_have_records {
             return false;
         }
         if let Err(error) = self.set_log_aside(topic, id, Some(epoch)) {

@@ -476,7 +476,7 @@ impl DataDir {
             Some(stored_id) => format!("the directory belongs to topic id {stored_id}, not {}", tp.topic_id),
             None => {
                 let entries = disk.list(dir).map_err(LogError::io("list", dir))?;
-                let has_records = entries.iter().any(|e| e.name.ends_with(".log") && e.len > 0);
+                let has_records = entries.iter().any(super::rebuilding::is_segment_with_records);
                 let was_flushed = self.recovery_points.point(tp).is_some_and(|p| p.flushed > p.log_start);
                 if !has_records || !was_flushed {
                     remove_unidentified_files(disk, dir, &entries)?;

@@ -8,7 +8,7 @@ use super::file::SegmentFile;
 use super::identity::{self, METADATA_BYTES_MAX, METADATA_FILE, dir_name, parse_dir_name};
 use super::scan::{BatchScanner, ScannedBatch};
 use super::segment::{LOG_EXTENSION, LogContext, file_name, parse_file_name, parse_swap_name};
-use crate::storage::disk::{Disk, EntryKind, OpenMode, read_all};
+use crate::storage::disk::{DirEntry, Disk, EntryKind, OpenMode, read_all};
 use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex, TopicPartition};
 use highwater_core::sorted::SortedMap;
 use std::io;
@@ -148,14 +148,21 @@ impl DataDir {
         let was_open =
             point.is_some() || self.recovery_points().log_ends.recorded_end(tp) > Some(Offset::ZERO);
         let are_writes_intact = self.last_run().was_clean || self.last_run().is_page_cache_intact;
-        self.has_records(topic, tp.partition) && (was_flushed || (was_open && are_writes_intact))
+        let has_records = self.has_records(topic, tp.partition).unwrap_or(false);
+        has_records && (was_flushed || (was_open && are_writes_intact))
     }
 
     /// Whether a log's directory has a segment that is not empty.
-    pub(crate) fn has_records(&self, topic: &str, partition: PartitionIndex) -> bool {
-        let entries = self.disk().list(&self.path().join(dir_name(topic, partition))).unwrap_or_default();
-        entries.iter().any(|entry| entry.name.ends_with(LOG_EXTENSION) && entry.len > 0)
+    pub(crate) fn has_records(&self, topic: &str, partition: PartitionIndex) -> io::Result<bool> {
+        match self.disk().list(&self.path().join(dir_name(topic, partition))) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+            entries => Ok(entries?.iter().any(is_segment_with_records)),
+        }
     }
+}
+
+pub(super) fn is_segment_with_records(entry: &DirEntry) -> bool {
+    entry.name.ends_with(".log") && entry.len > 0
 }
 
 /// Returns whether the content `actual` of a `partition.metadata` file equals `expected`, except for at most
@@ -176,4 +183,18 @@ fn write_identity(disk: &dyn Disk, dir: &Path, text: &str) -> io::Result<()> {
     file.truncate(text.len() as u64)?;
     file.sync_now()?;
     disk.sync_dir(dir).now()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_log_that_cannot_be_listed_does_not_count_as_empty() {
+        let root = tempfile::tempdir().unwrap();
+        let dir = DataDir::for_test(root.path());
+        assert!(!dir.has_records("t", PartitionIndex(0)).unwrap());
+        std::fs::write(dir.path().join("t-0"), "not a directory").unwrap();
+        assert!(dir.has_records("t", PartitionIndex(0)).is_err());
+    }
 }
