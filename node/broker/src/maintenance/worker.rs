@@ -87,6 +87,20 @@ impl BackgroundWorker for MaintenanceWorker {
     }
 }
 
+/// Deletes the expired copies of truncated records, of both current and former replicas.
+fn delete_expired_tail_copies(context: &MaintenanceContext, partitions: &[Arc<Partition>]) {
+    let now = context.shell.clock.ageing_time();
+    for partition in partitions {
+        // A partition that has panicked keeps its files.
+        let _ = partition.with_log(|log| log.delete_expired_tail_copies(now));
+    }
+    let image = context.view.image();
+    let retention_ms = |topic_id| context.view.topic_config(&image, topic_id).retention_ms;
+    if let Err(error) = context.data_dir.delete_expired_tail_copies(now, retention_ms) {
+        tracing::warn!(%error, "failed to delete the expired copies of truncated records");
+    }
+}
+
 impl MaintenanceState {
     fn run_due_tasks(&mut self, context: &MaintenanceContext) -> Duration {
         let config = context.view.broker_config();
@@ -99,11 +113,7 @@ impl MaintenanceState {
         if *self.retention_at.get_or_insert(now + initial) <= now {
             let partitions = context.view.partition_table().all();
             self.expired_segments.apply_retention(context, &partitions, now);
-            let ageing_time = context.shell.clock.ageing_time();
-            for partition in &partitions {
-                // A partition that has panicked keeps its files.
-                let _ = partition.with_log(|log| log.delete_expired_tail_copies(ageing_time));
-            }
+            delete_expired_tail_copies(context, &partitions);
             self.clock_jumps.warn_if_retention_delayed(context, &partitions);
             self.check_free_space(context);
             self.retention_at = Some(now + retention_interval);

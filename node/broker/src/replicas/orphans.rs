@@ -97,6 +97,9 @@ impl LocalReplicas {
                 if self.retain_last_copy(image, provenance.as_ref(), &log_dir.topic, id) {
                     continue;
                 }
+                if image.partition(id).is_some() {
+                    self.retain_truncated_records(&log_dir.topic, id);
+                }
                 summary.add(&log_dir.topic, id.partition);
                 if let Err(error) = self.data_dir.delete_stray(&log_dir) {
                     tracing::error!(topic = %log_dir.topic, partition = id.partition.0, %error, "failed to delete a stray log");
@@ -155,6 +158,13 @@ impl LocalReplicas {
             tracing::error!(topic, partition = id.partition.0, %error, "failed to set a former replica's log aside");
         }
         true
+    }
+
+    /// Keeps the copies of truncated records in a reassigned log's directory from being deleted with the log.
+    pub(super) fn retain_truncated_records(&self, topic: &str, id: TopicPartition) {
+        if let Err(error) = self.data_dir.detach_tail_copies(topic, id) {
+            tracing::warn!(%error, "any copies of truncated records are deleted with this reassigned replica");
+        }
     }
 
     /// Stops a replica if it is open, and retains its log for the operator. With a `reuse_epoch`, the log returns if

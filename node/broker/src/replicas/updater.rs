@@ -80,6 +80,7 @@ impl ReplicaHost for ReplicaUpdater<'_> {
         }
         if let Some(entry) = self.replicas.view.partition_table().remove(id) {
             self.reassigned.add(&topic.name, id.partition);
+            self.replicas.retain_truncated_records(&topic.name, id);
             self.replicas.remove_replica(&topic.name, id, entry);
             self.replicas.shell.rolled.notifier().notify();
         }

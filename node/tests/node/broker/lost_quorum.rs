@@ -176,6 +176,10 @@ fn a_lost_quorum_is_recovered_from_the_survivor() {
     assert!(truncated_records(&cluster.dir(3).join("orders-0")).contains("overruled"));
     assert_eq!(voters(&done(&one, &["cluster", "quorum"])), 3);
     three.says("its records are kept");
+    done(&one, &["cluster", "reassign", "orders", "--to", "1,2", "--replication-factor", "2"]);
+    three.says("moved a copy of truncated records");
+    assert!(truncated_records(&cluster.dir(3)).contains("overruled"));
+    done(&one, &["cluster", "reassign", "orders", "--to", "1,2,3", "--replication-factor", "3"]);
     one.kill();
     write(&three, "orders", "second");
     has_records(&two, "orders", "first\nsecond\n");

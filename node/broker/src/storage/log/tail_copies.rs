@@ -3,12 +3,16 @@
 //! Such batches were normally never committed. After an unclean election, a quorum recovery or a rollback they may
 //! have been, and a follower cannot distinguish the two cases. It therefore keeps them for a while in the log's
 //! directory, in a file named `<base offset>.<Unix milliseconds>.truncated` that has the format of a segment.
+//!
+//! A reassignment does not transfer these files. Before the broker deletes a reassigned log, it moves them up into
+//! the data directory, and prefixes their names with `<partition>.<topic id>.`.
 
-use super::Log;
 use super::error::LogError;
+use super::identity::{dir_name, parse_topic_id};
 use super::segment::file_name;
+use super::{DataDir, Log};
 use crate::storage::disk::OpenMode;
-use highwater_core::ids::Offset;
+use highwater_core::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
 use highwater_core::time::Timestamp;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -27,18 +31,38 @@ pub struct TailCopy {
     /// The base offset of the file's first batch.
     pub base: Offset,
     created_at: Timestamp,
+    /// The log's partition, if the file has outlived the log's directory.
+    detached_from: Option<TopicPartition>,
 }
 
 impl TailCopy {
     /// Parses a file name. Returns `None` for any other file.
     pub fn parse(name: &str) -> Option<Self> {
-        let (base, created_at) = name.strip_suffix(".truncated")?.split_once('.')?;
-        let copy = Self { base: Offset(base.parse().ok()?), created_at: Timestamp(created_at.parse().ok()?) };
+        let mut parts = name.strip_suffix(".truncated")?.rsplit('.');
+        let created_at = Timestamp(parts.next()?.parse().ok()?);
+        let base = Offset(parts.next()?.parse().ok()?);
+        let detached_from = match parts.next() {
+            Some(topic_id) => Some(TopicPartition {
+                topic_id: parse_topic_id(topic_id)?,
+                partition: PartitionIndex(parts.next()?.parse().ok()?),
+            }),
+            None => None,
+        };
+        let copy = Self { base, created_at, detached_from };
         (copy.file_name() == name).then_some(copy)
     }
 
     fn file_name(self) -> String {
-        file_name(self.base, &format!("{}.truncated", self.created_at.0))
+        let name = file_name(self.base, &format!("{}.truncated", self.created_at.0));
+        match self.detached_from {
+            Some(log) => format!("{}.{}.{name}", log.partition, log.topic_id),
+            None => name,
+        }
+    }
+
+    /// Whether the copy is older than a week or than its topic's `retention_ms`.
+    fn is_expired(self, now: Timestamp, retention_ms: Option<i64>) -> bool {
+        now.ms_since(self.created_at) >= retention_ms.map_or(RETENTION_MS_MAX, |ms| ms.min(RETENTION_MS_MAX))
     }
 }
 
@@ -58,8 +82,12 @@ impl Log {
         let from = from.clamp(self.log_start, self.end());
         let plan = self.read(from, COPY_BYTES_MAX, self.end(), true)?;
         let Some(base) = plan.first_offset else { return Ok(None) };
-        let copy = TailCopy { base, created_at: now };
+        let copy = TailCopy { base, created_at: now, detached_from: None };
         let path = self.dir.join(copy.file_name());
+        let space = self.context.disk.space(&self.dir).map_err(LogError::io("write", &path))?;
+        if plan.bytes as u64 > space.available / FREE_SPACE_DIVISOR {
+            return Err(LogError::io("write", &path)(io::ErrorKind::StorageFull.into()));
+        }
         let bytes = plan.read().map_err(LogError::io("read", &self.dir))?;
         // Register the file first, so that a partial one expires too.
         self.tail_copies.push(copy);
@@ -73,20 +101,15 @@ impl Log {
 
     /// The truncation that follows syncs the directory.
     fn write_tail_copy(&self, path: &Path, bytes: &[u8]) -> io::Result<()> {
-        let disk = &self.context.disk;
-        if bytes.len() as u64 > disk.space(&self.dir)?.available / FREE_SPACE_DIVISOR {
-            return Err(io::ErrorKind::StorageFull.into());
-        }
-        let file = disk.open(path, OpenMode::CreateEmpty)?;
+        let file = self.context.disk.open(path, OpenMode::CreateEmpty)?;
         file.write_now(0, bytes)?;
         file.sync_now()
     }
 
     /// Deletes the copies that are older than a week or than the topic's retention. The next call retries a failure.
     pub(crate) fn delete_expired_tail_copies(&mut self, now: Timestamp) {
-        let retention_ms = self.config.retention_ms.map_or(RETENTION_MS_MAX, |ms| ms.min(RETENTION_MS_MAX));
         self.tail_copies.retain(|copy| {
-            if now.ms_since(copy.created_at) < retention_ms {
+            if !copy.is_expired(now, self.config.retention_ms) {
                 return true;
             }
             let removed = self.context.disk.remove(&self.dir.join(copy.file_name()));
@@ -95,13 +118,50 @@ impl Log {
     }
 }
 
+impl DataDir {
+    /// Moves the copies out of the directory of a reassigned log, which the caller is about to delete.
+    pub(crate) fn detach_tail_copies(&self, topic: &str, log: TopicPartition) -> Result<(), LogError> {
+        let dir = self.path().join(dir_name(topic, log.partition));
+        for entry in self.disk().list(&dir).map_err(LogError::io("list", &dir))? {
+            let Some(copy) = TailCopy::parse(&entry.name) else { continue };
+            let from = dir.join(&entry.name);
+            let to = self.path().join(TailCopy { detached_from: Some(log), ..copy }.file_name());
+            self.disk().rename(&from, &to).map_err(LogError::io("rename", &from))?;
+            self.sync_dir()?;
+            tracing::warn!(
+                from = %from.display(), to = %to.display(),
+                "moved a copy of truncated records out of a reassigned replica's directory"
+            );
+        }
+        Ok(())
+    }
+
+    /// Deletes the expired copies of reassigned logs. `retention_ms` returns a topic's retention, if it has one.
+    pub(crate) fn delete_expired_tail_copies(
+        &self,
+        now: Timestamp,
+        retention_ms: impl Fn(TopicId) -> Option<i64>,
+    ) -> Result<(), LogError> {
+        for entry in self.disk().list(self.path()).map_err(LogError::io("list", self.path()))? {
+            if let Some(copy) = TailCopy::parse(&entry.name)
+                && let Some(log) = copy.detached_from
+                && copy.is_expired(now, retention_ms(log.topic_id))
+            {
+                let path = self.path().join(&entry.name);
+                self.disk().remove(&path).map_err(LogError::io("remove", &path))?;
+            }
+        }
+        Ok(())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::storage::disk::Submitted;
-    use crate::storage::log::{DataDir, LogConfig};
+    use crate::storage::log::LogConfig;
     use highwater_core::batch::{BatchBuilder, Codec, stamp};
-    use highwater_core::ids::{LeaderEpoch, PartitionIndex, TopicId, TopicPartition};
+    use highwater_core::ids::LeaderEpoch;
 
     const NOW: Timestamp = Timestamp(1_000);
 
@@ -135,5 +195,23 @@ mod tests {
         assert_eq!(std::fs::read(&copied.path).unwrap(), tail);
         log.delete_expired_tail_copies(Timestamp(1_500));
         assert!(!copied.path.exists());
+    }
+
+    #[test]
+    fn a_detached_copy_outlives_its_log_until_it_expires() {
+        let root = tempfile::tempdir().unwrap();
+        let dir = DataDir::for_test(root.path());
+        let id = TopicPartition { topic_id: TopicId([1; 16]), partition: PartitionIndex(3) };
+        let (mut log, _) = dir.open_log("t", id, LogConfig::default(), NOW).unwrap();
+        std::fs::write(log.dir().join("00000000000000000007.1000.truncated"), "batches").unwrap();
+        dir.detach_tail_copies("t", id).unwrap();
+        dir.delete_log(&mut log).unwrap();
+
+        let path = dir.path().join(format!("3.{}.00000000000000000007.1000.truncated", id.topic_id));
+        let retention_ms = |topic_id| (topic_id == id.topic_id).then_some(500);
+        dir.delete_expired_tail_copies(Timestamp(1_499), retention_ms).unwrap();
+        assert_eq!(std::fs::read(&path).unwrap(), b"batches");
+        dir.delete_expired_tail_copies(Timestamp(1_500), retention_ms).unwrap();
+        assert!(!path.exists());
     }
 }
