@@ -343,6 +343,13 @@ impl MetadataImage {
         BrokerConfig::resolve(&self.layers(broker, &self.with_agreed_values(static_config)))
     }
 
+    /// Whether `other` has the same inputs for [`Self::broker_config`], which is far more costly than this check.
+    pub fn has_same_broker_settings(&self, other: &Self, broker: BrokerId) -> bool {
+        let resources = [ConfigResource::Broker(broker), ConfigResource::BrokerDefault];
+        self.agreed == other.agreed
+            && resources.iter().all(|resource| self.config(resource) == other.config(resource))
+    }
+
     /// Applies one record to the image and advances its offset.
     ///
     /// # Panics

@@ -96,7 +96,13 @@ impl NodeView {
             previous <= next,
             "the metadata image at offset {next} is published after the image at offset {previous}"
         );
-        let broker_config = image.broker_config(self.id, &self.static_config);
+        if !image.has_same_broker_settings(&self.image(), self.id) {
+            self.publish_broker_config(image.broker_config(self.id, &self.static_config));
+        }
+        *self.image.write() = image;
+    }
+
+    fn publish_broker_config(&self, broker_config: BrokerConfig) {
         self.broker_config.send_if_modified(|current| {
             let has_changed = **current != broker_config;
             if has_changed {
@@ -104,7 +110,6 @@ impl NodeView {
             }
             has_changed
         });
-        *self.image.write() = image;
     }
 
     /// Returns the broker's effective settings.

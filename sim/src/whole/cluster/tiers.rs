@@ -138,7 +138,7 @@ impl SimCluster {
     fn check_replicas_settled(&self, store: &RunStore) -> Result<(), String> {
         for (node, partition) in self.live_replicas() {
             let (topic, config) = (partition.topic(), partition.config());
-            let tiering = node.image().broker_config(node.id(), node.static_config()).tiering;
+            let tiering = &node.broker_config().tiering;
             let is_uploaded_topic =
                 config.tiering.is_enabled || tiering.back_up_all_topics || is_internal(topic);
             let is_restored = node.image().restored_generation() > 0
