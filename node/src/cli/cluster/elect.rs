@@ -197,7 +197,8 @@ async fn unclean(client: &Client, scopes: &[Scope], execute: bool) -> Result<Ele
     partitions.retain(|partition| partition.leader.is_none());
     let running = running(client).await?;
     let mut advice = advice(&partitions, &running);
-    if scopes.is_empty() && !super::hidden::by_node(client).await?.is_empty() {
+    // The count serves only this notice, so its failure must not prevent an election.
+    if scopes.is_empty() && !super::hidden::by_node(client).await.is_ok_and(|counts| counts.is_empty()) {
         note("--all skips the topics that you may not describe, whose partitions may have no leader");
     }
     let places = Vec::from_iter(partitions.iter().map(|p| Place::new(&p.topic, p.index)));
