@@ -1,4 +1,4 @@
-//! Tells a restart from a second process with a node's id, which runs on a copied or an empty data directory.
+//! Distinguishes a restart from a second process with a node's id, which runs on a copied or an empty data directory.
 //!
 //! Both present the node's id with a new incarnation. The connected process, the *holder*,
 //! keeps the id until its connections end, so no frame of the *challenger* reaches the quorum or the controller.

@@ -64,7 +64,7 @@ pub enum RescueCommandError {
     HistoriesDiverged(Vec<OtherNode>),
     /// Running nodes may have newer metadata, but do not send them.
     #[error(
-        "other nodes may have newer metadata, but cannot be asked for them: {}. If they require TLS or \
+        "other nodes may have newer metadata, but cannot be queried for them: {}. If they require TLS or \
          authentication, pass this node's settings with --config FILE. Otherwise they run an \
          older release, or hang. Stop them, run this command without --execute on each, and recover from the node with the \
          largest offset, unless it was wiped or rolled back, or has followed such a controller. \

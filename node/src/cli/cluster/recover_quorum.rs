@@ -105,7 +105,7 @@ impl OtherNodeView {
             CopyStatus::Unknown(_) if node.obstacle == Some(RecoveryObstacle::Unreadable) => (
                 "unknown",
                 None,
-                ": it cannot be asked, so its metadata are unknown and may be newer. If it requires TLS or authentication, add --config FILE. Otherwise stop it and run this command there",
+                ": it cannot be queried, so its metadata are unknown and may be newer. If it requires TLS or authentication, add --config FILE. Otherwise stop it and run this command there",
             ),
             CopyStatus::Unknown(_) => ("unknown", None, ": its metadata are unknown, and may be newer"),
         };
