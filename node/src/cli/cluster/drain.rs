@@ -148,26 +148,25 @@ pub(super) fn run_decommission(args: &DecommissionArgs, output: Output) -> Resul
     })
 }
 
-/// Plans to move the partitions `holds` off `node`. Other drained nodes keep their replicas, and get no new ones.
+/// Plans to move the partitions `assigned` off `node`. Other drained nodes keep their replicas, and get no new ones.
 async fn plan_evacuation(
     client: &Client,
     node: i32,
     placement: &mut Placement,
-    holds: &SortedSet<Place>,
+    assigned: &SortedSet<Place>,
 ) -> Result<Vec<Move>, CliError> {
-    let mut brokers = reassign::usable(client, &[node]).await?;
-    placement.keep_within(&brokers, |partition| holds.contains(&partition.place()));
-    let mut drained = Vec::new();
-    for broker in state::brokers(client).await?.brokers {
-        if !broker.is_fenced && broker.broker_id != node && !brokers.contains_key(&broker.broker_id) {
-            drained.push(broker.broker_id);
-            brokers.insert(broker.broker_id, broker.rack);
-        }
-    }
+    let others = state::brokers(client).await?.brokers.into_iter();
+    let others = others.filter(|broker| !broker.is_fenced && broker.broker_id != node);
+    let brokers: spread::Places = others.map(|broker| (broker.broker_id, broker.rack)).collect();
+    let drained = Vec::from_iter(state::drained(client, &Vec::from_iter(brokers.keys().copied())).await);
+    let mut targets = brokers.clone();
+    targets.retain(|id, _| !drained.contains(id));
+    placement.keep_within(&targets, |partition| assigned.contains(&partition.place()));
     let all = &placement.partitions;
-    let held: Vec<_> = all.iter().filter(|partition| holds.contains(&partition.place())).cloned().collect();
-    let moves = spread::evacuate(all, &held, &brokers, &drained).map_err(reassign::too_few)?;
-    Ok(placement.with_under_way(moves, &held))
+    let evacuated: Vec<_> =
+        all.iter().filter(|partition| assigned.contains(&partition.place())).cloned().collect();
+    let moves = spread::evacuate(all, &evacuated, &brokers, &drained).map_err(reassign::too_few)?;
+    Ok(placement.with_under_way(moves, &evacuated))
 }
 
 async fn decommission(client: &Client, args: &DecommissionArgs) -> Result<Decommissioned, CliError> {
@@ -175,10 +174,10 @@ async fn decommission(client: &Client, args: &DecommissionArgs) -> Result<Decomm
     let dry_run = args.dry_run;
     let mut placement = Placement::read(client).await?;
     hidden::check_none_on(client, node).await?;
-    let holds = placement.partitions.iter().filter(|partition| placement.is_on(partition, node));
-    let holds: SortedSet<Place> = holds.map(Partition::place).collect();
+    let assigned = placement.partitions.iter().filter(|partition| placement.is_on(partition, node));
+    let assigned: SortedSet<Place> = assigned.map(Partition::place).collect();
     let is_broker = state::brokers(client).await?.brokers.iter().any(|broker| broker.broker_id == node);
-    if holds.is_empty() && !is_broker {
+    if assigned.is_empty() && !is_broker {
         return decommission_controller(client, node, dry_run).await;
     }
     if !is_broker {
@@ -186,7 +185,7 @@ async fn decommission(client: &Client, args: &DecommissionArgs) -> Result<Decomm
     }
     strays::check_none_on(client, node).await?;
     warn_about_loss(client, node).await;
-    let moves = plan_evacuation(client, node, &mut placement, &holds).await?;
+    let moves = plan_evacuation(client, node, &mut placement, &assigned).await?;
     moving::check_no_empty_leader(client, &placement, &moves).await?;
     let done = Decommissioned { node, partitions: moves.len(), dry_run, unregistered: false };
     if dry_run {
@@ -202,7 +201,7 @@ async fn decommission(client: &Client, args: &DecommissionArgs) -> Result<Decomm
             count(moves.len() as u64, "partition", "partitions")
         ));
         let pace = reassign::Pace { throttle: args.throttle, no_wait: false };
-        reassign::carry_out(client, pace, &placement, &moves, &Vec::from_iter(holds)).await?;
+        reassign::carry_out(client, pace, &placement, &moves, &Vec::from_iter(assigned)).await?;
     }
     // Another command may have cancelled a move, or created a topic before the node was marked.
     let now = state::partitions_of_controller(client).await?;

@@ -9,7 +9,6 @@ use super::spread::{Move, Places};
 use super::state::{self, Partition};
 use highwater_cli_common::output::{count, note};
 use highwater_core::coordinator::internal_topics::CoordinatorTopic;
-use highwater_core::healing::assignment::AssignmentGoal;
 use highwater_report::CliError;
 use highwater_report::client::Client;
 use highwater_report::offsets::Place;
@@ -67,17 +66,11 @@ pub(super) async fn plan(
     client: &Client,
     placement: &Placement,
 ) -> Result<(Vec<Move>, Vec<Place>), CliError> {
-    let (all, places) = (&placement.partitions, reassign::usable(client, &[]).await?);
+    let (all, places) = (&placement.partitions, reassign::usable(client).await?);
     let mut moves = Vec::new();
     for short in short(client, all, &places).await {
         let chosen: Vec<_> = all.iter().filter(|partition| partition.topic == short.topic).cloned().collect();
-        moves.extend(reassign::spread_over(
-            all,
-            &chosen,
-            &places,
-            Some(short.wanted),
-            AssignmentGoal::Spread,
-        )?);
+        moves.extend(reassign::spread_over(all, &chosen, &places, Some(short.wanted))?);
     }
     let is_internal = |p: &&Partition| CoordinatorTopic::all().any(|topic| topic.name == p.topic);
     let internal: Vec<_> = all.iter().filter(is_internal).cloned().collect();
@@ -86,7 +79,7 @@ pub(super) async fn plan(
 
 /// Tells whoever has just made a cluster larger what is left to do.
 pub(super) async fn remind(client: &Client) {
-    let (Ok(all), Ok(places)) = (state::partitions(client).await, reassign::usable(client, &[]).await) else {
+    let (Ok(all), Ok(places)) = (state::partitions(client).await, reassign::usable(client).await) else {
         return;
     };
     let short = short(client, &all, &places).await;

@@ -137,7 +137,7 @@ pub(super) fn run_rebalance(args: &RebalanceArgs, output: Output) -> Result<(), 
 async fn spread_firsts(client: &Client) -> Result<usize, CliError> {
     let placement = Placement::read(client).await?;
     let partitions = &placement.partitions;
-    let usable = reassign::usable(client, &[]).await?;
+    let usable = reassign::usable(client).await?;
     // Another order would take the place of the move that is under way.
     let may_lead = |partition: &Partition, id: &i32| {
         usable.contains_key(id) && partition.isr.contains(id) && !placement.is_moving(&partition.place())

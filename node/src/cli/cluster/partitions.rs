@@ -103,7 +103,7 @@ async fn lacking(client: &Client) -> Result<Vec<Partition>, CliError> {
 }
 
 async fn below_target(client: &Client) -> Result<Vec<Short>, CliError> {
-    let (all, places) = (state::partitions(client).await?, reassign::usable(client, &[]).await?);
+    let (all, places) = (state::partitions(client).await?, reassign::usable(client).await?);
     Ok(internal::short(client, &all, &places).await)
 }
 

@@ -269,7 +269,7 @@ async fn plan_moves(
     if let Some(name) = args.topics.iter().find(|name| placement.target(name, 0).is_none()) {
         return Err(CliError::no_topic(name));
     }
-    let mut to = usable(client, &[]).await?;
+    let mut to = usable(client).await?;
     if !args.to.is_empty() {
         // Who is named may be down, or nobody: the controller will say.
         to = args.to.iter().map(|id| (*id, to.remove(id).flatten())).collect();
@@ -277,17 +277,16 @@ async fn plan_moves(
     let is_chosen = |partition: &Partition| args.names(&partition.topic, partition.index);
     placement.keep_within(&to, is_chosen);
     let chosen: Vec<_> = placement.partitions.iter().filter(|p| is_chosen(p)).cloned().collect();
-    let moves =
-        spread_over(&placement.partitions, &chosen, &to, args.replication_factor, AssignmentGoal::Spread)?;
+    let moves = spread_over(&placement.partitions, &chosen, &to, args.replication_factor)?;
     Ok((placement.with_under_way(moves, &chosen), chosen.iter().map(Partition::place).collect()))
 }
 
-/// The brokers that may get replicas: active, not drained, and none of these.
-pub(super) async fn usable(client: &Client, without: &[i32]) -> Result<Places, CliError> {
+/// The brokers that may get replicas: those that are active and not drained.
+pub(super) async fn usable(client: &Client) -> Result<Places, CliError> {
     let brokers = state::brokers(client).await?.brokers;
     let active: Vec<_> = brokers.iter().filter(|b| !b.is_fenced).map(|b| b.broker_id).collect();
     let drained = state::drained(client, &active).await;
-    let is_usable = |id: &i32| active.contains(id) && !drained.contains(id) && !without.contains(id);
+    let is_usable = |id: &i32| active.contains(id) && !drained.contains(id);
     let usable = brokers.into_iter().filter(|broker| is_usable(&broker.broker_id));
     Ok(usable.map(|broker| (broker.broker_id, broker.rack)).collect())
 }
@@ -298,9 +297,8 @@ pub(super) fn spread_over(
     chosen: &[Partition],
     to: &Places,
     factor: Option<usize>,
-    goal: AssignmentGoal,
 ) -> Result<Vec<Move>, CliError> {
-    spread(all, chosen, to, factor, goal).map_err(too_few)
+    spread(all, chosen, to, factor, AssignmentGoal::Spread).map_err(too_few)
 }
 
 /// Why there is no plan, in words.

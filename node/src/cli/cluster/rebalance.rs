@@ -156,7 +156,7 @@ async fn rebalance(client: &Client, args: &RebalanceReplicasArgs) -> Result<Reba
 
 /// The registered brokers: their racks, and how each is.
 async fn nodes(client: &Client) -> Result<(Places, SortedMap<i32, NodeState>), CliError> {
-    let usable = reassign::usable(client, &[]).await?;
+    let usable = reassign::usable(client).await?;
     let mut places = Places::new();
     let mut states = SortedMap::new();
     let brokers = state::brokers(client).await?.brokers;
