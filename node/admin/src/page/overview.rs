@@ -8,7 +8,7 @@ use super::shared::{Seen, next};
 use super::sums::Sums;
 use super::viewer::Viewer;
 use highwater_core::ids::BrokerId;
-use highwater_core::metadata::{BrokerState, MetadataImage};
+use highwater_core::metadata::BrokerState;
 use highwater_core::sorted::SortedSet;
 use serde::Serialize;
 use std::collections::VecDeque;
@@ -149,13 +149,14 @@ fn look(node: BrokerId, cluster: &Snapshot, sums: &Sums, groups: Option<&Groups>
     let ids: SortedSet<BrokerId> =
         image.brokers().map(|(id, _)| id).chain(cluster.voters.iter().copied()).collect();
     let is_current = cluster.stale.is_none();
+    let drained = image.drained_brokers();
     let nodes = ids.into_iter().map(|id| {
         let held = sums.replicas.get(&id).copied().unwrap_or_default();
         NodeLook {
             leads: is_current.then_some(held.leads),
             replicas: held.replicas,
             behind: is_current.then_some(held.behind),
-            ..node_look(id, image, cluster)
+            ..node_look(id, &drained, cluster)
         }
     });
     let latest = cluster.history.back();
@@ -180,8 +181,8 @@ fn look(node: BrokerId, cluster: &Snapshot, sums: &Sums, groups: Option<&Groups>
     }
 }
 
-fn node_look(id: BrokerId, image: &MetadataImage, cluster: &Snapshot) -> NodeLook {
-    let registration = image.broker(id);
+fn node_look(id: BrokerId, drained: &SortedSet<BrokerId>, cluster: &Snapshot) -> NodeLook {
+    let registration = cluster.image.broker(id);
     let activity = cluster.brokers.get(&id);
     let roles = [(registration.is_some(), "broker"), (cluster.voters.contains(&id), "controller")];
     let address = registration.and_then(|broker| broker.endpoints.first());
@@ -197,7 +198,7 @@ fn node_look(id: BrokerId, image: &MetadataImage, cluster: &Snapshot) -> NodeLoo
             Some(BrokerState::Stopping) => "stopping",
             None => "controller",
         },
-        drained: image.drained_brokers().contains(&id),
+        drained: drained.contains(&id),
         answers: activity.is_some(),
         disk_total_bytes: activity.and_then(|activity| activity.disk_total_bytes),
         disk_available_bytes: activity.and_then(|activity| activity.disk_available_bytes),
