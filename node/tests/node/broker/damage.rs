@@ -83,6 +83,7 @@ async fn assert_served_around(prepared: &Prepared, causes: [&str; 2]) -> std::op
         }
         let metrics = broker.page("/metrics").1;
         assert!(metrics.contains("highwater_lost_records_partitions 1\n"), "{metrics}");
+        assert!(super::quorum::done(&broker, &["cluster", "nodes", "--json"]).contains("lost_records"));
         assert_whole(&broker, 1).await;
         assert_eq!(broker.page("/readyz").0, 200);
         broker.stop_cleanly();

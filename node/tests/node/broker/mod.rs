@@ -54,6 +54,7 @@ mod sharing;
 mod starting;
 mod store_upkeep;
 mod strangers;
+mod strays;
 mod transactions;
 mod voters;
 mod waiting;
