@@ -78,18 +78,14 @@ impl<'a> LogComparison<'a> {
         }
         let mut candidates = self.available.clone();
         if mode != ElectionMode::Unclean && !self.offline.is_empty() {
-            // A move of a leaderless partition must not make the offline replicas truncate all their records.
-            candidates.retain(|id| !self.may_be_empty_addition(*id));
+            // The setting accepts the loss of a lagging replica's tail. The unfinished target of a move may lack
+            // almost the whole log, and its election can complete the move, which deletes the complete logs.
+            candidates.retain(|id| !self.state.adding.contains(id));
         }
         let longest = LogSummary::longest(self.logs(&candidates)).map(|(id, _)| id);
         let is_longest =
             |id: &BrokerId| guard!(ElectionLongestLog, longest.is_none_or(|longest| longest == *id));
         candidates.into_iter().find(is_longest)
-    }
-
-    /// Whether a reassignment is adding the replica on `broker`, and that replica has reported no records.
-    fn may_be_empty_addition(&self, broker: BrokerId) -> bool {
-        self.state.adding.contains(&broker) && self.log(broker).is_none_or(|log| log.epochs.is_empty())
     }
 
     /// Iterates over the available replicas whose reports are still to come. A broker with a stalled disk may

@@ -126,6 +126,20 @@ fn the_unclean_setting_waits_a_limited_time_for_other_followers() {
 }
 
 #[test]
+fn the_unclean_setting_does_not_elect_the_unfinished_target_of_a_move() {
+    let mut cluster = ClusterHarness::new(2, &[]);
+    cluster.harness.create_one(assigned("t", &[(0, &[1])]));
+    cluster.harness.alter(TOPIC, "t", &[("unclean.leader.election.enable", 0, Some("true"))]);
+    assert_eq!(cluster.reassign(Some(&[2])), ErrorCode::None);
+    cluster.fence(&[1]);
+    cluster.report_log(2, log(&[(0, 0)], 10));
+    cluster.finish_waiting(2);
+    assert_eq!(cluster.leader(), None);
+    cluster.send_heartbeat(1).unwrap();
+    assert_eq!(cluster.leader(), Some(1));
+}
+
+#[test]
 fn only_an_operator_elects_the_empty_target_of_a_move_which_then_completes() {
     let mut cluster = ClusterHarness::new(2, &[]);
     cluster.harness.create_one(assigned("t", &[(0, &[1])]));
