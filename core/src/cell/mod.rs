@@ -139,7 +139,15 @@ fn role_input(broker: BrokerId, state: &PartitionState) -> ReplicaInput {
         return ReplicaInput::Follow { leader, leader_epoch, partition_epoch };
     }
     let PartitionState { replicas, isr, elr, .. } = state.clone();
-    ReplicaInput::Lead(LeaderAssignment { leader_epoch, partition_epoch, replicas, isr, elr })
+    let replication_factor = state.replication_factor();
+    ReplicaInput::Lead(LeaderAssignment {
+        leader_epoch,
+        partition_epoch,
+        replicas,
+        replication_factor,
+        isr,
+        elr,
+    })
 }
 
 /// A partition's replica, the coordinators that store their state in the partition, and the requesters that

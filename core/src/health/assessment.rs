@@ -198,7 +198,7 @@ impl<'a> ClusterView<'a> {
             let partition = PartitionView {
                 state,
                 replicas: state.replicas.iter().map(|id| self.node(*id)).collect(),
-                min_isr: min_isr.min(state.replicas.len()),
+                min_isr: state.effective_min_isr(min_isr),
             };
             let present = partition.consequence_of(Failure::None);
             if let Some(consequence) = present {

@@ -338,6 +338,17 @@ impl PartitionState {
         self.replicas.iter().copied().filter(|replica| !self.adding.contains(replica)).collect()
     }
 
+    /// Returns the ISR size that writes need under the `configured` value of `min.insync.replicas`.
+    pub fn effective_min_isr(&self, configured: usize) -> usize {
+        configured.min(self.replication_factor())
+    }
+
+    /// Returns the number of replicas without those that a reassignment is adding. Counting those could raise the
+    /// effective minimum ISR, and so stop all writes until the copy is complete.
+    pub fn replication_factor(&self) -> usize {
+        self.replicas.len().saturating_sub(self.adding.len()).max(1)
+    }
+
     /// Returns the replicas that the partition will have after its ongoing reassignment.
     pub fn target_replicas(&self) -> Vec<BrokerId> {
         self.replicas.iter().copied().filter(|replica| !self.removing.contains(replica)).collect()

@@ -195,6 +195,8 @@ pub struct LeaderAssignment {
     pub partition_epoch: PartitionEpoch,
     /// All replicas assigned to the partition.
     pub replicas: Vec<BrokerId>,
+    /// The number of replicas without those that a reassignment is adding. It caps `min.insync.replicas`.
+    pub replication_factor: usize,
     /// The in-sync replicas, including this broker.
     pub isr: Vec<BrokerId>,
     /// The eligible leader replicas: replicas outside the ISR that the controller may still elect (KIP-966).

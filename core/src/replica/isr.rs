@@ -100,6 +100,7 @@ pub(super) struct IsrTracker {
     broker: BrokerId,
     pub(super) partition_epoch: PartitionEpoch,
     pub(super) replicas: Vec<BrokerId>,
+    pub(super) replication_factor: usize,
     /// The ISR that the controller has committed.
     pub(super) members: Vec<BrokerId>,
     /// The eligible leader replicas (ELR): replicas outside the ISR that the controller may still elect.
@@ -133,11 +134,12 @@ pub(super) struct OutgoingProposal {
 
 impl IsrTracker {
     pub(super) fn new(broker: BrokerId, leadership: LeaderAssignment, now: Instant) -> Self {
-        let LeaderAssignment { partition_epoch, replicas, isr, elr, .. } = leadership;
+        let LeaderAssignment { partition_epoch, replicas, replication_factor, isr, elr, .. } = leadership;
         Self {
             broker,
             partition_epoch,
             replicas,
+            replication_factor,
             maximal: isr.clone(),
             members: isr,
             eligible: elr,
@@ -153,10 +155,11 @@ impl IsrTracker {
     /// Applies metadata with a newer partition epoch and the same leader epoch. This resolves any pending
     /// proposal.
     pub(super) fn apply_newer_state(&mut self, now: Instant, leadership: LeaderAssignment) {
-        let LeaderAssignment { partition_epoch, replicas, isr, elr, .. } = leadership;
+        let LeaderAssignment { partition_epoch, replicas, replication_factor, isr, elr, .. } = leadership;
         self.partition_epoch = partition_epoch;
         self.followers.retain(|broker, _| replicas.contains(broker));
         self.replicas = replicas;
+        self.replication_factor = replication_factor;
         self.eligible = elr;
         self.is_eligible_confirmed = true;
         self.set_members(now, isr);
@@ -171,7 +174,7 @@ impl IsrTracker {
     /// Applies the parts of a metadata update that the controller's reply to an ISR proposal lacks: the
     /// eligible leader replicas, and the replica list, which changes when the new ISR completes a reassignment.
     pub(super) fn update_elr_and_replicas(&mut self, leadership: LeaderAssignment) {
-        let LeaderAssignment { replicas, elr, .. } = leadership;
+        let LeaderAssignment { replicas, replication_factor, elr, .. } = leadership;
         self.eligible = elr;
         self.is_eligible_confirmed = true;
         let is_replica = |broker: &BrokerId| replicas.contains(broker);
@@ -180,6 +183,7 @@ impl IsrTracker {
         self.maximal.retain(is_replica);
         self.proposal.take_if(|proposal| !proposal.isr.iter().all(|member| is_replica(&member.broker)));
         self.replicas = replicas;
+        self.replication_factor = replication_factor;
     }
 
     fn set_members(&mut self, now: Instant, isr: Vec<BrokerId>) {
@@ -487,6 +491,7 @@ mod tests {
         let leadership = LeaderAssignment {
             leader_epoch: LeaderEpoch(1),
             partition_epoch: PartitionEpoch(1),
+            replication_factor: 3,
             replicas: vec![BrokerId(1), BrokerId(2), BrokerId(3)],
             isr: vec![BrokerId(1)],
             elr: Vec::new(),

@@ -138,12 +138,17 @@ impl LeaderState {
         }
     }
 
-    /// Whether the ISR has at least `min.insync.replicas` members, or all replicas if there are fewer.
+    /// Returns the ISR size that writes need: `min.insync.replicas`, or the replication factor if that is lower.
+    pub fn effective_min_isr(&self, settings: &ReplicaSettings) -> usize {
+        settings.min_isr.min(self.isr.replication_factor)
+    }
+
+    /// Whether the ISR has at least [`Self::effective_min_isr`] members.
     ///
     /// Also returns `false` while the metadata list eligible leader replicas (KIP-966), because the ISR is then
     /// too small by the controller's value of that setting.
     pub(super) fn has_min_isr(&self, settings: &ReplicaSettings) -> bool {
-        let meets_local_min_isr = self.isr().len() >= settings.min_isr.min(self.replicas().len());
+        let meets_local_min_isr = self.isr().len() >= self.effective_min_isr(settings);
         let is_below_controller_min_isr = self.isr.is_eligible_confirmed && !self.isr.eligible.is_empty();
         meets_local_min_isr && !is_below_controller_min_isr
     }

@@ -75,6 +75,7 @@ impl CellHost {
         let leadership = LeaderAssignment {
             leader_epoch: LeaderEpoch(1),
             partition_epoch: PartitionEpoch(1),
+            replication_factor: 1,
             replicas: vec![BrokerId(1)],
             isr: vec![BrokerId(1)],
             elr: Vec::new(),

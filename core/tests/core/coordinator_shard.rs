@@ -236,6 +236,7 @@ fn a_coordinator_stays_unloaded_after_a_log_failure_even_in_a_new_leader_epoch()
         replica::ReplicaInput::Lead(LeaderAssignment {
             leader_epoch: LeaderEpoch(leader_epoch),
             partition_epoch: PartitionEpoch(leader_epoch),
+            replication_factor: 1,
             replicas: vec![BrokerId(1)],
             isr: vec![BrokerId(1)],
             elr: Vec::new(),

@@ -95,6 +95,7 @@ impl ProduceHarness {
         self.handle(ReplicaInput::Lead(LeaderAssignment {
             leader_epoch: LeaderEpoch(self.leader_epoch),
             partition_epoch: PartitionEpoch(0),
+            replication_factor: 1,
             replicas: vec![BrokerId(1)],
             isr: vec![BrokerId(1)],
             elr: Vec::new(),

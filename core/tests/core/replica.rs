@@ -141,6 +141,7 @@ impl ScriptRunner {
             "lead" => ReplicaInput::Lead(LeaderAssignment {
                 leader_epoch: c.epoch("epoch").unwrap(),
                 partition_epoch: PartitionEpoch(c.number_or("version", 0) as i32),
+                replication_factor: c.brokers("replicas").len(),
                 replicas: c.brokers("replicas"),
                 isr: c.brokers("isr"),
                 elr: if c.has_arg("elr") { c.brokers("elr") } else { Vec::new() },

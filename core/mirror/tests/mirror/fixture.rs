@@ -213,6 +213,7 @@ impl MirrorFixture {
                 local.input(ReplicaInput::Lead(LeaderAssignment {
                     leader_epoch,
                     partition_epoch,
+                    replication_factor: replicas.len(),
                     replicas,
                     isr,
                     elr: Vec::new(),

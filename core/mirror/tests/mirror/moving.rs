@@ -178,6 +178,7 @@ fn a_leader_waits_for_its_followers_before_it_fetches_much_more() {
         ReplicaInput::Lead(LeaderAssignment {
             leader_epoch,
             partition_epoch: PartitionEpoch(partition_epoch),
+            replication_factor: replicas.len(),
             replicas,
             isr,
             elr: Vec::new(),

@@ -274,14 +274,14 @@ impl<'a> PartitionChange<'a> {
     }
 
     /// Whether the ISR of `after` is large enough for its leader to commit records: it satisfies that leader's
-    /// `min.insync.replicas`, or contains all replicas. If so, replicas outside the ISR are no longer eligible
+    /// `min.insync.replicas`, or the replication factor. If so, replicas outside the ISR are no longer eligible
     /// to lead.
     fn can_commit(&self, after: &PartitionState) -> bool {
         let isr_min = match (after.leader, self.isr_min_of) {
             (Some(leader), Some(isr_min_of)) => usize::try_from(isr_min_of(leader)).unwrap_or(1),
             _ => self.isr_min,
         };
-        after.isr.len() >= isr_min.min(after.replicas.len())
+        after.isr.len() >= after.effective_min_isr(isr_min)
     }
 
     /// Sets the ELR of `after` to the replicas outside its ISR that were previously in the ISR or ELR, and so

@@ -505,13 +505,14 @@ impl ReplicationHarness {
         if controller.leader == Some(n) {
             self.counts.elections +=
                 usize::from(self.brokers[n].replica.leader_epoch() != Some(leader_epoch));
-            let replicas = (0..BROKERS).map(broker_id).collect();
+            let replicas: Vec<_> = (0..BROKERS).map(broker_id).collect();
             let isr = broker_ids(&controller.isr);
             self.input(
                 n,
                 ReplicaInput::Lead(LeaderAssignment {
                     leader_epoch,
                     partition_epoch,
+                    replication_factor: replicas.len(),
                     replicas,
                     isr,
                     elr: Vec::new(),

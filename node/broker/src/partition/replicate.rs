@@ -94,7 +94,7 @@ impl Partition {
         Some(ReplicationStats {
             replicas: leader.replicas().len(),
             isr: leader.isr().len(),
-            min_isr: state.cell.replica().settings().min_isr.min(leader.replicas().len()),
+            min_isr: leader.effective_min_isr(state.cell.replica().settings()),
             lag_records_max: lags.max().unwrap_or(0).max(0),
         })
     }

@@ -48,7 +48,7 @@ impl Three {
     }
 }
 
-fn write(at: &Broker, topic: &str, line: &str) {
+pub(super) fn write(at: &Broker, topic: &str, line: &str) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_highwater"));
     command.args(["produce", topic, "--bootstrap", &at.address().to_string()]);
     let mut child = command.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the command starts");
@@ -57,7 +57,7 @@ fn write(at: &Broker, topic: &str, line: &str) {
     assert!(ran.status.success(), "{}", String::from_utf8_lossy(&ran.stderr));
 }
 
-fn has_records(at: &Broker, topic: &str, lines: &str) {
+pub(super) fn has_records(at: &Broker, topic: &str, lines: &str) {
     until(at, &["consume", topic, "--from", "earliest"], |said| said == lines);
 }
 

@@ -1,6 +1,7 @@
 //! Automatic voters and `highwater cluster decommission`, with real processes.
 
 use super::harness::{Broker, Serve};
+use super::lost_quorum::{has_records, write};
 use super::quorum::{cli, done, until};
 use std::path::Path;
 
@@ -57,6 +58,19 @@ fn decommission_does_not_let_an_empty_replica_replace_a_stopped_node() {
 
     let _two = join(node(dir.path(), "2"), &one);
     until(&one, &["cluster", "decommission", "2"], |output| output.contains("holds nothing any more"));
+}
+
+#[test]
+fn a_partition_with_one_replica_accepts_writes_while_it_moves() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let one = node(dir.path(), "1").set("min.insync.replicas=2").start();
+    done(&one, &["topic", "create", "solo", "--partitions", "1"]);
+    // The target is down, so the move cannot complete.
+    join(node(dir.path(), "2"), &one).stop_cleanly();
+    done(&one, &["cluster", "reassign", "solo", "--to", "2", "--no-wait"]);
+    until(&one, &["cluster", "under-replicated"], |output| output.contains("solo"));
+    write(&one, "solo", "during the move");
+    has_records(&one, "solo", "during the move\n");
 }
 
 #[test]

@@ -217,7 +217,7 @@ impl OracleState {
                         "O9",
                         replication::check_isr_can_serve(&topic.name, image, id, state),
                     );
-                    let min_isr = min_isr.min(state.replicas.len());
+                    let min_isr = min_isr.min(state.original_replicas().len());
                     history
                         .record_verdict("O9", replication::check_isr_invariants(&topic.name, state, min_isr));
                 }

@@ -224,6 +224,7 @@ impl UploadHarness {
         self.input(ReplicaInput::Lead(LeaderAssignment {
             leader_epoch,
             partition_epoch,
+            replication_factor: replicas.len(),
             replicas,
             isr: vec![BROKER],
             elr: Vec::new(),

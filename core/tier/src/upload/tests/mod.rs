@@ -594,6 +594,7 @@ fn an_empty_restored_log_stays_restoring_until_its_followers_have_its_start() {
     harness.input(ReplicaInput::Lead(LeaderAssignment {
         leader_epoch,
         partition_epoch,
+        replication_factor: replicas.len(),
         replicas,
         isr,
         elr: Vec::new(),

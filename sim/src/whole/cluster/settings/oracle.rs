@@ -109,7 +109,7 @@ fn find_missing_elr_member(earlier: &NodeModel<'_>, current: &NodeModel<'_>) -> 
             let before = earlier.image.partition(id).filter(|before| is_single_clean_change(before, after));
             let Some(before) = before else { continue };
             let min_isr = current.topic_value(setting, topic.id).min(earlier.topic_value(setting, topic.id));
-            if after.isr.len() >= after.replicas.len().min(min_isr as usize) {
+            if after.isr.len() >= after.original_replicas().len().min(min_isr as usize) {
                 continue;
             }
             let has_left_intact = |broker: &&BrokerId| {
