@@ -80,6 +80,9 @@ pub struct ReplicaCheckpoint {
     pub start: Offset,
     /// The log end offset when the checkpoint was made.
     pub end: Offset,
+    /// The high watermark when the checkpoint was made. Without it, a restarted leader could serve no record
+    /// until its ISR reaches the minimum size again.
+    pub high_watermark: Offset,
     /// The leader epoch index.
     pub epochs: LeaderEpochIndex,
     /// The producer state, as encoded by [`Replica::producers_snapshot`].
@@ -109,8 +112,8 @@ impl BatchFingerprint {
     }
 }
 
-/// The stored form of a [`ReplicaCheckpoint`]. In the encoding, the list of aborted-transaction files follows
-/// it; earlier releases wrote no such list.
+/// The stored form of a [`ReplicaCheckpoint`]. In the encoding, the list of aborted-transaction files and the
+/// high watermark follow it. Earlier releases omit these, and ignore what they do not know.
 #[derive(Serialize, Deserialize)]
 struct StoredCheckpoint {
     version: u8,
@@ -135,14 +138,17 @@ impl ReplicaCheckpoint {
             producers: self.producers.clone(),
             tail: self.tail,
         };
-        postcard::to_allocvec(&(stored, &self.aborted)).expect("numbers and bytes always encode")
+        postcard::to_allocvec(&(stored, &self.aborted, self.high_watermark.0))
+            .expect("numbers and bytes always encode")
     }
 
     /// Decodes the output of [`ReplicaCheckpoint::encode`]. Returns `None` for invalid bytes or another
     /// version.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let (mut stored, rest) = postcard::take_from_bytes::<StoredCheckpoint>(bytes).ok()?;
-        let aborted = if rest.is_empty() { Vec::new() } else { postcard::from_bytes(rest).ok()? };
+        let (aborted, rest) =
+            if rest.is_empty() { (Vec::new(), rest) } else { postcard::take_from_bytes(rest).ok()? };
+        let high_watermark = Offset(if rest.is_empty() { 0 } else { postcard::from_bytes(rest).ok()? });
         if stored.version != CHECKPOINT_VERSION {
             return None;
         }
@@ -154,7 +160,15 @@ impl ReplicaCheckpoint {
             }
         }
         let StoredCheckpoint { start, end, producers, tail, .. } = stored;
-        Some(Self { start: Offset(start), end: Offset(end), epochs, producers, tail, aborted })
+        Some(Self {
+            start: Offset(start),
+            end: Offset(end),
+            high_watermark,
+            epochs,
+            producers,
+            tail,
+            aborted,
+        })
     }
 }
 
@@ -222,6 +236,10 @@ impl PartitionOpener<'_> {
             }
         };
         let mut recovered = finish_recovery(recovery, &log);
+        // The replay starts at the checkpoint's end only if the log still has the records that were committed then.
+        if let Some(checkpoint) = self.checkpoint.as_ref().filter(|checkpoint| checkpoint.end == from) {
+            recovered.high_watermark = checkpoint.high_watermark;
+        }
         if self.config.cleanup_policy.compact && log.log_start() < log.end() {
             // A log whose last batch is gone or unreadable can be of any age.
             let last_batch = log.batch_before(log.end()).ok().flatten();
@@ -364,8 +382,15 @@ mod tests {
             entries.iter().for_each(|(e, s)| assert!(epochs.assign(LeaderEpoch(*e), Offset(*s))));
 
             let producers = Producers::new().snapshot(end);
-            let original =
-                ReplicaCheckpoint { aborted: Vec::new(), start: Offset(start), end, epochs, producers, tail };
+            let original = ReplicaCheckpoint {
+                aborted: Vec::new(),
+                start: Offset(start),
+                end,
+                high_watermark: end,
+                epochs,
+                producers,
+                tail,
+            };
             ReplicaCheckpoint::decode(&original.encode()).expect("the encoding round-trips")
         };
         let (_, from) = start_recovery(Some(&checkpoint(0, &[(1, 0), (2, 1)])), &mut log);
@@ -374,6 +399,25 @@ mod tests {
         // was persisted.
         let (_, from) = start_recovery(Some(&checkpoint(2, &[(2, 2)])), &mut log);
         assert_eq!(from, Offset(0), "the epochs of records 0 and 1 must be read from the log");
+    }
+
+    #[test]
+    fn checkpoints_with_and_without_a_high_watermark_are_compatible() {
+        type ReleasedLayout = (StoredCheckpoint, Vec<TxnIndexChecksum>);
+        let checkpoint = ReplicaCheckpoint {
+            start: Offset(1),
+            end: Offset(3),
+            high_watermark: Offset(2),
+            epochs: LeaderEpochIndex::new(),
+            producers: Vec::new(),
+            tail: BatchFingerprint { base_offset: 2, epoch: 0, crc: 0 },
+            aborted: Vec::new(),
+        };
+        let offsets_of =
+            |bytes: &[u8]| ReplicaCheckpoint::decode(bytes).map(|it| (it.end.0, it.high_watermark.0));
+        assert_eq!(offsets_of(&checkpoint.encode()), Some((3, 2)));
+        let released: ReleasedLayout = postcard::from_bytes(&checkpoint.encode()).unwrap();
+        assert_eq!(offsets_of(&postcard::to_allocvec(&released).unwrap()), Some((3, 0)));
     }
 
     #[test]

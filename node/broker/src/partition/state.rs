@@ -23,6 +23,8 @@ pub(super) struct LockedPartitionState {
     pub(super) storage: PartitionStorage,
     /// The log end offset at the last checkpoint, or −1 to force a new checkpoint.
     checkpoint_end: Offset,
+    /// The high watermark at the same moment.
+    checkpoint_high_watermark: Offset,
     are_checkpoints_enabled: bool,
 }
 
@@ -33,6 +35,7 @@ impl LockedPartitionState {
             cell,
             storage: PartitionStorage::new(log),
             checkpoint_end: Offset(-1),
+            checkpoint_high_watermark: Offset(-1),
             are_checkpoints_enabled: true,
         }
     }
@@ -127,15 +130,13 @@ impl LockedPartitionState {
         let (start, epochs) = (replica.local_start(), replica.epochs().clone());
         let aborted = self.storage.log.save_aborted(replica.producers().aborted());
         let aborted = aborted.inspect_err(|error| tracing::warn!(%error, "a checkpoint was not stored; the next start reads more of the log")).ok()?;
-        let checkpoint = open::ReplicaCheckpoint { start, end, epochs, producers, tail, aborted };
+        let high_watermark = replica.high_watermark();
+        let checkpoint =
+            open::ReplicaCheckpoint { start, end, high_watermark, epochs, producers, tail, aborted };
         // A promoted leader drops the producers of the mirror's source before its log records the promotion.
         // Save no copy in between, because a truncation must restore those producers.
         if replica.producers().is_promoted() == is_promoted(self.storage.log.epoch_last()) {
-            self.storage.truncation_snapshots.save_if_due(
-                &self.storage.log,
-                &checkpoint,
-                replica.high_watermark(),
-            );
+            self.storage.truncation_snapshots.save_if_due(&self.storage.log, &checkpoint);
         }
         Some(checkpoint)
     }
@@ -145,12 +146,16 @@ impl LockedPartitionState {
         self.checkpoint_end = Offset(-1);
     }
 
-    /// Returns whether a checkpoint is due, because the log end offset has changed since the last call or a
-    /// checkpoint was forced. Records the current offset as checkpointed, and lets the next segment roll
-    /// enqueue the partition again.
+    /// Returns whether a checkpoint is due, because the log end offset or the high watermark has changed since
+    /// the last call, or a checkpoint was forced. Records the current offsets as checkpointed, and lets the next
+    /// segment roll enqueue the partition again.
     pub(super) fn take_checkpoint_due(&mut self) -> bool {
         let end = self.cell.replica().log_end();
         self.storage.mark_roll_dequeued();
-        std::mem::replace(&mut self.checkpoint_end, end) != end
+        let high_watermark = self.cell.replica().high_watermark();
+        let is_due = self.checkpoint_end != end || self.checkpoint_high_watermark != high_watermark;
+        self.checkpoint_end = end;
+        self.checkpoint_high_watermark = high_watermark;
+        is_due
     }
 }

@@ -38,16 +38,16 @@ impl TruncationSnapshots {
     /// Does nothing unless the log has grown enough since the last snapshot.
     ///
     /// A log has two snapshot files, and this method normally overwrites the older one. If the newer one ends
-    /// beyond `high_watermark`, a truncation may still need a valid older one, so the method overwrites the
+    /// beyond the high watermark, a truncation may still need a valid older one, so the method overwrites the
     /// newer one instead.
-    pub(super) fn save_if_due(&mut self, log: &Log, checkpoint: &ReplicaCheckpoint, high_watermark: Offset) {
+    pub(super) fn save_if_due(&mut self, log: &Log, checkpoint: &ReplicaCheckpoint) {
         if self.uncovered_bytes < GROWTH_BYTES_MAX.min(log.config().segment_bytes.into()) {
             return;
         }
         let ends =
             self.ends.get_or_insert_with(|| [0, 1].map(|slot| Some(read_valid_snapshot(log, slot)?.end)));
         let (older, newer) = if ends[0] <= ends[1] { (0, 1) } else { (1, 0) };
-        let needs_older = ends[older].is_some() && ends[newer] > Some(high_watermark);
+        let needs_older = ends[older].is_some() && ends[newer] > Some(checkpoint.high_watermark);
         let slot = if needs_older { newer } else { older };
         // Omit the epochs: a truncation keeps the replica's own, and a checkpoint's may include an election
         // that no batch followed.
@@ -160,13 +160,14 @@ mod tests {
         let checkpoint = ReplicaCheckpoint {
             start: log.log_start(),
             end,
+            high_watermark: Offset(high_watermark),
             epochs: LeaderEpochIndex::new(),
             producers: producers.snapshot(end),
             tail: BatchFingerprint::ending_at(log, end).unwrap(),
             aborted: log.save_aborted(producers.aborted()).unwrap(),
         };
         snapshots.uncovered_bytes = u64::MAX;
-        snapshots.save_if_due(log, &checkpoint, Offset(high_watermark));
+        snapshots.save_if_due(log, &checkpoint);
     }
 
     /// Returns whether rebuilding the producer state used a snapshot, and asserts that the state equals that of

@@ -325,6 +325,20 @@ fn a_replica_that_was_moved_away_behind_the_survivors_back_does_not_lead_empty()
 }
 
 #[test]
+fn a_leader_that_restarts_below_the_minimum_isr_serves_its_committed_records() {
+    let cluster = Three::new();
+    let [one, two, three] = cluster.start([1, 2, 3]);
+    done(&one, &["topic", "create", "orders", "--partitions", "1"]);
+    done(&one, &["cluster", "reassign", "orders", "--to", "2,3", "--replication-factor", "2"]);
+    done(&one, &["cluster", "drain", "3"]);
+    write(&one, "orders", "first");
+    three.stop_cleanly();
+    two.stop_cleanly();
+    let [two] = cluster.start([2]);
+    has_records(&two, "orders", "first\n");
+}
+
+#[test]
 fn replace_waits_until_the_new_disk_has_its_replicas() {
     let cluster = Three::new();
     let [one, two, _three] = cluster.start([1, 2, 3]);
