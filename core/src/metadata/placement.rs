@@ -3,11 +3,13 @@
 //!
 //! The leader is always an active broker. A topic outlasts any maintenance, so drained and fenced brokers receive
 //! replicas if too few other brokers exist or, as in Kafka, if their rack would otherwise get none. A fenced broker
-//! joins the ISR after it returns. A broker that is being decommissioned receives no replicas.
+//! joins the ISR after it returns, so it never displaces an active broker that `min.insync.replicas` needs.
+//! A broker that is being decommissioned receives no replicas.
 
 use super::MetadataImage;
 use super::controller::drained_brokers;
-use crate::ids::BrokerId;
+use crate::config::ConfigMap;
+use crate::ids::{BrokerId, TopicId};
 use crate::sorted::SortedMap;
 use std::collections::VecDeque;
 
@@ -68,12 +70,24 @@ pub(super) struct ReplicaPlacer {
     leaving_count: usize,
     /// The index in `leaders` of the leader of partition 0.
     start: usize,
+    /// The topic's `min.insync.replicas`.
+    min_isr: usize,
 }
 
 impl ReplicaPlacer {
+    /// Creates the placer of the topic `id`, whose own settings are `settings`. Partitions that are added later
+    /// continue the round-robin of the earlier ones.
+    pub(super) fn for_topic(image: &MetadataImage, id: TopicId, settings: &ConfigMap) -> Self {
+        const MIN_ISR: &str = "min.insync.replicas";
+        let min_isr = settings.get(MIN_ISR).cloned().or_else(|| image.known_defaults().remove(MIN_ISR));
+        let min_isr = min_isr.and_then(|value| value.trim().parse().ok()).unwrap_or(1);
+        let [a, b, c, d, e, f, g, h, ..] = id.0;
+        Self::new(image, u64::from_be_bytes([a, b, c, d, e, f, g, h]), min_isr)
+    }
+
     /// Creates a placer for the brokers in `image`. `seed` selects the leader of partition 0, so that the first
     /// partitions of many topics do not all land on the same broker.
-    pub(super) fn new(image: &MetadataImage, seed: u64) -> Self {
+    fn new(image: &MetadataImage, seed: u64, min_isr: usize) -> Self {
         let drained = drained_brokers(image);
         let brokers = placement_brokers(image);
         let leaving_count = image.brokers().count() - brokers.len();
@@ -96,7 +110,7 @@ impl ReplicaPlacer {
         let leaders = interleave_racks(best_active.and_then(|best| groups.remove(&best)).unwrap_or_default());
         let fallbacks = groups.into_values().map(interleave_racks).collect();
         let start = usize::try_from(seed % leaders.len().max(1) as u64).expect("below the number of brokers");
-        Self { leaders, fallbacks, leaving_count, start }
+        Self { leaders, fallbacks, leaving_count, start, min_isr }
     }
 
     /// Returns the brokers for the replicas of partition `index`, leader first. The error explains why the
@@ -117,7 +131,7 @@ impl ReplicaPlacer {
             };
             return Err(format!("it needs {factor} brokers, and the cluster has {}{leaving}.", order.len()));
         }
-        spread_across_racks(&mut order, factor);
+        spread_across_racks(&mut order, factor, self.min_isr);
         Ok(order[..factor].iter().map(|target| target.id).collect())
     }
 
@@ -150,7 +164,8 @@ fn interleave_racks(targets: Vec<PlacementTarget>) -> Vec<PlacementTarget> {
 }
 
 /// Reorders `order` so that its first `factor` brokers cover as many racks as possible. The leader stays first.
-fn spread_across_racks(order: &mut [&PlacementTarget], factor: usize) {
+/// No offline broker advances into the first `min_isr` positions, because the partition would refuse writes.
+fn spread_across_racks(order: &mut [&PlacementTarget], factor: usize, min_isr: usize) {
     let best = order[0].readiness;
     // Neither an unknown rack nor a disk that takes no records justifies passing over a readier broker.
     let may_advance = |target: &PlacementTarget| {
@@ -158,7 +173,9 @@ fn spread_across_racks(order: &mut [&PlacementTarget], factor: usize) {
     };
     for position in 1..factor {
         let is_in_new_rack = |i: usize| order[..position].iter().all(|chosen| chosen.rack != order[i].rack);
-        if let Some(found) = (position..order.len()).find(|i| may_advance(order[*i]) && is_in_new_rack(*i)) {
+        let blocks_writes = |i: usize| position < min_isr && order[i].readiness == Readiness::Offline;
+        let is_suitable = |i: &usize| may_advance(order[*i]) && is_in_new_rack(*i) && !blocks_writes(*i);
+        if let Some(found) = (position..order.len()).find(is_suitable) {
             order[position..=found].rotate_right(1);
         }
     }
@@ -190,7 +207,7 @@ mod tests {
                 },
             })
             .collect();
-        ReplicaPlacer::new(&MetadataImage::default().replayed(&records), seed)
+        ReplicaPlacer::new(&MetadataImage::default().replayed(&records), seed, 1)
     }
 
     #[test]

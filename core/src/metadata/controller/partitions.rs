@@ -4,7 +4,7 @@ use super::topics::unknown_topic;
 use super::{ApiError, Controller, Plan, duplicates};
 use crate::metadata::image::Topic;
 use crate::metadata::placement::ReplicaPlacer;
-use crate::metadata::records::{PartitionState, Record, topic_partition};
+use crate::metadata::records::{ConfigResource, PartitionState, Record, topic_partition};
 use crate::sorted::SortedSet;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
@@ -97,10 +97,8 @@ impl Controller {
         let factor =
             topic.partitions.values().next().map_or(1, |first| first.replicas.len() - first.removing.len());
         let Some(assignments) = &requested.assignments else {
-            let [a, b, c, d, e, f, g, h, ..] = topic.id.0;
-            // Use the same seed as at the topic's creation, so that the new partitions continue the
-            // round-robin.
-            let placer = ReplicaPlacer::new(&self.latest, u64::from_be_bytes([a, b, c, d, e, f, g, h]));
+            let settings = self.latest.config(&ConfigResource::Topic(topic.id));
+            let placer = ReplicaPlacer::for_topic(&self.latest, topic.id, settings);
             let factor = i16::try_from(factor).unwrap_or(i16::MAX);
             return (current_count..requested.count)
                 .map(|index| self.place_partition(&placer, index, factor))

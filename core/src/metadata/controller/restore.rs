@@ -459,6 +459,7 @@ impl RestorePlanner<'_> {
         });
         let config = resolved.map_err(|error| ApiError::new(ErrorCode::InvalidConfig, error.to_string()))?;
         let is_compacted = config.cleanup_policy.compact;
+        let placer = ReplicaPlacer::for_topic(&self.controller.latest, topic.id, &settings);
 
         let mut records = vec![Record::Topic { id: topic.id, name: topic.name.clone() }];
         records.extend(settings.into_iter().map(|(name, value)| Record::Config {
@@ -466,9 +467,6 @@ impl RestorePlanner<'_> {
             name,
             value: Some(value),
         }));
-        let [a, b, c, d, e, f, g, h, ..] = topic.id.0;
-        let placer =
-            ReplicaPlacer::new(&self.controller.latest, u64::from_be_bytes([a, b, c, d, e, f, g, h]));
         for (index, restored) in (0..).zip(&topic.partitions) {
             let (partition, leader_epoch) = (topic_partition(topic.id, index), restored.leader_epoch);
             if !(0..=LEADER_EPOCH_MAX).contains(&leader_epoch.0) {

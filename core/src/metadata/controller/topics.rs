@@ -202,7 +202,7 @@ impl Controller {
             tiering_settings::check_internal(&topic.name, &configs)?;
         }
         let partitions = if topic.assignments.is_empty() {
-            self.place_new_topic(context, topic, id, planned)?
+            self.place_new_topic(context, topic, id, &configs, planned)?
         } else {
             self.check_assignments(topic)?
         };
@@ -291,6 +291,7 @@ impl Controller {
         context: PlanContext<'_>,
         topic: &CreatableTopic,
         id: TopicId,
+        settings: &ConfigMap,
         planned: &mut TopicCreationBatch,
     ) -> Result<Vec<PartitionState>, ApiError> {
         let reject = |code, message: &str| Err(ApiError::new(code, message));
@@ -320,8 +321,7 @@ impl Controller {
             let message = format!("A request may create at most {PARTITIONS_PER_REQUEST_MAX} partitions.");
             return reject(ErrorCode::InvalidPartitions, &message);
         }
-        let [a, b, c, d, e, f, g, h, ..] = id.0;
-        let placer = ReplicaPlacer::new(&self.latest, u64::from_be_bytes([a, b, c, d, e, f, g, h]));
+        let placer = ReplicaPlacer::for_topic(&self.latest, id, settings);
         (0..count).map(|index| self.place_partition(&placer, index, factor)).collect()
     }
 

@@ -74,6 +74,15 @@ fn a_rack_in_maintenance_gets_its_replica() {
     assert_eq!(cluster.replica_sets("three"), [[1, 4, 5], [2, 4, 5], [3, 4, 5]]);
     cluster.harness.create_one(topic("two", 6, 2));
     assert_eq!(cluster.replica_sets("two"), [[1, 4], [2, 4], [3, 4]], "a running broker comes first");
+
+    cluster.fence(&[4]);
+    cluster.harness.alter(BROKER, "", &[("min.insync.replicas", 0, Some("2"))]);
+    cluster.harness.create_one(topic("writable", 1, 3));
+    cluster.harness.alter(TOPIC, "writable", &[("min.insync.replicas", 0, Some("3"))]);
+    cluster.grow_topic("writable", 2);
+    let partitions = &cluster.harness.image().topic("writable").unwrap().partitions;
+    let isr_sizes = Vec::from_iter(partitions.values().map(|state| state.isr.len()));
+    assert_eq!(isr_sizes, [2, 3], "absent racks get only the replicas that writes do not need");
 }
 
 #[test]
