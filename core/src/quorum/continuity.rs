@@ -17,9 +17,13 @@ use super::voters::ReplicaKey;
 use crate::guard;
 use crate::ids::{BrokerId, LeaderEpoch, Offset};
 use crate::machine::Outbox;
-use crate::time::Now;
+use crate::time::{Instant, Now};
 use serde::{Deserialize, Serialize};
 use std::fmt;
+use std::time::Duration;
+
+/// How long a leader reports a conflict after the last fetch that showed it. The other replica probes more often.
+const CONFLICT_REPORT_TIME: Duration = Duration::from_secs(30);
 
 /// The history of the replica that sends a fetch. Later releases may append fields.
 #[derive(Debug, Serialize, Deserialize)]
@@ -94,6 +98,12 @@ impl Quorum {
     /// Returns the reason why this replica follows no leader, if the last leader lacked its history.
     pub const fn history_conflict(&self) -> Option<HistoryConflict> {
         self.history_conflict
+    }
+
+    /// Returns a node that has recently shown this replica, as its leader, a history that the local log lacks.
+    pub fn node_with_missing_history(&self, now: Instant) -> Option<BrokerId> {
+        let (node, fetched_at) = self.last_unserved_history?;
+        (now.since(fetched_at) < CONFLICT_REPORT_TIME).then_some(node)
     }
 
     /// Returns the leader of the current epoch once it has accepted this replica's history. A node registers

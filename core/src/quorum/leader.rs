@@ -255,6 +255,7 @@ impl Quorum {
             return self.send_fetch_reply(from, request, FetchOutcome::NotLeader, out);
         }
         if !self.can_serve_history(payload) {
+            self.last_unserved_history = Some((from.id, now.mono));
             out.push(QuorumEffect::Log(QuorumEvent::HistoryMissing(from.id)));
             return self.send_fetch_reply(from, request, FetchOutcome::HistoryMissing, out);
         }

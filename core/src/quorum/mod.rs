@@ -153,6 +153,8 @@ pub struct Quorum {
     /// The last leader that accepted this replica's history.
     verified: Option<EpochLeader>,
     history_conflict: Option<HistoryConflict>,
+    /// The last replica whose history this replica lacked as the leader, and the time of that fetch.
+    last_unserved_history: Option<(BrokerId, Instant)>,
     /// The random number that this process writes into the first batch of its terms.
     term_nonce: u64,
     /// The correlation id of the latest fetch request. The ids start at a random number, so that replies to an
@@ -222,6 +224,7 @@ impl Quorum {
             previously_committed: start,
             verified: None,
             history_conflict: None,
+            last_unserved_history: None,
             term_nonce: crate::random::mix(seed),
             last_correlation: planted!(QuorumFetchReplyOfThisLife, 0, initial_request_id(seed)),
             deferred_sends: Vec::new(),

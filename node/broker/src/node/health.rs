@@ -19,6 +19,7 @@ impl Node {
     pub fn health_findings(&self) -> Vec<NodeFinding> {
         let mut findings = self.peer_findings();
         findings.extend(self.history_finding());
+        findings.extend(self.missing_history_finding());
         findings.extend(self.stray_logs_finding());
         findings.extend(self.lost_records_finding());
         findings
@@ -38,6 +39,18 @@ impl Node {
         let problem = self.controller().history_conflict()?.problem();
         let remedy = format!("{}.", HistoryConflict::REMEDY);
         Some(NodeFinding::new(self.id(), FindingKind::HistoryRefused, problem, remedy))
+    }
+
+    /// Reports the conflict on the controller's side too, because its cluster may not list the other node at all.
+    fn missing_history_finding(&self) -> Option<NodeFinding> {
+        let now = self.shell().control_clock().mono();
+        let node = self.controller().inspect(|quorum, _| quorum.node_with_missing_history(now))??;
+        let problem = format!(
+            "it has committed metadata that controller {} lacks, so the controllers were wiped or rolled back",
+            self.id()
+        );
+        let remedy = format!("{}.", HistoryConflict::REMEDY);
+        Some(NodeFinding::new(node, FindingKind::HistoryRefused, problem, remedy))
     }
 
     fn stray_logs_finding(&self) -> Option<NodeFinding> {

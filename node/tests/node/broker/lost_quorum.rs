@@ -339,6 +339,23 @@ fn a_leader_that_restarts_below_the_minimum_isr_serves_its_committed_records() {
 }
 
 #[test]
+fn wiped_voters_report_the_broker_that_has_the_lost_metadata() {
+    let cluster = Three::new();
+    let voters = cluster.start([1, 2, 3]);
+    let controller = format!("1@{}", cluster.peers[0]);
+    let _four = Serve::at(&cluster.dir(4))
+        .args(["--node-id", "4", "--peer-listen", "127.0.0.1:0", "--initial-controllers", &controller])
+        .start();
+    voters.into_iter().for_each(Broker::kill);
+    (1..=3).for_each(|id| fs::remove_dir_all(cluster.dir(id)).expect("the directory exists"));
+    let voters = cluster.start([1, 2, 3]);
+    // If node 4 connects only after the new cluster has drawn its id, the handshake already shows the conflict.
+    until(&voters[0], &["cluster", "nodes", "--json"], |output| {
+        output.contains("history_refused") || output.contains("calls it from node 4")
+    });
+}
+
+#[test]
 fn replace_waits_until_the_new_disk_has_its_replicas() {
     let cluster = Three::new();
     let [one, two, _three] = cluster.start([1, 2, 3]);
