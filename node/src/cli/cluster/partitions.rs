@@ -86,7 +86,17 @@ pub(super) fn run(args: &UnderReplicatedArgs, output: Output) -> Result<(), CliE
 }
 
 async fn until_whole(client: &Client, at_most: Duration) -> bool {
+    let started_at = Instant::now();
     let left = || async {
+        // A node that has just failed counts as in sync for two more seconds, so wait for a new sign of life.
+        let waited = started_at.elapsed();
+        if let Ok(quorum) = quorum::ask_soon(client).await
+            && let Some(node) = quorum.unconfirmed_node(waited)
+        {
+            return Ok(vec![format!(
+                "node {node} has not contacted the controller since this command started"
+            )]);
+        }
         Ok(match verdict(client, state::look(client).await?).await? {
             Verdict::Known(lacking) => lacking.iter().map(Partition::lack).collect(),
             Verdict::Unknown(why) => vec![why],

@@ -151,6 +151,18 @@ impl Quorum {
         disks.peek().is_some() && disks.all(|member| member.health == Health::Silent)
     }
 
+    /// Returns a node that has not fetched from the leader within `time`, but does not count as silent yet.
+    pub(super) fn unconfirmed_node(&self, time: Duration) -> Option<i32> {
+        let is_unconfirmed = |member: &&Member| {
+            member.health != Health::Silent && member.silent_ms.is_some() && !member.was_heard_within(time)
+        };
+        self.members
+            .iter()
+            .filter(|member| member.role != Role::Leader)
+            .find(is_unconfirmed)
+            .map(|member| member.id)
+    }
+
     /// The disk with which a node follows the quorum without a vote. Disks that it had before may still be told of.
     pub(super) fn observer(&self, id: i32) -> Option<&Member> {
         let disks = self.members.iter().filter(|member| member.id == id && member.role == Role::Observer);

@@ -356,6 +356,16 @@ fn wiped_voters_report_the_broker_that_has_the_lost_metadata() {
 }
 
 #[test]
+fn the_wait_for_replicas_notices_a_node_that_has_just_failed() {
+    let cluster = Three::new();
+    let [one, two, three] = cluster.start([1, 2, 3]);
+    in_sync(&[&one, &two, &three]);
+    three.kill();
+    let outcome = super::quorum::cli(&one, &["cluster", "under-replicated", "--wait", "4"]);
+    assert!(outcome.is_err(), "{outcome:?}");
+}
+
+#[test]
 fn replace_waits_until_the_new_disk_has_its_replicas() {
     let cluster = Three::new();
     let [one, two, _three] = cluster.start([1, 2, 3]);
