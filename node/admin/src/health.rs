@@ -153,7 +153,7 @@ pub(crate) fn sync(stage: &Stage) -> Result<(), String> {
     match (leaderless, incomplete, node.partition_table().counts().1) {
         (0, 0, 0) => missing_vote(node).map_or(Ok(()), Err),
         (_, _, failed) => Err(format!(
-            "restart no broker now: of {all} partitions with a replica here {leaderless} have no leader, {incomplete} \
+            "restart no broker now: of this node's partitions ({all}), {leaderless} have no leader, {incomplete} \
              are under-replicated, and the logs of {failed} are offline here"
         )),
     }

@@ -108,8 +108,9 @@ pub(super) fn run_drain(args: &DrainArgs, output: Output) -> Result<(), CliError
     match drained.leads {
         0 => Ok(()),
         left => Err(CliError::new(format!(
-            "node {node} still leads {}: there is no other replica in sync, or none at all; \
-             `highwater topic describe` shows which",
+            "node {node} still leads {}: no other replica is both in sync and not drained; \
+             `highwater topic describe` and `highwater cluster nodes` show the cause. The node stays drained until \
+             `highwater cluster undrain {node}`; if you stop it, those partitions may go offline",
             count(left as u64, "partition", "partitions")
         ))),
     }

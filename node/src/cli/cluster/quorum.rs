@@ -88,7 +88,7 @@ enum Health {
     Silent,
 }
 
-const NOT_TOLD: &str = "the quorum does not tell of itself";
+const NOT_TOLD: &str = "the quorum cannot be described";
 
 /// How long a controller may take to tell of the quorum.
 const ANSWER_MAX: Duration = Duration::from_secs(3);
