@@ -354,6 +354,12 @@ impl PartitionState {
         self.replicas.iter().copied().filter(|replica| !self.removing.contains(replica)).collect()
     }
 
+    /// Whether a leader's replication throttle may delay `follower`. It never delays a member of the ISR (KIP-73).
+    /// During a reassignment it delays only the new replicas, because writes may depend on a restarted old one.
+    pub fn can_throttle(&self, follower: BrokerId) -> bool {
+        !self.isr.contains(&follower) && (self.adding.is_empty() || self.adding.contains(&follower))
+    }
+
     /// Whether any replica is outside the ISR, including replicas that a reassignment is still adding.
     pub fn is_under_replicated(&self) -> bool {
         self.isr.len() < self.replicas.len()

@@ -305,7 +305,13 @@ impl ReplicaSessionHost for LocalSessionHost<'_> {
             |replica: Arc<Partition>| throttle::is_leader_listed(self.view, &replica.config(), partition);
         self.is_throttled =
             leader_throttle.is_limited() && self.view.partition_table().get(partition).is_some_and(is_listed);
-        if !self.is_throttled || throttle::is_in_sync(self.view, partition, self.session.follower) {
+        let is_exempt = || {
+            self.view
+                .image()
+                .partition(partition)
+                .is_some_and(|state| !state.can_throttle(self.session.follower))
+        };
+        if !self.is_throttled || is_exempt() {
             return None;
         }
         leader_throttle.admit(self.replication.clock.mono(), self.throttled_bytes).err()

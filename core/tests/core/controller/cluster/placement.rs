@@ -104,6 +104,18 @@ fn a_broker_that_is_being_decommissioned_gets_no_replica() {
 }
 
 #[test]
+fn the_throttle_of_a_move_spares_a_lagging_original_replica() {
+    let mut cluster = ClusterHarness::with_topic();
+    cluster.fence(&[3]);
+    assert!(
+        cluster.state().can_throttle(BrokerId(3)),
+        "without a move, the throttle is meant for this replica"
+    );
+    assert_eq!(cluster.reassign(Some(&[1, 3, 4])), ErrorCode::None);
+    assert_eq!([2, 3, 4].map(|id| cluster.state().can_throttle(BrokerId(id))), [false, false, true]);
+}
+
+#[test]
 fn partitions_added_during_a_move_get_the_target_replication_factor() {
     let mut cluster = ClusterHarness::with_topic();
     assert_eq!(cluster.reassign(Some(&[1, 2, 4])), ErrorCode::None);
