@@ -22,11 +22,7 @@ const AUTO_REPLICATION_FACTOR_MAX: usize = 3;
 
 /// Returns the brokers that may receive new replicas: all registered brokers except those that are leaving.
 pub(crate) fn placement_brokers(image: &MetadataImage) -> Vec<BrokerId> {
-    // At older metadata levels, `highwater cluster decommission` can mark a broker only as drained.
-    let leaving = match image.supports_redundancy() {
-        true => image.membership().decommissioning.clone(),
-        false => drained_brokers(image),
-    };
+    let leaving = &image.membership().decommissioning;
     // A broker that has become a dedicated controller keeps its fenced registration.
     let stays = |id: &BrokerId| !leaving.contains(id) && image.dedicated_controller(*id).is_none();
     image.brokers().map(|(id, _)| id).filter(stays).collect()

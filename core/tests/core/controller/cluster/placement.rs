@@ -58,6 +58,16 @@ fn a_drained_broker_gets_needed_replicas_but_leads_none() {
 }
 
 #[test]
+fn a_drained_broker_also_counts_during_an_upgrade() {
+    let mut cluster = ClusterHarness::new(3, &[]);
+    let records = vec![Record::Feature { name: FORMAT_FEATURE.to_owned(), level: 7 }];
+    cluster.harness.commit(Plan { records, response: () });
+    cluster.drain_broker(2);
+    cluster.harness.create_one(topic("default", 1, -1));
+    assert_eq!(cluster.replica_sets("default"), [[1, 2, 3]]);
+}
+
+#[test]
 fn a_rack_in_maintenance_gets_its_replica() {
     let mut cluster = ClusterHarness::new(0, &[]);
     for (id, rack) in (1..).zip(["a", "a", "a", "b", "c"]) {
