@@ -11,6 +11,7 @@ use crate::ids::{BrokerEpoch, BrokerId, TopicPartition};
 use crate::replica::LogSummary;
 use crate::sorted::SortedSet;
 use serde::{Deserialize, Serialize};
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 /// The feature that a broker announces if its data directory was not closed cleanly. A copy of a running node's
@@ -25,6 +26,17 @@ pub struct ElectionEvidence {
     pub unverified: Vec<BrokerId>,
     /// The latest report of each replica since the partition lost its leader.
     pub logs: Vec<ReportedLog>,
+    /// The last eligible replica, if its broker has changed its data directory and no replica has led since.
+    pub absent_copy: Option<AbsentCopy>,
+}
+
+/// Identifies a data directory that has all committed records of a partition, but is not in use.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AbsentCopy {
+    pub broker: BrokerId,
+    pub directory_id: [u8; 16],
+    /// The registrations that the last process on that directory may have persisted.
+    pub broker_epochs: RangeInclusive<BrokerEpoch>,
 }
 
 /// A report on a log, with the broker registration that sent it.
@@ -116,6 +128,8 @@ impl MetadataImage {
         evidence.logs.retain(|log| {
             log.report.leader_epoch == state.leader_epoch && state.replicas.contains(&log.broker)
         });
+        let has_complete_replica = state.leader.is_some() || !state.elr.is_empty();
+        evidence.absent_copy.take_if(|copy| has_complete_replica || !state.replicas.contains(&copy.broker));
         if evidence == ElectionEvidence::default() {
             self.evidence.remove(&partition);
         } else {

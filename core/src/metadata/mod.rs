@@ -48,7 +48,7 @@ pub use describe::{
     describe_metadata, describe_partitions_page, list_config_resources,
 };
 pub use disks::DiskFault;
-pub use evidence::{ElectionEvidence, ReportedLog, UNCLEAN_START};
+pub use evidence::{AbsentCopy, ElectionEvidence, ReportedLog, UNCLEAN_START};
 pub use features::{
     FORMAT_FEATURE, FORMAT_MIRRORS, FORMAT_NEWEST, FORMAT_REDUNDANCY, FORMAT_REPLICA_HEALTH, FORMAT_SCHEMAS,
     FORMAT_SECURITY, FORMAT_TIERING,

@@ -5,6 +5,7 @@
 //! ([`super::liveness`]). The partitions that it may still lead depend on how the previous incarnation ended:
 //! see [`BrokerDataLoss`].
 
+use super::absent_copies::plan_directory_change;
 use super::changes::{BrokerAvailability, DRAINED_SETTING};
 use super::election::BrokerDataLoss;
 use super::log_ends::mark_unverified;
@@ -165,11 +166,32 @@ impl Controller {
                 }
             },
         ));
-        let is_unclean_start = registration.request.features.iter().any(|range| range.name == UNCLEAN_START);
-        if (is_unclean_start || data_loss.is_some()) && self.latest.supports_redundancy() {
-            records.extend(mark_unverified(&self.latest.replayed(&records), id));
+        if self.latest.supports_redundancy() {
+            self.add_election_evidence(registration, data_loss, &mut records);
         }
         Plan { records, response: Ok(epoch) }
+    }
+
+    /// Extends the `records` of a new incarnation's registration by what it shows about the broker's logs.
+    fn add_election_evidence(
+        &self,
+        registration: &BrokerRegistrationAttempt,
+        data_loss: Option<BrokerDataLoss>,
+        records: &mut Vec<Record>,
+    ) {
+        let BrokerRegistrationAttempt { id, request, .. } = registration;
+        if data_loss.is_some_and(|data_loss| data_loss.is_total) {
+            records.extend(plan_directory_change(
+                &self.latest,
+                &self.latest.replayed(records.iter()),
+                *id,
+                request,
+            ));
+        }
+        let is_unclean_start = request.features.iter().any(|range| range.name == UNCLEAN_START);
+        if is_unclean_start || data_loss.is_some() {
+            records.extend(mark_unverified(&self.latest.replayed(records.iter()), *id));
+        }
     }
 
     /// Whether `registration` may be a delayed request from an earlier process of the broker. Accepting such a

@@ -12,6 +12,7 @@
 //! If this node stops being the active controller before the commit, [`Controller::discard_pending`] drops the
 //! records.
 
+mod absent_copies;
 mod acls;
 mod adoption;
 mod brokers;

@@ -140,6 +140,30 @@ fn the_unclean_setting_does_not_elect_the_unfinished_target_of_a_move() {
 }
 
 #[test]
+fn a_disk_that_returns_leads_only_if_it_is_complete_and_no_other_disk_has_led() {
+    for (shutdown, has_other_led, leader) in [
+        (PreviousShutdown::Clean, false, Some(1)),
+        (PreviousShutdown::Unclean, false, None),
+        (PreviousShutdown::Clean, true, None),
+    ] {
+        let mut cluster = ClusterHarness::new(2, &[]);
+        cluster.harness.create_one(assigned("t", &[(0, &[1])]));
+        let original_disk = cluster.registration(1, 3, shutdown);
+        cluster.register(1, 2, PreviousShutdown::Wiped, false).unwrap();
+        cluster.return_with(1, log(&[], 0));
+        assert_eq!(cluster.leader(), None);
+        if has_other_led {
+            assert_eq!(cluster.elect(UNCLEAN), ErrorCode::None);
+        }
+        let plan =
+            cluster.harness.controller.plan_register_broker(cluster.harness.context(), &original_disk, false);
+        cluster.harness.commit(plan).unwrap();
+        cluster.send_heartbeat(1).unwrap();
+        assert_eq!(cluster.leader(), leader, "{shutdown:?}, {has_other_led}");
+    }
+}
+
+#[test]
 fn only_an_operator_elects_the_empty_target_of_a_move_which_then_completes() {
     let mut cluster = ClusterHarness::new(2, &[]);
     cluster.harness.create_one(assigned("t", &[(0, &[1])]));
@@ -276,7 +300,10 @@ fn the_encodings_of_reports_and_evidence_are_pinned() {
     assert_eq!(request.encode(), [&[9; 16][..], &[3, 8, 14, 1], &report_bytes].concat());
 
     let logs = vec![ReportedLog { broker: BrokerId(3), broker_epoch, report }];
-    let evidence = ElectionEvidence { unverified: vec![BrokerId(1)], logs };
+    let evidence = ElectionEvidence { unverified: vec![BrokerId(1)], logs, absent_copy: None };
     let record = Record::ElectionEvidence { partition: PARTITION, evidence };
-    assert_eq!(record.encode(), [&[1, 22][..], &TOPIC_ID.0, &[0, 1, 2, 1, 6, 14], &report_bytes].concat());
+    assert_eq!(
+        record.encode(),
+        [&[1, 22][..], &TOPIC_ID.0, &[0, 1, 2, 1, 6, 14], &report_bytes, &[0]].concat()
+    );
 }

@@ -366,6 +366,22 @@ fn the_wait_for_replicas_notices_a_node_that_has_just_failed() {
 }
 
 #[test]
+fn the_only_replica_leads_again_after_a_start_without_its_disk() {
+    let cluster = Three::new();
+    let [one, _two, three] = cluster.start([1, 2, 3]);
+    done(&one, &["topic", "create", "alone", "--partitions", "1"]);
+    done(&one, &["cluster", "reassign", "alone", "--to", "3", "--replication-factor", "1"]);
+    write(&one, "alone", "kept");
+    three.stop_cleanly();
+    let unmounted = cluster.root.path().join("unmounted");
+    fs::rename(cluster.dir(3), &unmounted).expect("the directory exists");
+    cluster.serve(3).start().stop_cleanly();
+    fs::remove_dir_all(cluster.dir(3)).expect("the node has created a directory");
+    fs::rename(&unmounted, cluster.dir(3)).expect("the directory exists");
+    has_records(&cluster.serve(3).start(), "alone", "kept\n");
+}
+
+#[test]
 fn replace_waits_until_the_new_disk_has_its_replicas() {
     let cluster = Three::new();
     let [one, two, _three] = cluster.start([1, 2, 3]);
