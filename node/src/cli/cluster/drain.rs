@@ -13,7 +13,7 @@ use highwater_cli_common::output::{count, note};
 use highwater_client::ClientError;
 use highwater_core::ids::BrokerId;
 use highwater_core::sorted::SortedSet;
-use highwater_core::voters::{IsVoteMoving, MembershipAction, VOTERS_MIN};
+use highwater_core::voters::{IsVoteMoving, MembershipAction};
 use highwater_protocol::messages::UnregisterBrokerRequest;
 use highwater_report::CliError;
 use highwater_report::client::Client;
@@ -300,12 +300,7 @@ async fn await_handover(client: &Client, node: i32) -> Result<(), CliError> {
 async fn report_voters(client: &Client) -> Result<(), CliError> {
     let voters = voter_ids(&quorum::describe(client).await?);
     note(format!("the voters are now {}", super::partitions::ids(&voters)));
-    if voters.len() < VOTERS_MIN {
-        note(
-            "with fewer than three voters, the quorum stops if any voter fails. Add a node, or run `highwater \
-             cluster add-voter NODE` for one that has no vote",
-        );
-    }
+    voters::warn_if_too_few(&voters);
     Ok(())
 }
 

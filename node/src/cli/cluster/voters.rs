@@ -15,7 +15,7 @@ use highwater_client::ClientError;
 use highwater_core::cluster_control::ControlOperation;
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::voting::REPLACING_SETTING;
-use highwater_core::voters::{AlterMembership, DISCOVERY_TIME, MembershipAction};
+use highwater_core::voters::{AlterMembership, DISCOVERY_TIME, MembershipAction, VOTERS_MIN};
 use highwater_protocol::messages::{AddRaftVoterRequest, Listener, RemoveRaftVoterRequest};
 use highwater_protocol::{ErrorCode, Request, Uuid};
 use highwater_report::CliError;
@@ -140,7 +140,17 @@ pub(super) fn run_remove(args: &RemoveVoterArgs, output: Output) -> Result<(), C
         take_vote(&client, node).await?;
         voters(&client).await
     })?;
+    warn_if_too_few(&voters.voters);
     output.print(&voters, human)
+}
+
+pub(super) fn warn_if_too_few(voters: &[i32]) {
+    if voters.len() < VOTERS_MIN {
+        note(
+            "with fewer than three voters, the quorum stops if any voter fails. Add a node, or run `highwater \
+             cluster add-voter NODE` for one that has no vote",
+        );
+    }
 }
 
 /// Gives the vote of a lost disk to the new one of the same node.
