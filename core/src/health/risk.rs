@@ -69,10 +69,13 @@ pub enum Cause {
 impl Cause {
     fn remedy(&self) -> String {
         match self {
-            Self::ReplicasUnavailable => "Start or repair the nodes whose replicas are not in sync; \
-                 `highwater cluster under-replicated` lists them. If a partition still has no leader, `highwater cluster \
+            Self::ReplicasUnavailable => {
+                "`highwater cluster under-replicated` lists the replicas that are not in sync, \
+                 and any move or throttle that delays them. Start or repair the nodes of the others. \
+                 If a partition has no leader, `highwater cluster \
                  elect --all --unclean` shows what its replicas contain."
-                .to_owned(),
+                    .to_owned()
+            }
             Self::TooFewReplicas => "Give each topic more replicas than its min.insync.replicas, with \
                  `highwater cluster reassign TOPIC --replication-factor N`."
                 .to_owned(),

@@ -2,18 +2,24 @@
 
 use super::internal::{self, REMEDY, Short};
 use super::state::{self, Look, Partition, until_none_left};
-use super::{disks, hidden, quorum, reassign};
+use super::{disks, hidden, moving, quorum, reassign, throttle};
 use clap::Args;
 use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::{align_right, count, note, table, text};
+use highwater_cli_common::waiting::format_name_list;
 use highwater_client::ClientError;
+use highwater_core::metadata::METADATA_TOPIC;
 use highwater_protocol::ErrorCode;
 use highwater_report::CliError;
 use highwater_report::client::Client;
 use highwater_report::error::error_text;
 use serde::Serialize;
 use std::time::{Duration, Instant};
+use tokio::time::timeout;
+
+/// The time limit of the queries that only explain a result.
+const HINT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Flags of `highwater cluster under-replicated`.
 #[derive(Debug, Args)]
@@ -65,6 +71,7 @@ pub(super) fn run(args: &UnderReplicatedArgs, output: Output) -> Result<(), CliE
         if let Err(ClientError::Kafka(ErrorCode::ClusterAuthorizationFailed, _)) = quorum::ask_soon(&client).await {
             note("this covers only the topics that you may describe: the others and the voters need `describe` on the cluster");
         }
+        note_moves_and_throttles(&client, &lacking).await;
         let below_target = match below_target(&client).await {
             Err(error) if is_whole => {
                 note(error.context("whether internal topics have enough replicas is unknown"));
@@ -82,6 +89,31 @@ pub(super) fn run(args: &UnderReplicatedArgs, output: Output) -> Result<(), CliE
             Err(CliError::new(format!("{many} still not whole")))
         }
         _ => Ok(()),
+    }
+}
+
+/// Explains why replicas of `partitions` may lag although their nodes are healthy. These notes are only hints, so
+/// a failed query omits them.
+pub(super) async fn note_moves_and_throttles(client: &Client, partitions: &[Partition]) {
+    let topic_partitions = partitions.iter().filter(|partition| partition.topic != METADATA_TOPIC);
+    let ids = Vec::from_iter(topic_partitions.map(Partition::place));
+    if ids.is_empty() {
+        return;
+    }
+    let (moves, throttled) = tokio::join!(
+        timeout(HINT_TIMEOUT, moving::under_way(client)),
+        timeout(HINT_TIMEOUT, throttle::listed(client, ids))
+    );
+    if matches!(moves, Ok(Ok(moves)) if !moves.is_empty()) {
+        note(
+            "the targets of moves count as out of sync: `highwater cluster reassign --list` shows the moves",
+        );
+    }
+    if let Ok(Ok(throttled)) = throttled
+        && !throttled.is_empty()
+    {
+        let names = format_name_list(&Vec::from_iter(throttled.iter().map(ToString::to_string)));
+        note(format!("a throttle is set for {names}: `highwater cluster reassign --unthrottle` removes it"));
     }
 }
 

@@ -174,6 +174,14 @@ pub(super) async fn lift_now(client: &Client, partitions: &[Place], is_whole: bo
     apply(NOT_LIFTED, client, changes).await
 }
 
+/// Returns those of `partitions` that a list of throttled replicas names.
+pub(super) async fn listed(client: &Client, mut partitions: Vec<Place>) -> Result<Vec<Place>, CliError> {
+    let topics = partitions.iter().map(|partition| partition.topic.as_str()).collect();
+    let lists = read(client, "the throttles are unknown", &topics, &[]).await?;
+    partitions.retain(|id| lists.get(&id.topic).is_some_and(|lists| lists.names(id.partition.0)));
+    Ok(partitions)
+}
+
 /// The brokers whose rates hold for some of these moves.
 fn needed_by(moves: &[Moving], lists: &SortedMap<String, Lists>) -> SortedSet<i32> {
     let is_throttled =

@@ -170,7 +170,10 @@ async fn replace(client: &Client, args: &ReplaceArgs) -> Result<Replaced, CliErr
     until_let_in(client, node, Duration::from_secs(args.wait)).await?;
     let had_vote = move_vote(client, node).await?;
     let is_offline = |partition: &Partition| partition.leader.is_none() && partition.replicas.contains(&node);
-    if state::partitions(client).await?.iter().any(is_offline) {
+    let mut incomplete = state::partitions(client).await?;
+    incomplete.retain(|partition| is_offline(partition) || partition.missing().contains(&node));
+    super::partitions::note_moves_and_throttles(client, &incomplete).await;
+    if incomplete.iter().any(is_offline) {
         note(
             "a partition without a leader cannot be copied. Start the nodes of its other replicas; if it has none, \
              `highwater cluster elect --all --unclean` shows what can be done",

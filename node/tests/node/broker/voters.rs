@@ -67,10 +67,15 @@ fn a_partition_with_one_replica_accepts_writes_while_it_moves() {
     done(&one, &["topic", "create", "solo", "--partitions", "1"]);
     // The target is down, so the move cannot complete.
     join(node(dir.path(), "2"), &one).stop_cleanly();
-    done(&one, &["cluster", "reassign", "solo", "--to", "2", "--no-wait"]);
+    done(&one, &["cluster", "reassign", "solo", "--to", "2", "--no-wait", "--throttle", "1000"]);
     until(&one, &["cluster", "under-replicated"], |output| output.contains("solo"));
     write(&one, "solo", "during the move");
     has_records(&one, "solo", "during the move\n");
+    let refusal = cli(&one, &["cluster", "under-replicated", "--wait", "0"]).unwrap_err();
+    assert!(
+        refusal.contains("reassign --list") && refusal.contains("a throttle is set for solo-0"),
+        "{refusal}"
+    );
 }
 
 #[test]
