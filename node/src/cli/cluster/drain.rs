@@ -278,7 +278,7 @@ fn has_vote(quorum: Option<&Quorum>, node: i32) -> bool {
 }
 
 fn follows_quorum(quorum: Option<&Quorum>, node: i32) -> bool {
-    quorum.is_some_and(|quorum| quorum.role(node).is_some() && !quorum.is_silent(node))
+    quorum.is_some_and(|quorum| quorum.is_followed_by(node))
 }
 
 /// Waits while the controller hands the node's vote over. The node still votes afterwards if it has no successor.

@@ -151,6 +151,11 @@ impl Quorum {
         disks.peek().is_some() && disks.all(|member| member.health == Health::Silent)
     }
 
+    /// Whether node `id` has recently fetched the metadata.
+    pub(super) fn is_followed_by(&self, id: i32) -> bool {
+        self.role(id).is_some() && !self.is_silent(id)
+    }
+
     /// Returns a node that has not fetched from the leader within `time`, but does not count as silent yet.
     pub(super) fn unconfirmed_node(&self, time: Duration) -> Option<i32> {
         let is_unconfirmed = |member: &&Member| {

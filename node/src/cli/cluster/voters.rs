@@ -197,7 +197,7 @@ async fn replace(client: &Client, args: &ReplaceArgs) -> Result<Replaced, CliErr
 /// Only from then on does the broker answer clients.
 async fn until_let_in(client: &Client, node: i32, wait: Duration) -> Result<(), CliError> {
     if !state::partitions(client).await?.iter().any(|partition| partition.replicas.contains(&node)) {
-        return Ok(());
+        return await_quorum_contact(client, node, wait.min(NEW_DISK_MAX)).await;
     }
     let (begun, mut rarely) = (Instant::now(), Rarely::new());
     while state::setting_soon(client, node, "node.id").await.is_none() {
@@ -216,6 +216,18 @@ async fn until_let_in(client: &Client, node: i32, wait: Duration) -> Result<(), 
         sleep(LOOK_INTERVAL).await;
         // The new process may listen elsewhere. If nobody tells now, somebody will at a later look.
         let _ = client.refresh(Some(&[])).await;
+    }
+    Ok(())
+}
+
+/// Waits until `node` fetches the metadata, which is the only sign of life of a node without replicas.
+async fn await_quorum_contact(client: &Client, node: i32, wait: Duration) -> Result<(), CliError> {
+    let deadline = Instant::now() + wait;
+    while !quorum::describe(client).await?.is_followed_by(node) {
+        if Instant::now() >= deadline {
+            return Err(no_observer(node));
+        }
+        sleep(LOOK_INTERVAL).await;
     }
     Ok(())
 }

@@ -79,6 +79,12 @@ fn a_partition_with_one_replica_accepts_writes_while_it_moves() {
 }
 
 #[test]
+fn replace_fails_for_a_node_that_does_not_run() {
+    let refusal = cli(&Serve::ephemeral().start(), &["cluster", "replace", "9", "--wait", "0"]).unwrap_err();
+    assert!(refusal.contains("is it started"), "{refusal}");
+}
+
+#[test]
 fn a_dedicated_controller_hands_its_vote_to_another() {
     let dir = tempfile::tempdir().expect("a directory");
     let controller = |id| node(dir.path(), id).listen("").set("process.roles=controller");
