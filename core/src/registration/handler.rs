@@ -154,6 +154,14 @@ impl ReceivedBrokerRequest {
         sessions.is_alive(now, self.from)
     }
 
+    /// Records a registration request in `sessions`, and returns whether it must wait. The host then plans nothing
+    /// and replies `NotController`, after which the brokers of all releases retry soon.
+    pub fn should_defer(&self, sessions: &mut BrokerSessions) -> bool {
+        let BrokerRequestBody::Register(details) = &self.request.body else { return false };
+        // A broker that may have lost writes does not stay eligible, so it gains nothing from the wait.
+        sessions.should_defer_registration(self.from) && details.clean_shutdown_epoch.is_some()
+    }
+
     /// Decides which metadata records to append for the broker's request, and the provisional reply. `is_alive`
     /// is whether the broker has a live session, as returned by [`ReceivedBrokerRequest::record_heartbeat`].
     pub fn plan(

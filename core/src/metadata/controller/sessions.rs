@@ -9,7 +9,7 @@
 use crate::ids::{BrokerEpoch, BrokerId, Offset};
 use crate::metadata::image::MetadataImage;
 use crate::metadata::records::BrokerState;
-use crate::sorted::SortedMap;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Instant;
 use std::time::Duration;
 
@@ -77,6 +77,9 @@ pub struct BrokerSessions {
     /// For each broker, the epoch of its newest known registration. A newer registration clears the connection
     /// failures recorded in `refused_since` and `reset_at`.
     epochs: SortedMap<BrokerId, BrokerEpoch>,
+    /// The brokers whose sessions this controller has started at its activation, and that have since sent neither
+    /// a heartbeat nor a registration. An expiry also removes a broker.
+    unconfirmed: SortedSet<BrokerId>,
 }
 
 impl BrokerSessions {
@@ -131,6 +134,17 @@ impl BrokerSessions {
             };
             self.brokers.insert(id, session);
         }
+        self.unconfirmed = self.brokers.keys().copied().collect();
+    }
+
+    /// Records that a new process of broker `id` runs. Returns whether its registration must wait until the other
+    /// brokers have made contact or are fenced, which takes at most one session timeout.
+    ///
+    /// A registration removes the broker from its ISRs. After all brokers were killed, a broker that never returns
+    /// would so become the only eligible replica. Brokers that are fenced together all stay eligible.
+    pub(crate) fn should_defer_registration(&mut self, id: BrokerId) -> bool {
+        self.unconfirmed.remove(&id);
+        self.brokers.contains_key(&id) && !self.unconfirmed.is_empty()
     }
 
     /// Drops all sessions, when this node stops being the active controller.
@@ -153,6 +167,7 @@ impl BrokerSessions {
         if !self.is_active {
             return;
         }
+        self.unconfirmed.remove(&id);
         let session = self.brokers.entry(id).or_insert(BrokerSession {
             epoch,
             last_heartbeat: now,
@@ -253,6 +268,7 @@ impl BrokerSessions {
         let mut expired = Vec::new();
         for id in due {
             let Some(session) = self.brokers.remove(&id) else { continue };
+            self.unconfirmed.remove(&id);
             let (idle_time, is_refused) =
                 (now.since(session.last_heartbeat), self.refused_since.contains_key(&id));
             expired.push(ExpiredSession { id, idle_time, is_refused });
@@ -315,6 +331,22 @@ mod tests {
 
     fn expired(sessions: &mut BrokerSessions, ms: u64) -> Vec<i32> {
         sessions.take_expired(at(ms)).iter().map(|expired| expired.id.0).collect()
+    }
+
+    #[test]
+    fn a_registration_waits_until_each_other_broker_has_made_contact_or_has_expired() {
+        let (mut sessions, _) = active_sessions(&[1, 2, 3]);
+        assert!(!sessions.should_defer_registration(BrokerId(4)), "a fenced or new broker is in no ISR");
+        assert!(sessions.should_defer_registration(BrokerId(1)));
+        heartbeat(&mut sessions, 1100, 3);
+        assert!(!sessions.should_defer_registration(BrokerId(2)));
+        assert!(!sessions.should_defer_registration(BrokerId(1)));
+
+        let (mut sessions, _) = active_sessions(&[1, 2, 3]);
+        heartbeat(&mut sessions, 1100, 2);
+        assert!(sessions.should_defer_registration(BrokerId(1)));
+        assert_eq!(expired(&mut sessions, 2800), [1, 3]);
+        assert!(!sessions.should_defer_registration(BrokerId(2)));
     }
 
     #[test]

@@ -193,6 +193,13 @@ impl BrokerRegistrar {
     fn handle_request(&self, requester: ReceivedBrokerRequest) {
         let Some(image) = self.controller.committed_image() else { return };
         let now = self.shell.control_clock().mono();
+        if matches!(requester.request.body, BrokerRequestBody::Register(_)) {
+            // The request can overtake the notification that this node has become the active controller.
+            self.controller_changed();
+        }
+        if self.with_tracker(|tracker| requester.should_defer(tracker.sessions_mut())) == Some(true) {
+            return self.reply(&requester, Err(NotController));
+        }
         let is_alive = self
             .with_tracker(|tracker| requester.record_heartbeat(now, tracker.sessions_mut(), &image))
             .unwrap_or(false);

@@ -382,6 +382,18 @@ fn the_only_replica_leads_again_after_a_start_without_its_disk() {
 }
 
 #[test]
+fn two_of_three_killed_nodes_elect_a_leader_with_a_minimum_isr_of_one() {
+    let cluster = Three { flags: vec!["--set", "highwater.election.wait.ms=0"], ..Three::new() };
+    let [one, two, three] = cluster.start([1, 2, 3]);
+    done(&one, &["topic", "create", "orders", "--partitions", "1", "--config", "min.insync.replicas=1"]);
+    write(&one, "orders", "first");
+    in_sync(&[&one, &two, &three]);
+    [three, two, one].into_iter().for_each(Broker::kill);
+    let [one, _two] = cluster.start([1, 2]);
+    has_records(&one, "orders", "first\n");
+}
+
+#[test]
 fn replace_waits_until_the_new_disk_has_its_replicas() {
     let cluster = Three::new();
     let [one, two, _three] = cluster.start([1, 2, 3]);

@@ -227,6 +227,9 @@ impl SimBroker {
         request: BrokerRequest,
     ) {
         let requester = ReceivedBrokerRequest { from, request: Arc::new(request) };
+        if requester.should_defer(self.session_tracker.sessions_mut()) {
+            return self.reply_to_broker(env, meta, &requester, Err(NotController));
+        }
         let is_alive =
             requester.record_heartbeat(env.clock().mono, self.session_tracker.sessions_mut(), meta.image());
         match meta.plan(|controller, context| requester.plan(controller, context, is_alive)) {
