@@ -14,7 +14,7 @@
 use super::{MetadataImage, PartitionState, Record};
 use crate::cluster_control::{ControlOperation, ControlTarget};
 use crate::guard;
-use crate::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
+use crate::ids::{BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use crate::sorted::{SortedMap, SortedSet};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
@@ -33,6 +33,10 @@ const ELECTION_EPOCH_LEAD_MAX: i32 = 5_000;
 #[derive(Debug)]
 pub struct LogProvenance {
     broker: BrokerId,
+    directory_id: DirectoryId,
+    /// Whether the broker's latest registration so far has used another data directory, as with an unmounted disk.
+    /// Its membership in an ISR then says nothing about the local logs.
+    is_on_other_directory: bool,
     snapshot: MetadataImage,
     /// The latest state of each of those partitions that has changed since the snapshot.
     changed: SortedMap<TopicPartition, PartitionState>,
@@ -41,13 +45,25 @@ pub struct LogProvenance {
 }
 
 impl LogProvenance {
-    pub fn new(broker: BrokerId, snapshot: MetadataImage) -> Self {
-        Self { broker, snapshot, changed: SortedMap::new(), uncleanly_elected: SortedSet::new() }
+    pub fn new(broker: BrokerId, directory_id: DirectoryId, snapshot: MetadataImage) -> Self {
+        Self {
+            broker,
+            directory_id,
+            is_on_other_directory: false,
+            snapshot,
+            changed: SortedMap::new(),
+            uncleanly_elected: SortedSet::new(),
+        }
     }
 
     /// Adds the assignments of the next committed records.
     pub fn observe(&mut self, records: &[Record]) {
         for record in records {
+            if let Record::RegisterBroker { id, registration } = record
+                && *id == self.broker
+            {
+                self.is_on_other_directory = registration.directory_id != self.directory_id.0;
+            }
             if let Record::Partition { partition, state } | Record::PartitionChange { partition, state } =
                 record
                 && (state.replicas.contains(&self.broker) || self.was_assigned(*partition))
@@ -64,7 +80,7 @@ impl LogProvenance {
             let was_complete = |id: &BrokerId| before.isr.contains(id) || before.elr.contains(id);
             state.is_unclean_election(before) && !state.isr.iter().any(was_complete)
         });
-        if state.isr.contains(&self.broker) {
+        if state.isr.contains(&self.broker) && !self.is_on_other_directory {
             self.uncleanly_elected.remove(&partition);
         } else if is_unclean {
             self.uncleanly_elected.insert(partition);

@@ -128,7 +128,7 @@ fn open_with(setup: &ControllerSetup<'_>, vote: Option<VoteState>) -> Result<Con
         snapshots: SnapshotSchedule::new(setup.snapshots.clone(), bytes, now.mono),
         config: setup.config.clone(),
     };
-    let mut provenance = LogProvenance::new(setup.node_id, base.image.clone());
+    let mut provenance = LogProvenance::new(setup.node_id, data_dir.directory_id(), base.image.clone());
     let mut cell = QuorumCell::new(quorum, base.image);
     provenance.observe(&cell.recover(&files, known_committed)?);
     *data_dir.log_provenance() = Some(provenance);

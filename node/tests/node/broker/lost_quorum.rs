@@ -366,19 +366,26 @@ fn the_wait_for_replicas_notices_a_node_that_has_just_failed() {
 }
 
 #[test]
-fn the_only_replica_leads_again_after_a_start_without_its_disk() {
+fn the_only_replica_keeps_its_records_after_a_start_without_its_disk() {
     let cluster = Three::new();
     let [one, _two, three] = cluster.start([1, 2, 3]);
-    done(&one, &["topic", "create", "alone", "--partitions", "1"]);
-    done(&one, &["cluster", "reassign", "alone", "--to", "3", "--replication-factor", "1"]);
-    write(&one, "alone", "kept");
+    for topic in ["alone", "overruled"] {
+        done(&one, &["topic", "create", topic, "--partitions", "1"]);
+        done(&one, &["cluster", "reassign", topic, "--to", "3", "--replication-factor", "1"]);
+        write(&one, topic, "kept");
+    }
     three.stop_cleanly();
     let unmounted = cluster.root.path().join("unmounted");
     fs::rename(cluster.dir(3), &unmounted).expect("the directory exists");
-    cluster.serve(3).start().stop_cleanly();
+    let empty = cluster.serve(3).start();
+    until(&empty, &["cluster", "elect", "overruled", "--unclean", "--execute"], |_| true);
+    done(&one, &["cluster", "reassign", "overruled", "--to", "1"]);
+    empty.stop_cleanly();
     fs::remove_dir_all(cluster.dir(3)).expect("the node has created a directory");
     fs::rename(&unmounted, cluster.dir(3)).expect("the directory exists");
-    has_records(&cluster.serve(3).start(), "alone", "kept\n");
+    let three = cluster.serve(3).start();
+    has_records(&three, "alone", "kept\n");
+    until(&three, &["cluster", "strays"], |output| output.contains("overruled"));
 }
 
 #[test]
