@@ -8,10 +8,14 @@ use crate::registration::is_only_broker;
 use crate::start::{founder, refusal};
 use highwater_core::ids::BrokerId;
 use highwater_core::transport::ClusterCall;
+use std::time::Duration;
+
+/// How long a new cluster yields although it has topics. The running clients of the old cluster create those at once.
+const PROBATION: Duration = Duration::from_secs(3600);
 
 impl Node {
     /// Makes this node, which has just founded a cluster, stop if another cluster calls it as a member. The node
-    /// keeps running once it has a topic or a second node.
+    /// keeps running once it has a second node, or once it has a topic and is an hour old.
     pub fn yield_to_calling_cluster(&self) {
         self.peers().report_foreign_calls();
     }
@@ -42,12 +46,11 @@ impl PeerHost for Node {
         ));
     }
 
-    fn on_foreign_call(&self, call: &ClusterCall) {
+    fn on_foreign_call(&self, call: &ClusterCall, cluster_age: Duration) {
         let image = self.image();
-        let is_unused = image.topics().next().is_none()
-            && is_only_broker(&image, self.id())
-            && !self.has_voters_besides(self.id());
-        if is_unused && !call.allows_founding(self.config.cluster_id.as_deref()) {
+        let is_alone = is_only_broker(&image, self.id()) && !self.has_voters_besides(self.id());
+        let is_established = image.topics().next().is_some() && cluster_age >= PROBATION;
+        if is_alone && !is_established && !call.allows_founding(self.config.cluster_id.as_deref()) {
             self.refuse_to_run(founder::second_cluster_message(call));
         }
     }

@@ -36,7 +36,7 @@ use highwater_core::transport::{
 use highwater_net_tcp::peer::PeerCounters;
 use serde::de::DeserializeOwned;
 use std::fmt;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -48,8 +48,8 @@ const FOREIGN_CALL_REPORTED_FOR: Duration = Duration::from_secs(30);
 pub(crate) trait PeerHost: Send + Sync {
     fn has_voters_besides(&self, peer: BrokerId) -> bool;
     fn on_rejected_as_duplicate(&self, witness: BrokerId);
-    /// Called only after [`Peers::report_foreign_calls`].
-    fn on_foreign_call(&self, call: &ClusterCall);
+    /// Called only after [`Peers::report_foreign_calls`]. `cluster_age` is the time since that call.
+    fn on_foreign_call(&self, call: &ClusterCall, cluster_age: Duration);
 }
 
 /// Handles all incoming peer frames of one [`FrameKind`].
@@ -113,7 +113,8 @@ struct PeerDispatcher {
     clock_skew: ClockSkewMonitor,
     /// The latest call from another cluster that counts this node as a member, and when it arrived.
     foreign_call: Mutex<Option<(ClusterCall, Instant)>>,
-    should_report_foreign_calls: AtomicBool,
+    /// When this process founded its cluster, if another cluster may still claim the node.
+    founded_at: Mutex<Option<Instant>>,
     handlers: RwLock<PeerHandlers>,
     unhandled: AtomicU64,
     /// The listening address that each peer announced when it connected.
@@ -165,7 +166,7 @@ impl Peers {
         let dispatcher = Arc::new(PeerDispatcher {
             clock_skew: ClockSkewMonitor::new(clock),
             foreign_call: Mutex::default(),
-            should_report_foreign_calls: AtomicBool::new(false),
+            founded_at: Mutex::default(),
             handlers: RwLock::default(),
             unhandled: AtomicU64::new(0),
             announced_addresses: Mutex::default(),
@@ -208,7 +209,7 @@ impl Peers {
 
     /// Passes the calls of other clusters to the host from now on, starting with one that has already arrived.
     pub(crate) fn report_foreign_calls(&self) {
-        self.dispatcher.should_report_foreign_calls.store(true, Relaxed);
+        *self.dispatcher.founded_at.lock() = Some(self.dispatcher.clock_skew.clock.mono());
         if let Some(call) = self.foreign_call() {
             self.dispatcher.on_foreign_call(&call);
         }
@@ -343,11 +344,13 @@ impl PeerHandler for PeerDispatcher {
     }
 
     fn on_foreign_call(&self, call: &ClusterCall) {
-        *self.foreign_call.lock() = Some((call.clone(), self.clock_skew.clock.mono()));
-        if self.should_report_foreign_calls.load(Relaxed)
+        let now = self.clock_skew.clock.mono();
+        *self.foreign_call.lock() = Some((call.clone(), now));
+        let founded_at = *self.founded_at.lock();
+        if let Some(founded_at) = founded_at
             && let Some(host) = self.host()
         {
-            host.on_foreign_call(call);
+            host.on_foreign_call(call, now.since(founded_at));
         }
     }
 

@@ -105,7 +105,8 @@ pub(crate) fn second_cluster_message(call: &ClusterCall) -> String {
     let ClusterCall { cluster_id, caller, address, .. } = call;
     format!(
         "node {caller} counts this node as a member of cluster {cluster_id}, but the data directory is set up for a new \
-         cluster, and has no topics. To join, start with an empty directory and --initial-controllers {caller}@{address}. \
+         cluster. Keep this directory if clients have written to it: `highwater log dump` reads their records. To join, \
+         start with the node's own disk or an empty directory, and --initial-controllers {caller}@{address}. \
          A separate cluster needs another --peer-listen address"
     )
 }

@@ -67,7 +67,7 @@ fn call_from_another_cluster(node: &Broker) {
 }
 
 #[test]
-fn a_late_call_stops_a_new_cluster_only_while_it_has_no_topic() {
+fn a_late_call_stops_a_new_cluster_until_an_operator_allows_it() {
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let peer = lasting_address();
     let serve = |index: usize| Serve::at(dirs[index].path()).args(["--peer-listen", &peer]);
@@ -76,8 +76,12 @@ fn a_late_call_stops_a_new_cluster_only_while_it_has_no_topic() {
     assert_eq!(unused.wait_end().code(), Some(1));
     assert!(serve(0).refused().1.contains("--initial-controllers 2@two.invalid:9192"));
 
-    let used = serve(1).start();
+    let mut used = serve(1).start();
     done(&used, &["topic", "create", "orders"]);
+    call_from_another_cluster(&used);
+    assert_eq!(used.wait_end().code(), Some(1));
+    std::fs::remove_file(dirs[1].path().join("start-refused")).unwrap();
+    let used = serve(1).start();
     call_from_another_cluster(&used);
     until(&used, &["topic", "list"], |topics| topics.contains("orders"));
     used.stop_cleanly();

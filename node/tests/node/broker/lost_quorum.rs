@@ -401,6 +401,19 @@ fn two_of_three_killed_nodes_elect_a_leader_with_a_minimum_isr_of_one() {
 }
 
 #[test]
+fn a_second_cluster_that_clients_already_use_stops_when_the_first_one_calls() {
+    let cluster = Three::new();
+    cluster.start([1, 2, 3]).into_iter().for_each(Broker::kill);
+    fs::remove_dir_all(cluster.dir(1)).expect("the directory exists");
+    let mut founder = Serve::at(&cluster.dir(1)).args(["--peer-listen", &cluster.peers[0]]).start();
+    done(&founder, &["topic", "create", "orders", "--partitions", "1"]);
+    write(&founder, "orders", "misdirected");
+    let _others = cluster.start([2, 3]);
+    assert_eq!(founder.wait_end().code(), Some(1));
+    assert!(cluster.dir(1).join("start-refused").exists() && cluster.dir(1).join("orders-0").exists());
+}
+
+#[test]
 fn replace_waits_until_the_new_disk_has_its_replicas() {
     let cluster = Three::new();
     let [one, two, _three] = cluster.start([1, 2, 3]);
