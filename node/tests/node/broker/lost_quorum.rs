@@ -214,6 +214,7 @@ fn recover_from_running_broker(security: &[&'static str]) {
     one.stop_cleanly();
     until(&two, &["topic", "create", "missed", "--partitions", "1", "--replication-factor", "1"], |_| true);
     done(&two, &["cluster", "reassign", "missed", "--to", "4"]);
+    until(&four, &["topic", "list"], |topics| topics.contains("missed"));
     write(&four, "missed", "kept");
     two.kill();
     three.kill();
