@@ -16,7 +16,7 @@ use super::state::ControllerState;
 use super::{ControllerCell, snapshot};
 use crate::storage::disk::read_exact_at;
 use highwater_core::batch::crc32c;
-use highwater_core::quorum::{Containment, HistoryConflict, HistoryPoint, SnapshotId};
+use highwater_core::quorum::{Containment, HistoryConflict, HistoryPoint, QuorumEvent, SnapshotId};
 use std::io;
 
 const COMMITTED_POINT_FILE: &str = "committed-point";
@@ -42,6 +42,20 @@ impl ControllerCell {
     /// Returns the reason why this node follows no controller, if the controllers lack its metadata.
     pub fn history_conflict(&self) -> Option<HistoryConflict> {
         self.cell.lock().ok()?.cell.quorum().history_conflict()
+    }
+
+    /// Notifies the host if `events` show a conflict, whichever side leads. Must run without the quorum's lock.
+    pub(super) fn report_history_conflict(&self, events: &[QuorumEvent]) {
+        let peer = events.iter().find_map(|event| match event {
+            QuorumEvent::HistoryRefused(conflict) => Some(conflict.leader),
+            QuorumEvent::HistoryMissing(peer) => Some(*peer),
+            _ => None,
+        });
+        if let Some(peer) = peer
+            && let Some(host) = self.host.upgrade()
+        {
+            host.on_history_conflict(peer);
+        }
     }
 
     /// Queues the write of the current commit point. Must precede the job that applies the committed records.

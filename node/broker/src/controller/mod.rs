@@ -111,6 +111,9 @@ pub trait ControllerHost: Send + Sync {
     /// Reports that the quorum's leader, or whether this node is the active controller, has changed.
     fn on_controller_changed(&self);
 
+    /// Reports that this node and `peer` have committed different histories of the metadata.
+    fn on_history_conflict(&self, peer: BrokerId);
+
     /// Stops the node after a fatal failure of the metadata log.
     fn halt(&self, reason: String);
 }
@@ -601,6 +604,7 @@ impl ControllerCell {
     }
 
     fn deliver(&self, output: ControllerStepOutput) {
+        self.report_history_conflict(&output.events);
         for (to, message, payload) in output.messages {
             if let QuorumMessage::SnapshotChunk(SnapshotChunk { id, position: 0, .. }) = message {
                 self.check_snapshot(id);

@@ -46,7 +46,7 @@ impl Node {
         let now = self.shell().control_clock().mono();
         let node = self.controller().inspect(|quorum, _| quorum.node_with_missing_history(now))??;
         let problem = format!(
-            "it has committed metadata that controller {} lacks, so the controllers were wiped or rolled back",
+            "it has committed metadata that controller {} lacks, so one side has started on an empty or outdated disk",
             self.id()
         );
         let remedy = format!("{}.", HistoryConflict::REMEDY);

@@ -20,6 +20,28 @@ impl Node {
         self.peers().report_foreign_calls();
     }
 
+    /// Stops this node if it has just founded its cluster again, under the id of the cluster that `peer` belongs to.
+    /// A dedicated controller keeps running, because it takes no records from that cluster's clients.
+    pub(super) fn yield_to_older_history(&self, peer: BrokerId) {
+        if self.config.roles.broker && self.is_provisional_founder() {
+            self.refuse_to_run(format!(
+                "this node has founded a cluster on an empty data directory, but node {peer} has other metadata of the \
+                 same cluster. Start this node on its own disk; check whether that is mounted. If the disk is lost, start with \
+                 an empty directory and --initial-controllers naming another voter, or without one, follow docs/lost-metadata.md. \
+                 Keep this directory if clients have written to it: `highwater log dump` reads their records"
+            ));
+        }
+    }
+
+    /// Whether this process has founded a cluster that must still yield to an existing one.
+    fn is_provisional_founder(&self) -> bool {
+        let Some(cluster_age) = self.peers().time_since_founding() else { return false };
+        let image = self.image();
+        let is_alone = is_only_broker(&image, self.id()) && !self.has_voters_besides(self.id());
+        let is_established = image.topics().next().is_some() && cluster_age >= PROBATION;
+        is_alone && !is_established
+    }
+
     /// Disconnects from all peers and halts the node. It does not start again until an operator allows it.
     fn refuse_to_run(&self, reason: String) {
         self.peers().transport().stop();
@@ -46,11 +68,8 @@ impl PeerHost for Node {
         ));
     }
 
-    fn on_foreign_call(&self, call: &ClusterCall, cluster_age: Duration) {
-        let image = self.image();
-        let is_alone = is_only_broker(&image, self.id()) && !self.has_voters_besides(self.id());
-        let is_established = image.topics().next().is_some() && cluster_age >= PROBATION;
-        if is_alone && !is_established && !call.allows_founding(self.config.cluster_id.as_deref()) {
+    fn on_foreign_call(&self, call: &ClusterCall) {
+        if self.is_provisional_founder() && !call.allows_founding(self.config.cluster_id.as_deref()) {
             self.refuse_to_run(founder::second_cluster_message(call));
         }
     }

@@ -48,8 +48,8 @@ const FOREIGN_CALL_REPORTED_FOR: Duration = Duration::from_secs(30);
 pub(crate) trait PeerHost: Send + Sync {
     fn has_voters_besides(&self, peer: BrokerId) -> bool;
     fn on_rejected_as_duplicate(&self, witness: BrokerId);
-    /// Called only after [`Peers::report_foreign_calls`]. `cluster_age` is the time since that call.
-    fn on_foreign_call(&self, call: &ClusterCall, cluster_age: Duration);
+    /// Called only after [`Peers::report_foreign_calls`].
+    fn on_foreign_call(&self, call: &ClusterCall);
 }
 
 /// Handles all incoming peer frames of one [`FrameKind`].
@@ -207,6 +207,12 @@ impl Peers {
         }
     }
 
+    /// Returns the time since this process founded its cluster and called [`Self::report_foreign_calls`].
+    pub(crate) fn time_since_founding(&self) -> Option<Duration> {
+        let founded_at = (*self.dispatcher.founded_at.lock())?;
+        Some(self.dispatcher.clock_skew.clock.mono().since(founded_at))
+    }
+
     /// Passes the calls of other clusters to the host from now on, starting with one that has already arrived.
     pub(crate) fn report_foreign_calls(&self) {
         *self.dispatcher.founded_at.lock() = Some(self.dispatcher.clock_skew.clock.mono());
@@ -344,13 +350,10 @@ impl PeerHandler for PeerDispatcher {
     }
 
     fn on_foreign_call(&self, call: &ClusterCall) {
-        let now = self.clock_skew.clock.mono();
-        *self.foreign_call.lock() = Some((call.clone(), now));
-        let founded_at = *self.founded_at.lock();
-        if let Some(founded_at) = founded_at
-            && let Some(host) = self.host()
-        {
-            host.on_foreign_call(call, now.since(founded_at));
+        *self.foreign_call.lock() = Some((call.clone(), self.clock_skew.clock.mono()));
+        let is_founder = self.founded_at.lock().is_some();
+        if is_founder && let Some(host) = self.host() {
+            host.on_foreign_call(call);
         }
     }
 

@@ -67,6 +67,28 @@ fn call_from_another_cluster(node: &Broker) {
 }
 
 #[test]
+fn the_only_voter_stops_if_it_has_founded_its_cluster_again_under_the_same_id() {
+    let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let peer = lasting_address();
+    let voter = |index: usize| {
+        Serve::at(dirs[index].path()).args(["--peer-listen", &peer]).under(&[
+            "env",
+            "KAFKA_NUM_PARTITIONS=1",
+            "CLUSTER_ID=c2VwYXJhdGUtY2x1c3Rlcg",
+        ])
+    };
+    let one = voter(0).start();
+    let two = Serve::at(dirs[1].path())
+        .args(["--node-id", "2", "--initial-controllers", &format!("1@{peer}")])
+        .start();
+    one.kill();
+    assert_eq!(voter(2).spawn().wait_end().code(), Some(1));
+    assert!(voter(2).refused().1.contains("node 2 has other metadata"));
+    let _one = voter(0).start();
+    until(&two, &["topic", "create", "orders"], |_| true);
+}
+
+#[test]
 fn a_late_call_stops_a_new_cluster_until_an_operator_allows_it() {
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let peer = lasting_address();
