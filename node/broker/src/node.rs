@@ -547,12 +547,12 @@ impl ControllerHost for Node {
         self.shell.bucket.recheck_ownership();
     }
 
-    /// Records `reason` as the node's fatal error, unless one is already recorded. The program that started the
-    /// node waits in [`Node::halted`], then stops the node and reports the reason.
     fn on_history_conflict(&self, peer: BrokerId) {
         self.yield_to_older_history(peer);
     }
 
+    /// Records `reason` as the node's fatal error, unless one is already recorded. The program that started the
+    /// node waits in [`Node::halted`], then stops the node and reports the reason.
     fn halt(&self, reason: String) {
         self.halt_reason
             .send_if_modified(|halted| halted.is_none().then(|| *halted = Some(reason)).is_some());
