@@ -115,8 +115,15 @@ async fn a_broker_serves_no_client_before_it_is_let_in() {
 
     let _one = first.start();
     two.wait_ready();
-    let answer = librdkafka(address).await.connection.send(&news).await.expect("an answer");
-    assert_eq!((answer.topics[0].error_code, answer.brokers.len()), (ErrorCode::None, 2));
+    let client = librdkafka(address).await;
+    let response = client.connection.send(&news).await.expect("a response");
+    assert_eq!(response.topics[0].error_code, ErrorCode::None);
+    assert!(response.brokers.iter().any(|broker| broker.node_id == 2));
+    // Broker 2 can become ready first, and learns of broker 1 only with its next fetch of the metadata.
+    let deadline = Instant::now() + PATIENCE;
+    while listed(&client).await != [1, 2] {
+        pause(deadline, "broker 2 lists both brokers").await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
