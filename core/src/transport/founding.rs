@@ -6,6 +6,28 @@
 use super::{Hello, PeerAddress};
 use crate::guard;
 use crate::ids::BrokerId;
+use std::time::Duration;
+
+/// How long a new cluster yields although it has topics. The running clients of the old cluster create those at once.
+const PROBATION: Duration = Duration::from_secs(3600);
+
+/// A cluster that the running process has founded, possibly only because its disk was missing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FoundedCluster {
+    /// The time since the process founded the cluster.
+    pub age: Duration,
+    /// Whether another broker or voter has joined.
+    pub has_other_nodes: bool,
+    pub has_topics: bool,
+}
+
+impl FoundedCluster {
+    /// Whether the founder must still stop when an older cluster claims it as a member.
+    pub fn is_provisional(self) -> bool {
+        let is_established = self.has_other_nodes || (self.has_topics && self.age >= PROBATION);
+        !is_established
+    }
+}
 
 /// A hello from a member of a cluster that expects this node's id at this node's address.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -34,7 +34,7 @@ mod status;
 
 pub use deadline::{ClockReading, RemoteDeadline};
 pub use duplicates::{IdChallenges, must_yield};
-pub use founding::ClusterCall;
+pub use founding::{ClusterCall, FoundedCluster};
 pub use frame::{
     FORMATS, FRAME_HEADER_BYTES_MAX, FRAME_LENGTH_BYTES, FRAME_PARTS_MAX, FormatRange, Frame, FrameError,
     FrameFormat, FrameKind,

@@ -3,8 +3,8 @@
 use highwater_core::ids::BrokerId;
 use highwater_core::time::Instant;
 use highwater_core::transport::{
-    ClusterCall, HandshakeRejection, Hello, IdChallenges, LocalPeer, PeerAddress, PeerIdentity, TrafficClass,
-    must_yield,
+    ClusterCall, FoundedCluster, HandshakeRejection, Hello, IdChallenges, LocalPeer, PeerAddress,
+    PeerIdentity, TrafficClass, must_yield,
 };
 use std::time::Duration;
 
@@ -74,4 +74,14 @@ fn a_founder_yields_to_an_existing_cluster_but_not_to_its_own_new_nodes() {
     };
     assert_eq!(allows(true), [false, false, true]);
     assert_eq!(allows(false), [false, true, true]);
+}
+
+#[test]
+fn a_new_cluster_is_provisional_until_it_has_a_second_node_or_a_topic_and_an_hour() {
+    const HOUR: Duration = Duration::from_secs(3600);
+    let unused = FoundedCluster { age: Duration::ZERO, has_other_nodes: false, has_topics: false };
+    assert!(FoundedCluster { age: HOUR * 24, ..unused }.is_provisional());
+    assert!(FoundedCluster { age: HOUR - SECOND, has_topics: true, ..unused }.is_provisional());
+    assert!(!FoundedCluster { age: HOUR, has_topics: true, ..unused }.is_provisional());
+    assert!(!FoundedCluster { has_other_nodes: true, ..unused }.is_provisional());
 }

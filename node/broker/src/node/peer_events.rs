@@ -7,11 +7,7 @@ use crate::peers::PeerHost;
 use crate::registration::is_only_broker;
 use crate::start::{founder, refusal};
 use highwater_core::ids::BrokerId;
-use highwater_core::transport::ClusterCall;
-use std::time::Duration;
-
-/// How long a new cluster yields although it has topics. The running clients of the old cluster create those at once.
-const PROBATION: Duration = Duration::from_secs(3600);
+use highwater_core::transport::{ClusterCall, FoundedCluster};
 
 impl Node {
     /// Makes this node, which has just founded a cluster, stop if another cluster calls it as a member. The node
@@ -35,11 +31,11 @@ impl Node {
 
     /// Whether this process has founded a cluster that must still yield to an existing one.
     fn is_provisional_founder(&self) -> bool {
-        let Some(cluster_age) = self.peers().time_since_founding() else { return false };
+        let Some(age) = self.peers().time_since_founding() else { return false };
         let image = self.image();
-        let is_alone = is_only_broker(&image, self.id()) && !self.has_voters_besides(self.id());
-        let is_established = image.topics().next().is_some() && cluster_age >= PROBATION;
-        is_alone && !is_established
+        let has_other_nodes = !is_only_broker(&image, self.id()) || self.has_voters_besides(self.id());
+        let has_topics = image.topics().next().is_some();
+        FoundedCluster { age, has_other_nodes, has_topics }.is_provisional()
     }
 
     /// Disconnects from all peers and halts the node. It does not start again until an operator allows it.
