@@ -195,9 +195,20 @@ impl MetadataImage {
         const UNKNOWN: &ConfigMap = &ConfigMap::new();
         let follows_agreement = self.broker(leader).is_some_and(|broker| broker.has_announced_settings());
         let static_config: &ConfigMap = if follows_agreement { &self.agreed } else { UNKNOWN };
-        let layers = self.layers(leader, static_config);
-        let definition = TOPIC.definition(MIN_INSYNC_REPLICAS).expect("topics have this setting");
-        let value = layers.topic(self.config(&ConfigResource::Topic(topic)), definition).text;
-        value.and_then(|text| i32::try_from(parse_long(&text)?).ok()).unwrap_or(1)
+        insync_replicas_min(&self.layers(leader, static_config), self.config(&ConfigResource::Topic(topic)))
     }
+
+    /// Returns the `min.insync.replicas` of a topic with these `settings`, before the topic has any leader.
+    pub(super) fn agreed_insync_replicas_min(&self, settings: &ConfigMap) -> i32 {
+        let dynamic_default = self.config(&ConfigResource::BrokerDefault);
+        let layers =
+            ConfigLayers { dynamic: &ConfigMap::new(), dynamic_default, static_config: &self.agreed };
+        insync_replicas_min(&layers, settings)
+    }
+}
+
+fn insync_replicas_min(layers: &ConfigLayers<'_>, topic_settings: &ConfigMap) -> i32 {
+    let definition = TOPIC.definition(MIN_INSYNC_REPLICAS).expect("topics have this setting");
+    let value = layers.topic(topic_settings, definition).text;
+    value.and_then(|text| i32::try_from(parse_long(&text)?).ok()).unwrap_or(1)
 }

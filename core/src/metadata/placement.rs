@@ -74,9 +74,7 @@ impl ReplicaPlacer {
     /// Creates the placer of the topic `id`, whose own settings are `settings`. Partitions that are added later
     /// continue the round-robin of the earlier ones.
     pub(super) fn for_topic(image: &MetadataImage, id: TopicId, settings: &ConfigMap) -> Self {
-        const MIN_ISR: &str = "min.insync.replicas";
-        let min_isr = settings.get(MIN_ISR).cloned().or_else(|| image.known_defaults().remove(MIN_ISR));
-        let min_isr = min_isr.and_then(|value| value.trim().parse().ok()).unwrap_or(1);
+        let min_isr = usize::try_from(image.agreed_insync_replicas_min(settings)).unwrap_or(1);
         let [a, b, c, d, e, f, g, h, ..] = id.0;
         Self::new(image, u64::from_be_bytes([a, b, c, d, e, f, g, h]), min_isr)
     }
