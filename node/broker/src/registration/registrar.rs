@@ -196,9 +196,9 @@ impl BrokerRegistrar {
         if matches!(requester.request.body, BrokerRequestBody::Register(_)) {
             // The request can overtake the notification that this node has become the active controller.
             self.controller_changed();
-        }
-        if self.with_tracker(|tracker| requester.should_defer(tracker.sessions_mut())) == Some(true) {
-            return self.reply(&requester, Err(NotController));
+            if self.with_tracker(|tracker| requester.should_defer(tracker.sessions_mut())) == Some(true) {
+                return self.reply(&requester, Err(NotController));
+            }
         }
         let is_alive = self
             .with_tracker(|tracker| requester.record_heartbeat(now, tracker.sessions_mut(), &image))
