@@ -129,7 +129,10 @@ impl DataDir {
         let is_damaged = match identity::decode(&actual) {
             Some(id) if id == tp.topic_id => false,
             Some(_) => is_near_match(&actual, expected.as_bytes()),
-            None => is_near_match(&actual, expected.as_bytes()) || self.has_lost_identity(topic, tp),
+            None => {
+                is_near_match(&actual, expected.as_bytes())
+                    || self.has_lost_identity(topic, tp).map_err(LogError::io("list", &dir))?
+            }
         };
         if is_damaged {
             write_identity(self.disk(), &dir, &expected).map_err(LogError::io("write", &path))?;
@@ -141,15 +144,15 @@ impl DataDir {
     /// Returns whether an unreadable `partition.metadata` must be damage rather than the effect of a
     /// crash. That is the case if the directory has records, and either some records of this partition were
     /// flushed, or the previous process had it open and lost no writes.
-    fn has_lost_identity(&self, topic: &str, tp: TopicPartition) -> bool {
+    fn has_lost_identity(&self, topic: &str, tp: TopicPartition) -> io::Result<bool> {
         let point = self.recovery_points().point(tp);
         let was_flushed = point.is_some_and(|point| point.flushed > point.log_start);
         // A young log has no stored recovery point yet.
         let was_open =
             point.is_some() || self.recovery_points().log_ends.recorded_end(tp) > Some(Offset::ZERO);
         let are_writes_intact = self.last_run().was_clean || self.last_run().is_page_cache_intact;
-        let has_records = self.has_records(topic, tp.partition).unwrap_or(false);
-        has_records && (was_flushed || (was_open && are_writes_intact))
+        let is_crash_excluded = was_flushed || (was_open && are_writes_intact);
+        Ok(is_crash_excluded && self.has_records(topic, tp.partition)?)
     }
 
     /// Whether a log's directory has a segment that is not empty.
