@@ -64,6 +64,9 @@ pub(super) fn run(args: &UnderReplicatedArgs, output: Output) -> Result<(), CliE
     let begun = Instant::now();
     let patience = Duration::from_secs(args.wait.unwrap_or(0));
     let found = args.connect.run_within(patience, |client| async move {
+        if args.wait.is_some() {
+            quorum::await_signs_of_life(&client).await;
+        }
         // One look at which all was whole is the answer: the next one may find a replica that has just dropped out.
         let is_whole =
             args.wait.is_some() && until_whole(&client, patience.saturating_sub(begun.elapsed())).await;
@@ -118,17 +121,7 @@ pub(super) async fn note_moves_and_throttles(client: &Client, partitions: &[Part
 }
 
 async fn until_whole(client: &Client, at_most: Duration) -> bool {
-    let started_at = Instant::now();
     let left = || async {
-        // A node that has just failed counts as in sync for two more seconds, so wait for a new sign of life.
-        let waited = started_at.elapsed();
-        if let Ok(quorum) = quorum::ask_soon(client).await
-            && let Some(node) = quorum.unconfirmed_node(waited)
-        {
-            return Ok(vec![format!(
-                "node {node} has not contacted the controller since this command started"
-            )]);
-        }
         Ok(match verdict(client, state::look(client).await?).await? {
             Verdict::Known(lacking) => lacking.iter().map(Partition::lack).collect(),
             Verdict::Unknown(why) => vec![why],

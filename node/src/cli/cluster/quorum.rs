@@ -7,14 +7,14 @@ use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::{align_right, table, text};
 use highwater_client::ClientError;
 use highwater_core::metadata::METADATA_TOPIC;
-use highwater_protocol::Uuid;
 use highwater_protocol::messages::{DescribeQuorumResponsePartitionData, DescribeQuorumResponseReplicaState};
+use highwater_protocol::{ErrorCode, Uuid};
 use highwater_report::CliError;
 use highwater_report::client::Client;
 use highwater_report::quorum::QuorumDescription;
 use serde::Serialize;
-use std::time::Duration;
-use tokio::time::timeout;
+use std::time::{Duration, Instant};
+use tokio::time::{sleep, timeout};
 
 /// Flags of `highwater cluster quorum`.
 #[derive(Debug, Args)]
@@ -156,16 +156,12 @@ impl Quorum {
         self.role(id).is_some() && !self.is_silent(id)
     }
 
-    /// Returns a node that has not fetched from the leader within `time`, but does not count as silent yet.
-    pub(super) fn unconfirmed_node(&self, time: Duration) -> Option<i32> {
-        let is_unconfirmed = |member: &&Member| {
+    /// Whether every node that does not count as silent has fetched from the leader within `time`.
+    fn are_nodes_confirmed_within(&self, time: Duration) -> bool {
+        let is_unconfirmed = |member: &Member| {
             member.health != Health::Silent && member.silent_ms.is_some() && !member.was_heard_within(time)
         };
-        self.members
-            .iter()
-            .filter(|member| member.role != Role::Leader)
-            .find(is_unconfirmed)
-            .map(|member| member.id)
+        !self.members.iter().filter(|member| member.role != Role::Leader).any(is_unconfirmed)
     }
 
     /// The disk with which a node follows the quorum without a vote. Disks that it had before may still be told of.
@@ -204,6 +200,29 @@ pub(super) async fn ask(client: &Client) -> Result<Quorum, ClientError> {
 /// The same, but soon: while there is no controller, a broker of an earlier release keeps the question for half a minute.
 pub(super) async fn ask_soon(client: &Client) -> Result<Quorum, ClientError> {
     timeout(ANSWER_MAX, ask(client)).await.unwrap_or(Err(ClientError::TimedOut))
+}
+
+/// Waits until a node that failed before this call can no longer pass for a running one: either every node has
+/// fetched from the controller since the call, or a failed node has been absent long enough to count as silent.
+pub(super) async fn await_signs_of_life(client: &Client) {
+    const POLL_INTERVAL: Duration = Duration::from_millis(100);
+    let started_at = Instant::now();
+    let confirmation = async {
+        loop {
+            let waited = started_at.elapsed();
+            match ask(client).await {
+                Ok(quorum) if quorum.are_nodes_confirmed_within(waited) => return,
+                // This client never learns which nodes are silent, so waiting would change nothing.
+                Err(
+                    ClientError::UnsupportedApi(_)
+                    | ClientError::Kafka(ErrorCode::ClusterAuthorizationFailed, _),
+                ) => return,
+                _ => sleep(POLL_INTERVAL).await,
+            }
+        }
+    };
+    let silence_limit = Duration::from_millis(SILENT_MS_MAX.unsigned_abs());
+    let _ = timeout(silence_limit + POLL_INTERVAL, confirmation).await;
 }
 
 fn quorum(

@@ -347,13 +347,14 @@ fn wiped_voters_report_the_broker_that_has_the_lost_metadata() {
     let _four = Serve::at(&cluster.dir(4))
         .args(["--node-id", "4", "--peer-listen", "127.0.0.1:0", "--initial-controllers", &controller])
         .start();
+    // With another cluster id, the handshake could reject node 4 before the histories are compared.
+    let cluster_id = format!("KAFKA_CLUSTER_ID={}", voters[0].told("cluster_id").expect("a cluster id"));
     voters.into_iter().for_each(Broker::kill);
     (1..=3).for_each(|id| fs::remove_dir_all(cluster.dir(id)).expect("the directory exists"));
-    let voters = cluster.start([1, 2, 3]);
-    // If node 4 connects only after the new cluster has drawn its id, the handshake already shows the conflict.
-    until(&voters[0], &["cluster", "nodes", "--json"], |output| {
-        output.contains("history_refused") || output.contains("calls it from node 4")
-    });
+    let environment = ["env", "KAFKA_NUM_PARTITIONS=1", &cluster_id];
+    let mut voters = [1, 2, 3].map(|id| cluster.serve(id).under(&environment).spawn());
+    voters.iter_mut().for_each(Broker::wait_ready);
+    until(&voters[0], &["cluster", "nodes", "--json"], |output| output.contains("history_refused"));
 }
 
 #[test]
@@ -362,7 +363,8 @@ fn the_wait_for_replicas_notices_a_node_that_has_just_failed() {
     let [one, two, three] = cluster.start([1, 2, 3]);
     in_sync(&[&one, &two, &three]);
     three.kill();
-    let outcome = super::quorum::cli(&one, &["cluster", "under-replicated", "--wait", "4"]);
+    // The wait is shorter than the silence after which a node counts as failed.
+    let outcome = super::quorum::cli(&one, &["cluster", "under-replicated", "--wait", "0"]);
     assert!(outcome.is_err(), "{outcome:?}");
 }
 
