@@ -136,9 +136,13 @@ impl SimCluster {
     }
 
     fn check_replicas_settled(&self, store: &RunStore) -> Result<(), String> {
+        // The oracle resolves each node's settings itself, so that it notices if the node's cached ones are stale.
+        let mut tiering_by_node = SortedMap::new();
         for (node, partition) in self.live_replicas() {
             let (topic, config) = (partition.topic(), partition.config());
-            let tiering = &node.broker_config().tiering;
+            let tiering = tiering_by_node
+                .entry(node.id())
+                .or_insert_with(|| node.image().broker_config(node.id(), node.static_config()).tiering);
             let is_uploaded_topic =
                 config.tiering.is_enabled || tiering.back_up_all_topics || is_internal(topic);
             let is_restored = node.image().restored_generation() > 0
