@@ -29,12 +29,16 @@ pub enum StoreEnding {
     RefusedRestore,
     /// Objects of a running cluster are deleted or corrupted, and the cluster uploads them again.
     RepairedBackup,
+    /// The only replica loses segments before their upload, and an operator puts them back afterwards.
+    RepairedSegments,
     /// The ownership marker and the lease are deleted or corrupted.
     LostOwnership,
     /// An operator changes the store's settings, and moves the cluster to a copy of its store.
     MovedStore,
     /// An unclean election picks a replica that has diverged from the uploaded records.
     StaleLeader,
+    /// A client searches tiered records by timestamp after DeleteRecords has cut a batch in two.
+    TrimmedBatch,
 }
 
 impl StoreEnding {
@@ -54,9 +58,11 @@ impl StoreEnding {
         Self::DamagedBackup,
         Self::RefusedRestore,
         Self::RepairedBackup,
+        Self::RepairedSegments,
         Self::LostOwnership,
         Self::MovedStore,
         Self::StaleLeader,
+        Self::TrimmedBatch,
     ];
 
     /// Whether the cluster may lose acknowledged records that it had uploaded.

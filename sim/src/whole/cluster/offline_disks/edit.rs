@@ -47,7 +47,7 @@ pub(in crate::whole::cluster) fn sync_tree(disk: &SimDisk, dir: &Path) -> io::Re
     disk.sync_dir(dir).now()
 }
 
-pub(super) fn write(disk: &SimDisk, path: &Path, contents: &[u8]) -> io::Result<()> {
+pub(in crate::whole::cluster) fn write(disk: &SimDisk, path: &Path, contents: &[u8]) -> io::Result<()> {
     let file = disk.open(path, OpenMode::CreateEmpty)?;
     file.write_now(0, contents)?;
     file.sync_now()?;
@@ -60,7 +60,7 @@ pub(in crate::whole::cluster) fn truncate(disk: &SimDisk, path: &Path, len: u64)
     file.sync_now()
 }
 
-pub(super) fn remove(disk: &SimDisk, path: &Path) -> io::Result<()> {
+pub(in crate::whole::cluster) fn remove(disk: &SimDisk, path: &Path) -> io::Result<()> {
     disk.remove(path)?;
     sync_parent(disk, path)
 }

@@ -17,12 +17,14 @@ mod lost_ownership;
 mod moved_store;
 mod refused_restore;
 mod repaired_backup;
+mod repaired_segments;
 mod restores;
 mod side_cluster;
 mod staging_copy;
 mod stale_leader;
 mod steps;
 mod superseded;
+mod trimmed_batch;
 
 use super::SimCluster;
 use super::disaster_run::DisasterRun;
@@ -50,6 +52,13 @@ struct StoreRun<'a> {
     rng: Rng,
 }
 
+impl StoreRun<'_> {
+    /// Returns the steps of the disasters for this cluster.
+    fn disaster_run(&mut self) -> DisasterRun<'_> {
+        DisasterRun { rng: self.rng.fork(), cluster: self.cluster, clients: self.clients }
+    }
+}
+
 impl SimCluster {
     /// Runs `ending` on a healthy cluster whose clients have finished. Returns `None` if it ends early, after a
     /// violation or because a precondition does not hold.
@@ -64,9 +73,7 @@ impl SimCluster {
         let steps: Pin<Box<dyn Future<Output = Option<()>> + '_>> = match ending {
             StoreEnding::RestoredCluster => Box::pin(run.restore_lost_cluster()),
             StoreEnding::RestoredTopic => Box::pin(run.restore_deleted_topic()),
-            StoreEnding::LostChunk => Box::pin(async {
-                DisasterRun { rng: run.rng.fork(), cluster: run.cluster, clients }.lose_chunk().await
-            }),
+            StoreEnding::LostChunk => Box::pin(async { run.disaster_run().lose_chunk().await }),
             StoreEnding::ForcedTakeover => Box::pin(run.take_store_over_by_force()),
             StoreEnding::ExpiredLease => Box::pin(run.take_store_over_after_expiry()),
             StoreEnding::ReclaimedStore => Box::pin(run.reclaim_store()),
@@ -75,9 +82,11 @@ impl SimCluster {
             StoreEnding::DamagedBackup => Box::pin(run.restore_damaged_backups()),
             StoreEnding::RefusedRestore => Box::pin(run.attempt_refused_restores()),
             StoreEnding::RepairedBackup => Box::pin(run.repair_backups()),
+            StoreEnding::RepairedSegments => Box::pin(run.repair_segments()),
             StoreEnding::LostOwnership => Box::pin(run.lose_ownership_objects()),
             StoreEnding::MovedStore => Box::pin(run.move_store()),
             StoreEnding::StaleLeader => Box::pin(run.elect_stale_leader()),
+            StoreEnding::TrimmedBatch => Box::pin(run.search_trimmed_batch()),
         };
         steps.await
     }

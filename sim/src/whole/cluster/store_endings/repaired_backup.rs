@@ -6,7 +6,6 @@ use super::steps::ALL_BROKERS;
 use super::{LEDGER, StoreRun, TIERED};
 use crate::shared::tier::BucketObjects;
 use crate::whole::workload::tiers::Ledger;
-use highwater_core::tier::ManifestPointer;
 use highwater_tier::control::{BackupGaps, BackupRequest, MissingObject};
 use highwater_tier::upload::UploadShortfall;
 
@@ -32,10 +31,6 @@ impl StoreRun<'_> {
         // directly follows one.
         run.abandon_cold_records(&mut tiered).await?;
         run.stop_backups(&saved).await
-    }
-
-    fn pointer_of(&self, ledger: &Ledger) -> Option<ManifestPointer> {
-        self.cluster.newest_image()?.pointer(ledger.partition()).copied()
     }
 
     fn random_chunk(&mut self, ledger: &Ledger) -> Option<String> {
@@ -73,18 +68,6 @@ impl StoreRun<'_> {
         self.expect_stored(&bucket, ledger).map(drop)
     }
 
-    /// Waits until the first chunk of `ledger` has left all disks.
-    async fn await_local_deletion(&mut self, ledger: &Ledger) -> Option<()> {
-        let end = self.manifest_of(ledger)?.chunks.first()?.end;
-        let is_cold = |run: &Self| {
-            let nodes = run.cluster.machines.iter().filter_map(|machine| machine.node());
-            let mut replicas = nodes.filter_map(|node| node.partition_table().get(ledger.partition()));
-            replicas.all(|it| it.inspect(|replica, _| replica.local_start() >= end).unwrap_or(false))
-        };
-        let is_cold = self.run_until(10_000, &is_cold).await;
-        self.check("O73", is_cold, "uploaded records stay on the disks")
-    }
-
     /// Checks that `backup now` and `backup status` name `object`, whose records no disk has.
     async fn expect_missing(&mut self, ledger: &Ledger, object: String, is_manifest: bool) -> Option<()> {
         let partition = format!("{}-0", ledger.topic.name);
@@ -108,7 +91,8 @@ impl StoreRun<'_> {
     /// A missing chunk whose records have left the disks must be reported, until an operator puts it back.
     async fn report_cold_chunk(&mut self, ledger: &mut Ledger) -> Option<()> {
         let bucket = self.bucket();
-        self.await_local_deletion(ledger).await?;
+        let end = self.manifest_of(ledger)?.chunks.first()?.end;
+        self.await_cold(ledger, end).await?;
         let name = self.manifest_of(ledger)?.chunks.first()?.name(ledger.partition()).to_string();
         let body = bucket.objects().remove(&name)?;
         bucket.destroy(&name);

@@ -9,7 +9,9 @@ use crate::whole::store::{RunStore, SimBucket};
 use crate::whole::workload::admin;
 use crate::whole::workload::tiers::{Ledger, RestoredReader, RestoredRecords, Retries};
 use highwater_broker::tiering::Bucket;
+use highwater_core::ids::Offset;
 use highwater_core::metadata::resource_type::BROKER;
+use highwater_core::tier::ManifestPointer;
 use highwater_protocol::{ErrorCode, Request, messages as wire};
 use std::fmt::Display;
 use std::ops::Range;
@@ -202,9 +204,24 @@ impl StoreRun<'_> {
         Some(copy)
     }
 
+    pub(super) fn pointer_of(&self, ledger: &Ledger) -> Option<ManifestPointer> {
+        self.cluster.newest_image()?.pointer(ledger.partition()).copied()
+    }
+
+    /// Waits until the records of `ledger` before `end` have left all disks.
+    pub(super) async fn await_cold(&mut self, ledger: &Ledger, end: Offset) -> Option<()> {
+        let is_cold = |run: &Self| {
+            let nodes = run.cluster.machines.iter().filter_map(|machine| machine.node());
+            let mut replicas = nodes.filter_map(|node| node.partition_table().get(ledger.partition()));
+            replicas.all(|it| it.inspect(|replica, _| replica.local_start() >= end).unwrap_or(false))
+        };
+        let is_cold = self.run_until(10_000, &is_cold).await;
+        self.check("O73", is_cold, "uploaded records stay on the disks")
+    }
+
     /// Reads the manifest of `ledger` that the cluster's metadata name.
     pub(super) fn manifest_of(&self, ledger: &Ledger) -> Option<StoredManifest> {
-        let pointer = *self.cluster.newest_image()?.pointer(ledger.partition())?;
+        let pointer = self.pointer_of(ledger)?;
         match StoredManifest::read(&self.bucket().objects(), ledger.partition(), &pointer) {
             Ok(manifest) => Some(manifest),
             Err(reason) => self.fail("O72", reason),

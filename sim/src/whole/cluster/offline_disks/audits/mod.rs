@@ -10,6 +10,7 @@ mod lost_marker;
 mod peers;
 mod quarantine;
 mod removal;
+mod searches;
 mod stalls;
 
 use crate::shared::rng::Rng;

@@ -5,8 +5,6 @@ use crate::shared::disk::DiskFaults;
 use crate::whole::client::{SimClient, TopicInfo};
 use crate::whole::cluster::disaster_run::DisasterRun;
 use crate::whole::workload::admin;
-use crate::whole::workload::reading::{EARLIEST, MAX_TIMESTAMP};
-use highwater_broker::runtime::clock::Clock;
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::DiskFault;
 use highwater_protocol::messages::CreatableTopic;
@@ -14,13 +12,6 @@ use std::sync::atomic::Ordering::Relaxed;
 
 /// The audit's value of `highwater.disk.stall.ms`, which is that setting's minimum.
 const STALL_LIMIT_MS: u64 = 1000;
-
-/// A record whose timestamp the audit has chosen.
-#[derive(Clone, Copy, Debug)]
-struct StampedRecord {
-    offset: i64,
-    timestamp: i64,
-}
 
 impl DisasterRun<'_> {
     fn stall_disk(&self, index: usize) {
@@ -120,47 +111,5 @@ impl DisasterRun<'_> {
         self.cluster.await_task(deletion).await??;
         self.expect_searches(&topic, &records, start).await?;
         self.delete_topic(&topic).await
-    }
-
-    /// Writes batches whose records have random timestamps, later than those of all other records.
-    async fn write_future_records(&mut self, topic: &TopicInfo) -> Option<Vec<StampedRecord>> {
-        const BATCHES: usize = 4;
-        let earliest = Clock::wall().0 + 600_000;
-        let mut records = Vec::new();
-        for _ in 0..BATCHES {
-            let timestamps: Vec<_> = (0..3).map(|_| earliest + self.rng.below(20) as i64).collect();
-            let writer = self.topic_client(topic);
-            let written =
-                self.cluster.await_task(self.clients.spawn(writer.try_write(timestamps.clone()))).await?;
-            self.cluster.require("L8", written.is_some(), "a healthy partition rejects a batch")?;
-            records.extend(
-                (written?..).zip(timestamps).map(|(offset, timestamp)| StampedRecord { offset, timestamp }),
-            );
-        }
-        Some(records)
-    }
-
-    /// Checks the searches for the timestamp of each of `records`, for a later one, and for the largest one, in
-    /// a log that starts at `start`.
-    async fn expect_searches(
-        &mut self,
-        topic: &TopicInfo,
-        records: &[StampedRecord],
-        start: i64,
-    ) -> Option<()> {
-        let retained = || records.iter().filter(|record| record.offset >= start);
-        let largest = retained().map(|record| record.timestamp).max()?;
-        let model = |target: i64| {
-            let timestamp = if target == MAX_TIMESTAMP { largest } else { target };
-            retained().find(|record| record.timestamp >= timestamp).map_or(-1, |record| record.offset)
-        };
-        let mut targets = vec![EARLIEST, 0, MAX_TIMESTAMP, largest + 1];
-        targets.extend(records.iter().map(|record| record.timestamp));
-        let expected: Vec<_> = targets.iter().copied().map(model).collect();
-        let reader = self.topic_client(topic);
-        let found = self.run_client(reader.list_offsets(targets.clone())).await?;
-        let description =
-            format_args!("the log starts at {start}, and {targets:?} find {found:?} instead of {expected:?}");
-        self.cluster.require("O70", found == expected, description)
     }
 }
