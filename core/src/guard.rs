@@ -445,6 +445,9 @@ guards! {
     QuorumHistoryContinued,
     /// Checks that a starting broker deletes a log only if its own history of the metadata explains the removal.
     LogRemovalExplained,
+    /// Checks that a former replica deletes its log only if the partition has a leader, and has had no unclean
+    /// election that the broker missed.
+    FormerReplicaRedundant,
     /// Checks that a quorum leader changes the voter set only after it has committed a record of its own epoch
     /// (known bug CQ-05).
     QuorumVoterChangeOwnEpoch,
@@ -513,6 +516,9 @@ guards! {
     /// Checks that an eligible replica that has restarted without a clean shutdown leads only after a comparison
     /// with the other replicas.
     EligibleLogVerified,
+    /// Checks that the returning disk of a partition's last eligible replica is the one that its broker last shut
+    /// down cleanly, and not an older copy.
+    ReturnedDiskCurrent,
     /// Checks that a report of a log end belongs to the partition's current leader epoch.
     LogEndLeaderEpoch,
     /// Checks that a restarted follower continues a compacted log only if it cannot have missed a tombstone.

@@ -111,7 +111,8 @@ pub fn last_copy_epoch(
     let state = image.partition(partition)?;
     let was_overruled =
         provenance.is_some_and(|provenance| provenance.uncleanly_elected.contains(&partition));
-    (state.leader.is_none() || was_overruled).then_some(state.leader_epoch)
+    let is_redundant = guard!(FormerReplicaRedundant, state.leader.is_some() && !was_overruled);
+    (!is_redundant).then_some(state.leader_epoch)
 }
 
 /// Whether a partition with the leader epoch `current` stems from the adoption that started at `first`. An

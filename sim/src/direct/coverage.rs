@@ -107,6 +107,8 @@ const EXEMPT_GUARDS: &[ExemptionGroup] = &[
             Guard::ReadEndsWithAbortedList,
             Guard::RecordedEndReached,
             Guard::LogRemovalExplained,
+            Guard::FormerReplicaRedundant,
+            Guard::ReturnedDiskCurrent,
             Guard::SealedSegmentComplete,
             Guard::UndecidedAtLoss,
             Guard::ForwardedBeforeDeadline,

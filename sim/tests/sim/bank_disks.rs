@@ -75,3 +75,13 @@ fn detects_batch_with_a_corrupted_epoch_being_served() {
 fn detects_checkpoint_of_a_lost_tail_being_used() {
     found_by("SnapshotFitsLog", &scenario_plan("last-copy-lost"), &["O11", "O15"]);
 }
+
+#[test]
+fn detects_outdated_copy_of_a_returning_disk_leading() {
+    found_by("ReturnedDiskCurrent", &scenario_plan("last-replica-starts-without-its-disk"), &["O113"]);
+}
+
+#[test]
+fn detects_former_replica_deleting_the_last_copy() {
+    found_by("FormerReplicaRedundant", &scenario_plan("former-replica-has-the-last-copy"), &["O101"]);
+}

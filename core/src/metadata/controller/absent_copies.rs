@@ -3,6 +3,8 @@
 //! A broker that starts before its disk is mounted looks as if it had lost that disk. If the disk returns before
 //! any other replica has led, it still has every committed record, and needs no unclean election.
 
+use super::brokers::is_leader_or_eligible;
+use crate::guard;
 use crate::ids::{BrokerId, PartitionEpoch};
 use crate::metadata::MetadataImage;
 use crate::metadata::evidence::AbsentCopy;
@@ -27,15 +29,16 @@ pub(super) fn plan_directory_change(
         });
     // An older copy of the disk has the same id, but no proof that it has all writes of the last process.
     let has_returned = |copy: &AbsentCopy| {
+        let is_current =
+            request.clean_shutdown_epoch.is_some_and(|epoch| copy.broker_epochs.contains(&epoch));
         copy.broker == broker
             && copy.directory_id == request.directory_id
-            && request.clean_shutdown_epoch.is_some_and(|epoch| copy.broker_epochs.contains(&epoch))
+            && guard!(ReturnedDiskCurrent, is_current)
     };
     let mut records = Vec::new();
     for (partition, state) in after.leaderless_partitions().filter(|(_, state)| state.elr.is_empty()) {
-        let was_eligible = before
-            .partition(partition)
-            .is_some_and(|previous| previous.isr.contains(&broker) || previous.elr.contains(&broker));
+        let was_eligible =
+            before.partition(partition).is_some_and(|previous| is_leader_or_eligible(previous, broker));
         let mut evidence = after.election_evidence(partition);
         if was_eligible {
             evidence.absent_copy.clone_from(&departed);

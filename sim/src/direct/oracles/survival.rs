@@ -5,7 +5,9 @@ use crate::direct::node::meta::MetadataReplica;
 use crate::direct::node::step_context::broker_of;
 use crate::direct::queue::MILLI;
 use crate::direct::world::SimWorld;
-use crate::shared::check::survival::{CHECK_INTERVAL_MS, CHECKS_MAX, SurvivalPrediction, can_commit};
+use crate::shared::check::survival::{
+    CHECK_INTERVAL_MS, CHECKS_MAX, SurvivalPrediction, can_commit, count_stopped, find_unexplained_risk,
+};
 use crate::shared::rng::Rng;
 use highwater_core::health::{QuorumHealth, assess};
 use highwater_core::ids::BrokerId;
@@ -26,11 +28,14 @@ pub(crate) fn run(world: &mut SimWorld, rng: &mut Rng) {
         let now = world.env.true_clock().mono;
         let quorum = QuorumHealth::from_status(&controller.quorum().describe(now), now);
         let victim = *rng.pick(&survivors);
-        let Some(prediction) =
-            SurvivalPrediction::new(&assess(controller.image(), &quorum), broker_of(victim))
-        else {
-            return;
-        };
+        let assessment = assess(controller.image(), &quorum);
+        if let Some(risk) = find_unexplained_risk(&assessment) {
+            return world
+                .env
+                .oracle_state
+                .report_violation("O112", format!("the texts do not explain {risk:?}"));
+        }
+        let Some(prediction) = SurvivalPrediction::new(&assessment, broker_of(victim)) else { return };
         survivors.retain(|index| *index != victim);
         killed.push(broker_of(victim));
         world.kill_node(victim, false);
@@ -51,8 +56,8 @@ fn await_prediction(
         world.run(world.env.now + CHECK_INTERVAL_MS * MILLI);
         let cells = world.nodes.iter().flat_map(Node::cells);
         let writable = cells.filter(|cell| can_commit(cell.replica(), killed)).count();
-        let image = active_controller(world).map(|controller| &**controller.image());
-        violation = prediction.violation(image, writable);
+        let stopped = active_controller(world).map(|controller| count_stopped(controller.image(), writable));
+        violation = prediction.violation(stopped);
         if violation.is_none() {
             break;
         }

@@ -108,6 +108,11 @@ impl QuorumHistory {
         Ok(())
     }
 
+    /// Allows the persisted epoch of `replica` to decrease once. It must still never vote twice in an epoch.
+    pub fn forget_epoch(&mut self, replica: ReplicaKey) {
+        self.epochs.remove(&replica);
+    }
+
     /// Returns the highest high watermark observed in `epoch` or earlier. The leader of `epoch` must have all
     /// records below it.
     fn committed_by(&self, epoch: i32) -> i64 {

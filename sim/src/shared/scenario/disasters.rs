@@ -17,6 +17,8 @@ pub enum DisasterKind {
     LongestLog,
     /// The only in-sync replica is rolled back to before records that its followers have. Needs five nodes.
     RolledBackLeader,
+    /// The only replica of a partition starts without its disk. That disk, or an older copy of it, returns later.
+    UnmountedDisk,
     /// All machines lose power at once, and with it their unflushed data.
     Blackout,
     /// An operator unregisters a broker that is still running and leads a partition.
@@ -56,5 +58,6 @@ impl DisasterKind {
         Self::LostLeader,
         Self::Blackout,
         Self::UnregisteredLeader,
+        Self::UnmountedDisk,
     ];
 }

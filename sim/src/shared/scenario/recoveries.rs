@@ -42,10 +42,18 @@ pub enum RecoveryKind {
     RolledBackController,
     /// Rolled-back voters form a quorum with lagging ones, while the only voter with all metadata is down.
     RolledBackVoters,
+    /// An operator removes a broker's metadata, to make it follow a controller that was rolled back.
+    ForcedFollower,
     /// All nodes lose their metadata, and the operator adopts the brokers' logs.
     AdoptedLogs,
     /// The operator recovers the quorum from a broker although another broker runs with newer metadata.
     StaleRecovery,
+    /// A replica is moved away while its broker is down, and turns out to be the last copy.
+    FormerReplica,
+    /// A node or a rack fails, after the operator has queried what that would stop.
+    LostFailureDomain,
+    /// An operator rebalances the replicas, changes their number, and decommissions a node.
+    RebalancedReplicas,
 }
 
 impl RecoveryKind {
@@ -67,9 +75,13 @@ impl RecoveryKind {
         Self::WipedController,
         Self::RolledBackController,
         Self::RolledBackVoters,
+        Self::ForcedFollower,
         Self::AdoptedLogs,
         Self::LostInternalTopics,
         Self::WipedFounder,
         Self::MisconfiguredStarts,
+        Self::FormerReplica,
+        Self::LostFailureDomain,
+        Self::RebalancedReplicas,
     ];
 }

@@ -45,6 +45,7 @@ impl SimCluster {
             }
             DisasterKind::LongestLog => disaster_run.elect_longest_log().await,
             DisasterKind::RolledBackLeader => disaster_run.roll_back_last_replica().await,
+            DisasterKind::UnmountedDisk => disaster_run.start_without_disk().await,
             DisasterKind::DamagedOffsets => disaster_run.damage_offsets().await,
             DisasterKind::Blackout => disaster_run.blackout().await,
             DisasterKind::LostLastCopy => disaster_run.lose_last_copy_in_every_way().await,

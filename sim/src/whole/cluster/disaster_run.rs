@@ -11,6 +11,7 @@ use crate::whole::workload::disaster_client::{DisasterClient, SurvivingRecords};
 use crate::whole::workload::tools::healthy_cluster::configure_brokers;
 use highwater_broker::partition::Partition;
 use highwater_core::batch::HEADER_BYTES;
+use highwater_core::health::FindingKind;
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::PartitionState;
 use highwater_core::sorted::SortedSet;
@@ -172,7 +173,11 @@ impl DisasterRun<'_> {
             "records of {} are lost, but the node's metrics do not report it",
             partition.topic()
         );
-        self.check(lost.iter().any(|(id, _)| *id == partition.id()), description)
+        self.check(lost.iter().any(|(id, _)| *id == partition.id()), description)?;
+        self.check(
+            self.cluster.reports(index, FindingKind::LostRecords),
+            "a node's health omits its lost records",
+        )
     }
 
     /// Reads the topic, and checks that all acknowledged records outside `may_be_lost` are intact, and that the

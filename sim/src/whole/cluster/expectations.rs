@@ -1,6 +1,7 @@
 //! The assertions and waits that the endings of a run share.
 
 use super::SimCluster;
+use highwater_core::health::FindingKind;
 use std::fmt::Display;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -20,6 +21,15 @@ impl SimCluster {
             history.report_violation(oracle, description);
         }
         history.violation.is_none().then_some(())
+    }
+
+    /// Whether the node at `index` runs, and has a finding of this kind about itself.
+    pub(super) fn reports(&self, index: usize, kind: FindingKind) -> bool {
+        self.machines[index].node().is_some_and(|node| {
+            node.health_findings()
+                .iter()
+                .any(|finding| finding.node == node.id() && finding.kind == kind.name())
+        })
     }
 
     /// Polls the oracles until `condition` holds. Reports a violation of `oracle` if that takes longer than

@@ -33,6 +33,7 @@ mod store_faults;
 mod survival;
 mod takeover;
 mod tiers;
+mod unmounted_disk;
 
 pub use faults::ClusterFaultKind;
 pub use plan::{ClusterPlan, RunPart};

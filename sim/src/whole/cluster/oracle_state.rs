@@ -20,6 +20,7 @@ use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicId
 use highwater_core::metadata::{
     BrokerState, ConfigResource, METADATA_TOPIC, MetadataImage, PartitionState, is_internal,
 };
+use highwater_core::quorum::ReplicaKey;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::tier::PointerKind;
 use highwater_protocol::Uuid;
@@ -188,6 +189,11 @@ impl OracleState {
     /// Notifies the oracles that a topic will be deleted and then restored under the same id.
     pub(crate) fn expect_restore(&mut self, topic: Uuid) {
         self.topics.restored.insert(TopicId(topic.0));
+    }
+
+    /// Notifies the oracles that the disk of `replica`, which has lost its vote, returns to an earlier state.
+    pub(crate) fn expect_rollback(&mut self, replica: ReplicaKey) {
+        self.quorum.forget_epoch(replica);
     }
 
     fn check_metadata(&mut self, world: &SimWorld, machines: &[SimMachine], min_isr: usize) {

@@ -1,9 +1,12 @@
 //! Kills nodes of a healthy cluster, to check the predictions of the health assessment (O112).
 
 use super::SimCluster;
-use crate::shared::check::survival::{CHECK_INTERVAL_MS, CHECKS_MAX, SurvivalPrediction, can_commit};
+use crate::shared::check::survival::{
+    CHECK_INTERVAL_MS, CHECKS_MAX, SurvivalPrediction, can_commit, count_stopped, find_unexplained_risk,
+};
 use crate::shared::rng::Rng;
 use crate::whole::machine::{CrashKind, SimMachine};
+use highwater_core::health::Assessment;
 use highwater_core::ids::BrokerId;
 
 impl SimCluster {
@@ -12,6 +15,7 @@ impl SimCluster {
         let running = self.active_machines();
         let mut killed = Vec::new();
         while let Some(assessment) = self.machines.iter().find_map(|machine| machine.node()?.assess_risks()) {
+            self.expect_risks_explained(&assessment)?;
             let index = *rng.pick(&self.active_machines());
             let victim = BrokerId(self.machines[index].id());
             let Some(prediction) = SurvivalPrediction::new(&assessment, victim) else { break };
@@ -27,6 +31,21 @@ impl SimCluster {
         Some(())
     }
 
+    pub(super) fn expect_risks_explained(&self, assessment: &Assessment) -> Option<()> {
+        let unexplained = find_unexplained_risk(assessment);
+        self.require("O112", unexplained.is_none(), format_args!("the texts do not explain {unexplained:?}"))
+    }
+
+    /// Counts the partitions that accept no writes without the `killed` nodes. Returns `None` without a controller.
+    pub(super) fn count_stopped_partitions(&self, killed: &[BrokerId]) -> Option<usize> {
+        let nodes = || self.machines.iter().filter_map(SimMachine::node);
+        let image = nodes().find(|node| node.controller().is_active())?.image();
+        let replicas = nodes().flat_map(|node| node.partition_table().all());
+        let writable = replicas
+            .filter(|partition| partition.inspect(|replica, _| can_commit(replica, killed)).unwrap_or(false));
+        Some(count_stopped(&image, writable.count()))
+    }
+
     /// Runs the cluster until the prediction holds. Returns `None` after a violation.
     async fn await_prediction(&mut self, prediction: &SurvivalPrediction, killed: &[BrokerId]) -> Option<()> {
         let mut violation = None;
@@ -35,13 +54,7 @@ impl SimCluster {
             if self.world.is_stopping() {
                 return None;
             }
-            let nodes = || self.machines.iter().filter_map(SimMachine::node);
-            let partitions = nodes().flat_map(|node| node.partition_table().all());
-            let writable = partitions.filter(|partition| {
-                partition.inspect(|replica, _| can_commit(replica, killed)).unwrap_or(false)
-            });
-            let image = nodes().find(|node| node.controller().is_active()).map(|node| node.image());
-            violation = prediction.violation(image.as_deref(), writable.count());
+            violation = prediction.violation(self.count_stopped_partitions(killed));
             if violation.is_none() {
                 return Some(());
             }

@@ -37,11 +37,17 @@ pub const CONFIG: [(&str, &str); 5] = [
 pub const AUTHORIZER: &str = "authorizer.class.name";
 /// The name of the setting that lets everyone use a resource that has no ACLs.
 pub const ALLOW_UNPROTECTED: &str = "allow.everyone.if.no.acl.found";
+/// The user that [`CONFIG`] declares.
+pub const PLAIN_USER: &str = "ada";
 const PASSWORD: &str = "password";
 const GROUP: &str = "group-guests";
 const ACLS_MAX: usize = 12;
 /// The maximum number of fetches that a client sends in one fetch session.
 const SESSION_FETCHES: i32 = 20;
+
+pub fn plain_login() -> Login {
+    Login::Plain(PLAIN_USER.into(), PASSWORD.into())
+}
 
 /// Returns whether the nodes' files have the setting `name` with another value than `false`, or `None` if no node
 /// is running. All nodes must have the same value.
@@ -56,10 +62,9 @@ pub fn start(world: &Arc<SimWorld>, clients: &NodeHandle, rng: &mut Rng, workloa
     workload
         .tasks
         .push(clients.spawn(change_acls(SimClient::new(world, rng.fork(), "warden"), topic.name.clone())));
-    for (name, login) in [
-        ("ada", Login::Plain("ada".into(), PASSWORD.into())),
-        ("bob", Login::Scram(Hash::Sha256, "bob".into(), PASSWORD.into())),
-    ] {
+    for (name, login) in
+        [(PLAIN_USER, plain_login()), ("bob", Login::Scram(Hash::Sha256, "bob".into(), PASSWORD.into()))]
+    {
         let client = SimClient::new(world, rng.fork(), name).with_login(login);
         workload.tasks.push(clients.spawn(RestrictedClient { client, topic: topic.clone() }.run()));
     }
@@ -78,8 +83,7 @@ pub fn start_edge_cases(
     let acl_admin = SimClient::new(world, rng.fork(), "second-warden");
     workload.tasks.push(clients.spawn(change_same_name_acls(acl_admin, topic.name.clone())));
     let mut restricted_client = || {
-        let client =
-            SimClient::new(world, rng.fork(), "ada").with_login(Login::Plain("ada".into(), PASSWORD.into()));
+        let client = SimClient::new(world, rng.fork(), "ada").with_login(plain_login());
         RestrictedClient { client, topic: topic.clone() }
     };
     workload.tasks.push(clients.spawn(restricted_client().access_same_name_resources()));

@@ -3,12 +3,6 @@
 //!
 //! A scenario's faults are injected as scheduled. Random faults stay within the [fault budget](super::budget), so
 //! no oracle is weakened. The [audits] apply such faults to an idle cluster, where the exact outcome is known.
-//!
-//! Random faults avoid these cases, which a node does not survive yet; each has a scenario with a
-//! `known_failure`:
-//!
-//! - a rollback of a voter to before a vote, or to before metadata that another node lacks;
-//! - a clone of a disk beside its running original.
 
 mod audits;
 mod capacity;

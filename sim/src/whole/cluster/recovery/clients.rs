@@ -5,6 +5,10 @@ use super::{RecoveryRun, STEP_TIMEOUT};
 use crate::whole::client::{RequestTarget, SimClient, TopicInfo};
 use crate::whole::workload::{admin, group, reading, writing};
 use bytes::Bytes;
+use highwater_core::cluster_control::ControlOperation;
+use highwater_core::ids::BrokerId;
+use highwater_core::metadata::strays::{ListStrays, StrayTopic};
+use highwater_core::security::{Operation, PatternType, Permission, ResourceType};
 use highwater_core::sorted::SortedMap;
 use highwater_protocol::{ErrorCode, Request, messages as wire};
 use madsim::task::{JoinHandle, spawn_local};
@@ -12,7 +16,7 @@ use madsim::task::{JoinHandle, spawn_local};
 /// Kafka's `ElectionType` code for an unclean leader election.
 const UNCLEAN: i8 = 1;
 
-/// A single-partition topic that an ending writes to, with the records that it must retain.
+/// A topic to whose first partition an ending writes, with the records that it must retain.
 #[derive(Debug)]
 pub(super) struct Ledger {
     pub(super) topic: TopicInfo,
@@ -69,7 +73,12 @@ impl RecoveryRun<'_> {
     /// suffices for it.
     pub(super) async fn create_ledger(&mut self, name: &str, indexes: &[usize]) -> Option<Ledger> {
         let broker_ids = indexes.iter().map(|index| self.id(*index).0).collect();
-        let topic = admin::single_partition_topic(name, broker_ids, &[]);
+        self.create_ledger_from(admin::single_partition_topic(name, broker_ids, &[])).await
+    }
+
+    /// Creates `topic`, and writes to its first partition.
+    pub(super) async fn create_ledger_from(&mut self, topic: wire::CreatableTopic) -> Option<Ledger> {
+        let name = topic.name.clone();
         let request =
             wire::CreateTopicsRequest { topics: vec![topic], timeout_ms: 2000, ..Default::default() };
         self.request("create a topic", RequestTarget::Controller, request, |mut response| {
@@ -77,7 +86,7 @@ impl RecoveryRun<'_> {
             matches!(code, ErrorCode::None | ErrorCode::TopicAlreadyExists).then_some(())
         })
         .await?;
-        let mut ledger = Ledger { topic: self.cluster.current_topic(name)?, acked: SortedMap::new() };
+        let mut ledger = Ledger { topic: self.cluster.current_topic(&name)?, acked: SortedMap::new() };
         self.write(&mut ledger).await?;
         Some(ledger)
     }
@@ -182,29 +191,39 @@ impl RecoveryRun<'_> {
 
     /// Changes a setting of `topic`, and allows a user to read the topic if the cluster has ACLs.
     pub(super) async fn change_settings(&mut self, topic: &TopicInfo) -> Option<()> {
-        const TOPIC: i8 = 2;
-        const LITERAL: i8 = 3;
-        const READ: i8 = 3;
-        const ALLOW: i8 = 3;
         let name = topic.name.clone();
         let bytes = self.rng.within(100_000, 999_999).to_string();
-        let creation = wire::AclCreation {
-            resource_type: TOPIC,
-            resource_name: name.clone(),
-            resource_pattern_type: LITERAL,
-            principal: format!("User:reader-{bytes}"),
-            host: "*".to_owned(),
-            operation: READ,
-            permission_type: ALLOW,
-        };
-        let request = wire::CreateAclsRequest { creations: vec![creation] };
-        self.retry("change a setting and an ACL", async move |client| {
+        self.allow(&format!("reader-{bytes}"), Operation::Read, ResourceType::Topic, &name).await?;
+        self.retry("change a setting", async move |client| {
             let code =
                 admin::configure(client, (admin::TOPIC_RESOURCE, &name), &[("max.message.bytes", &bytes)])
                     .await?;
-            client.check_success(code)?;
-            let code = client.send(RequestTarget::Controller, &request).await?.results.pop()?.error_code;
-            matches!(code, ErrorCode::None | ErrorCode::SecurityDisabled).then_some(())
+            client.check_success(code)
+        })
+        .await
+    }
+
+    /// Allows `user` an operation on one resource, if the cluster has ACLs.
+    pub(super) async fn allow(
+        &mut self,
+        user: &str,
+        operation: Operation,
+        resource_type: ResourceType,
+        name: &str,
+    ) -> Option<()> {
+        let creation = wire::AclCreation {
+            resource_type: resource_type as i8,
+            resource_name: name.to_owned(),
+            resource_pattern_type: PatternType::Literal as i8,
+            principal: format!("User:{user}"),
+            host: "*".to_owned(),
+            operation: operation as i8,
+            permission_type: Permission::Allow as i8,
+        };
+        let request = wire::CreateAclsRequest { creations: vec![creation] };
+        self.request("create an ACL", RequestTarget::Controller, request, |mut response| {
+            matches!(response.results.pop()?.error_code, ErrorCode::None | ErrorCode::SecurityDisabled)
+                .then_some(())
         })
         .await
     }
@@ -243,6 +262,49 @@ impl RecoveryRun<'_> {
         };
         self.request("add a voter", RequestTarget::Controller, request, |response| {
             matches!(response.error_code, ErrorCode::None | ErrorCode::DuplicateVoter).then_some(())
+        })
+        .await
+    }
+
+    /// Requests that a partition be moved to `replicas`, and does not wait for the move.
+    pub(super) async fn reassign(
+        &mut self,
+        topic: &str,
+        partition_index: i32,
+        replicas: &[BrokerId],
+    ) -> Option<()> {
+        let replicas = Some(replicas.iter().map(|broker| broker.0).collect());
+        let partitions = vec![wire::ReassignablePartition { partition_index, replicas }];
+        let topics = vec![wire::ReassignableTopic { name: topic.to_owned(), partitions }];
+        let request =
+            wire::AlterPartitionReassignmentsRequest { timeout_ms: 2000, topics, ..Default::default() };
+        self.request("accept a reassignment", RequestTarget::Controller, request, |mut response| {
+            (!response.responses.pop()?.partitions.pop()?.error_code.is_error()).then_some(())
+        })
+        .await
+    }
+
+    pub(super) async fn list_strays(&mut self, brokers: &[usize]) -> Option<Vec<StrayTopic>> {
+        let mut listings = Vec::new();
+        for index in brokers {
+            let id = self.id(*index);
+            listings.push((id, self.send_control(RequestTarget::Broker(id.0), ListStrays).await?.logs));
+        }
+        Some(StrayTopic::group(listings))
+    }
+
+    pub(super) async fn send_control<O: ControlOperation<Output: Send> + Send + Sync + 'static>(
+        &mut self,
+        target: RequestTarget<'static>,
+        operation: O,
+    ) -> Option<O::Output> {
+        self.retry(O::NAME, async move |client| {
+            let response = client.connection(target).await?.control(&operation).await;
+            if let Err(error) = &response {
+                client.record(error);
+                client.disconnect();
+            }
+            response.ok()
         })
         .await
     }

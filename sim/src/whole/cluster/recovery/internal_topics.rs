@@ -86,7 +86,7 @@ impl RecoveryRun<'_> {
     async fn destroy_and_elect(&mut self) -> Option<()> {
         let index = self.pick_node();
         let doomed = doomed_partitions(&self.image());
-        self.reassign(&doomed, vec![self.id(index)]).await?;
+        self.move_all(&doomed, vec![self.id(index)]).await?;
         self.cluster.world.history().restored.extend(doomed.iter().map(|(_, id)| partition_key(*id)));
         self.kill(index);
         self.cluster.machines[index].wipe();
@@ -109,20 +109,12 @@ impl RecoveryRun<'_> {
         )?;
         self.elect_unclean(Some(SCHEMAS_TOPIC)).await?;
         let replicas = (0..3).map(|step| self.id((index + step) % self.cluster.len())).collect();
-        self.reassign(&doomed, replicas).await
+        self.move_all(&doomed, replicas).await
     }
 
-    async fn reassign(&mut self, moved: &[(String, TopicPartition)], replicas: Vec<BrokerId>) -> Option<()> {
+    async fn move_all(&mut self, moved: &[(String, TopicPartition)], replicas: Vec<BrokerId>) -> Option<()> {
         for (name, id) in moved {
-            let replicas = Some(replicas.iter().map(|replica| replica.0).collect());
-            let partitions = vec![wire::ReassignablePartition { partition_index: id.partition.0, replicas }];
-            let topics = vec![wire::ReassignableTopic { name: name.clone(), partitions }];
-            let request =
-                wire::AlterPartitionReassignmentsRequest { timeout_ms: 2000, topics, ..Default::default() };
-            self.request("accept a reassignment", RequestTarget::Controller, request, |mut response| {
-                (!response.responses.pop()?.partitions.pop()?.error_code.is_error()).then_some(())
-            })
-            .await?;
+            self.reassign(name, id.partition.0, &replicas).await?;
         }
         self.await_until("L5", "the reassignments complete", |cluster| {
             let image = cluster.newest_image().unwrap_or_default();

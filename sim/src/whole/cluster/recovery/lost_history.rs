@@ -1,16 +1,10 @@
-//! The endings in which a quorum runs without metadata that other nodes have seen committed.
-//!
-//! - O100: those nodes report the conflict, do not register, and retain their metadata.
-//! - O101: a broker deletes exactly the logs whose removal its own history explains. It sets the others aside, and
-//!   an adoption brings their records back.
+//! The endings in which a quorum runs without metadata that other nodes have seen committed. Those nodes must report
+//! the conflict, must not register, and must retain their metadata (O100).
 
-use super::clients::Ledger;
 use super::dedicated_controller::CONTROLLER;
 use super::{ELECTION_MS, RecoveryRun, disk};
-use crate::whole::client::RequestTarget;
 use crate::whole::cluster::SimCluster;
-use highwater_core::cluster_control::ControlOperation;
-use highwater_core::metadata::strays::{AdoptStrays, DeleteStrays, ListStrays, StrayTopic};
+use highwater_core::health::FindingKind;
 use highwater_core::metadata::{ConfigResource, Plan, Record};
 use highwater_core::quorum::HistoryPoint;
 
@@ -105,6 +99,45 @@ impl RecoveryRun<'_> {
         self.expect_records(&forgotten).await
     }
 
+    /// Rolls the controller back past several elections, and removes the metadata with which a broker would have
+    /// noticed that. The broker must stop because of its log's leader epoch, and must not truncate that log.
+    pub(super) async fn force_broker_to_follow(&mut self) -> Option<()> {
+        // Each restart takes at least one epoch, and the rolled-back controller uses fewer before the broker runs.
+        const RESTARTS: usize = 4;
+        self.prepare_dedicated_controller().await?;
+        let index = *self.rng.pick(&self.nodes_except(CONTROLLER));
+        let mut ledger = self.create_ledger("ahead", &[index]).await?;
+        let snapshot = self.cluster.machines[CONTROLLER].snapshot_storage();
+        for _ in 0..RESTARTS {
+            self.cluster.stop(index).await;
+            self.cluster.start(index).await;
+            self.write(&mut ledger).await?;
+        }
+        self.suspend_oracles();
+        self.cluster.stop(index).await;
+        self.all_nodes().into_iter().for_each(|node| self.kill(node));
+        self.cluster.machines[CONTROLLER].roll_back(&snapshot);
+        self.cluster.start(CONTROLLER).await;
+        disk::remove_metadata(&self.disk(index));
+        let segments = |run: &Self| {
+            let mut files = disk::essential_files(&run.disk(index));
+            files.retain(|path, _| {
+                path.extension().is_some_and(|it| it == "log") && !path.starts_with(disk::metadata_dir())
+            });
+            files
+        };
+        let before = segments(self);
+        self.cluster.start(index).await;
+        let node = self.node(index)?;
+        self.await_until("O100", "a broker whose log is ahead of the metadata stops", |cluster| {
+            cluster.machines[index].node().is_none()
+        })
+        .await?;
+        let reason = node.halt_reason().unwrap_or_default();
+        self.check("O100", reason.contains("rolled back"), format_args!("the broker stops with: {reason}"))?;
+        self.check("O100", segments(self) == before, "a broker changes logs that are ahead of the metadata")
+    }
+
     /// Appends `count` records at the dedicated controller.
     async fn grow_metadata_log(&mut self, count: usize) -> Option<()> {
         self.await_until("L1", "the controller is active", |cluster| {
@@ -129,7 +162,7 @@ impl RecoveryRun<'_> {
             let node = self.node(index)?;
             let is_intact = |cluster: &SimCluster| cluster.metadata_log_end(index) == Some(log_end);
             self.await_until("O100", "a node reports that the quorum lacks its metadata", |cluster| {
-                node.controller().history_conflict().is_some() || !is_intact(cluster)
+                cluster.reports(index, FindingKind::HistoryRefused) || !is_intact(cluster)
             })
             .await?;
             self.expect_throughout(
@@ -144,121 +177,5 @@ impl RecoveryRun<'_> {
             .await?;
         }
         Some(())
-    }
-
-    /// Loses the metadata of all nodes. The operator adopts the topics from the brokers' logs, of which the first
-    /// broker's are outdated, and deletes the logs of one topic.
-    pub(super) async fn adopt_stray_logs(&mut self) -> Option<()> {
-        let mut ledger = self.prepare_dedicated_controller().await?;
-        let brokers = self.nodes_except(CONTROLLER);
-        self.expect_explained_deletion(&brokers).await?;
-        let unwanted = self.create_ledger("unwanted", &brokers).await?.topic.name;
-        self.cluster.stop(brokers[0]).await;
-        self.write(&mut ledger).await?;
-        self.lose_all_metadata(&brokers).await?;
-        let topics = self.list_strays(&brokers).await?;
-        let has_all_copies =
-            |topic: &StrayTopic| topic.id.0 == ledger.topic.id.0 && topic.logs.len() == brokers.len();
-        self.check(
-            "O101",
-            topics.iter().any(has_all_copies),
-            format_args!("only these logs are set aside: {topics:?}"),
-        )?;
-        for topic in topics {
-            if topic.name.as_ref() == Some(&unwanted) {
-                for (broker, log) in topic.logs {
-                    self.send_control(RequestTarget::Broker(broker.0), DeleteStrays { logs: vec![log.id] })
-                        .await?;
-                }
-            } else {
-                self.adopt(&topic).await?;
-            }
-        }
-        self.expect_adopted(ledger, &brokers).await
-    }
-
-    /// Deletes a topic while a broker is down. The broker must then delete its log, and not set it aside.
-    async fn expect_explained_deletion(&mut self, brokers: &[usize]) -> Option<()> {
-        let deleted = self.create_ledger("deleted", brokers).await?;
-        let index = *self.rng.pick(brokers);
-        self.stop_or_kill(index).await;
-        self.delete_ledger(deleted).await?;
-        self.cluster.start(index).await;
-        self.await_until("L2", "the broker is in sync again", |cluster| {
-            cluster.is_active_broker(index) && cluster.is_in_sync()
-        })
-        .await?;
-        let strays = self.list_strays(brokers).await?;
-        self.check(
-            "O101",
-            strays.is_empty(),
-            format_args!("the logs of deleted topics are set aside: {strays:?}"),
-        )
-    }
-
-    async fn lose_all_metadata(&mut self, brokers: &[usize]) -> Option<()> {
-        self.suspend_oracles();
-        self.all_nodes().into_iter().for_each(|node| self.kill(node));
-        self.cluster.machines[CONTROLLER].wipe();
-        self.cluster.start(CONTROLLER).await;
-        for broker in brokers {
-            disk::remove_metadata(&self.disk(*broker));
-            self.cluster.start(*broker).await;
-        }
-        self.await_until("O101", "brokers without metadata join the new quorum", |cluster| {
-            brokers.iter().all(|broker| cluster.is_active_broker(*broker))
-        })
-        .await
-    }
-
-    async fn adopt(&mut self, topic: &StrayTopic) -> Option<()> {
-        let request = topic.adoption(topic.name.as_deref().unwrap_or_default());
-        let partitions = self.send_control(RequestTarget::Controller, request.clone()).await?;
-        for (broker, preparation) in topic.preparations(&partitions) {
-            self.send_control(RequestTarget::Broker(broker.0), preparation).await?;
-            if self.rng.happens(250) {
-                let index = broker.0 as usize - 1;
-                self.kill(index);
-                self.cluster.start(index).await;
-            }
-        }
-        self.send_control(RequestTarget::Controller, AdoptStrays { validate_only: false, ..request })
-            .await
-            .map(drop)
-    }
-
-    async fn expect_adopted(&mut self, mut ledger: Ledger, brokers: &[usize]) -> Option<()> {
-        self.await_until("O101", "the adopted replicas are in sync", SimCluster::is_in_sync).await?;
-        let strays = self.list_strays(brokers).await?;
-        self.check("O101", strays.is_empty(), format_args!("logs are still set aside: {strays:?}"))?;
-        self.expect_records(&ledger).await?;
-        self.expect_new_producer_id(None).await?;
-        self.write(&mut ledger).await?;
-        self.expect_records(&ledger).await
-    }
-
-    async fn list_strays(&mut self, brokers: &[usize]) -> Option<Vec<StrayTopic>> {
-        let mut listings = Vec::new();
-        for index in brokers {
-            let id = self.id(*index);
-            listings.push((id, self.send_control(RequestTarget::Broker(id.0), ListStrays).await?.logs));
-        }
-        Some(StrayTopic::group(listings))
-    }
-
-    async fn send_control<O: ControlOperation<Output: Send> + Send + Sync + 'static>(
-        &mut self,
-        target: RequestTarget<'static>,
-        operation: O,
-    ) -> Option<O::Output> {
-        self.retry(O::NAME, async move |client| {
-            let response = client.connection(target).await?.control(&operation).await;
-            if let Err(error) = &response {
-                client.record(error);
-                client.disconnect();
-            }
-            response.ok()
-        })
-        .await
     }
 }

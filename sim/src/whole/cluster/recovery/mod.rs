@@ -8,11 +8,14 @@
 //! `command` runs the real `recover-quorum`, and `expectation` is the model with which O89 compares it.
 //! `procedure` has the steps of a recovery, and `clients` the requests. The other modules are the endings.
 
+mod adoption;
 mod clients;
 mod command;
 mod dedicated_controller;
 mod disk;
 mod expectation;
+mod failure_domains;
+mod former_replica;
 mod founder;
 mod healing;
 mod internal_topics;
@@ -20,6 +23,7 @@ mod lost_history;
 mod lost_quorum;
 mod old_voters;
 mod procedure;
+mod rebalancing;
 mod stale_broker;
 mod starts;
 mod stored_metadata;
@@ -101,8 +105,12 @@ impl SimCluster {
                 run.lose_controller_history(ControllerLoss::RolledBack).await
             }
             RecoveryKind::RolledBackVoters => run.roll_back_voters().await,
+            RecoveryKind::ForcedFollower => run.force_broker_to_follow().await,
             RecoveryKind::AdoptedLogs => run.adopt_stray_logs().await,
             RecoveryKind::StaleRecovery => run.recover_from_stale_broker().await,
+            RecoveryKind::FormerReplica => run.recover_from_former_replica().await,
+            RecoveryKind::LostFailureDomain => run.lose_failure_domain().await,
+            RecoveryKind::RebalancedReplicas => run.rebalance_and_decommission().await,
         }
     }
 
@@ -264,11 +272,16 @@ impl<'a> RecoveryRun<'a> {
     /// Replaces the run's cluster with a new one in which all nodes vote.
     async fn start_new_cluster(&mut self) -> Option<()> {
         self.discard_cluster();
+        self.start_voters().await
+    }
+
+    /// Starts the nodes that are down, and waits until the cluster is healthy and all nodes vote.
+    async fn start_voters(&mut self) -> Option<()> {
         let all = self.all_nodes();
         for index in &all {
             self.cluster.start(*index).await;
         }
         self.cluster.await_health().await;
-        self.await_until("L1", "all nodes of a new cluster vote", |cluster| cluster.has_voters(&all)).await
+        self.await_until("L1", "all nodes vote", |cluster| cluster.has_voters(&all)).await
     }
 }

@@ -181,7 +181,10 @@ impl RecoveryRun<'_> {
         self.await_obstacle(VoterObstacle::Excluded(key.id)).await?;
         self.expect_stable_voters("a removed vote stays removed", &self.nodes_except(victim), QUIET_MS)
             .await?;
-        self.add_voter(victim).await
+        self.add_voter(victim).await?;
+        // A repeated request must leave the vote in place.
+        self.add_voter(victim).await?;
+        self.await_until("O111", "an added voter votes", |cluster| cluster.has_voters(&[FOUNDER, 1, 2])).await
     }
 
     async fn expect_stable_voters(&mut self, expectation: &str, voters: &[usize], ms: u64) -> Option<()> {

@@ -3,6 +3,7 @@
 
 use crate::whole::cluster::disaster_run::DisasterRun;
 use crate::whole::cluster::{SimCluster, oracle_state};
+use highwater_core::health::FindingKind;
 use highwater_core::ids::{BrokerId, Offset};
 
 /// More than any retention of a run.
@@ -112,19 +113,18 @@ impl DisasterRun<'_> {
 impl SimCluster {
     /// Returns the indexes of the nodes that report their clock.
     fn skewed_nodes(&self) -> Vec<usize> {
-        let is_skewed =
-            |index: &usize| self.machines[*index].node().is_some_and(|node| node.clock().skew_ms().is_some());
-        (0..self.len()).filter(is_skewed).collect()
+        (0..self.len()).filter(|index| self.reports(*index, FindingKind::ClockSkew)).collect()
     }
 
     /// Returns how many nodes report the address of the node at `index` as unreachable.
     fn unreachable_reports(&self, index: usize) -> usize {
         let id = BrokerId(self.machines[index].id());
-        let statuses = self
-            .machines
-            .iter()
-            .filter_map(|machine| machine.node())
-            .flat_map(|node| node.peers().statuses());
-        statuses.filter(|status| status.id == id && status.unreachable_address().is_some()).count()
+        let nodes = self.machines.iter().filter_map(|machine| machine.node());
+        let findings = nodes.flat_map(|node| node.health_findings());
+        findings
+            .filter(|finding| {
+                finding.node == id && finding.kind == FindingKind::PeerAddressUnreachable.name()
+            })
+            .count()
     }
 }
