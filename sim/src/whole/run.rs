@@ -135,6 +135,21 @@ pub(crate) fn run_on_new_thread<F: Future<Output = ()> + 'static>(
     running.join().expect("panics of the run are caught inside")
 }
 
+/// Calls `simulate` while the real tokio draws this thread's random numbers from `seed`.
+///
+/// madsim does not replace tokio's `watch` channel, which wakes its receivers in a random order. By default a
+/// process-wide counter seeds that generator, so a run would depend on the runs before it. Only entering a runtime
+/// reseeds the generator; this one executes no tasks.
+fn with_seeded_tokio(seed: u64, simulate: impl FnOnce()) {
+    let runtime = real_tokio::runtime::Builder::new_current_thread()
+        .rng_seed(real_tokio::runtime::RngSeed::from_bytes(&seed.to_le_bytes()))
+        .build()
+        .expect("a runtime without drivers needs no resources");
+    // The whole simulation is a single poll, which would soon exhaust tokio's cooperative budget. `Runtime::block_on`
+    // would also defer the wake-up of each `yield_now` until that poll ends; the handle's method does not.
+    runtime.handle().block_on(real_tokio::task::coop::unconstrained(async { simulate() }));
+}
+
 fn run_on_current_thread<F: Future<Output = ()> + 'static>(
     seed: u64,
     disabled_guards: Vec<Guard>,
@@ -146,7 +161,7 @@ fn run_on_current_thread<F: Future<Output = ()> + 'static>(
     let result = catch_unwind(AssertUnwindSafe(|| {
         let mut runtime = Runtime::with_seed_and_config(seed, madsim::Config::default());
         runtime.set_time_limit(RUN_TIME_MAX);
-        runtime.block_on(simulate(world_slot.clone()));
+        with_seeded_tokio(seed, || runtime.block_on(simulate(world_slot.clone())));
     }));
     crate::shared::guard_proofs::record_run();
     let world = world_slot.lock().take();

@@ -2,6 +2,7 @@
 //! in another process.
 #![cfg(madsim)]
 
+use crate::bank_cluster::scenario_plan;
 use highwater_sim::whole::cluster::{self, ClusterPlan};
 use highwater_sim::whole::run::{SingleNodePlan, run};
 use std::process::Command;
@@ -51,4 +52,15 @@ fn a_seed_gives_one_trace_in_every_process() {
     let stdout = String::from_utf8_lossy(&child.stdout);
     let line = stdout.lines().find_map(|line| line.split_once("hashes: ").map(|(_, hashes)| hashes));
     assert_eq!(line, Some(first.as_str()), "in another process\n{stdout}");
+}
+
+/// A clean stop wakes several tasks through one `watch` channel, in an order that tokio draws. That order changes
+/// about one in seven runs of this scenario.
+#[test]
+fn a_run_with_clean_stops_does_not_depend_on_earlier_runs() {
+    let plan = scenario_plan("stray-logs-adopted");
+    for seed in 0..30 {
+        let hash = || cluster::run(&ClusterPlan { seed, ..plan.clone() }).text_hash;
+        assert_eq!(hash(), hash(), "seed {seed}");
+    }
 }
