@@ -210,8 +210,15 @@ fn scan(log: &Log, base: &ReplayBase) -> Result<(QuorumLogScan, u64), MetadataEr
     let mut scan = QuorumLogScan::new(base.voters.clone(), base.bootstrap.clone(), base.lineage.clone());
     let mut bytes = 0;
     let mut epoch = base.start.epoch;
+    let mut next_offset = base.start.end;
     for located in log.batches_from(base.start.end) {
         let header = located?.header;
+        // No checksum covers a base offset, and a wrong one would make the replay read another batch, or none. Only
+        // the first batch may begin earlier than expected, because the snapshot can end inside it.
+        if header.base_offset.max(base.start.end) != next_offset {
+            return Err(missing_offset(log, next_offset));
+        }
+        next_offset = header.next_offset();
         if header.base_offset < base.start.end {
             continue;
         }
@@ -231,5 +238,61 @@ fn scan(log: &Log, base: &ReplayBase) -> Result<(QuorumLogScan, u64), MetadataEr
             scan.observe_control_batch(&header, &batch.into())?;
         }
     }
+    if next_offset < log.end() {
+        return Err(missing_offset(log, next_offset));
+    }
     Ok((scan, bytes))
+}
+
+/// The metadata log has no gaps, so a batch that does not continue at `offset` is damaged.
+fn missing_offset(log: &Log, offset: Offset) -> MetadataError {
+    let cause = "the offset of a batch is damaged, so the log does not continue here".to_owned();
+    MetadataError::Log(LogError::Corrupt(Corruption {
+        path: log.dir().to_owned(),
+        position: 0,
+        offset,
+        cause,
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::disk::Submitted;
+    use highwater_core::batch::{BatchBuilder, Codec, stamp};
+
+    const NOW: Timestamp = Timestamp(1_000);
+
+    #[test]
+    fn a_flipped_bit_in_a_base_offset_counts_as_damage() {
+        const BATCHES_PER_SEGMENT: i64 = 4;
+        let root = tempfile::tempdir().unwrap();
+        let dir = DataDir::for_test(root.path());
+        let (mut log, _) = open_log(&dir, NOW).unwrap();
+        for offset in 0..2 * BATCHES_PER_SEGMENT {
+            if offset == BATCHES_PER_SEGMENT {
+                log.roll(NOW).unwrap();
+            }
+            let mut builder = BatchBuilder::new(Codec::None);
+            builder.push(NOW, None, Some(b"value"), &[]);
+            let batch = stamp(&builder.build(), Offset(offset), LeaderEpoch(1), None);
+            assert!(matches!(
+                log.append(&batch.header, batch.head(), batch.rest(), NOW),
+                Submitted::Done(Ok(_))
+            ));
+        }
+        let path = log.dir().join("00000000000000000000.log");
+        log.close().unwrap();
+        assert!(!is_damaged(&dir, NOW).unwrap());
+
+        let intact = std::fs::read(&path).unwrap();
+        let batch_bytes = intact.len() / BATCHES_PER_SEGMENT as usize;
+        // The last two bytes of the base offset move a batch into the next segment, or beyond the log end.
+        for position in (0..intact.len()).filter(|position| matches!(position % batch_bytes, 6 | 7)) {
+            let mut damaged = intact.clone();
+            damaged[position] ^= 4;
+            std::fs::write(&path, damaged).unwrap();
+            assert!(is_damaged(&dir, NOW).unwrap(), "byte {position}");
+        }
+    }
 }
