@@ -257,6 +257,22 @@ guards! {
     /// Ensures that, after an unclean shutdown, a node rewrites the tail of each log, because a failed sync may
     /// have left it in the page cache but not on disk (known bug ST-01).
     TailRenewed,
+    /// Checks that an append uses the journal only if all earlier bytes of its log are durable or in the journal
+    /// (oracle O40: a log retains everything that was flushed).
+    JournalPrefixDurable,
+    /// Checks that the journal overwrites only blocks that a checkpoint has freed (oracle O40).
+    JournalBlocksFree,
+    /// Ensures that a checkpoint syncs the segments before it frees their journal entries (oracle O40).
+    JournalCheckpointSyncs,
+    /// Checks that a replay ignores the blocks that an earlier lap has left in the journal's ring (oracle O40).
+    JournalBlockOfThisLap,
+    /// Checks that a replay does not restore bytes that the log has since removed or rewritten (oracle O40).
+    JournalEntryNotRevoked,
+    /// Checks that a replay does not write into the log of a later topic with the same name (oracle O40).
+    JournalEntryOfThisTopic,
+    /// Checks that no sync of a file succeeds after one has failed, because the kernel has dropped the unwritten
+    /// bytes (known bug ST-01).
+    SyncFailureIsFinal,
     /// Checks that, after a possible power loss, a broker discards its previous broker epoch, so it cannot
     /// claim that its logs are complete (known bug PR-06, KIP-966).
     LostTailEndsLife,

@@ -19,6 +19,7 @@
 //! | [`batch`] | whether a producer's records are valid |
 //! | [`replica`] | what a partition appends, what consumers may read, which replicas are in sync |
 //! | [`cell`] | which actions follow a step of a partition, and in which order |
+//! | [`journal`] | which appends share one sync, and what a start replays after a crash |
 //! | [`fetch`] | when a waiting fetch completes |
 //! | [`coordinator`] | the members and committed offsets of a consumer group |
 //! | [`metadata`] | topics, brokers, settings, and which broker leads which partition |
@@ -50,6 +51,7 @@ pub mod fetch;
 pub mod guard;
 pub mod healing;
 pub mod health;
+pub mod journal;
 pub mod log_limiter;
 pub mod machine;
 pub mod metadata;

@@ -240,6 +240,12 @@ pub struct MaintenanceConfig {
     /// `highwater.disk.stall.ms`: how long a write or sync may block before the broker hands over the
     /// leadership of its partitions.
     pub disk_stall_timeout: Duration,
+    /// `highwater.journal.append.bytes.max`: the bytes per flush above which a log bypasses the journal.
+    pub journal_append_bytes_max: u32,
+    /// `highwater.journal.bytes`: the maximum size of the journal's ring.
+    pub journal_bytes: u32,
+    /// `highwater.journal.checkpoint.interval.ms`: how long a journal entry may wait for a checkpoint.
+    pub journal_checkpoint_interval: Duration,
     /// `highwater.log.step.bytes`: the number of log bytes that one step of a long operation processes, for
     /// example in recovery or in loading a coordinator.
     pub log_step_bytes: u32,
@@ -440,6 +446,11 @@ impl MaintenanceConfig {
             ),
             disk_spare_bytes: reader.long("highwater.disk.spare.bytes").unsigned_abs(),
             disk_stall_timeout: Duration::from_millis(reader.long("highwater.disk.stall.ms").unsigned_abs()),
+            journal_append_bytes_max: reader.int("highwater.journal.append.bytes.max").unsigned_abs(),
+            journal_bytes: reader.int("highwater.journal.bytes").unsigned_abs(),
+            journal_checkpoint_interval: Duration::from_millis(
+                reader.long("highwater.journal.checkpoint.interval.ms").unsigned_abs(),
+            ),
             log_step_bytes: reader.int("highwater.log.step.bytes").unsigned_abs(),
             metadata_spare_bytes: reader.int("highwater.metadata.spare.bytes").unsigned_abs(),
             scrub_initial_delay: Duration::from_millis(

@@ -55,6 +55,16 @@ definitions! {
     "highwater.disk.stall.ms", Long, Some("10000"), ValidValues::AtLeast(1000), Low, ClusterWide, Implemented,
         "Milliseconds after which a write or a sync that has not returned makes the broker hand over its \
          leaders. It counts as well again once its disk has answered promptly for as long.";
+    "highwater.journal.append.bytes.max", Int, Some("32768"), ValidValues::Between(1, 1_048_576), Low, ReadOnly, Implemented,
+        "A partition that writes more bytes than this per sync bypasses the journal and syncs its own \
+         files, so that bulk data is not written twice.";
+    "highwater.journal.bytes", Int, Some("33554432"), ValidValues::Between(0, 268_435_456), Low, ReadOnly, Implemented,
+        "Size of the journal, in which the small appends of all topics with highwater.acks.durable share \
+         one sync. The broker creates it on first use, with at most a 32nd of the free space. A value \
+         below 4096 turns it off.";
+    "highwater.journal.checkpoint.interval.ms", Long, Some("15000"), ValidValues::Between(1, 3_600_000), Low, ReadOnly, Implemented,
+        "Milliseconds after which the broker syncs the partitions that have appends in the journal. It \
+         starts earlier if the journal is half full.";
     "highwater.log.step.bytes", Int, Some("1048576"), ValidValues::Between(1024, 1_048_576), Low, ReadOnly, Implemented,
         "Bytes of a log that the broker handles in one step when it loads a coordinator, recovers, writes \
          a compacted segment, counts a lag or reads dead-letter records. Lower it only to test such steps.";
