@@ -31,7 +31,7 @@ use crate::security::NodeSecurity;
 use crate::share::ShareService;
 use crate::start::bootstrap::StartupResources;
 use crate::storage::disk::Disk;
-use crate::storage::flusher::Flusher;
+use crate::storage::flusher::{FLUSHER_THREADS, Flusher};
 use crate::storage::integrity::IntegrityStats;
 use crate::storage::metered::DiskMeter;
 use crate::tiering::{
@@ -333,7 +333,13 @@ impl Node {
         };
         let running = [
             start("hw-writeback", writeback.clone(), writeback.notifier()),
-            start("hw-flusher", shell.flusher.clone(), shell.flusher.notifier()),
+            shell.workers.start_pool(
+                &shell.clock,
+                "hw-flusher",
+                shell.flusher.clone(),
+                shell.flusher.notifier(),
+                FLUSHER_THREADS,
+            ),
             start("hw-jobs", shell.jobs.clone(), shell.jobs.notifier()),
             start("hw-housekeeper", maintenance_worker, shell.rolled.notifier()),
             start("hw-cold-reads", cold_reads.clone(), cold_reads.notifier()),

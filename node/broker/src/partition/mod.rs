@@ -666,7 +666,10 @@ impl FlushableLog for Partition {
     }
 
     fn on_flushed(&self, ticket: &FlushTicket, result: io::Result<()>) {
-        let _ = self.step(|state, now| state.handle_flush_result(now, ticket, result));
+        let _ = self.step(|state, now| {
+            state.storage.is_flush_in_flight = false;
+            state.handle_flush_result(now, ticket, result);
+        });
     }
 
     fn log_start_ticket(&self) -> Option<LogStartTicket> {

@@ -36,6 +36,8 @@ pub(super) struct PartitionStorage {
     flush_scope: FlushScope,
     /// The partition is in the flusher's queue of logs to sync.
     is_flush_queued: bool,
+    /// The flusher is syncing the log. Further requests wait for the result, and then share one sync.
+    pub(super) is_flush_in_flight: bool,
     /// A follower's log start offset has advanced, and the flusher must persist it.
     is_log_start_dirty: bool,
     /// The partition is in the flusher's queue of log start offsets to persist.
@@ -73,6 +75,7 @@ impl PartitionStorage {
             is_sealed_flush_requested: false,
             flush_scope: FlushScope::Sealed,
             is_flush_queued: false,
+            is_flush_in_flight: false,
             is_log_start_dirty: false,
             is_log_start_queued: false,
             has_unreported_roll: false,
@@ -86,6 +89,9 @@ impl PartitionStorage {
     /// Consumes a pending flush request. Returns whether the caller must now add the partition to the flusher's
     /// queue.
     pub(super) fn take_flush_request(&mut self) -> bool {
+        if self.is_flush_in_flight {
+            return false;
+        }
         if std::mem::take(&mut self.is_flush_requested) {
             self.flush_scope = FlushScope::All;
         } else if !std::mem::take(&mut self.is_sealed_flush_requested) {
@@ -152,7 +158,9 @@ impl PartitionStorage {
             }
             return None;
         }
-        self.log.flush_job(scope)
+        let job = self.log.flush_job(scope);
+        self.is_flush_in_flight = job.is_some();
+        job
     }
 
     /// Completes a pending append with the disk's result, and returns the new log end offset.

@@ -101,15 +101,33 @@ impl Workers {
         worker: Arc<dyn BackgroundWorker>,
         notifier: &WorkerNotifier,
     ) -> WorkerHandle {
+        self.start_pool(clock, name, worker, notifier, 1)
+    }
+
+    /// Like [`Workers::start`], but runs `worker` on `thread_count` threads at once. A notification wakes one of
+    /// them. One task replaces all threads, because a task's disk never blocks.
+    pub(crate) fn start_pool(
+        self,
+        clock: &Clock,
+        name: &str,
+        worker: Arc<dyn BackgroundWorker>,
+        notifier: &WorkerNotifier,
+        thread_count: usize,
+    ) -> WorkerHandle {
         clock.notify_on_skip(notifier);
-        match self {
-            Self::Threads => start(name, worker, notifier),
-            Self::Tasks => WorkerHandle(WorkerJoinHandle::Task(tokio::spawn(run_on_task(
-                clock.clone(),
-                worker,
-                notifier.clone(),
-            )))),
-        }
+        WorkerHandle(match self {
+            Self::Threads => start_threads(name, &worker, notifier, thread_count),
+            Self::Tasks => {
+                WorkerJoinHandle::Task(tokio::spawn(run_on_task(clock.clone(), worker, notifier.clone())))
+            }
+        })
+    }
+
+    /// Like [`Workers::for_each`], but returns the results in the order of `items`.
+    pub(crate) fn map<T: Sync, R: Send>(self, items: &[T], work: impl Fn(&T) -> R + Sync) -> Vec<R> {
+        let slots: Vec<_> = items.iter().map(|item| (item, Mutex::new(None))).collect();
+        self.for_each(&slots, |(item, result)| *result.lock() = Some(work(item)));
+        slots.into_iter().map(|(_, result)| result.into_inner().expect("every call has finished")).collect()
     }
 
     /// Calls `work` for each of `items`, and returns when all calls have finished. The calls run concurrently
@@ -138,19 +156,21 @@ pub struct WorkerHandle(WorkerJoinHandle);
 
 #[derive(Debug)]
 enum WorkerJoinHandle {
-    Thread { thread: thread::JoinHandle<()>, stopping: Arc<AtomicBool>, notifier: WorkerNotifier },
+    Threads { threads: Vec<thread::JoinHandle<()>>, stopping: Arc<AtomicBool>, notifier: WorkerNotifier },
     Task(tokio::task::JoinHandle<()>),
 }
 
 impl WorkerHandle {
-    /// Stops the worker after its current run. Joins the worker's thread, if it has one.
+    /// Stops the worker after its current run. Joins the worker's threads, if it has any.
     pub fn stop(self) {
         match self.0 {
-            WorkerJoinHandle::Thread { thread, stopping, notifier } => {
+            WorkerJoinHandle::Threads { threads, stopping, notifier } => {
                 stopping.store(true, Ordering::Release);
                 notifier.notify();
-                // The worker's thread has already printed any panic, so the error is ignored.
-                let _ = thread.join();
+                for thread in threads {
+                    // The worker's thread has already printed any panic, so the error is ignored.
+                    let _ = thread.join();
+                }
             }
             WorkerJoinHandle::Task(task) => task.abort(),
         }
@@ -176,18 +196,34 @@ pub fn for_each<T: Sync>(items: &[T], work: impl Fn(&T) + Sync) {
 
 /// Starts a worker on its own thread. `name` is the thread name that operators see, and is limited to 15 bytes.
 pub fn start(name: &str, worker: Arc<dyn BackgroundWorker>, notifier: &WorkerNotifier) -> WorkerHandle {
+    WorkerHandle(start_threads(name, &worker, notifier, 1))
+}
+
+fn start_threads(
+    name: &str,
+    worker: &Arc<dyn BackgroundWorker>,
+    notifier: &WorkerNotifier,
+    thread_count: usize,
+) -> WorkerJoinHandle {
     let stopping = Arc::new(AtomicBool::new(false));
-    let (stop, thread_notifier) = (stopping.clone(), notifier.clone());
-    let body = move || {
-        while !stop.load(Ordering::Acquire) {
-            thread_notifier.wait_blocking(worker.run_once());
-        }
+    let spawn = |_| {
+        let worker = worker.clone();
+        let stopping = stopping.clone();
+        let notifier = notifier.clone();
+        let body = move || {
+            while !stopping.load(Ordering::Acquire) {
+                notifier.wait_blocking(worker.run_once());
+            }
+            // A notification wakes one thread, so each stopping thread wakes the next.
+            notifier.notify();
+        };
+        thread::Builder::new()
+            .name(name.to_owned())
+            .spawn(body)
+            .expect("failed to spawn a worker thread at startup")
     };
-    let thread = thread::Builder::new()
-        .name(name.to_owned())
-        .spawn(body)
-        .expect("failed to spawn a worker thread at startup");
-    WorkerHandle(WorkerJoinHandle::Thread { thread, stopping, notifier: notifier.clone() })
+    let threads = (0..thread_count).map(spawn).collect();
+    WorkerJoinHandle::Threads { threads, stopping, notifier: notifier.clone() }
 }
 
 async fn run_on_task(clock: Clock, worker: Arc<dyn BackgroundWorker>, notifier: WorkerNotifier) {

@@ -4,6 +4,9 @@
 //! offset under the lock of the log's owner, releases the lock, syncs, and then reports the flushed offset to
 //! the owner. Appends continue during the sync, and all of them share the next sync.
 //!
+//! The flusher runs on [`FLUSHER_THREADS`] threads, and syncs one log on each. Small durable appends bypass it
+//! through the [`Journal`](crate::storage::log::Journal).
+//!
 //! A slow disk may complete a sync or an append asynchronously ([`Submitted::Pending`]). The flusher polls the
 //! disk while any operation is pending, and delivers the results to the logs' owners. Operations on real files
 //! are never pending.
@@ -12,10 +15,16 @@ use crate::runtime::background::{BackgroundWorker, WorkerNotifier};
 use crate::storage::disk::{Completion, Disk, OpId, Submitted};
 use crate::storage::log::{FlushJob, FlushTicket, LogStartTicket, RecoveryPoints};
 use highwater_core::sorted::SortedMap;
-use highwater_core::sync::{Mutex, MutexGuard};
+use highwater_core::sync::{Mutex, MutexGuard, RwLock};
+use std::collections::VecDeque;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
+
+/// The number of logs that the flusher syncs at once. Concurrent syncs share the file system's commits, and a
+/// long one does not delay the others.
+pub(crate) const FLUSHER_THREADS: usize = 16;
 
 /// The interval at which the flusher polls the disk for completions while an operation is pending.
 const COMPLETION_POLL_INTERVAL: Duration = Duration::from_millis(1);
@@ -26,8 +35,8 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The flusher's interface to the owner of a log, such as a partition: provides the work to sync, and receives
 /// the results.
 pub trait FlushableLog: Send + Sync {
-    /// Returns the syncs that the log needs, or `None` if it needs none. After this call, the next append must
-    /// enqueue the log with the flusher again.
+    /// Returns the syncs that the log needs, or `None` if it needs none. A log that returns a job must
+    /// not enqueue itself again before [`FlushableLog::on_flushed`], so that it occupies only one thread.
     fn flush_job(&self) -> Option<FlushJob>;
 
     /// Receives the result of syncing the log. `ticket` comes from the [`FlushJob`] and holds the offset up to
@@ -62,12 +71,19 @@ pub struct Flusher {
     /// The logs whose start offset has advanced and must be persisted to survive a crash.
     log_start_queue: Mutex<FlushQueue>,
     pending_ops: Mutex<PendingDiskOps>,
+    /// Shared by the threads that submit syncs, and exclusive while one polls the disk, so that no completion
+    /// arrives before its sync is in `pending_ops`.
+    submission_lock: RwLock<()>,
+    /// Whether sealed segments were synced since the flusher last wrote the recovery points.
+    has_synced_sealed: AtomicBool,
+    /// Held by the thread that writes the recovery points, so that the others stay available for syncs.
+    recovery_points_lock: Mutex<()>,
     notifier: WorkerNotifier,
 }
 
 /// The logs that wait for the flusher, in order of arrival.
 #[derive(Default)]
-struct FlushQueue(Vec<Arc<dyn FlushableLog>>);
+struct FlushQueue(VecDeque<Arc<dyn FlushableLog>>);
 
 /// The appends and syncs that the disk has not completed yet, each with the log that waits for the result.
 #[derive(Default)]
@@ -105,6 +121,9 @@ impl Flusher {
             sync_queue: Mutex::default(),
             log_start_queue: Mutex::default(),
             pending_ops: Mutex::default(),
+            submission_lock: RwLock::new(()),
+            has_synced_sealed: AtomicBool::new(false),
+            recovery_points_lock: Mutex::default(),
             notifier: WorkerNotifier::new(),
         }
     }
@@ -118,7 +137,7 @@ impl Flusher {
     pub fn request_flush(&self, log: Arc<dyn FlushableLog>) {
         let mut sync_queue = self.sync_queue.lock();
         let was_empty = sync_queue.0.is_empty();
-        sync_queue.0.push(log);
+        sync_queue.0.push_back(log);
         drop(sync_queue);
         if was_empty {
             self.notifier.notify();
@@ -129,7 +148,7 @@ impl Flusher {
     /// [`FlushableLog::on_log_start_persisted`] afterwards, unless the log reports in the meantime that it no
     /// longer needs the write.
     pub(crate) fn request_log_start_persist(&self, log: Arc<dyn FlushableLog>) {
-        self.log_start_queue.lock().0.push(log);
+        self.log_start_queue.lock().0.push_back(log);
         self.notifier.notify();
     }
 
@@ -170,78 +189,87 @@ impl Flusher {
     }
 
     /// Polls the disk for completed operations, delivers their results and resumes the flush jobs that waited.
-    /// Returns whether a job with sealed segments completed, in which case the recovery points file needs an
-    /// update.
-    fn deliver_completions(&self) -> bool {
+    fn deliver_completions(&self) {
         if self.has_no_pending_ops() {
-            return false;
+            return;
         }
         let mut completions = Vec::new();
+        let exclusive = self.submission_lock.write();
         self.disk.completions(&mut completions);
-        let mut has_synced_sealed = false;
+        drop(exclusive);
         for Completion { id, result } in completions {
             let append = self.pending_ops().appends.remove(&id);
             if let Some(log) = append {
                 log.on_append_completed(id, result);
                 continue;
             }
-            let sync = self.pending_ops().syncs.remove(&id);
-            match (sync, result) {
-                (Some(InFlightFlush { log, job, next_target }), Ok(())) => {
-                    has_synced_sealed |= self.sync(log, job, next_target);
-                }
-                (Some(InFlightFlush { log, job, .. }), Err(error)) => log.on_flushed(&job.ticket, Err(error)),
+            let Some(InFlightFlush { log, job, next_target }) = self.pending_ops().syncs.remove(&id) else {
                 // No log waits for this operation.
-                (None, _) => {}
+                continue;
+            };
+            job.targets[next_target - 1].complete_pending_sync(&result);
+            match result {
+                Ok(()) => self.sync(log, job, next_target),
+                Err(error) => log.on_flushed(&job.ticket, Err(error)),
             }
         }
-        has_synced_sealed
     }
 
     /// Syncs the job's files and directories from index `next_target` on, and reports the result to `log`. If a
-    /// sync is pending, saves the job to resume later. Returns whether the job succeeded and included sealed
-    /// segments.
-    fn sync(&self, log: Arc<dyn FlushableLog>, job: FlushJob, next_target: usize) -> bool {
+    /// sync is pending, saves the job to resume later.
+    fn sync(&self, log: Arc<dyn FlushableLog>, job: FlushJob, next_target: usize) {
         for (index, target) in job.targets.iter().enumerate().skip(next_target) {
+            let _submitting = self.submission_lock.read();
             match target.sync(&*self.disk) {
                 Submitted::Done(Ok(())) => {}
-                Submitted::Done(Err(error)) => {
-                    log.on_flushed(&job.ticket, Err(error));
-                    return false;
-                }
+                Submitted::Done(Err(error)) => return log.on_flushed(&job.ticket, Err(error)),
                 Submitted::Pending(id) => {
                     self.pending_ops().syncs.insert(id, InFlightFlush { log, job, next_target: index + 1 });
-                    return false;
+                    return;
                 }
             }
         }
         log.on_flushed(&job.ticket, Ok(()));
-        job.has_sealed_segments
+        self.has_synced_sealed.fetch_or(job.has_sealed_segments, SeqCst);
+    }
+
+    /// Dequeues the next log to sync, and wakes another thread if more are waiting.
+    fn next_log(&self) -> Option<Arc<dyn FlushableLog>> {
+        let mut sync_queue = self.sync_queue.lock();
+        let log = sync_queue.0.pop_front();
+        if !sync_queue.0.is_empty() {
+            self.notifier.notify();
+        }
+        log
+    }
+
+    /// Writes the recovery points if sealed segments or log start offsets require it. Returns the delay after
+    /// which the caller must try again, if any.
+    fn write_recovery_points(&self) -> Option<Duration> {
+        if !self.has_synced_sealed.load(SeqCst) && self.log_start_queue.lock().0.is_empty() {
+            return None;
+        }
+        let Some(_writing) = self.recovery_points_lock.try_lock() else {
+            return Some(COMPLETION_POLL_INTERVAL);
+        };
+        if self.has_synced_sealed.swap(false, SeqCst)
+            && let Err(error) = self.recovery_points.write()
+        {
+            tracing::error!(%error, "failed to write the recovery points; the next start will read more of the logs");
+        }
+        self.persist_log_starts().then_some(RETRY_INTERVAL)
     }
 }
 
 impl BackgroundWorker for Flusher {
     fn run_once(&self) -> Option<Duration> {
-        let mut has_synced_sealed = self.deliver_completions();
-        loop {
-            let logs = std::mem::take(&mut self.sync_queue.lock().0);
-            if logs.is_empty() {
-                break;
-            }
-            for log in logs {
-                if let Some(job) = log.flush_job() {
-                    has_synced_sealed |= self.sync(log, job, 0);
-                }
+        self.deliver_completions();
+        while let Some(log) = self.next_log() {
+            if let Some(job) = log.flush_job() {
+                self.sync(log, job, 0);
             }
         }
-        // Segments are sealed rarely, and the logs that waited for a sync have already been notified.
-        if has_synced_sealed && let Err(error) = self.recovery_points.write() {
-            tracing::error!(%error, "failed to write the recovery points; the next start will read more of the logs");
-        }
-        let should_retry_log_starts = self.persist_log_starts();
-        match self.has_no_pending_ops() {
-            false => Some(COMPLETION_POLL_INTERVAL),
-            true => should_retry_log_starts.then_some(RETRY_INTERVAL),
-        }
+        let retry_delay = self.write_recovery_points();
+        if self.has_no_pending_ops() { retry_delay } else { Some(COMPLETION_POLL_INTERVAL) }
     }
 }

@@ -6,8 +6,9 @@
 //! an `Arc<dyn DiskFile>` during the read, so the pool never closes a descriptor that is in use.
 
 use super::error::{LogError, is_data_loss};
+use super::sync_status::SyncStatus;
 use super::verification::FileVerification;
-use crate::storage::disk::{Disk, DiskFile, OpenMode, read_exact_at};
+use crate::storage::disk::{Disk, DiskFile, OpenMode, Submitted, read_exact_at};
 use highwater_core::sync::Mutex;
 use std::collections::VecDeque;
 use std::io;
@@ -98,6 +99,7 @@ pub struct SegmentFile {
     truncation_count: AtomicU64,
     /// Tracks which batches in the file still need verification, and which ranges are damaged.
     verification: FileVerification,
+    pub(super) sync_status: SyncStatus,
     weak_self: Weak<SegmentFile>,
 }
 
@@ -137,6 +139,7 @@ impl SegmentFile {
             is_removed: AtomicBool::new(false),
             truncation_count: AtomicU64::new(0),
             verification: FileVerification::default(),
+            sync_status: SyncStatus::default(),
             weak_self: weak_self.clone(),
         })
     }
@@ -187,12 +190,27 @@ impl SegmentFile {
         self.is_removed.store(true, Ordering::Release);
     }
 
-    /// Returns the open file for a sync. Returns `None` if the log has deleted the file, or is about to, and it
-    /// can no longer be opened: its data need not survive a crash.
-    pub(super) fn handle_for_sync(&self) -> io::Result<Option<Arc<dyn DiskFile>>> {
+    /// Whether the log has deleted this file, or is about to.
+    pub(super) fn is_removed(&self) -> bool {
+        self.is_removed.load(Ordering::Acquire)
+    }
+
+    /// Syncs the file, and fails if any earlier sync has failed. Skips a removed file that can no longer be
+    /// opened, because its data need not survive a crash.
+    pub(super) fn sync(&self) -> Submitted<()> {
+        self.sync_with(|handle| handle.sync())
+    }
+
+    /// Like [`SegmentFile::sync`], but blocks until the result is known.
+    pub(super) fn sync_now(&self) -> io::Result<()> {
+        self.sync_with(|handle| Submitted::Done(handle.sync_now())).now()
+    }
+
+    fn sync_with(&self, sync: impl FnOnce(&dyn DiskFile) -> Submitted<()>) -> Submitted<()> {
         match self.handle() {
-            Err(_) if self.is_removed.load(Ordering::Acquire) => Ok(None),
-            opened => opened.map(Some),
+            Ok(handle) => self.sync_status.run(|| sync(&*handle)),
+            Err(_) if self.is_removed() => Submitted::Done(Ok(())),
+            Err(error) => Submitted::Done(Err(error)),
         }
     }
 

@@ -39,19 +39,22 @@ impl SyncTarget {
     /// Syncs the file or directory. Skips a file that its log has deleted.
     pub fn sync(&self, disk: &dyn Disk) -> Submitted<()> {
         match self {
-            Self::File(file) => match file.handle_for_sync() {
-                Ok(Some(handle)) => handle.sync(),
-                Ok(None) => Submitted::Done(Ok(())),
-                Err(error) => Submitted::Done(Err(error)),
-            },
+            Self::File(file) => file.sync(),
             Self::Dir(path) => disk.sync_dir(path),
+        }
+    }
+
+    /// Records the result of a [`SyncTarget::sync`] that returned `Pending`.
+    pub(crate) fn complete_pending_sync(&self, result: &io::Result<()>) {
+        if let Self::File(file) = self {
+            file.sync_status.complete_pending(result);
         }
     }
 
     /// Like [`SyncTarget::sync`], but blocks until the result is known.
     pub(crate) fn sync_now(&self, disk: &dyn Disk) -> io::Result<()> {
         match self {
-            Self::File(file) => file.handle_for_sync()?.map_or(Ok(()), |handle| handle.sync_now()),
+            Self::File(file) => file.sync_now(),
             Self::Dir(path) => disk.sync_dir(path).now(),
         }
     }

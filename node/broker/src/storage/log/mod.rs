@@ -63,6 +63,7 @@ mod search;
 mod segment;
 mod snapshots;
 mod strays;
+mod sync_status;
 mod tail_copies;
 mod tier;
 mod time_search;
@@ -380,7 +381,7 @@ impl Log {
             let position = located.map_or(segment.size, |batch| batch.position);
             let covered = segment.truncate(position, end)?;
             let path = segment.file.path();
-            segment.file.handle().and_then(|f| f.sync_now()).map_err(LogError::io("sync", &path))?;
+            segment.file.sync_now().map_err(LogError::io("sync", &path))?;
             let base = self.active().base;
             self.flush.on_truncated(covered, base);
         }

@@ -689,7 +689,7 @@ impl LogRecovery<'_> {
         segment.truncate(segment.size, segment.end)?;
         // Sync, so that the truncated data cannot reappear after the next append.
         let path = segment.file.path();
-        segment.file.handle().and_then(|f| f.sync_now()).map_err(LogError::io("sync", &path))?;
+        segment.file.sync_now().map_err(LogError::io("sync", &path))?;
         self.sync_dir()
     }
 
