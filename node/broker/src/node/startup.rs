@@ -83,7 +83,7 @@ impl Node {
         let disk_meter = DiskMeter::new(&runtime.clock.steady());
         platform.disk = disk_meter.wrap(platform.disk);
         let (disk, control) = (platform.disk.clone(), platform.control.clone());
-        let resources = StartupResources::open(config, platform, runtime.clock)?;
+        let resources = StartupResources::open(config, platform, runtime.clock, runtime.workers)?;
         let has_no_known_voter = resources.has_no_known_controller;
         let node = Self::build(resources, disk, disk_meter, runtime.workers, connectors);
         node.replication.configure(&node.broker_config());

@@ -20,11 +20,12 @@ use highwater_core::coordinator::share_state::{ShareStateCoordinator, ShareState
 use highwater_core::coordinator::{Coordinators, create_coordinators};
 use highwater_core::ids::{TopicId, TopicPartition};
 use highwater_core::metadata::{
-    METADATA_TOPIC, MetadataChanges, MetadataImage, PartitionState, Record, ReplicaHost, Topic,
+    METADATA_TOPIC, MetadataChanges, MetadataImage, PartitionState, Record, Topic,
 };
 use highwater_core::sync::Mutex;
 use highwater_protocol::Uuid;
 use reopening::ReopenedLogs;
+use std::cell::LazyCell;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use updater::{LogOpenStats, ReplicaUpdater};
@@ -143,23 +144,14 @@ impl LocalReplicas {
         let started = self.shell.clock.mono();
         let is_history_interrupted = self.data_dir.is_history_interrupted();
         self.remove_unassigned_logs(&image)?;
-        let empty_image = MetadataImage::default();
-        let mut updater = ReplicaUpdater::new(self, &empty_image, &image);
-        for topic in image.topics() {
-            for (partition, state) in topic.partitions.iter() {
-                if state.replicas.contains(&self.view.id()) {
-                    updater.open(topic, TopicPartition { topic_id: topic.id, partition: *partition });
-                }
-            }
-        }
+        let stats = self.open_assigned_replicas(&image);
         if is_history_interrupted {
             self.check_logs_not_ahead(&image)?;
             // The mark outlives a failed or interrupted check, so that the next start repeats it.
             self.data_dir.clear_history_interruption();
         }
         let (partitions, offline) = self.view.partition_table().counts();
-        let LogOpenStats { bytes_read, bytes_replayed, bytes_truncated, indexes_rebuilt } =
-            updater.open_stats;
+        let LogOpenStats { bytes_read, bytes_replayed, bytes_truncated, indexes_rebuilt } = stats;
         let took_ms = u64::try_from(self.shell.clock.mono().since(started).as_millis()).unwrap_or(u64::MAX);
         let shutdown_kind = if self.data_dir.last_run().was_clean { "a clean" } else { "an unclean" };
         if partitions + offline > 0 {
@@ -174,10 +166,31 @@ impl LocalReplicas {
                 "logs are open after {shutdown_kind} stop"
             );
         }
+        let empty_image = MetadataImage::default();
+        let mut updater = ReplicaUpdater::new(self, &empty_image, &image);
         image.topics().for_each(|topic| topic.reconcile_replicas(self.view.id(), &mut updater));
         updater.log_summary();
         self.mark_open();
         Ok(())
+    }
+
+    /// Opens the replicas that `image` assigns to this broker. Opens several at once, because each needs a few
+    /// dependent reads, and a device serves many reads in the time of one.
+    fn open_assigned_replicas(&self, image: &MetadataImage) -> LogOpenStats {
+        let mut assigned = Vec::new();
+        for topic in image.topics() {
+            let config = LazyCell::new(|| self.view.topic_config(image, topic.id));
+            for (partition, state) in topic.partitions.iter() {
+                let id = TopicPartition { topic_id: topic.id, partition: *partition };
+                if state.replicas.contains(&self.view.id()) && self.view.partition_table().entry(id).is_none()
+                {
+                    assigned.push((topic, id, Arc::clone(&config)));
+                }
+            }
+        }
+        let stats =
+            self.shell.workers.map(&assigned, |(topic, id, config)| self.open_replica(topic, *id, config));
+        stats.into_iter().fold(LogOpenStats::default(), LogOpenStats::merge)
     }
 
     /// Repairs the stored topic id of a log directory if it is damaged and `image` assigns that partition to
@@ -200,13 +213,7 @@ impl LocalReplicas {
     /// Opens or creates a replica's log and adds it to the partition table. A corrupt log is opened without its
     /// damaged records if no other broker has a complete copy. If opening fails, the replica is added as
     /// offline or corrupt, and the failure is reported to the controller.
-    fn open_replica(
-        &self,
-        topic: &Topic,
-        id: TopicPartition,
-        config: &Arc<TopicConfig>,
-        stats: &mut LogOpenStats,
-    ) {
+    fn open_replica(&self, topic: &Topic, id: TopicPartition, config: &Arc<TopicConfig>) -> LogOpenStats {
         let broker_config = self.view.broker_config();
         let coordinators = || {
             if !topic.is_internal() {
@@ -238,11 +245,9 @@ impl LocalReplicas {
             false => Err(error),
         });
         let is_disk_full = opened.as_ref().is_err_and(PartitionOpenError::is_disk_full);
+        let stats = opened.as_ref().map(LogOpenStats::of).unwrap_or_default();
         let entry = match opened {
-            Ok(opened) => {
-                stats.add(&opened);
-                PartitionEntry::Online(opened.partition)
-            }
+            Ok(opened) => PartitionEntry::Online(opened.partition),
             Err(error) => {
                 tracing::error!(
                     topic = %topic.name,
@@ -276,6 +281,7 @@ impl LocalReplicas {
         if !is_online {
             self.membership.log_failed(id);
         }
+        stats
     }
 
     /// Logs and counts the data that was lost when the last copy of a partition was opened despite corruption.

@@ -14,7 +14,7 @@
 //! in Kafka. A log that only ran out of disk space is [reopened](super::reopening).
 
 use super::LocalReplicas;
-use super::updater::{LogOpenStats, ReplicaUpdater};
+use super::updater::ReplicaUpdater;
 use crate::partition_table::PartitionEntry;
 use crate::storage::log::LogError;
 use highwater_core::ids::{BrokerId, TopicPartition};
@@ -81,7 +81,7 @@ impl LocalReplicas {
     /// leader or follower according to `image`. Returns whether the replica is now online.
     pub(super) fn reopen_replica(&self, image: &MetadataImage, topic: &Topic, id: TopicPartition) -> bool {
         let config = self.view.topic_config(image, topic.id);
-        self.open_replica(topic, id, &config, &mut LogOpenStats::default());
+        self.open_replica(topic, id, &config);
         if self.view.partition_table().get(id).is_none() {
             return false;
         }

@@ -21,7 +21,6 @@ pub(crate) struct ReplicaUpdater<'a> {
     image: &'a MetadataImage,
     /// The configuration of the most recently opened topic, cached so that all its partitions share it.
     cached_config: Option<(TopicId, Arc<TopicConfig>)>,
-    pub(crate) open_stats: LogOpenStats,
     roles: RoleChangeCounts,
     /// The partitions whose local replica was removed because it was reassigned to other brokers.
     reassigned: PartitionSummary,
@@ -42,7 +41,6 @@ impl<'a> ReplicaUpdater<'a> {
             previous,
             image,
             cached_config: None,
-            open_stats: LogOpenStats::default(),
             roles: RoleChangeCounts::default(),
             reassigned: PartitionSummary::default(),
         }
@@ -89,7 +87,7 @@ impl ReplicaHost for ReplicaUpdater<'_> {
     fn open(&mut self, topic: &Topic, id: TopicPartition) {
         if self.replicas.view.partition_table().entry(id).is_none() {
             let config = self.config(topic);
-            self.replicas.open_replica(topic, id, &config, &mut self.open_stats);
+            self.replicas.open_replica(topic, id, &config);
         }
     }
 
@@ -125,12 +123,22 @@ pub(crate) struct LogOpenStats {
 }
 
 impl LogOpenStats {
-    pub(crate) fn add(&mut self, opened: &OpenedPartition) {
-        self.bytes_read += opened.report.bytes_read;
-        self.bytes_replayed += opened.replayed_bytes;
-        self.bytes_truncated +=
-            opened.report.truncated_tail.as_ref().map_or(0, |truncation| truncation.bytes);
-        self.indexes_rebuilt += opened.report.indexes_rebuilt;
+    pub(crate) fn of(opened: &OpenedPartition) -> Self {
+        Self {
+            bytes_read: opened.report.bytes_read,
+            bytes_replayed: opened.replayed_bytes,
+            bytes_truncated: opened.report.truncated_tail.as_ref().map_or(0, |truncation| truncation.bytes),
+            indexes_rebuilt: opened.report.indexes_rebuilt,
+        }
+    }
+
+    pub(crate) const fn merge(self, other: Self) -> Self {
+        Self {
+            bytes_read: self.bytes_read + other.bytes_read,
+            bytes_replayed: self.bytes_replayed + other.bytes_replayed,
+            bytes_truncated: self.bytes_truncated + other.bytes_truncated,
+            indexes_rebuilt: self.indexes_rebuilt + other.indexes_rebuilt,
+        }
     }
 }
 

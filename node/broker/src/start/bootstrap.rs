@@ -8,6 +8,7 @@ use crate::controller::{ControllerSetup, InitialController, MetadataError, Start
 use crate::maintenance::checkpoints::Checkpoints;
 use crate::peers::{MoveDoor, OpenPeers, Peers};
 use crate::registration::{MembershipSetup, is_only_broker, persist_broker_epoch, session_limits};
+use crate::runtime::background::Workers;
 use crate::runtime::clock::Clock;
 use crate::start::setup::{NodeSetup, Platform, StartError};
 use crate::storage::disk::Disk;
@@ -48,10 +49,15 @@ pub(crate) struct StartupResources {
 impl StartupResources {
     /// Opens the data directory, the metadata log and the peer transport, and validates the node's roles. If
     /// this node is the only voter, also bootstraps the cluster unless it exists already.
-    pub(crate) fn open(mut config: NodeSetup, platform: Platform, clock: Clock) -> Result<Self, StartError> {
+    pub(crate) fn open(
+        mut config: NodeSetup,
+        platform: Platform,
+        clock: Clock,
+        workers: Workers,
+    ) -> Result<Self, StartError> {
         let now = clock.now();
         check_new_data_dir(&config, &*platform.disk)?;
-        let data_dir = open_data_dir(&config, &platform.disk, &static_broker_config(&config.fixed))?;
+        let data_dir = open_data_dir(&config, &platform.disk, &static_broker_config(&config.fixed), workers)?;
         super::refusal::check(&*platform.disk, data_dir.path())?;
         let has_named_controllers = !config.initial_controllers.is_empty();
         if !has_named_controllers {
@@ -123,8 +129,9 @@ fn open_data_dir(
     config: &NodeSetup,
     disk: &Arc<dyn Disk>,
     broker: &BrokerConfig,
+    workers: Workers,
 ) -> Result<DataDir, DataDirError> {
-    let context = LogContext::new(disk.clone(), config.open_files_max);
+    let context = LogContext { workers, ..LogContext::new(disk.clone(), config.open_files_max) };
     // A node without the controller role cannot vote, so it never bootstraps a cluster.
     let should_bootstrap = has_no_quorum_config(config) && config.roles.controller;
     DataDir::open(

@@ -238,10 +238,14 @@ impl RecoveryPoints {
     /// would make a new, empty log of the same partition look corrupt. A full disk is no error, because deleting
     /// logs must be able to free it.
     pub(super) fn save_removals(&self) -> Result<(), LogError> {
+        // Lock first, so that a concurrent caller does not return before this write is durable.
+        let mut persisted_flushed = self.persisted_flushed.lock();
         if !self.has_unsaved_removal.swap(false, SeqCst) {
             return Ok(());
         }
-        let written = self.write().inspect_err(|_| self.has_unsaved_removal.store(true, SeqCst));
+        let written = self
+            .write_locked(&mut persisted_flushed)
+            .inspect_err(|_| self.has_unsaved_removal.store(true, SeqCst));
         written.or_else(|error| if error.is_disk_full() { Ok(()) } else { Err(error) })
     }
 

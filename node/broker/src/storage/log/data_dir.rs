@@ -368,11 +368,8 @@ impl DataDir {
     pub fn logs(&self) -> Result<Vec<LogDirEntry>, LogError> {
         let entries = self.context.disk.list(&self.path).map_err(LogError::io("list", &self.path))?;
         let dirs = entries.iter().filter(|e| e.kind == EntryKind::Dir);
-        let logs = dirs.filter_map(|entry| {
-            let (topic, partition) = parse_dir_name(&entry.name)?;
-            Some(self.log_dir_entry(topic, partition))
-        });
-        Ok(logs.collect())
+        let names: Vec<_> = dirs.filter_map(|entry| parse_dir_name(&entry.name)).collect();
+        Ok(self.context.workers.map(&names, |(topic, partition)| self.log_dir_entry(topic, *partition)))
     }
 
     /// Describes the directory of a partition, with the topic id that is stored there.

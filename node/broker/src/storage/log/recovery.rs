@@ -136,7 +136,7 @@ impl LogRecovery<'_> {
     pub(super) fn open(self) -> Result<(Log, RecoveryReport), LogError> {
         let entries = self.context.disk.list(&self.dir).map_err(LogError::io("list", &self.dir))?;
         let mut files = self.list_segments(&entries)?;
-        self.finish_swaps(&mut files)?;
+        self.finish_swaps(&entries, &mut files)?;
         let stored_point = self.recovery_points.point(self.tp);
         self.remove_below_start(&mut files, stored_point)?;
         let mut report = RecoveryReport::default();
@@ -258,9 +258,8 @@ impl LogRecovery<'_> {
 
     /// Completes each interrupted replacement of old segments by their compacted version. This is safe because
     /// a compacted file is complete and durable before it gets its `.swap` name.
-    fn finish_swaps(&self, files: &mut SortedMap<Offset, u64>) -> Result<(), LogError> {
-        let entries = self.context.disk.list(&self.dir).map_err(LogError::io("list", &self.dir))?;
-        for DirEntry { name, len, .. } in &entries {
+    fn finish_swaps(&self, entries: &[DirEntry], files: &mut SortedMap<Offset, u64>) -> Result<(), LogError> {
+        for DirEntry { name, len, .. } in entries {
             let Some((base, end)) = parse_swap_name(name) else { continue };
             // The crash may have happened after only some of an old segment's files were deleted.
             self.remove_indexes(base)?;

@@ -7,6 +7,7 @@ use super::file::{OpenFiles, SegmentFile};
 use super::index::{IndexIdentity, SegmentIndex, SpanCheck};
 use super::scan::{BatchReadError, HeaderIter, LocatedBatch};
 use super::{LogConfig, TxnIndexChecksum};
+use crate::runtime::background::Workers;
 use crate::storage::disk::{Disk, OpId, Submitted, WritebackWorker};
 use highwater_core::batch::BatchHeader;
 use highwater_core::ids::{Offset, TopicPartition};
@@ -61,12 +62,19 @@ pub struct LogContext {
     /// The component that starts writing appended bytes to the device early, so that the next sync has less to
     /// do.
     pub writeback: Arc<WritebackWorker>,
+    /// Whether work on many files may use threads. By default it runs on the caller's thread.
+    pub workers: Workers,
 }
 
 impl LogContext {
     /// Creates a context for logs on `disk` that keeps at most about `open_files_max` files open.
     pub fn new(disk: Arc<dyn Disk>, open_files_max: usize) -> Self {
-        Self { files: OpenFiles::new(open_files_max), writeback: WritebackWorker::new(disk.clone()), disk }
+        Self {
+            files: OpenFiles::new(open_files_max),
+            writeback: WritebackWorker::new(disk.clone()),
+            disk,
+            workers: Workers::Tasks,
+        }
     }
 
     /// Returns a copy of this context that does its I/O through `disk`, another handle to the same disk.

@@ -1,8 +1,8 @@
 //! Stray logs: the logs that a broker sets aside because the metadata do not explain them.
 //!
 //! A stray log's directory is named `<partition>.<topic id>.<copy>-stray`, and has a file `stray.json` with
-//! everything that an adoption needs. Only an operator's order deletes the log. All changes run
-//! on the node's jobs worker, and so never overlap.
+//! everything that an adoption needs. Only an operator's order deletes the log. Changes to the
+//! strays of one partition never overlap, because the node's jobs worker runs them or waits for them.
 
 use super::checkpoint::{RecoveryPoint, RecoveryPosition};
 use super::file::SegmentFile;
