@@ -438,9 +438,13 @@ impl Node {
         for task in self.background_tasks.lock().drain(..) {
             task.abort();
         }
-        self.replicas.close()?;
+        // Also close the journal if a log has failed, so that an older release can open the directory.
+        let logs_closed = self.replicas.close();
+        let journal_closed = self.data_dir.journal().close();
+        logs_closed?;
         self.controller.close()?;
         self.checkpoints.flush();
+        journal_closed?;
         if !self.replicas.is_open() {
             // The logs were never opened and checked, so the directory must not be marked clean.
             return Ok(());

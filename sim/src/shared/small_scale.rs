@@ -8,7 +8,7 @@ pub(crate) const TRANSACTION_EPOCH_MAX: i16 = 12;
 /// Scaled-down settings with which a short run reaches the broker's size and time limits. Every production
 /// broker in a simulation uses them, unless the run chooses other values.
 #[cfg(madsim)]
-pub(crate) const SMALL_SCALE: [(&str, i64); 14] = [
+pub(crate) const SMALL_SCALE: [(&str, i64); 17] = [
     ("highwater.checkpoint.grown.bytes", 8 << 10),
     ("highwater.checkpoint.rolled.interval.ms", 10),
     ("highwater.cleaner.step.bytes", 1 << 10),
@@ -16,6 +16,9 @@ pub(crate) const SMALL_SCALE: [(&str, i64); 14] = [
     ("highwater.disk.full.check.interval.ms", 20),
     ("highwater.disk.spare.bytes", 4 << 10),
     ("highwater.election.wait.ms", 4000),
+    ("highwater.journal.append.bytes.max", 2 << 10),
+    ("highwater.journal.bytes", 64 << 10),
+    ("highwater.journal.checkpoint.interval.ms", 200),
     ("highwater.metadata.spare.bytes", 1 << 10),
     ("highwater.scrub.initial.delay.ms", 300),
     ("highwater.scrub.interval.ms", 5000),

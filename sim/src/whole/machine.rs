@@ -429,7 +429,7 @@ impl SimMachine {
             return;
         }
         for partition in node.partition_table().all() {
-            if let Ok(flushed) = partition.inspect(|_, log| log.flushed_through().0) {
+            if let Ok(flushed) = partition.inspect(|_, log| log.durable_through().0) {
                 self.previous.flushed.insert(partition_key(&partition), flushed);
             }
         }

@@ -4,6 +4,7 @@ pub mod checkpoints;
 pub(crate) mod cleaning;
 mod clock_jumps;
 pub(crate) mod disk_monitor;
+pub(crate) mod journal;
 mod recovery_points;
 pub(crate) mod scrubbing;
 pub mod worker;

@@ -7,7 +7,7 @@
 //! A sync every few MB would slow producers down, and a sync for every small log would keep the device busy. So
 //! only logs that have grown are watched, and a busy log is synced at most once every few seconds. A log's
 //! bytes are written back to the device before the flusher (the worker that syncs logs) receives the sync
-//! request, because producers with `highwater.acks.durable` must wait for each of the flusher's syncs.
+//! request, because one large sync would fill the device's queue, and delay the syncs that producers wait for.
 
 use crate::maintenance::worker::MaintenanceContext;
 use crate::partition::{LogGrowth, Partition};

@@ -7,6 +7,7 @@ use super::{ExternalConnectors, Node, NodeSetup, Platform, StartError};
 use crate::forward::Forwarder;
 use crate::healing::HealingService;
 use crate::maintenance::disk_monitor::DiskMonitor;
+use crate::maintenance::journal::JournalCheckpointWorker;
 use crate::maintenance::scrubbing::Scrubber;
 use crate::maintenance::worker::{MaintenanceContext, MaintenanceWorker};
 use crate::mirrors::{self, NodeMirrors};
@@ -328,6 +329,9 @@ impl Node {
         let cold_reads = self.replication().cold_reads();
         let scrubber = Arc::new(Scrubber::new(shell.clone(), self.view.clone()));
         let writeback = self.data_dir.context().writeback.clone();
+        let journal = self.data_dir.journal();
+        let checkpoints =
+            JournalCheckpointWorker::new(shell.clock.clone(), journal.clone(), &self.broker_config());
         let start = |name, worker: Arc<dyn BackgroundWorker>, notifier: &WorkerNotifier| {
             shell.workers.start(&shell.clock, name, worker, notifier)
         };
@@ -340,6 +344,8 @@ impl Node {
                 shell.flusher.notifier(),
                 FLUSHER_THREADS,
             ),
+            start("hw-journal", journal.clone(), journal.writer_notifier()),
+            start("hw-checkpoints", Arc::new(checkpoints), journal.checkpoint_notifier()),
             start("hw-jobs", shell.jobs.clone(), shell.jobs.notifier()),
             start("hw-housekeeper", maintenance_worker, shell.rolled.notifier()),
             start("hw-cold-reads", cold_reads.clone(), cold_reads.notifier()),

@@ -4,7 +4,6 @@
 use super::Partition;
 use crate::runtime::background::WorkerNotifier;
 use crate::storage::log::FileRegion;
-use highwater_core::cell::PartitionLog as _;
 use highwater_core::ids::Offset;
 use highwater_core::sync::Mutex;
 use std::sync::Weak;
@@ -82,7 +81,7 @@ impl Partition {
             if let Err(error) = state.storage.log.save_index() {
                 tracing::warn!(%error, "failed to write an index; the next start may read more of the log");
             }
-            state.storage.flush();
+            state.storage.request_segment_sync();
         });
     }
 

@@ -48,7 +48,7 @@ use crate::runtime::traffic::{TopicTraffic, TrafficByTopic};
 use crate::storage::disk::{OpId, SpareSpace};
 use crate::storage::flusher::{FlushableLog, Flusher};
 use crate::storage::integrity::IntegrityStats;
-use crate::storage::log::{FlushJob, FlushTicket, Log, LogAccess, LogStartTicket};
+use crate::storage::log::{FlushJob, FlushTicket, JournaledLog, Log, LogAccess, LogStartTicket};
 use crate::tiering::UploadQueue;
 use highwater_core::batch::ValidBatch;
 use highwater_core::batch::complete_batches;
@@ -313,6 +313,7 @@ impl Partition {
             let me: Weak<dyn DeadlineHandler> = self.me.clone();
             self.shell.timers.arm(at, me);
         }
+        state.storage.route_durability_request(&self.me);
         if state.storage.take_flush_request()
             && let Some(me) = self.me.upgrade()
         {
@@ -656,6 +657,12 @@ impl DeadlineHandler for Partition {
     fn on_deadline(&self, at: Instant) {
         // A partition that has panicked has no deadlines.
         let _ = self.step(|state, now| state.cell.handle_timeout(now, self.shell.clock.ageing_time(), at));
+    }
+}
+
+impl JournaledLog for Partition {
+    fn on_synced(&self, ticket: &FlushTicket, result: io::Result<()>) {
+        let _ = self.step(|state, now| state.handle_flush_result(now, ticket, result));
     }
 }
 

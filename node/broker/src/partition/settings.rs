@@ -80,6 +80,8 @@ pub(crate) fn log_config(topic: &TopicConfig, broker: &BrokerConfig, partition: 
     let compact = topic.cleanup_policy.compact;
     let lag_ms_max = topic.compaction_lag_ms_max.unwrap_or(i64::MAX);
     let segment_ms = if compact { topic.segment_ms.min(lag_ms_max) } else { topic.segment_ms };
+    let uses_journal = topic.acks_durable
+        && broker.maintenance.journal_bytes as usize >= highwater_core::journal::BLOCK_BYTES;
     LogConfig {
         segment_bytes: segment_bytes(topic),
         segment_ms: segment_ms - jitter_ms(topic.segment_jitter_ms.min(segment_ms), partition),
@@ -97,6 +99,8 @@ pub(crate) fn log_config(topic: &TopicConfig, broker: &BrokerConfig, partition: 
         preallocate_bytes: if topic.preallocate { PREALLOCATE_BYTES } else { 0 },
         spare_bytes: 0,
         step_bytes: broker.maintenance.log_step_bytes as usize,
+        journal_append_bytes_max: uses_journal
+            .then_some(broker.maintenance.journal_append_bytes_max as usize),
     }
 }
 

@@ -3,13 +3,14 @@
 //! worker.
 
 use crate::storage::disk::{OpId, Submitted};
-use crate::storage::log::{AppendInfo, FlushJob, FlushScope, Log, LogError, LogStartTicket};
+use crate::storage::log::{AppendInfo, FlushJob, FlushScope, JournaledLog, Log, LogError, LogStartTicket};
 use highwater_core::batch::StampedBatch;
 use highwater_core::cell::{self, LogResult};
 use highwater_core::ids::Offset;
 use highwater_core::replica::{LostOffsets, Producers, TruncationReason};
 use highwater_core::time::Now;
 use std::io;
+use std::sync::Weak;
 
 use super::PartitionOpenError;
 use super::tier::TierState;
@@ -27,6 +28,8 @@ pub(super) struct PartitionStorage {
     pub(super) lost: LostOffsets,
     /// An append that the disk has not completed, and that no task is awaiting yet.
     pending_append: Option<OpId>,
+    /// The replica waits for the log to become durable, in the journal or in its segments.
+    is_durability_requested: bool,
     /// A flush of the entire log was requested and has not been passed to the flusher yet.
     is_flush_requested: bool,
     /// A flush of only the sealed segments was requested and has not been passed to the flusher yet. After that
@@ -71,6 +74,7 @@ impl PartitionStorage {
             log,
             lost: LostOffsets::default(),
             pending_append: None,
+            is_durability_requested: false,
             is_flush_requested: false,
             is_sealed_flush_requested: false,
             flush_scope: FlushScope::Sealed,
@@ -83,6 +87,18 @@ impl PartitionStorage {
             has_unreported_damage: false,
             is_growth_watched: false,
             tier: TierState::default(),
+        }
+    }
+
+    /// Requests a sync of all segments, which advances the recovery point.
+    pub(super) const fn request_segment_sync(&mut self) {
+        self.is_flush_requested = true;
+    }
+
+    /// Passes the replica's flush request, if there is one, to the journal or else to the flusher.
+    pub(super) fn route_durability_request(&mut self, owner: &Weak<impl JournaledLog + 'static>) {
+        if std::mem::take(&mut self.is_durability_requested) && !self.log.flush_to_journal(owner.clone()) {
+            self.request_segment_sync();
         }
     }
 
@@ -308,6 +324,6 @@ impl cell::PartitionLog for PartitionStorage {
     }
 
     fn flush(&mut self) {
-        self.is_flush_requested = true;
+        self.is_durability_requested = true;
     }
 }

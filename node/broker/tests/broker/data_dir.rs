@@ -129,9 +129,9 @@ fn newer_format_and_other_node_or_cluster_are_rejected_with_specific_errors() {
 
     let path = root.path().join("meta.properties");
     let text = std::fs::read_to_string(&path).unwrap();
-    std::fs::write(&path, text.replace("highwater.format=1", "highwater.format=2")).unwrap();
+    std::fs::write(&path, text.replace("highwater.format=1", "highwater.format=99")).unwrap();
     assert!(matches!(open(&config(root.path())), Err(DataDirError::FormatTooNew { .. })));
-    assert!(open_error_message(&config(root.path())).contains("has format version 2"));
+    assert!(open_error_message(&config(root.path())).contains("has format version 99"));
 }
 
 #[test]

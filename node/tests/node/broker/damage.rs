@@ -244,7 +244,7 @@ async fn a_newer_format_and_another_owner_are_refused_untouched() {
     let properties = prepared.data().join("meta.properties");
     let ours = std::fs::read_to_string(&properties).unwrap();
     let cases = [
-        (ours.replace("highwater.format=1", "highwater.format=2"), "use a newer highwater"),
+        (ours.replace("highwater.format=1", "highwater.format=99"), "use a newer highwater"),
         (ours.replace("node.id=1", "node.id=2"), "belongs to node 2, but node 1 is configured"),
         (ours.replace("highwater.format=1\n", ""), "is not a data directory of highwater"),
     ];

@@ -23,6 +23,7 @@ mod growth;
 pub(crate) mod harness;
 mod health;
 mod image;
+mod journal;
 mod live_damage;
 mod lost_quorum;
 #[cfg(target_os = "linux")]

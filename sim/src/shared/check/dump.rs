@@ -143,7 +143,7 @@ impl LogReader {
         Ok(LogDump {
             start: log.log_start().0,
             end: end.0,
-            flushed: log.flushed_through().0,
+            flushed: log.durable_through().0,
             is_tail_unknown: log.poison_cause().is_some() || log.pending_append_id().is_some(),
             batches: self.cached.iter().map(|(_, batch)| batch.clone()).collect(),
         })

@@ -48,7 +48,7 @@ impl ReplicaSnapshot {
             // If the log starts inside a batch whose append is still pending, the settled end is below the
             // start. Treat the log as empty.
             end: log.confirmed_end().max(replica.local_start()).0,
-            flushed: log.flushed_through().0,
+            flushed: log.durable_through().0,
             reported_end: replica.fetch_position().map(|(_, position)| position.safe_end.0),
             is_online: !matches!(replica.role(), ReplicaRole::Offline(_)),
             maximal_isr: match replica.role() {

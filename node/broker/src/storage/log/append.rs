@@ -5,6 +5,7 @@ use super::{Log, LogError};
 use crate::storage::disk::{OpId, Submitted};
 use highwater_core::batch::{BatchHeader, StampedBatch};
 use highwater_core::ids::{LeaderEpoch, Offset};
+use highwater_core::journal::LogPosition;
 use highwater_core::time::Timestamp;
 use std::io::{self, IoSlice};
 
@@ -145,6 +146,7 @@ impl Log {
             Ok(pending_op) => pending_op,
             Err(error) => return Submitted::Done(Err(error)),
         };
+        self.retain_for_journal(position, batches);
         let mut next_position = position;
         for NewBatch { header, .. } in batches {
             let located = LocatedBatch { position: next_position, header: **header };
@@ -159,6 +161,16 @@ impl Log {
         };
         self.pending = Some(PendingAppend { id, appended, position, submitted_at: now });
         Submitted::Pending(id)
+    }
+
+    /// Copies the batches that were just written at `position`, if the log uses the journal and they are small.
+    fn retain_for_journal(&mut self, position: u64, batches: &[NewBatch<'_>]) {
+        let Some(bytes_max) = self.config.journal_append_bytes_max else { return };
+        let mut next = LogPosition { segment: self.active().base, position };
+        for part in batches.iter().flat_map(NewBatch::slices) {
+            self.flush.journal_tail.record_append(next, &part, bytes_max);
+            next.position += part.len() as u64;
+        }
     }
 
     /// Records the log end offset in the `log-ends` file after a successful append at `position`, subject to a

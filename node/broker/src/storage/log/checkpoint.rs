@@ -12,6 +12,7 @@ use super::log_ends::LogEnds;
 use crate::storage::disk::{Disk, read_all, replace_file};
 use highwater_core::batch::crc32c;
 use highwater_core::ids::{BrokerEpoch, Offset, TopicPartition};
+use highwater_core::journal::LogPosition;
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
 use highwater_core::{guard, planted};
@@ -35,15 +36,6 @@ const FILE_BYTES_MAX: u64 = 256 << 20;
 /// reports damage in a log instead of truncating it as the result of a power loss.
 const REBUILT_PAGE_CACHE_ID: &str = "rebuilt";
 
-/// A byte position in a log: a segment, and a position in that segment's file.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct RecoveryPosition {
-    /// The base offset of the segment in which this log position lies.
-    pub segment: Offset,
-    /// The byte position in the segment's file.
-    pub position: u64,
-}
-
 /// The persisted state of one log: its start offset, and how far it is flushed and compacted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecoveryPoint {
@@ -54,7 +46,7 @@ pub struct RecoveryPoint {
     pub flushed: Offset,
     /// The file position up to which the log is durable. It is stored in addition to the flushed offset because
     /// batch checksums do not cover offsets, so an offset on disk may be corrupt undetected.
-    pub position: RecoveryPosition,
+    pub position: LogPosition,
     /// The offset below which the log has been compacted, if the topic's cleanup policy includes compaction.
     pub cleaned: Offset,
 }
@@ -302,7 +294,7 @@ impl RecoveryPoints {
             match content.points.get_mut(&tp) {
                 Some(point) if point.flushed > flushed || point.log_start > end => {
                     point.flushed = point.flushed.min(flushed);
-                    point.position = point.position.min(RecoveryPosition { segment: flushed, position: 0 });
+                    point.position = point.position.min(LogPosition { segment: flushed, position: 0 });
                     point.log_start = point.log_start.min(end);
                     point.cleaned = point.cleaned.min(end);
                 }

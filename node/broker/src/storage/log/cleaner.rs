@@ -36,6 +36,7 @@ use super::{CleanerTransactionState, Log, LogConfig};
 use bytes::Bytes;
 use highwater_core::batch::{BatchBuilder, BatchHeader, Record, records};
 use highwater_core::ids::{LeaderEpoch, Offset, TopicPartition};
+use highwater_core::journal::LogPosition;
 use highwater_core::replica::ProducerBatches;
 use highwater_core::sorted::SortedSet;
 use highwater_core::time::Timestamp;
@@ -248,6 +249,7 @@ impl Log {
         // offset gaps for a torn tail.
         self.update_recovery_point();
         self.recovery_points.ensure_flushed(self.tp, end)?;
+        self.journal.revoke(self.tp, LogPosition::start_of(base)..LogPosition::start_of(end))?;
         let disk = self.context.disk.clone();
         let rename = |from: &Path, to: &Path| disk.rename(from, to).map_err(LogError::io("rename", from));
         let sync_dir = |dir: &Path| disk.sync_dir(dir).now().map_err(LogError::io("sync", dir));

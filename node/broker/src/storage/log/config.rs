@@ -42,6 +42,8 @@ pub struct LogConfig {
     /// `highwater.log.step.bytes`: the number of bytes that the broker's internal work on the log reads or
     /// writes at a time.
     pub step_bytes: usize,
+    /// `highwater.journal.append.bytes.max`, or `None` if the log does not use the journal.
+    pub journal_append_bytes_max: Option<usize>,
 }
 
 impl Default for LogConfig {
@@ -64,6 +66,7 @@ impl Default for LogConfig {
             preallocate_bytes: 0,
             spare_bytes: 0,
             step_bytes: 1 << 20,
+            journal_append_bytes_max: None,
         }
     }
 }

@@ -4,7 +4,8 @@
 use super::checkpoint::{LastRun, RecoveryPoints};
 use super::error::LogError;
 use super::identity::{self, METADATA_BYTES_MAX, METADATA_FILE, dir_name, parse_dir_name};
-use super::owner::{self, DataDirOwner, read_owner, read_properties};
+use super::journal::Journal;
+use super::owner::{self, DataDirOwner, FORMAT_VERSION_MAX, read_owner, read_properties};
 use super::owner_copy;
 use super::rebuilding::rebuild_recovery_points;
 use super::recovery::{LogRecovery, RecoveryReport};
@@ -25,9 +26,6 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-
-/// The version of the data directory layout that this build reads and writes.
-pub(crate) const FORMAT_VERSION: u32 = 1;
 
 /// The name of the lock file that keeps a second process out of the data directory.
 pub(super) const LOCK_FILE: &str = ".lock";
@@ -108,7 +106,7 @@ impl fmt::Display for DataDirError {
             Self::InUse(path) => write!(f, "data directory {} is in use by another process", path.display()),
             Self::FormatTooNew { path, found } => write!(
                 f,
-                "data directory {} has format version {found}, but this version of highwater knows {FORMAT_VERSION} \
+                "data directory {} has format version {found}, but this version of highwater knows {FORMAT_VERSION_MAX} \
                  at most: use a newer highwater",
                 path.display()
             ),
@@ -157,6 +155,7 @@ pub struct DataDir {
     available_bytes_min: u64,
     metadata_spare_bytes: u32,
     recovery_points: Arc<RecoveryPoints>,
+    journal: Arc<Journal>,
     last_run: LastRun,
     /// The deleted logs whose files still exist, and that [`DataDir::take_deleted`] has not returned yet.
     deleted: Mutex<Vec<DeletedLog>>,
@@ -230,6 +229,7 @@ impl DataDir {
         spare_space.restore();
         let available_bytes_min = config.available_bytes_min;
         let data_dir = Self {
+            journal: Journal::new(context.clone(), &path),
             context,
             spare_space,
             path,
@@ -247,6 +247,7 @@ impl DataDir {
             _lock: lock,
         };
         data_dir.remove_stale_recovery_points().map_err(DataDirError::Corrupt)?;
+        data_dir.recover_journal().map_err(io_error("replay the journal in", &data_dir.path))?;
         data_dir.load_strays().map_err(DataDirError::Corrupt)?;
         Ok(data_dir)
     }
@@ -339,6 +340,11 @@ impl DataDir {
     /// disk about once a minute, after retention, and before it responds to DeleteRecords.
     pub const fn recovery_points(&self) -> &Arc<RecoveryPoints> {
         &self.recovery_points
+    }
+
+    /// Returns the journal, in which the small durable appends of all logs share one sync.
+    pub const fn journal(&self) -> &Arc<Journal> {
+        &self.journal
     }
 
     /// Returns the spare space that is reserved for use when the disk is full.
@@ -452,8 +458,19 @@ impl DataDir {
         self.check_identity(&dir, tp)?;
         let (context, recovery_points, last_run) =
             (&self.context, &self.recovery_points, &self.last_run_for(tp));
-        LogRecovery { context, dir, tp, config, recovery_points, last_run, is_new, should_skip_damage, now }
-            .open()
+        LogRecovery {
+            context,
+            dir,
+            tp,
+            config,
+            recovery_points,
+            journal: &self.journal,
+            last_run,
+            is_new,
+            should_skip_damage,
+            now,
+        }
+        .open()
     }
 
     /// Checks that `partition.metadata` in `dir` contains this topic's id, not that of another topic of the
@@ -476,6 +493,8 @@ impl DataDir {
                 let has_records = entries.iter().any(super::rebuilding::is_segment_with_records);
                 let was_flushed = self.recovery_points.point(tp).is_some_and(|p| p.flushed > p.log_start);
                 if !has_records || !was_flushed {
+                    // The replica may have been on this node before, and left entries in the journal.
+                    self.journal.revoke_all(tp)?;
                     remove_unidentified_files(disk, dir, &entries)?;
                     let file =
                         disk.open(&path, OpenMode::CreateEmpty).map_err(LogError::io("create", &path))?;
@@ -509,6 +528,7 @@ impl DataDir {
 
     /// Like [`DataDir::close`], but does not release the lock, for a directory that is still shared.
     pub fn mark_clean(&self) -> Result<(), LogError> {
+        self.journal.close()?;
         // Sync the names first. Otherwise a crash could preserve the clean marker but lose a log's directory.
         self.sync_dir()?;
         self.recovery_points.write_clean()

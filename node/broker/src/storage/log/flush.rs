@@ -6,16 +6,21 @@
 //! | held | [`Log::flush_job`] | collects the unsynced files and the end offset |
 //! | released | [`FlushJob::run`] | runs fdatasync on segments and fsync on directories |
 //! | held | [`Log::complete_flush`] | advances the flushed offset, or poisons the log after an error |
+//!
+//! [`Log::flush_to_journal`] replaces the first two steps for a small append. Such records are *durable* at once,
+//! but *flushed* only when a checkpoint has synced their segment. The recovery point follows the flushed offset.
 
-use super::checkpoint::{RecoveryPoint, RecoveryPosition};
+use super::checkpoint::RecoveryPoint;
 use super::error::LogError;
 use super::file::{FileRegion, SegmentFile};
+use super::journal::{JournaledLog, JournaledSegment};
 use super::{Log, identity};
 use crate::storage::disk::{Disk, Submitted};
 use highwater_core::ids::Offset;
+use highwater_core::journal::{JournalEntry, JournalTail, LogPosition};
 use std::io;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 /// The part of a log that a flush covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,9 +71,24 @@ impl SyncTarget {
 pub struct FlushTicket {
     /// The offset below which the log is durable once the job succeeds.
     pub through: Offset,
-    position: RecoveryPosition,
+    position: LogPosition,
     dir_version: u64,
     truncation_count: u64,
+    medium: FlushMedium,
+}
+
+/// The files in which a flush makes records durable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum FlushMedium {
+    Segments,
+    Journal,
+}
+
+impl FlushTicket {
+    /// Converts the ticket of a journal entry into the ticket for a later sync of the entry's segment.
+    pub(super) const fn for_segments(self) -> Self {
+        Self { medium: FlushMedium::Segments, ..self }
+    }
 }
 
 /// A log start offset that is being persisted in the recovery points file, with the number of times that the
@@ -103,10 +123,14 @@ impl FlushJob {
 /// Tracks how much of a log's data and directory is durable.
 #[derive(Debug)]
 pub(super) struct FlushState {
+    /// The offset below which the segment files are synced.
     through: Offset,
+    /// The offset below which each record is synced in its segment or in the journal.
+    durable_through: Offset,
+    pub(super) journal_tail: JournalTail,
     /// The segment and byte position below which the log is known to be durable. A truncation may lower it to
     /// the start of a segment, before the flushed offset `through`.
-    position: RecoveryPosition,
+    position: LogPosition,
     dir_version: u64,
     synced_dir_version: u64,
     /// The number of truncations. A flush job from before a truncation proves nothing about data appended after
@@ -117,9 +141,11 @@ pub(super) struct FlushState {
 }
 
 impl FlushState {
-    pub(super) const fn new(through: Offset, position: RecoveryPosition, is_new: bool) -> Self {
+    pub(super) fn new(through: Offset, position: LogPosition, is_new: bool) -> Self {
         Self {
             through,
+            durable_through: through,
+            journal_tail: JournalTail::default(),
             position,
             dir_version: 1,
             synced_dir_version: if is_new { 0 } else { 1 },
@@ -128,9 +154,23 @@ impl FlushState {
         }
     }
 
-    /// Returns the offset below which the log is durable.
+    /// Returns the offset below which the segment files are synced.
     pub(super) const fn through(&self) -> Offset {
         self.through
+    }
+
+    const fn is_dir_synced(&self) -> bool {
+        self.synced_dir_version == self.dir_version
+    }
+
+    const fn ticket(&self, through: Offset, position: LogPosition, medium: FlushMedium) -> FlushTicket {
+        FlushTicket {
+            through,
+            position,
+            dir_version: self.dir_version,
+            truncation_count: self.truncation_count,
+            medium,
+        }
     }
 
     /// Records that a file was created, renamed or deleted in the log's directory, so that the next flush syncs
@@ -142,20 +182,29 @@ impl FlushState {
     /// Records that the log was truncated to `end`, which is in the segment with base offset `base`.
     pub(super) fn on_truncated(&mut self, end: Offset, base: Offset) {
         self.through = self.through.min(end);
-        self.position = self.position.min(RecoveryPosition { segment: base.min(end), position: 0 });
+        self.durable_through = self.durable_through.min(end);
+        self.journal_tail = JournalTail::default();
+        self.position = self.position.min(LogPosition { segment: base.min(end), position: 0 });
         self.truncation_count += 1;
     }
 
     /// Records that the log was emptied and restarts at `offset`.
-    pub(super) const fn on_reset(&mut self, offset: Offset) {
+    pub(super) fn on_reset(&mut self, offset: Offset) {
         self.through = offset;
-        self.position = RecoveryPosition { segment: offset, position: 0 };
+        self.durable_through = offset;
+        self.journal_tail = JournalTail::default();
+        self.position = LogPosition { segment: offset, position: 0 };
         self.truncation_count += 1;
     }
 }
 
 impl Log {
-    /// Returns the offset below which the log is durable.
+    /// Returns the offset below which the log survives a power loss, in its segments or in the journal.
+    pub const fn durable_through(&self) -> Offset {
+        self.flush.durable_through
+    }
+
+    /// Returns the offset below which the segment files are synced.
     pub const fn flushed_through(&self) -> Offset {
         self.flush.through()
     }
@@ -200,7 +249,7 @@ impl Log {
     /// if it rejects writes, for example after an I/O error or its deletion.
     pub fn flush_job(&mut self, scope: FlushScope) -> Option<FlushJob> {
         let through = self.flush_end(scope);
-        let is_dir_synced = self.flush.synced_dir_version == self.flush.dir_version;
+        let is_dir_synced = self.flush.is_dir_synced();
         if self.poison_cause.is_some() || (self.flush.through >= through && is_dir_synced) {
             return None;
         }
@@ -227,17 +276,36 @@ impl Log {
         }
         let file_position =
             if through < self.end() || scope == FlushScope::Sealed { 0 } else { self.active().size };
-        let position = RecoveryPosition { segment: self.active().base, position: file_position };
-        let ticket = FlushTicket {
-            through,
-            position,
-            dir_version: self.flush.dir_version,
-            truncation_count: self.flush.truncation_count,
-        };
+        let position = LogPosition { segment: self.active().base, position: file_position };
+        let ticket = self.flush.ticket(through, position, FlushMedium::Segments);
         Some(FlushJob { ticket, targets, has_sealed_segments })
     }
 
-    /// Applies the result of a flush job, and returns the flushed offset. The offset does not advance if the
+    /// Stages the log's newest bytes in the journal, which later reports to `owner` that the entire log is
+    /// durable. Performs no I/O. Returns `false` if the caller must run a [`Log::flush_job`] instead.
+    #[must_use]
+    pub fn flush_to_journal(&mut self, owner: Weak<dyn JournaledLog>) -> bool {
+        let Some(bytes_max) = self.config.journal_append_bytes_max else { return false };
+        self.journal.request();
+        // A replay creates no files, so their names must be durable.
+        if self.poison_cause.is_some() || self.pending.is_some() || !self.flush.is_dir_synced() {
+            return false;
+        }
+        let Some((start, bytes)) = self.flush.journal_tail.next_entry(self.end_position(), bytes_max) else {
+            return false;
+        };
+        let directory = self.dir.file_name().and_then(|name| name.to_str()).expect("topic names are ASCII");
+        let entry = JournalEntry { partition: self.tp, directory, start, bytes };
+        let ticket = self.flush.ticket(self.end(), self.end_position(), FlushMedium::Journal);
+        let is_staged =
+            self.journal.stage(&entry, JournaledSegment { file: self.active().file.clone(), ticket, owner });
+        if is_staged {
+            self.flush.journal_tail.mark_staged();
+        }
+        is_staged
+    }
+
+    /// Applies the result of a flush, and returns the durable offset. The offset does not advance if the
     /// log was truncated or deleted since the job was created. After an error, the log rejects all further
     /// writes, because the kernel has dropped the dirty bytes and a second sync would falsely succeed (ST-01).
     pub fn complete_flush(
@@ -246,19 +314,24 @@ impl Log {
         result: io::Result<()>,
     ) -> Result<Offset, LogError> {
         if self.is_deleted {
-            return Ok(self.flush.through);
+            return Ok(self.flush.durable_through);
         }
         let synced = result.map_err(LogError::io("sync", &self.dir));
         self.poison_on_error(synced)?;
         self.check_writable()?;
-        if ticket.truncation_count == self.flush.truncation_count {
+        if ticket.truncation_count != self.flush.truncation_count {
+            return Ok(self.flush.durable_through);
+        }
+        self.flush.durable_through = self.flush.durable_through.max(ticket.through);
+        self.flush.journal_tail.mark_durable(ticket.position);
+        if ticket.medium == FlushMedium::Segments {
             self.flush.through = self.flush.through.max(ticket.through);
             self.flush.position = self.flush.position.max(ticket.position);
             self.flush.synced_dir_version = self.flush.synced_dir_version.max(ticket.dir_version);
             self.flush.is_new = false;
             self.update_recovery_point();
         }
-        Ok(self.flush.through)
+        Ok(self.flush.durable_through)
     }
 
     /// Flushes all data and writes the indexes, blocking the caller. Fails if an append is pending, and syncs

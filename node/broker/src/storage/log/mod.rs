@@ -11,6 +11,7 @@
 //! | write | [`Log::append`] or [`Log::append_together`], and [`Log::complete_append`] if the result was `Pending` |
 //! | read | [`Log::read`], [`Log::batches_from`], [`Log::offset_for_timestamp`], [`Log::max_timestamp_offset`] |
 //! | make durable | [`Log::flush_job`] under the lock, [`FlushJob::run`] without it, [`Log::complete_flush`] under the lock |
+//! | make a small append durable | [`Log::flush_to_journal`], and [`Log::complete_flush`] with the journal's result |
 //! | remove records | [`Log::truncate_to`], [`Log::advance_log_start`], [`Log::retention_log_start`] |
 //! | verify before sending | [`ReadPlan::check`] without the lock, [`Log::confirm_damage`] under it if the check fails |
 //! | scrub sealed segments | [`Log::scrub`], [`SegmentScrub::step`] without the lock |
@@ -20,7 +21,8 @@
 //!
 //! - One segment: [`append`], [`segment`], [`blocks`], [`index`], [`scan`] (iterating over batches) and
 //!   [`file`] (descriptors).
-//! - Durability: [`flush`], [`checkpoint`] (recovery points), [`log_ends`] and [`recovery`] (opening a log).
+//! - Durability: [`flush`], [`journal`], [`checkpoint`] (recovery points), [`log_ends`] and [`recovery`] (opening
+//!   a log).
 //! - Compaction: [`cleaner`] and [`offset_map`].
 //! - The data directory: [`data_dir`], [`owner`] (`meta.properties`) and [`removal`] (deleted and damaged
 //!   logs).
@@ -45,6 +47,7 @@ mod flush;
 mod gaps;
 mod identity;
 mod index;
+mod journal;
 mod log_ends;
 mod markers;
 mod offset_map;
@@ -72,7 +75,7 @@ mod verification;
 pub use aborted::TxnIndexChecksum;
 pub use append::AppendInfo;
 pub(crate) use checkpoint::RECOVERY_POINTS_FILE;
-pub use checkpoint::{LastRun, RecoveryPoint, RecoveryPoints, RecoveryPosition};
+pub use checkpoint::{LastRun, RecoveryPoint, RecoveryPoints};
 pub use cleaner::{CleaningPass, CleaningRules, CleaningStats, CleaningStep};
 pub use config::LogConfig;
 pub use damage::LogDamage;
@@ -81,6 +84,7 @@ pub use error::{Corruption, LogError};
 pub use file::{FileRegion, OpenFiles, SegmentFile};
 pub use flush::{FlushJob, FlushScope, FlushTicket, LogStartTicket, SyncTarget};
 pub use gaps::SegmentLoss;
+pub use journal::{Journal, JournalCheckpointer, JournalConfig, JournaledLog};
 pub(crate) use markers::CleanerTransactionState;
 // This export is for the command line, which is not part of a simulated node.
 pub use index::{IndexFile, IndexFileMatch};
@@ -103,6 +107,7 @@ pub(crate) use time_search::LogAccess;
 use crate::storage::disk::OpId;
 use append::PendingAppend;
 use highwater_core::ids::{LeaderEpoch, Offset, TopicPartition};
+use highwater_core::journal::LogPosition;
 use highwater_core::retention::{RetentionLimits, SegmentSummary, plan_retention};
 use highwater_core::time::Timestamp;
 use segment::Segment;
@@ -118,6 +123,7 @@ pub struct Log {
     dir: PathBuf,
     context: LogContext,
     recovery_points: Arc<RecoveryPoints>,
+    journal: Arc<Journal>,
     config: LogConfig,
     /// The segments in offset order. The last one is the active segment. Never empty.
     segments: Vec<Segment>,
@@ -230,6 +236,11 @@ impl Log {
 
     fn active(&self) -> &Segment {
         self.segments.last().expect("a log has at least one segment")
+    }
+
+    /// Returns the position after the log's last byte.
+    fn end_position(&self) -> LogPosition {
+        LogPosition { segment: self.active().base, position: self.active().size }
     }
 
     fn active_mut(&mut self) -> &mut Segment {
@@ -370,6 +381,13 @@ impl Log {
         self.recovery_points.lower(self.tp, end.min(self.segments[segment_index].base), end)?;
         self.recovery_points.log_ends.lower(self.tp, end);
         self.flush.on_truncated(end, self.segments[segment_index].base);
+        let Segment { base, size, .. } = self.segments[segment_index];
+        let position = located.map_or(size, |batch| batch.position);
+        if end < base {
+            self.journal.revoke_all(self.tp)?;
+        } else {
+            self.journal.revoke(self.tp, LogPosition { segment: base, position }..LogPosition::MAX)?;
+        }
         self.recent_batches.clear();
         self.remove_segments(segment_index + 1)?;
         self.segments.truncate(segment_index + 1);
@@ -378,11 +396,9 @@ impl Log {
             // The entire log is truncated: the replica restarts below its first segment.
             self.replace_segments(0, end, now)?;
         } else {
-            let position = located.map_or(segment.size, |batch| batch.position);
             let covered = segment.truncate(position, end)?;
             let path = segment.file.path();
             segment.file.sync_now().map_err(LogError::io("sync", &path))?;
-            let base = self.active().base;
             self.flush.on_truncated(covered, base);
         }
         self.context.disk.sync_dir(&self.dir).now().map_err(LogError::io("sync", &self.dir))?;
@@ -411,11 +427,12 @@ impl Log {
         let start = self.log_start.min(offset);
         self.recovery_points.lower(self.tp, start, start)?;
         self.recovery_points.log_ends.remove(self.tp);
+        self.journal.revoke_all(self.tp)?;
         self.recent_batches.clear();
         self.remove_segments(0)?;
         // The removal of the old files must be durable before the recovery point records the new log start.
         self.context.disk.sync_dir(&self.dir).now().map_err(LogError::io("sync", &self.dir))?;
-        let position = RecoveryPosition { segment: offset, position: 0 };
+        let position = LogPosition { segment: offset, position: 0 };
         let point = RecoveryPoint { log_start: offset, flushed: offset, position, cleaned: offset };
         self.recovery_points.set(self.tp, point);
         self.recovery_points.write()?;

@@ -2,9 +2,9 @@
 //! the file, and every start checks it.
 
 use super::checkpoint::RecoveryPoints;
-use super::data_dir::{DataDirConfig, DataDirError, FORMAT_VERSION, LOCK_FILE, io_error};
+use super::data_dir::{DataDirConfig, DataDirError, LOCK_FILE, io_error};
 use super::log_ends::LOG_ENDS_FILE;
-use super::{RECOVERY_POINTS_FILE, identity};
+use super::{LogError, RECOVERY_POINTS_FILE, identity, owner_copy};
 use crate::storage::disk::{Disk, read_all, replace_file};
 use highwater_core::ids::{BrokerId, DirectoryId};
 use std::io;
@@ -18,6 +18,42 @@ const PROPERTIES_BYTES_MAX: u64 = 64 * 1024;
 
 /// The `meta.properties` key that stores the initial controllers with which the directory was created.
 const INITIAL_CONTROLLERS: &str = "highwater.initial.controllers";
+
+/// The `meta.properties` key that stores the [`DataDirFormat`].
+const FORMAT: &str = "highwater.format";
+
+/// The version of a data directory's layout. Every release refuses a version that it does not know.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum DataDirFormat {
+    WithoutJournal = 1,
+    /// The directory may have a journal, without which the logs can lack acknowledged records.
+    WithJournal = 2,
+}
+
+/// The newest [`DataDirFormat`] that this build reads.
+pub(super) const FORMAT_VERSION_MAX: u32 = DataDirFormat::WithJournal as u32;
+
+/// Durably changes the format in `meta.properties`, and retains the other lines.
+pub(super) fn set_format(disk: &dyn Disk, dir: &Path, format: DataDirFormat) -> Result<(), LogError> {
+    let path = dir.join(PROPERTIES_FILE);
+    let text = read_all(disk, &path, PROPERTIES_BYTES_MAX).map_err(LogError::io("read", &path))?;
+    let text = String::from_utf8_lossy(&text);
+    let version = (format as u32).to_string();
+    if text.lines().find_map(|line| value_of(FORMAT, line)) == Some(&version) {
+        return Ok(());
+    }
+    let other_lines: Vec<_> = text.lines().filter(|line| value_of(FORMAT, line).is_none()).collect();
+    let text = format!("{}\n{FORMAT}={version}\n", other_lines.join("\n"));
+    replace_file(disk, &path, text.as_bytes()).map_err(LogError::io("write", &path))?;
+    owner_copy::update(disk, dir);
+    Ok(())
+}
+
+/// Returns the value in a line of `meta.properties`, if the line has the key `name`.
+fn value_of<'a>(name: &str, line: &'a str) -> Option<&'a str> {
+    let (key, value) = line.split_once('=')?;
+    (key.trim() == name).then(|| value.trim())
+}
 
 /// The unvalidated values in a `meta.properties` file. A missing key is `None`.
 #[derive(Debug)]
@@ -62,14 +98,16 @@ pub(super) struct DataDirOwner {
 }
 
 impl DataDirOwner {
+    /// Writes `meta.properties`. A directory has its ids before it has partitions, so it has no journal yet.
     pub(super) fn write(&self, disk: &dyn Disk, dir: &Path, node_id: BrokerId) -> Result<(), DataDirError> {
         let cluster = self.cluster_id.as_ref().map(|id| format!("cluster.id={id}\n")).unwrap_or_default();
         let controllers = self.initial_controllers.as_ref();
         let controllers =
             controllers.map(|list| format!("{INITIAL_CONTROLLERS}={list}\n")).unwrap_or_default();
         let text = format!(
-            "version=1\n{cluster}node.id={node_id}\ndirectory.id={}\n{controllers}highwater.format={FORMAT_VERSION}\n",
-            self.directory_id
+            "version=1\n{cluster}node.id={node_id}\ndirectory.id={}\n{controllers}{FORMAT}={}\n",
+            self.directory_id,
+            DataDirFormat::WithoutJournal as u32
         );
         let path = dir.join(PROPERTIES_FILE);
         replace_file(disk, &path, text.as_bytes()).map_err(io_error("write", &path))
@@ -84,12 +122,9 @@ pub(super) fn read_properties(disk: &dyn Disk, dir: &Path) -> Result<Option<Meta
         Err(e) => return Err(io_error("read", &path)(e)),
     };
     let text = String::from_utf8_lossy(&text);
-    let field = |name: &str| {
-        let mut pairs = text.lines().filter_map(|line| line.trim().split_once('='));
-        pairs.find(|(key, _)| key.trim() == name).map(|(_, value)| value.trim().to_owned())
-    };
+    let field = |name| text.lines().find_map(|line| value_of(name, line)).map(str::to_owned);
     Ok(Some(MetaProperties {
-        format: field("highwater.format"),
+        format: field(FORMAT),
         cluster_id: field("cluster.id"),
         node_id: field("node.id"),
         directory_id: field("directory.id"),
@@ -110,8 +145,8 @@ impl MetaProperties {
         let foreign = |cause: &str| DataDirError::Foreign { path: dir.to_owned(), cause: cause.to_owned() };
         let format = self.format.ok_or_else(|| foreign("its meta.properties has no highwater.format"))?;
         match format.parse::<u32>() {
-            Ok(FORMAT_VERSION) => {}
-            Ok(n) if n > FORMAT_VERSION => {
+            Ok(1..=FORMAT_VERSION_MAX) => {}
+            Ok(n) if n > FORMAT_VERSION_MAX => {
                 return Err(DataDirError::FormatTooNew { path: dir.to_owned(), found: format });
             }
             _ => return Err(foreign(&format!("highwater.format={format} is no version"))),

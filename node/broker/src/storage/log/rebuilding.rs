@@ -1,7 +1,7 @@
 //! Rebuilds two kinds of small files when they are damaged or missing: the recovery points file, from the logs'
 //! segments, and a log's `partition.metadata`, from the topic id in the cluster metadata.
 
-use super::checkpoint::{RecoveryPoint, RecoveryPoints, RecoveryPosition};
+use super::checkpoint::{RecoveryPoint, RecoveryPoints};
 use super::data_dir::DataDir;
 use super::error::{Corruption, LogError, is_data_loss};
 use super::file::SegmentFile;
@@ -10,6 +10,7 @@ use super::scan::{BatchScanner, ScannedBatch};
 use super::segment::{LOG_EXTENSION, LogContext, file_name, parse_file_name, parse_swap_name};
 use crate::storage::disk::{DirEntry, Disk, EntryKind, OpenMode, read_all};
 use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex, TopicPartition};
+use highwater_core::journal::LogPosition;
 use highwater_core::sorted::SortedMap;
 use std::io;
 use std::path::Path;
@@ -72,6 +73,18 @@ pub(super) fn rebuild_recovery_points(
     Ok(())
 }
 
+/// Syncs the segment files of the log in `dir`, which need not be open.
+pub(super) fn sync_segment_files(disk: &dyn Disk, dir: &Path) -> Result<(), LogError> {
+    let entries = disk.list(dir).map_err(LogError::io("list", dir))?;
+    for entry in entries.iter().filter(|entry| parse_file_name(&entry.name, LOG_EXTENSION).is_some()) {
+        let path = dir.join(&entry.name);
+        disk.open(&path, OpenMode::Write)
+            .and_then(|file| file.sync_now())
+            .map_err(LogError::io("sync", &path))?;
+    }
+    Ok(())
+}
+
 /// Syncs the segments in `dir` and derives a recovery point from them: the first base offset, and the end of
 /// the valid batches in the last segment. Returns `None` if there are no segments.
 pub(super) fn derive_recovery_point(
@@ -89,12 +102,7 @@ pub(super) fn derive_recovery_point(
     // deleted.
     let swapped = entries.iter().filter_map(|entry| parse_swap_name(&entry.name)).map(|(base, _)| base);
     let log_start = segments.keys().copied().chain(swapped).fold(last, Offset::min);
-    let paths = segments.keys().map(|base| dir.join(file_name(*base, LOG_EXTENSION)));
-    for path in paths {
-        disk.open(&path, OpenMode::Write)
-            .and_then(|file| file.sync_now())
-            .map_err(LogError::io("sync", &path))?;
-    }
+    sync_segment_files(disk, dir)?;
     disk.sync_dir(dir).now().map_err(LogError::io("sync", dir))?;
 
     let path = dir.join(file_name(last, LOG_EXTENSION));
@@ -107,7 +115,7 @@ pub(super) fn derive_recovery_point(
         flushed = batch.header.next_offset();
         position = batch.end();
     }
-    let recovery_position = RecoveryPosition { segment: last, position };
+    let recovery_position = LogPosition { segment: last, position };
     Ok(Some(RecoveryPoint { log_start, flushed, position: recovery_position, cleaned: Offset::ZERO }))
 }
 
@@ -170,7 +178,7 @@ pub(super) fn is_segment_with_records(entry: &DirEntry) -> bool {
 
 /// Returns whether the content `actual` of a `partition.metadata` file equals `expected`, except for at most
 /// one byte or a short missing suffix. A file with another topic's random id never matches that closely.
-fn is_near_match(actual: &[u8], expected: &[u8]) -> bool {
+pub(super) fn is_near_match(actual: &[u8], expected: &[u8]) -> bool {
     if actual.len() == expected.len() {
         return actual.iter().zip(expected).filter(|(actual, expected)| actual != expected).count() <= 1;
     }

@@ -18,7 +18,7 @@
 //! ranges, and the report lists the lost offsets ([`salvage`](super::salvage)).
 
 use super::blocks;
-use super::checkpoint::{LastRun, RecoveryPoint, RecoveryPoints, RecoveryPosition};
+use super::checkpoint::{LastRun, RecoveryPoint, RecoveryPoints};
 use super::error::{Corruption, LogError};
 use super::file::SegmentFile;
 use super::flush::FlushState;
@@ -31,10 +31,11 @@ use super::segment::{
     parse_file_name, parse_swap_name,
 };
 use super::verification::hole_at;
-use super::{Log, LogConfig, LogDamage, salvage};
+use super::{Journal, Log, LogConfig, LogDamage, salvage};
 use crate::storage::disk::DirEntry;
 use highwater_core::batch::BatchHeader;
 use highwater_core::ids::{LeaderEpoch, Offset, TopicPartition};
+use highwater_core::journal::LogPosition;
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
 use highwater_core::{guard, planted};
@@ -92,6 +93,7 @@ pub(super) struct LogRecovery<'a> {
     pub(super) tp: TopicPartition,
     pub(super) config: LogConfig,
     pub(super) recovery_points: &'a Arc<RecoveryPoints>,
+    pub(super) journal: &'a Arc<Journal>,
     pub(super) last_run: &'a LastRun,
     /// Whether the log's directory has just been created.
     pub(super) is_new: bool,
@@ -195,6 +197,7 @@ impl LogRecovery<'_> {
             dir: self.dir,
             context: self.context.clone(),
             recovery_points: self.recovery_points.clone(),
+            journal: self.journal.clone(),
             config: self.config,
             segments,
             log_start: point.log_start.min(end),
@@ -211,6 +214,8 @@ impl LogRecovery<'_> {
             generation,
             swap_count: 0,
         };
+        // If this process has had the log open before, recovery may have truncated journaled bytes.
+        log.journal.revoke(log.tp, log.end_position()..LogPosition::MAX)?;
         log.update_recovery_point();
         Ok((log, report))
     }
@@ -661,7 +666,7 @@ impl LogRecovery<'_> {
         point: RecoveryPoint,
         file: &Arc<SegmentFile>,
     ) -> Result<(), LogError> {
-        let position = RecoveryPosition { segment: scan.base, position: scan.position };
+        let position = LogPosition { segment: scan.base, position: scan.position };
         if scan.end < point.flushed || position < point.position {
             let cause = format!("{fault}; everything up to {} was on the device", point.flushed);
             return Err(LogError::Corrupt(self.corruption_at(file, scan.position, scan.end, cause)));

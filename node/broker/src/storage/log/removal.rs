@@ -13,7 +13,7 @@ use super::identity::{
     METADATA_FILE, damaged_dir_name, deleted_dir_name, dir_name, is_deleted_dir, parse_dir_name,
     unfinished_copy_name,
 };
-use super::{Log, LogDirEntry};
+use super::{Log, LogDirEntry, SegmentFile};
 use crate::storage::disk::{Disk, EntryKind, copy_file};
 use highwater_core::ids::TopicPartition;
 use highwater_core::metadata::METADATA_TOPIC;
@@ -39,7 +39,10 @@ impl DataDir {
         let tp = log.topic_partition();
         self.recovery_points().remove(tp);
         match self.rename_deleted(log.dir(), tp, true) {
-            Ok(to) => log.on_dir_renamed(&to),
+            Ok(to) => {
+                log.on_dir_renamed(&to);
+                log.segment_files().for_each(SegmentFile::mark_removed);
+            }
             Err(error) => {
                 tracing::debug!(dir = %log.dir().display(), %error, "cannot rename the directory of a deleted log; deleting its files in place");
                 log.prepare_delete_in_place();
@@ -241,13 +244,19 @@ fn remove_files(disk: &dyn Disk, dir: &Path) -> Result<(), LogError> {
 }
 
 impl Log {
+    /// Returns the files of all segments, including those that wait for their deletion.
+    fn segment_files(&self) -> impl Iterator<Item = &SegmentFile> {
+        let removed = self.segments_to_delete.iter().map(|removed| &removed.segment);
+        self.segments.iter().chain(removed).map(|segment| &*segment.file)
+    }
+
     /// Updates the paths of the log and its segments after its directory was renamed for removal, and marks the
     /// log as deleted.
     fn on_dir_renamed(&mut self, dir: &Path) {
-        for segment in self.segments.iter().chain(self.segments_to_delete.iter().map(|d| &d.segment)) {
-            let path = segment.file.path();
+        for file in self.segment_files() {
+            let path = file.path();
             if let Some(name) = path.file_name() {
-                segment.file.set_path(&dir.join(name));
+                file.set_path(&dir.join(name));
             }
         }
         self.dir = dir.to_owned();
@@ -257,10 +266,10 @@ impl Log {
     /// Marks the log as deleted and pins its segment files open, so that reads in progress continue after the
     /// files are deleted in place.
     fn prepare_delete_in_place(&mut self) {
-        for segment in self.segments.iter().chain(self.segments_to_delete.iter().map(|d| &d.segment)) {
+        for file in self.segment_files() {
             // A file that cannot be opened has no readers to protect.
-            let _ = segment.file.pin();
-            segment.file.mark_removed();
+            let _ = file.pin();
+            file.mark_removed();
         }
         // Another log may soon create files with the same names.
         self.segments_to_delete.clear();

@@ -4,7 +4,7 @@
 //! everything that an adoption needs. Only an operator's order deletes the log. Changes to the
 //! strays of one partition never overlap, because the node's jobs worker runs them or waits for them.
 
-use super::checkpoint::{RecoveryPoint, RecoveryPosition};
+use super::checkpoint::RecoveryPoint;
 use super::file::SegmentFile;
 use super::identity::{dir_name, parse_stray_dir_name, stray_dir_name};
 use super::rebuilding::derive_recovery_point;
@@ -14,6 +14,7 @@ use super::segment::{LOG_EXTENSION, file_name, parse_file_name};
 use super::{DataDir, Log, LogError};
 use crate::storage::disk::{OpenMode, read_all, replace_file};
 use highwater_core::ids::{LeaderEpoch, Offset, TopicPartition};
+use highwater_core::journal::LogPosition;
 use highwater_core::metadata::PartitionState;
 use highwater_core::metadata::strays::{LogProvenance, StrayId, StrayLog, is_adopted_in};
 use highwater_core::sorted::{SortedMap, SortedSet};
@@ -201,6 +202,7 @@ impl DataDir {
             Some(point) => point,
             None => derive_recovery_point(self.context(), &from)?.unwrap_or_default(),
         };
+        self.journal().revoke_all(partition)?;
         self.recovery_points().set(partition, point);
         self.recovery_points().write()?;
         self.disk().rename(&from, &to).map_err(LogError::io("rename", &from))?;
@@ -289,8 +291,8 @@ impl DataDir {
         &self,
         dir: &Path,
         segments: &SortedMap<Offset, u64>,
-        flushed: RecoveryPosition,
-    ) -> io::Result<Option<RecoveryPosition>> {
+        flushed: LogPosition,
+    ) -> io::Result<Option<LogPosition>> {
         let mut valid_end = flushed;
         let mut next_offset = None;
         for (&base, &len) in segments.range(flushed.segment..) {
@@ -298,7 +300,7 @@ impl DataDir {
                 return Ok(Some(valid_end));
             }
             let position = if base == flushed.segment { flushed.position.min(len) } else { 0 };
-            valid_end = RecoveryPosition { segment: base, position };
+            valid_end = LogPosition { segment: base, position };
             let file = self.segment_file(dir, base);
             let mut batches = BatchScanner::new(&file, position, len, base, LeaderEpoch::NONE)?;
             while let ScannedBatch::Batch(batch, _) = batches.next()? {

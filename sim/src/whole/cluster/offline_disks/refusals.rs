@@ -15,7 +15,7 @@ use std::path::Path;
 /// Edits of `meta.properties`: a key, the line that replaces the key's line, and a part of the expected error.
 /// None looks like damage, which the node would repair from its copy.
 const OWNER_EDITS: [(&str, &str, &str); 5] = [
-    ("highwater.format=", "highwater.format=2\n", "use a newer highwater"),
+    ("highwater.format=", "highwater.format=99\n", "use a newer highwater"),
     ("highwater.format=", "highwater.format=0.1\n", "is no version"),
     ("highwater.format=", "", "has no highwater.format"),
     ("node.id=", "", "has no node.id"),

@@ -5,7 +5,7 @@ use crate::whole::cluster::offline_disks::edit;
 use crate::whole::machine::DATA_DIR;
 use bytes::Bytes;
 use highwater_broker::storage::disk::{Disk, EntryKind, SpareBytes};
-use highwater_broker::storage::log::{DataDir, DataDirConfig, LogContext, dir_name};
+use highwater_broker::storage::log::{DataDir, DataDirConfig, LogContext, dir_name, read_owner};
 use highwater_core::batch;
 use highwater_core::ids::{BrokerId, DirectoryId, PartitionIndex, TopicPartition};
 use highwater_core::metadata::METADATA_TOPIC;
@@ -37,18 +37,8 @@ pub(super) struct DataDirSummary {
 
 impl DataDirSummary {
     pub(super) fn read(disk: &SimDisk, node_id: BrokerId) -> Self {
-        let config = DataDirConfig {
-            path: DATA_DIR.into(),
-            node_id,
-            cluster_id: None,
-            cluster_id_if_new: None,
-            directory_id_if_new: DirectoryId::UNKNOWN,
-            initial_controllers_if_new: None,
-            available_bytes_min: 0,
-            spare_bytes: SpareBytes::default(),
-        };
-        let data_dir = DataDir::open(LogContext::new(Arc::new(copy(disk, 0)), 1), &config)
-            .expect("the endings damage only the metadata of a data directory");
+        let disk = &copy(disk, 0);
+        let data_dir = open_data_dir(disk, node_id);
         let mut logs = SortedMap::new();
         for entry in data_dir.logs().expect("the directory exists") {
             let Some(topic_id) = entry.topic_id else { continue };
@@ -72,6 +62,33 @@ impl DataDirSummary {
             logs,
         }
     }
+}
+
+fn open_data_dir(disk: &SimDisk, node_id: BrokerId) -> DataDir {
+    let config = DataDirConfig {
+        path: DATA_DIR.into(),
+        node_id,
+        cluster_id: None,
+        cluster_id_if_new: None,
+        directory_id_if_new: DirectoryId::UNKNOWN,
+        initial_controllers_if_new: None,
+        available_bytes_min: 0,
+        spare_bytes: SpareBytes::default(),
+    };
+    DataDir::open(LogContext::new(Arc::new(disk.clone()), 1), &config)
+        .expect("the endings damage only the metadata of a data directory")
+}
+
+/// Returns a copy of `disk` on which the journal is replayed and removed, or `disk` itself if it has none.
+fn without_journal(disk: &SimDisk) -> SimDisk {
+    let data_dir = Path::new(DATA_DIR);
+    if !read(disk, &data_dir.join("meta.properties")).ends_with(b"highwater.format=2\n") {
+        return disk.clone();
+    }
+    let replayed = copy(disk, 0);
+    let node_id = read_owner(&replayed, data_dir).ok().flatten().and_then(|owner| owner.node_id);
+    open_data_dir(&replayed, node_id.expect("a directory with a journal has an owner"));
+    replayed
 }
 
 /// Returns an independent disk with the contents of `disk`. `seed` determines what its power losses discard.
@@ -114,8 +131,10 @@ pub(super) fn retained_logs(disk: &SimDisk) -> Vec<PathBuf> {
 }
 
 /// Returns the contents of the files that the node cannot rebuild: its identity, vote, segments and snapshots.
-/// Omits the zeros that a segment reserves after its end, and empty files.
+/// Omits the zeros that a segment reserves after its end, and empty files. The segments include the records in
+/// the journal, because every opening of the directory moves those records there.
 pub(super) fn essential_files(disk: &SimDisk) -> SortedMap<PathBuf, Bytes> {
+    let disk = &without_journal(disk);
     let mut paths = vec![Path::new(DATA_DIR).join("meta.properties"), vote_file()];
     let entries = disk.list(Path::new(DATA_DIR)).unwrap_or_default();
     for dir in entries.iter().filter(|entry| entry.kind == EntryKind::Dir) {

@@ -19,14 +19,18 @@ impl DisasterRun<'_> {
         self.cluster.run_for(CHECKPOINT_MS).await;
         self.stop_or_kill(index).await;
         let disk = self.cluster.machines[index].disk().clone();
-        let owner = edit::read(&disk, &path_of(OWNER_FILE));
+        // The node itself switches between the two formats when it creates or removes its journal.
+        let read_owner = || {
+            String::from_utf8_lossy(&edit::read(&disk, &path_of(OWNER_FILE)))
+                .replace("format=2\n", "format=1\n")
+        };
+        let owner = read_owner();
         self.damage_rebuildable_files(index, &topic).expect("the log has records");
         // A tiered log's producer snapshot comes from the store.
         self.set_store_outage(None);
         self.start_and_register(index).await?;
 
-        let is_restored =
-            edit::read(&disk, &path_of(OWNER_FILE)) == owner && DataDirFiles(&disk).has_current_owner_copy();
+        let is_restored = read_owner() == owner && DataDirFiles(&disk).has_current_owner_copy();
         self.cluster.require("O92", is_restored, "meta.properties or its copy is not restored")?;
         self.expect_recovery(client).await?;
         self.cluster.require(

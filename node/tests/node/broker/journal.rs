@@ -1,0 +1,109 @@
+//! The journal in a real process: its replay, its damage, and the format that keeps older releases out.
+
+use super::client::Client;
+use super::harness::Serve;
+use highwater_core::journal::BLOCK_BYTES;
+use std::fs;
+use std::path::PathBuf;
+
+const SEGMENT: &str = "rides-0/00000000000000000000.log";
+const JOURNALED_RECORDS: usize = 5;
+
+/// The data directory of a killed node. Its first record is synced in the segment, and each of the others has
+/// one block of the journal.
+struct KilledNode {
+    root: tempfile::TempDir,
+    synced_bytes: u64,
+}
+
+impl KilledNode {
+    async fn new() -> Self {
+        let mut node = Self { root: tempfile::tempdir().unwrap(), synced_bytes: 0 };
+        let broker = node.serve().start();
+        let client = Client::connect(broker.address()).await;
+        client.create_topic("plain", 1, &[]).await;
+        client.append("plain", 0, &[b"not durable"]).await.unwrap();
+        client.create_topic("rides", 1, &[("highwater.acks.durable", "true")]).await;
+        assert!(!node.path("journal").exists(), "only a durable write creates the journal");
+        client.append("rides", 0, &[b"synced"]).await.unwrap();
+        node.synced_bytes = fs::metadata(node.path(SEGMENT)).unwrap().len();
+        broker.says("created the journal");
+        for _ in 0..JOURNALED_RECORDS {
+            client.append("rides", 0, &[b"journaled"]).await.unwrap();
+        }
+        broker.kill();
+        node
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.root.path().join(name)
+    }
+
+    fn serve(&self) -> Serve {
+        Serve::at(self.root.path())
+            .set("highwater.journal.bytes=65536")
+            .set("highwater.journal.checkpoint.interval.ms=3600000")
+    }
+
+    /// Removes the segment's unsynced bytes. A new lock file tells the node that its page cache is gone.
+    fn lose_power(&self) {
+        fs::File::options().write(true).open(self.path(SEGMENT)).unwrap().set_len(self.synced_bytes).unwrap();
+        fs::remove_file(self.path(".lock")).unwrap();
+    }
+
+    fn damage_block(&self, index: usize) {
+        let mut ring = fs::read(self.path("journal")).unwrap();
+        ring[index * BLOCK_BYTES + 60] ^= 1;
+        fs::write(self.path("journal"), ring).unwrap();
+    }
+
+    fn has_format(&self, format: u32) -> bool {
+        fs::read_to_string(self.path("meta.properties"))
+            .unwrap()
+            .contains(&format!("highwater.format={format}\n"))
+    }
+
+    /// Starts the node, counts its records, uses the journal again, and stops the node cleanly.
+    async fn recovered_record_count(&self) -> usize {
+        let broker = self.serve().start();
+        let client = Client::connect(broker.address()).await;
+        client.append("rides", 0, &[b"new"]).await.unwrap();
+        let count = client.read_all("rides", 0).await.len() - 1;
+        broker.says("created the journal");
+        broker.stop_cleanly();
+        count
+    }
+}
+
+#[tokio::test]
+async fn start_replays_the_journal_and_a_clean_stop_removes_it() {
+    let node = KilledNode::new().await;
+    assert!(node.has_format(2));
+    node.lose_power();
+    assert_eq!(node.recovered_record_count().await, 1 + JOURNALED_RECORDS);
+    assert!(node.has_format(1));
+    assert!(!node.path("journal").exists() && !node.path("journal-state").exists());
+}
+
+#[tokio::test]
+async fn damage_after_a_power_loss_stops_the_start_until_the_operator_accepts_the_loss() {
+    let node = KilledNode::new().await;
+    node.lose_power();
+    node.damage_block(2);
+    for _ in 0..2 {
+        let (_, message) = node.serve().refused();
+        assert!(
+            message.contains("damaged at byte 8192") && message.contains("remove the file journal-state"),
+            "{message}"
+        );
+    }
+    fs::remove_file(node.path("journal-state")).unwrap();
+    assert_eq!(node.recovered_record_count().await, 3, "the entries before the damage are replayed");
+}
+
+#[tokio::test]
+async fn damage_after_a_kill_costs_no_record() {
+    let node = KilledNode::new().await;
+    node.damage_block(2);
+    assert_eq!(node.recovered_record_count().await, 1 + JOURNALED_RECORDS);
+}
