@@ -6,7 +6,8 @@
 //! - [`direct`] steps the core state machines from one event loop, and exists in every build.
 //! - `whole` runs full nodes on madsim, and exists only under `cfg(madsim)`.
 //!
-//! [`shared`] contains the code that both drivers use.
+//! [`shared`] contains the code that both drivers use. [`storage`] simulates only the logs and the journal of one
+//! data directory.
 //!
 //! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they change
 //! without notice. So rustdoc hides them, unless `RUSTDOCFLAGS` has `--cfg internal_docs`.
@@ -15,6 +16,7 @@
 
 pub mod direct;
 pub mod shared;
+pub mod storage;
 #[cfg(madsim)]
 pub mod whole;
 

@@ -2,15 +2,13 @@
 
 use crate::GuardProof;
 use highwater_broker::storage::disk::{Disk, Submitted};
-use highwater_broker::storage::log::{
-    DataDir, DataDirConfig, Log, LogConfig, LogContext, LogError, METADATA_FILE,
-};
+use highwater_broker::storage::log::{DataDir, Log, LogConfig, LogError, METADATA_FILE};
 use highwater_broker::storage::region::{FollowerPart, sendfile_region};
 use highwater_core::batch::{self, BatchBuilder, Codec, StampedBatch, stamp};
 use highwater_core::cell::to_replicated;
 use highwater_core::guard::Guard;
 use highwater_core::ids::{
-    BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionEpoch, PartitionIndex, TopicId, TopicPartition,
+    BrokerId, LeaderEpoch, Offset, PartitionEpoch, PartitionIndex, TopicId, TopicPartition,
 };
 use highwater_core::machine::{Machine, Outbox};
 use highwater_core::replica::{
@@ -40,17 +38,7 @@ pub(crate) const PROVED_BY_SEED_SEARCH: Guard = Guard::LostTailEndsLife;
 const NOW: Timestamp = Timestamp(1_000_000);
 
 fn open_dir(disk: &SimDisk) -> DataDir {
-    let config = DataDirConfig {
-        path: "/data".into(),
-        node_id: BrokerId(1),
-        cluster_id: None,
-        cluster_id_if_new: Some("c".to_owned()),
-        directory_id_if_new: DirectoryId([7; 16]),
-        initial_controllers_if_new: None,
-        available_bytes_min: 0,
-        spare_bytes: Default::default(),
-    };
-    DataDir::open(LogContext::new(Arc::new(disk.clone()), 4), &config).expect("the disk has no faults")
+    highwater_sim::storage::open_data_dir(disk).expect("the disk has no faults")
 }
 
 fn open_log(dir: &DataDir, topic: &str, id: u8) -> Result<Log, LogError> {

@@ -8,18 +8,15 @@
 use bytes::Bytes;
 use highwater_broker::storage::disk::{Disk, Submitted};
 use highwater_broker::storage::log::{
-    CleaningRules, CleaningStep, DataDir, DataDirConfig, FlushScope, Log, LogConfig, LogContext, LogError,
+    CleaningRules, CleaningStep, DataDir, FlushScope, Log, LogConfig, LogError,
 };
 use highwater_core::batch::{BatchBuilder, Codec, is_crc_valid, records, stamp};
-use highwater_core::ids::{
-    BrokerId, DirectoryId, LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition,
-};
+use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId, TopicPartition};
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
 use highwater_sim::shared::disk::{DiskFaults, SimDisk};
 use proptest::prelude::*;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::path::Path;
 
 const TP: TopicPartition = TopicPartition { topic_id: TopicId([7; 16]), partition: PartitionIndex(0) };
 /// A partition of a later topic with the same name as `TP`'s topic, but a different id.
@@ -104,19 +101,7 @@ struct OpenLog {
 }
 
 fn open_dir(disk: &SimDisk) -> Result<DataDir, String> {
-    let disk: Arc<dyn Disk> = Arc::new(disk.clone());
-    let context = LogContext::new(disk, 4);
-    let dir_config = DataDirConfig {
-        path: PathBuf::from("/data"),
-        node_id: BrokerId(1),
-        cluster_id: None,
-        cluster_id_if_new: Some("c".to_owned()),
-        directory_id_if_new: DirectoryId([7; 16]),
-        initial_controllers_if_new: None,
-        available_bytes_min: 0,
-        spare_bytes: Default::default(),
-    };
-    DataDir::open(context, &dir_config).map_err(|e| e.to_string())
+    highwater_sim::storage::open_data_dir(disk).map_err(|e| e.to_string())
 }
 
 fn start(disk: &SimDisk, config: LogConfig) -> Result<OpenLog, String> {

@@ -13,6 +13,7 @@ mod determinism;
 mod direct;
 mod forms;
 mod full_disk;
+mod journal;
 mod log_crash;
 mod nested;
 mod peer_net;

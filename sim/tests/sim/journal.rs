@@ -1,0 +1,33 @@
+//! Sweeps the storage driver, and proves that its oracle detects each missing guard of the journal.
+
+use highwater_sim::storage;
+
+/// `HIGHWATER_STORAGE_SEEDS=7..8` selects other seeds.
+#[test]
+fn acknowledged_records_survive_crashes_and_removed_ones_stay_removed() {
+    let seeds = std::env::var("HIGHWATER_STORAGE_SEEDS").unwrap_or_else(|_| "0..500".to_owned());
+    let (first, end) = seeds.split_once("..").expect("the seeds are a range such as 7..8");
+    let run = |seed| Some(format!("seed {seed}: {}", storage::run(seed).err()?));
+    let failures: Vec<_> = (first.parse().unwrap()..end.parse().unwrap()).filter_map(run).collect();
+    assert!(failures.is_empty(), "{} seeds fail:\n{}", failures.len(), failures.join("\n"));
+}
+
+#[cfg(sim)]
+#[test]
+fn detects_each_missing_guard() {
+    use highwater_core::guard::Guard;
+
+    let found_by = |guard: Guard, seeds_max: u64| {
+        let seed = (0..seeds_max).find(|seed| storage::run_without(guard, *seed).is_err());
+        let seed = seed.unwrap_or_else(|| panic!("no seed fails without {guard:?}"));
+        println!("{guard:?} is found by seed {seed}");
+        storage::run(seed).expect("the seed passes with all guards");
+    };
+    found_by(Guard::JournalPrefixDurable, 2000);
+    found_by(Guard::JournalBlocksFree, 2000);
+    found_by(Guard::JournalCheckpointSyncs, 2000);
+    found_by(Guard::JournalBlockOfThisLap, 2000);
+    found_by(Guard::JournalEntryNotRevoked, 2000);
+    found_by(Guard::JournalEntryOfThisTopic, 2000);
+    found_by(Guard::SyncFailureIsFinal, 2000);
+}
