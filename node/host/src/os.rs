@@ -63,6 +63,21 @@ pub fn disable_readahead(fd: BorrowedFd<'_>) -> io::Result<()> {
     check_fadvise(|| unsafe { libc::posix_fadvise(fd.as_raw_fd(), 0, 0, libc::POSIX_FADV_RANDOM) })
 }
 
+/// Starts reading a range of a file into the page cache, and returns without waiting (`POSIX_FADV_WILLNEED`).
+#[cfg(target_os = "linux")]
+pub fn start_readahead(fd: BorrowedFd<'_>, from: u64, len: u64) -> io::Result<()> {
+    let from = checked_offset(from)?;
+    let len = checked_offset(len)?;
+    // SAFETY: takes integers only.
+    check_fadvise(|| unsafe { libc::posix_fadvise(fd.as_raw_fd(), from, len, libc::POSIX_FADV_WILLNEED) })
+}
+
+/// Fails with `Unsupported`, because explicit readahead is implemented only on Linux.
+#[cfg(not(target_os = "linux"))]
+pub fn start_readahead(_fd: BorrowedFd<'_>, _from: u64, _len: u64) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
+}
+
 /// Evicts a range of a file from the page cache (`POSIX_FADV_DONTNEED`). Dirty pages stay cached.
 #[cfg(target_os = "linux")]
 pub fn evict_from_page_cache(fd: BorrowedFd<'_>, from: u64, len: u64) -> io::Result<()> {

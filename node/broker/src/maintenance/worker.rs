@@ -12,7 +12,7 @@ use crate::maintenance::recovery_points::RecoveryPointAdvancer;
 use crate::partition::{Partition, PartitionShell};
 use crate::registration::BrokerMembership;
 use crate::runtime::background::BackgroundWorker;
-use crate::storage::log::{DataDir, DeletedLog};
+use crate::storage::log::{DataDir, DeletedLog, Log};
 use crate::view::NodeView;
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
@@ -127,7 +127,12 @@ impl MaintenanceState {
         if *self.checkpoint_at.get_or_insert(now + checkpoint_interval) <= now {
             write_recovery_points(context);
             store_time(context);
-            write_due_checkpoints(context, &context.view.partition_table().all());
+            let partitions = context.view.partition_table().all();
+            write_due_checkpoints(context, &partitions);
+            for partition in &partitions {
+                // A partition that has panicked serves no reads.
+                let _ = partition.with_log(Log::expire_cached_tail);
+            }
             self.checkpoint_at = Some(now + checkpoint_interval);
         }
         let has_rolled = !context.shell.rolled.is_empty();

@@ -397,7 +397,7 @@ impl LocalSessionHost<'_> {
         reply: &PartitionFetchReply,
         mut plan: ReadPlan,
     ) -> io::Result<Option<PayloadPart>> {
-        if reply.can_send_from_file() && plan.is_checked() {
+        if reply.can_send_from_file() && plan.is_checked() && plan.is_cached() {
             match FollowerPart::new(plan) {
                 Ok(part) => {
                     self.cold.discard(reply.partition);

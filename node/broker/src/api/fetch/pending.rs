@@ -301,8 +301,9 @@ impl FetchHost for &PendingFetch {
         {
             return self.read_cold(partition, log, (from, fetched.bounds), limit);
         }
-        let unchecked = (!fetched.plan.is_checked())
-            .then(|| Box::new(UncheckedRead { partition: partition.clone(), from, limit }));
+        let needs_disk = !fetched.plan.is_checked() || !fetched.plan.is_cached();
+        let unchecked =
+            needs_disk.then(|| Box::new(UncheckedRead { partition: partition.clone(), from, limit }));
         Ok(response::partition_read(partition, fetched, unchecked))
     }
 }

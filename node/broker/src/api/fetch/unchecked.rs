@@ -1,21 +1,21 @@
-//! Verifies fetched batches that this process has neither written nor checked yet, for example after a restart.
+//! Prepares the fetched batches that need the disk: loads those that are not in the page cache, and verifies
+//! those that this process has neither written nor checked yet, for example after a restart.
 //!
-//! The check reads the batches from disk, so a worker performs it and then sends the response. Responses
-//! without unchecked batches bypass this module.
+//! A worker does this and then sends the response. All other responses bypass this module.
 
 use super::response::{self, FetchedBatches};
 use crate::api::Responder;
 use crate::api::authorization::BrokerAccess;
 use crate::partition::Partition;
 use crate::runtime::time_slicing::{TaskAborted, TimeSlicedTask};
-use crate::storage::log::FileRegion;
+use crate::storage::log::{FileRegion, LogError};
 use highwater_core::cell::ClientFetchReply;
 use highwater_core::fetch::ReadLimit;
 use highwater_core::replica::{ConsumerFetchParams, Isolation};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The parameters of a read whose batches have not passed their integrity check yet, kept so that the read can
+/// The parameters of a read whose batches a worker must load or verify, kept so that the read can
 /// be repeated if the batches are damaged.
 #[derive(Debug)]
 pub(super) struct UncheckedRead {
@@ -24,7 +24,7 @@ pub(super) struct UncheckedRead {
     pub(super) limit: ReadLimit,
 }
 
-/// A worker job that checks the integrity of a completed fetch's unverified batches, one partition per step,
+/// A worker job that loads and verifies a completed fetch's batches, one partition per step,
 /// and then sends the response.
 pub(super) struct FetchCheckJob {
     pub(super) broker: BrokerAccess,
@@ -36,13 +36,19 @@ pub(super) struct FetchCheckJob {
     pub(super) checked: usize,
 }
 
+fn load_and_check(region: &FileRegion) -> Result<(), LogError> {
+    // If loading fails, the check or the connection reads the region, and reports the error.
+    let _ = region.load();
+    region.check()
+}
+
 impl TimeSlicedTask for FetchCheckJob {
     fn step(&mut self) -> bool {
         let Some((_, outcome)) = self.reply.results.get_mut(self.checked) else { return false };
         self.checked += 1;
         if let Ok(read) = outcome
             && let Some(unchecked) = read.records.unchecked.take()
-            && read.records.regions.iter().try_for_each(FileRegion::check).is_err()
+            && read.records.regions.iter().try_for_each(load_and_check).is_err()
         {
             // The repeated read detects the damage again and reports it. If the replica stays online, the read
             // skips the damaged range.

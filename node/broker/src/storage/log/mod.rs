@@ -53,6 +53,7 @@ mod markers;
 mod offset_map;
 mod owner;
 mod owner_copy;
+mod prefetch;
 mod read;
 mod rebuilding;
 mod recovery;
@@ -134,6 +135,8 @@ pub struct Log {
     epoch: LeaderEpoch,
     flush: flush::FlushState,
     recent_batches: VecDeque<LocatedBatch>,
+    /// The offset from which records were appended since the last [`Log::expire_cached_tail`].
+    cached_tail_start: Offset,
     pending: Option<PendingAppend>,
     poison_cause: Option<String>,
     /// Whether the I/O error after which the log rejects all writes was a full disk.

@@ -29,6 +29,8 @@ pub struct ReadPlan {
     pub first_offset: Option<Offset>,
     /// The size in bytes of the first batch that the fetch returns, or 0 if it returns none.
     pub first_batch_bytes: usize,
+    /// Whether the read starts in one of the last batches of the log, which were appended recently.
+    pub is_at_tail: bool,
 }
 
 impl ReadPlan {
@@ -100,6 +102,7 @@ impl Log {
         if from >= until {
             return Ok(plan);
         }
+        plan.is_at_tail = self.is_in_cached_tail(from);
         let first = self.segments.iter().rposition(|s| s.base <= from).unwrap_or(0);
         for (i, segment) in self.segments.iter().enumerate().skip(first) {
             if segment.base >= until {

@@ -205,6 +205,7 @@ impl LogRecovery<'_> {
             epoch,
             flush: FlushState::new(point.flushed.min(end), point.position, !is_dir_synced),
             recent_batches: VecDeque::new(),
+            cached_tail_start: end,
             pending: None,
             poison_cause: None,
             is_poisoned_by_full_disk: false,
