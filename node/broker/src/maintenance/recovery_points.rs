@@ -26,8 +26,6 @@ const BUSY_GROWTH_FACTOR: u64 = 64;
 /// that a short burst causes no sync. An unfinished flush is also requested again after this many polls.
 const BUSY_POLLS: u32 = 5;
 
-/// The maximum number of bytes in one writeback request to the device.
-const WRITEBACK_BYTES: usize = 8 << 20;
 /// How often the device's queue is polled while logs await writeback.
 const QUEUE_INTERVAL: Duration = Duration::from_millis(2);
 /// The longest time that a writeback request waits for space in the device's queue, which other processes may
@@ -159,7 +157,7 @@ impl RecoveryPointAdvancer {
                 return;
             }
             self.writeback_started_at = now;
-            let len = region.len.min(WRITEBACK_BYTES);
+            let len = region.len.min(writeback.range_bytes() as usize);
             // Writeback is only a hint. The sync detects any problem with the file.
             if let Ok(file) = region.file.handle() {
                 file.start_writeback(region.from, len as u64);

@@ -223,6 +223,10 @@ impl Disk for MeteredDisk {
         self.disk.dirty_memory()
     }
 
+    fn device_dirty_memory(&self, path: &Path) -> Option<DirtyMemory> {
+        self.disk.device_dirty_memory(path)
+    }
+
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DirLock>> {
         self.disk.lock(path)
     }

@@ -16,6 +16,7 @@
 //!   that wait for a slow device.
 
 mod cgroup;
+mod device_limit;
 mod in_flight;
 mod page_cache;
 mod real;
@@ -203,6 +204,12 @@ pub trait Disk: Debug + Send + Sync {
 
     /// Returns the amount of dirty page cache, or `None` if the system does not report it.
     fn dirty_memory(&self) -> Option<DirtyMemory> {
+        None
+    }
+
+    /// Like [`Disk::dirty_memory`], for the device that holds `path`. Returns `None` unless that device has its
+    /// own limit on dirty pages. The amounts are upper bounds, which may include the pages of other devices.
+    fn device_dirty_memory(&self, _path: &Path) -> Option<DirtyMemory> {
         None
     }
 

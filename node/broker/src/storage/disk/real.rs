@@ -107,6 +107,10 @@ impl Disk for RealDisk {
         })
     }
 
+    fn device_dirty_memory(&self, path: &Path) -> Option<DirtyMemory> {
+        super::device_limit::dirty_memory(path, || self.dirty_memory())
+    }
+
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DirLock>> {
         let file = OpenOptions::new().read(true).write(true).create(true).truncate(false).open(path)?;
         os::lock_exclusive(file.as_fd())?;

@@ -342,6 +342,10 @@ impl Disk for SpareSpaceDisk {
         self.0.disk.dirty_memory()
     }
 
+    fn device_dirty_memory(&self, path: &Path) -> Option<DirtyMemory> {
+        self.0.disk.device_dirty_memory(path)
+    }
+
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DirLock>> {
         self.0.disk.lock(path)
     }

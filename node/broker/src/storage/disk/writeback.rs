@@ -10,12 +10,16 @@
 //! thread starts writeback and keeps the device's queue short. If producers write faster than the device, each
 //! is throttled in proportion to its own bytes ([`WritebackWorker::throttle_time`]), and its connection is not read
 //! during that time. Small producers are hardly affected.
+//!
+//! A device can have its own, much lower limit ([`Disk::device_dirty_memory`]). The page cache then cannot absorb
+//! a burst anyway, so the worker writes small ranges back at once.
 
 use super::{DirtyMemory, Disk, DiskFile};
 use crate::runtime::background::{BackgroundWorker, WorkerNotifier};
 use highwater_core::sync::{Mutex, MutexGuard};
 use std::collections::VecDeque;
 use std::fmt;
+use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -32,6 +36,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The worker submits more writeback only while the device has fewer than this many bytes queued.
 const QUEUE_BYTES_MAX: u64 = 16 << 20;
+
+/// The number of appended bytes after which a log queues a range for writeback. It is large enough that small
+/// logs cause no extra system call.
+const RANGE_BYTES: u64 = 8 << 20;
+
+/// Replaces `RANGE_BYTES` and `QUEUE_BYTES_MAX` on a device with its own limit.
+const LIMITED_DEVICE_STEP_BYTES: u64 = 1 << 20;
 
 /// The interval between polls of the device's queue while that queue is full.
 const QUEUE_INTERVAL: Duration = Duration::from_millis(1);
@@ -57,6 +68,8 @@ const THROTTLE_DOUBLINGS: u64 = 10;
 /// [module](self).
 pub struct WritebackWorker {
     gauge: Box<DirtyMemoryGauge>,
+    /// The gauge of the data directory's device, if that had its own limit when the directory was opened.
+    device_gauge: Option<Box<DirtyMemoryGauge>>,
     ranges: Mutex<VecDeque<DirtyRange>>,
     notifier: WorkerNotifier,
     /// The total number of bytes that all logs have appended.
@@ -87,17 +100,56 @@ impl WritebackWorker {
     /// Creates the writeback state for `disk`. No writeback happens until the caller starts the [`BackgroundWorker`] with
     /// [`WritebackWorker::notifier`].
     pub fn new(disk: Arc<dyn Disk>) -> Arc<Self> {
-        Self::with_gauge(Box::new(move || disk.dirty_memory()))
+        Self::with_gauges(Box::new(move || disk.dirty_memory()), None)
     }
 
-    fn with_gauge(gauge: Box<DirtyMemoryGauge>) -> Arc<Self> {
+    /// Like [`WritebackWorker::new`], but also respects the limit of the device that holds `dir`, if it has one.
+    pub(crate) fn for_dir(disk: Arc<dyn Disk>, dir: &Path) -> Arc<Self> {
+        if disk.device_dirty_memory(dir).is_none() {
+            return Self::new(disk);
+        }
+        let dir = dir.to_owned();
+        let device = disk.clone();
+        Self::with_gauges(
+            Box::new(move || disk.dirty_memory()),
+            Some(Box::new(move || device.device_dirty_memory(&dir))),
+        )
+    }
+
+    fn with_gauges(gauge: Box<DirtyMemoryGauge>, device_gauge: Option<Box<DirtyMemoryGauge>>) -> Arc<Self> {
         Arc::new(Self {
             gauge,
+            device_gauge,
             ranges: Mutex::default(),
             notifier: WorkerNotifier::new(),
             appended_bytes: AtomicU64::new(0),
             nanos_per_kib: AtomicU64::new(0),
         })
+    }
+
+    fn is_device_limited(&self) -> bool {
+        self.device_gauge.is_some()
+    }
+
+    /// Returns the size of the ranges in which logs are written back.
+    pub(crate) fn range_bytes(&self) -> u64 {
+        if self.is_device_limited() { LIMITED_DEVICE_STEP_BYTES } else { RANGE_BYTES }
+    }
+
+    fn queue_bytes_max(&self) -> u64 {
+        if self.is_device_limited() { LIMITED_DEVICE_STEP_BYTES } else { QUEUE_BYTES_MAX }
+    }
+
+    /// Reads the dirty memory of the host or of the device, whichever is nearer to its limit.
+    fn read_gauge(&self) -> Option<DirtyMemory> {
+        let host = (self.gauge)();
+        let Some(mut device) = self.device_gauge.as_ref().and_then(|gauge| gauge()) else { return host };
+        // The kernel does not report one device's dirty pages, but the queued ranges are most of them.
+        let backlog: u64 = self.ranges().iter().map(|range| range.len).sum();
+        device.bytes = device.bytes.min(backlog + device.bytes_queued);
+        device.bytes_max = device.bytes_max.min(RANGES_MAX as u64 * LIMITED_DEVICE_STEP_BYTES);
+        let nearer = host.filter(|host| host.is_nearer_to_limit(&device)).unwrap_or(device);
+        Some(DirtyMemory { bytes_queued: device.bytes_queued, ..nearer })
     }
 
     /// Returns the notifier that wakes the writeback worker.
@@ -120,6 +172,9 @@ impl WritebackWorker {
             ranges.pop_front();
         }
         ranges.push_back(DirtyRange { file: Arc::downgrade(file), from, len });
+        if self.is_device_limited() {
+            self.notifier.notify();
+        }
     }
 
     /// Returns the minimum time that producing `bytes` must currently take. A faster producer must be
@@ -131,18 +186,20 @@ impl WritebackWorker {
         }
     }
 
-    /// Returns whether the device already has at least `QUEUE_BYTES_MAX` bytes queued for writing.
+    /// Returns whether the device has so much to write that more writeback should wait.
     pub(crate) fn is_queue_full(&self) -> bool {
-        (self.gauge)().is_some_and(|memory| memory.bytes_queued >= QUEUE_BYTES_MAX)
+        self.read_gauge().is_some_and(|memory| memory.bytes_queued >= self.queue_bytes_max())
     }
 
     /// Reads the amount of dirty memory and updates the throttle time. Returns the reading if it is high enough
     /// to start writeback.
     fn poll_dirty_memory(&self) -> Option<DirtyMemory> {
-        let memory = (self.gauge)();
+        let memory = self.read_gauge();
         // Stop throttling if the amount of dirty memory is no longer known.
         self.nanos_per_kib.store(memory.as_ref().map_or(0, nanos_per_kib), Relaxed);
-        memory.filter(|memory| memory.bytes >= memory.bytes_max / 100 * WRITEBACK_START_PERCENT)
+        memory.filter(|memory| {
+            self.is_device_limited() || memory.bytes >= memory.bytes_max / 100 * WRITEBACK_START_PERCENT
+        })
     }
 
     fn ranges(&self) -> MutexGuard<'_, VecDeque<DirtyRange>> {
@@ -153,7 +210,7 @@ impl WritebackWorker {
 impl BackgroundWorker for WritebackWorker {
     fn run_once(&self) -> Option<Duration> {
         while let Some(memory) = self.poll_dirty_memory() {
-            if memory.bytes_queued >= QUEUE_BYTES_MAX {
+            if memory.bytes_queued >= self.queue_bytes_max() {
                 return Some(QUEUE_INTERVAL);
             }
             let Some(DirtyRange { file, from, len }) = self.ranges().pop_front() else { break };
@@ -223,7 +280,7 @@ mod tests {
             let (bytes, bytes_queued) = (gauge_dirty.load(Relaxed), gauge_queued.load(Relaxed));
             Some(DirtyMemory { bytes, bytes_max: 1000, bytes_queued })
         };
-        let writeback = WritebackWorker::with_gauge(Box::new(memory));
+        let writeback = WritebackWorker::with_gauges(Box::new(memory), None);
         let file: Arc<dyn DiskFile> = Arc::new(MockFile(dirty.clone()));
         let closed: Arc<dyn DiskFile> = Arc::new(MockFile(dirty.clone()));
         writeback.enqueue_range(&closed, 0, 60);
@@ -247,6 +304,30 @@ mod tests {
         dirty.store(2000, Relaxed);
         assert_eq!((writeback.run_once(), dirty.load(Relaxed)), (Some(POLL_INTERVAL), 1580), "all ranges");
         assert!(writeback.throttle_time(1 << 20) > Duration::ZERO);
+    }
+
+    #[test]
+    fn limited_device_throttles_by_its_own_backlog_and_writes_all_of_it() {
+        let queued = Arc::new(AtomicU64::new(LIMITED_DEVICE_STEP_BYTES));
+        let gauge_queued = queued.clone();
+        let device = move || {
+            Some(DirtyMemory {
+                bytes: 1 << 30,
+                bytes_max: 10 << 20,
+                bytes_queued: gauge_queued.load(Relaxed),
+            })
+        };
+        let writeback = WritebackWorker::with_gauges(Box::new(|| None), Some(Box::new(device)));
+        writeback.run_once();
+        assert_eq!(writeback.throttle_time(1 << 20), Duration::ZERO, "other devices have the dirty pages");
+
+        let dirty = Arc::new(AtomicU64::new(8 << 20));
+        let file: Arc<dyn DiskFile> = Arc::new(MockFile(dirty.clone()));
+        (0..8).for_each(|index| writeback.enqueue_range(&file, index << 20, 1 << 20));
+        assert_eq!(writeback.run_once(), Some(QUEUE_INTERVAL));
+        assert!(writeback.throttle_time(1 << 20) > Duration::ZERO);
+        queued.store(0, Relaxed);
+        assert_eq!((writeback.run_once(), dirty.load(Relaxed)), (None, 0));
     }
 
     #[test]

@@ -23,10 +23,6 @@ const PREALLOCATION_THRESHOLD_BYTES: u64 = 64 << 10;
 const BUSY_BYTES_MIN: u64 = 16 << 20;
 const BUSY_STEP_BYTES: u64 = 4 << 20;
 
-/// The number of appended bytes after which a range is queued for writeback. It is large enough that small logs
-/// cause no extra system call.
-const WRITEBACK_BYTES: u64 = 8 << 20;
-
 /// The maximum space that a file system may allocate beyond a file's length without any preallocation, for
 /// block maps and large blocks.
 const ALLOCATION_OVERHEAD_BYTES_MAX: u64 = 64 << 10;
@@ -106,10 +102,10 @@ impl SegmentAllocation {
     }
 
     /// Returns the position and length of the next range to write back, given that the file now has `size`
-    /// bytes. Returns `None` until at least `WRITEBACK_BYTES` have accumulated.
-    pub(super) fn take_writeback_range(&mut self, size: u64) -> Option<(u64, u64)> {
+    /// bytes. Returns `None` until at least `bytes_min` have accumulated.
+    pub(super) fn take_writeback_range(&mut self, size: u64, bytes_min: u64) -> Option<(u64, u64)> {
         let (from, len) = (self.written_back, size - self.written_back);
-        (len >= WRITEBACK_BYTES).then(|| {
+        (len >= bytes_min).then(|| {
             self.written_back = size;
             (from, len)
         })

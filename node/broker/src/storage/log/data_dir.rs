@@ -14,7 +14,7 @@ use super::segment::LogContext;
 use super::strays::StrayState;
 use super::{Log, LogConfig};
 use crate::storage::disk::{
-    DirEntry, DirLock, Disk, EntryKind, OpenMode, Space, SpareBytes, SpareSpace, read_all,
+    DirEntry, DirLock, Disk, EntryKind, OpenMode, Space, SpareBytes, SpareSpace, WritebackWorker, read_all,
 };
 use highwater_core::ids::{BrokerId, DirectoryId, Offset, PartitionIndex, TopicId, TopicPartition};
 use highwater_core::metadata::METADATA_TOPIC;
@@ -189,8 +189,9 @@ impl DataDir {
     pub fn open(context: LogContext, config: &DataDirConfig) -> Result<Self, DataDirError> {
         let path = config.path.clone();
         create_dirs(&*context.disk, &path)?;
+        let writeback = WritebackWorker::for_dir(context.disk.clone(), &path);
         let spare_space = SpareSpace::new(context.disk.clone(), &path, config.spare_bytes);
-        let context = context.with_disk(spare_space.disk());
+        let context = LogContext { disk: spare_space.disk(), writeback, ..context };
         let disk = &*context.disk;
         let lock = disk.lock(&path.join(LOCK_FILE)).map_err(|source| match source.kind() {
             io::ErrorKind::WouldBlock => DataDirError::InUse(path.clone()),

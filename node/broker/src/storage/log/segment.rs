@@ -260,7 +260,7 @@ impl Segment {
             self.first_timestamp.get_or_insert(header.max_timestamp);
         }
         writeback.record_append(bytes);
-        if let Some((from, len)) = self.blocks.take_writeback_range(self.size) {
+        if let Some((from, len)) = self.blocks.take_writeback_range(self.size, writeback.range_bytes()) {
             writeback.enqueue_range(&handle, from, len);
         }
         if self.index.should_save() {
