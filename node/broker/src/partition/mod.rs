@@ -662,6 +662,17 @@ impl DeadlineHandler for Partition {
 
 impl JournaledLog for Partition {
     fn on_synced(&self, ticket: &FlushTicket, result: io::Result<()>) {
+        // Compaction or a truncation can hold the lock during several syncs, and all other partitions wait for
+        // the journal's thread. A failure is never deferred, so that no later success can overtake it.
+        if result.is_ok()
+            && self.cell.is_busy()
+            && let Some(me) = self.me.upgrade()
+        {
+            let ticket = *ticket;
+            return self.shell.flusher.defer_report(move || {
+                let _ = me.step(|state, now| state.handle_flush_result(now, &ticket, Ok(())));
+            });
+        }
         let _ = self.step(|state, now| state.handle_flush_result(now, ticket, result));
     }
 }

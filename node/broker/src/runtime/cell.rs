@@ -45,6 +45,15 @@ impl<T> CellLock<T> {
         Self { inner: Mutex::new(value), is_nonessential: true }
     }
 
+    /// Whether another thread holds the lock for longer than a step without I/O usually takes.
+    pub(crate) fn is_busy(&self) -> bool {
+        const ATTEMPTS: usize = 1000;
+        (0..ATTEMPTS).all(|_| {
+            std::hint::spin_loop();
+            self.inner.try_lock().is_err()
+        })
+    }
+
     /// Blocks until the lock is acquired. In debug builds, panics if this thread already holds a [`CellLock`].
     ///
     /// # Errors

@@ -67,9 +67,9 @@ pub trait FlushableLog: Send + Sync {
 pub struct Flusher {
     disk: Arc<dyn Disk>,
     recovery_points: Arc<RecoveryPoints>,
-    sync_queue: Mutex<FlushQueue>,
+    sync_queue: Mutex<FlushQueue<FlushTask>>,
     /// The logs whose start offset has advanced and must be persisted to survive a crash.
-    log_start_queue: Mutex<FlushQueue>,
+    log_start_queue: Mutex<FlushQueue<Arc<dyn FlushableLog>>>,
     pending_ops: Mutex<PendingDiskOps>,
     /// Shared by the threads that submit syncs, and exclusive while one polls the disk, so that no completion
     /// arrives before its sync is in `pending_ops`.
@@ -81,9 +81,20 @@ pub struct Flusher {
     notifier: WorkerNotifier,
 }
 
-/// The logs that wait for the flusher, in order of arrival.
-#[derive(Default)]
-struct FlushQueue(VecDeque<Arc<dyn FlushableLog>>);
+/// The work that waits for the flusher.
+struct FlushQueue<T>(VecDeque<T>);
+
+impl<T> Default for FlushQueue<T> {
+    fn default() -> Self {
+        Self(VecDeque::new())
+    }
+}
+
+enum FlushTask {
+    Sync(Arc<dyn FlushableLog>),
+    /// See [`Flusher::defer_report`].
+    Report(Box<dyn FnOnce() + Send>),
+}
 
 /// The appends and syncs that the disk has not completed yet, each with the log that waits for the result.
 #[derive(Default)]
@@ -106,7 +117,7 @@ impl std::fmt::Debug for PendingDiskOps {
     }
 }
 
-impl std::fmt::Debug for FlushQueue {
+impl<T> std::fmt::Debug for FlushQueue<T> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "FlushQueue({})", self.0.len())
     }
@@ -137,11 +148,17 @@ impl Flusher {
     pub fn request_flush(&self, log: Arc<dyn FlushableLog>) {
         let mut sync_queue = self.sync_queue.lock();
         let was_empty = sync_queue.0.is_empty();
-        sync_queue.0.push_back(log);
+        sync_queue.0.push_back(FlushTask::Sync(log));
         drop(sync_queue);
         if was_empty {
             self.notifier.notify();
         }
+    }
+
+    /// Has the next free thread run `report`, which delivers a result of the journal to a log that is locked now.
+    pub(crate) fn defer_report(&self, report: impl FnOnce() + Send + 'static) {
+        self.sync_queue.lock().0.push_front(FlushTask::Report(Box::new(report)));
+        self.notifier.notify();
     }
 
     /// Enqueues a log whose start offset must be persisted. The flusher calls
@@ -233,14 +250,14 @@ impl Flusher {
         self.has_synced_sealed.fetch_or(job.has_sealed_segments, SeqCst);
     }
 
-    /// Dequeues the next log to sync, and wakes another thread if more are waiting.
-    fn next_log(&self) -> Option<Arc<dyn FlushableLog>> {
+    /// Dequeues the next task, and wakes another thread if more are waiting.
+    fn next_task(&self) -> Option<FlushTask> {
         let mut sync_queue = self.sync_queue.lock();
-        let log = sync_queue.0.pop_front();
+        let task = sync_queue.0.pop_front();
         if !sync_queue.0.is_empty() {
             self.notifier.notify();
         }
-        log
+        task
     }
 
     /// Writes the recovery points if sealed segments or log start offsets require it. Returns the delay after
@@ -264,9 +281,14 @@ impl Flusher {
 impl BackgroundWorker for Flusher {
     fn run_once(&self) -> Option<Duration> {
         self.deliver_completions();
-        while let Some(log) = self.next_log() {
-            if let Some(job) = log.flush_job() {
-                self.sync(log, job, 0);
+        while let Some(task) = self.next_task() {
+            match task {
+                FlushTask::Sync(log) => {
+                    if let Some(job) = log.flush_job() {
+                        self.sync(log, job, 0);
+                    }
+                }
+                FlushTask::Report(report) => report(),
             }
         }
         let retry_delay = self.write_recovery_points();
