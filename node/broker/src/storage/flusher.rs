@@ -290,6 +290,8 @@ impl BackgroundWorker for Flusher {
                 }
                 FlushTask::Report(report) => report(),
             }
+            // Under a steady load the queue is never empty, and DeleteRecords waits for this write.
+            self.write_recovery_points();
         }
         let retry_delay = self.write_recovery_points();
         if self.has_no_pending_ops() { retry_delay } else { Some(COMPLETION_POLL_INTERVAL) }
