@@ -12,6 +12,13 @@ fn acknowledged_records_survive_crashes_and_removed_ones_stay_removed() {
     assert!(failures.is_empty(), "{} seeds fail:\n{}", failures.len(), failures.join("\n"));
 }
 
+#[test]
+fn crash_during_a_reset_is_not_taken_for_corruption() {
+    for seed in [2617, 4590, 5945] {
+        storage::run(seed).unwrap();
+    }
+}
+
 #[cfg(sim)]
 #[test]
 fn detects_each_missing_guard() {

@@ -428,7 +428,8 @@ impl Log {
 
     fn reset_files(&mut self, offset: Offset, now: Timestamp) -> Result<(), LogError> {
         let start = self.log_start.min(offset);
-        self.recovery_points.lower(self.tp, start, start)?;
+        // The log start may lie inside a segment or a gap, where recovery cannot accept a recovery point.
+        self.recovery_points.lower(self.tp, start.min(self.segments[0].base), start)?;
         self.recovery_points.log_ends.remove(self.tp);
         self.journal.revoke_all(self.tp)?;
         self.recent_batches.clear();
