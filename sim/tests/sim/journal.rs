@@ -19,6 +19,11 @@ fn crash_during_a_reset_is_not_taken_for_corruption() {
     }
 }
 
+#[test]
+fn topic_id_of_a_reset_log_survives_a_failed_sync() {
+    storage::run(6755).unwrap();
+}
+
 #[cfg(sim)]
 #[test]
 fn detects_each_missing_guard() {

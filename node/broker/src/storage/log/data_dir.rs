@@ -513,7 +513,8 @@ impl DataDir {
     /// failed sync, the file may be readable but not on the device, just like batches (ST-01). The same bytes
     /// are written in place, so a crash cannot change them.
     fn rewrite_identity(&self, path: &Path, tp: TopicPartition, text: &[u8]) -> Result<(), LogError> {
-        let is_durable = self.recovery_points.point(tp).is_some_and(|point| point.flushed > Offset::ZERO);
+        // A reset raises the flushed offset to the log start without syncing this file.
+        let is_durable = self.recovery_points.point(tp).is_some_and(|point| point.flushed > point.log_start);
         if is_durable || self.last_run.was_clean {
             return Ok(());
         }
