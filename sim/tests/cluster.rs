@@ -113,7 +113,12 @@ fn no_oracle_reports_a_violation() {
     summary.print();
     summary.assert_no_violations();
     let totals = &summary.totals;
-    assert!(totals.acked > 0 && totals.seen > 0, "the workload must write and read records");
+    // Some scenarios have no consumer group, and their ending reads no record.
+    let has_consumers = base_plan.clients.as_ref().is_none_or(|(_, workload)| workload.groups > 0);
+    assert!(
+        totals.acked > 0 && (totals.seen > 0 || !has_consumers),
+        "the workload must write and read records"
+    );
     let expects_compaction = !should_skip_shrinking
         && base_plan.has_compacted_topic
         && base_plan.clients.is_none()
