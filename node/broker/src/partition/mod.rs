@@ -498,8 +498,7 @@ impl Partition {
     /// Calls `use_log` with the log under the partition's lock. Intended for maintenance that changes no
     /// records.
     pub(crate) fn with_log<R>(&self, use_log: impl FnOnce(&mut Log) -> R) -> Result<R, CellPoisoned> {
-        let mut state = self.cell.lock()?;
-        Ok(use_log(&mut state.storage.log))
+        self.with_replica_and_log(|_, log| use_log(log))
     }
 
     /// Calls a closure with the replica and the log under the partition's lock. Intended for maintenance that
@@ -510,7 +509,7 @@ impl Partition {
     ) -> Result<R, CellPoisoned> {
         let mut state = self.cell.lock()?;
         let LockedPartitionState { cell, storage, .. } = &mut *state;
-        Ok(use_replica_and_log(cell.replica(), &mut storage.log))
+        Ok(self.cell.with_disk_access(|| use_replica_and_log(cell.replica(), &mut storage.log)))
     }
 
     /// Builds a checkpoint of the producer state and leader epochs at the log end offset. Returns `None` while

@@ -5,8 +5,10 @@
 //! await or together with another cell's lock: anything that concerns another cell is an effect, delivered
 //! after unlocking. Debug and simulation builds assert this; release builds omit the check.
 
+use super::blocking::run_blocking;
 use std::fmt;
 use std::ops::{Deref, DerefMut};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Mutex, MutexGuard};
 
 /// The mutex around a cell: a state machine, such as a partition's, together with its log. A thread may hold
@@ -16,6 +18,8 @@ pub struct CellLock<T> {
     inner: Mutex<T>,
     /// Whether the node can keep running after a panic in the state machine that this lock protects.
     is_nonessential: bool,
+    /// Whether the holder of the lock is inside [`CellLock::with_disk_access`].
+    is_accessing_disk: AtomicBool,
 }
 
 /// The guard that gives access to the state machine inside a locked [`CellLock`]. It is not `Send`, so it
@@ -36,13 +40,13 @@ pub struct CellPoisoned;
 impl<T> CellLock<T> {
     /// Creates the lock around an essential state machine: a panic while the lock is held must stop the node.
     pub const fn new(value: T) -> Self {
-        Self { inner: Mutex::new(value), is_nonessential: false }
+        Self { inner: Mutex::new(value), is_nonessential: false, is_accessing_disk: AtomicBool::new(false) }
     }
 
     /// Creates the lock around a nonessential state machine, such as a partition's. A panic while the lock is
     /// held takes only that state machine offline.
     pub(crate) const fn nonessential(value: T) -> Self {
-        Self { inner: Mutex::new(value), is_nonessential: true }
+        Self { inner: Mutex::new(value), is_nonessential: true, is_accessing_disk: AtomicBool::new(false) }
     }
 
     /// Whether another thread holds the lock for longer than a step without I/O usually takes.
@@ -54,13 +58,24 @@ impl<T> CellLock<T> {
         })
     }
 
+    /// Runs `operation`, which may wait for the disk while the caller holds this lock. A runtime thread that
+    /// needs the lock during that time passes its other tasks to another thread before it waits.
+    pub(crate) fn with_disk_access<R>(&self, operation: impl FnOnce() -> R) -> R {
+        self.is_accessing_disk.store(true, Relaxed);
+        let result = operation();
+        self.is_accessing_disk.store(false, Relaxed);
+        result
+    }
+
     /// Blocks until the lock is acquired. In debug builds, panics if this thread already holds a [`CellLock`].
     ///
     /// # Errors
     /// [`CellPoisoned`] if a thread has panicked while it held the lock.
     pub fn lock(&self) -> Result<CellLockGuard<'_, T>, CellPoisoned> {
         let marker = lock_marker::CellLockMarker::acquire();
-        let guard = self.inner.lock().map_err(|_| CellPoisoned)?;
+        let expects_long_wait = self.is_accessing_disk.load(Relaxed) && self.is_busy();
+        let locked = if expects_long_wait { run_blocking(|| self.inner.lock()) } else { self.inner.lock() };
+        let guard = locked.map_err(|_| CellPoisoned)?;
         Ok(CellLockGuard {
             guard,
             _lock_marker: marker,

@@ -1,6 +1,7 @@
 //! Clocks, locks, background work and system calls for the rest of the broker.
 
 pub mod background;
+pub(crate) mod blocking;
 pub mod cell;
 pub mod clock;
 pub mod counters;

@@ -159,6 +159,10 @@ fn run_logged(args: &ServeArgs, log: &LogOutput) -> Result<(), CliError> {
     ended
 }
 
+/// The maximum number of a runtime's threads that wait for the disk or for a name lookup while other threads run
+/// their tasks. A further wait for the disk stalls its worker.
+const BLOCKING_THREADS_MAX: usize = 64;
+
 fn runtime(name: &str, workers: Option<usize>, time_slice: Option<Duration>) -> Result<Runtime, CliError> {
     let mut builder = tokio::runtime::Builder::new_multi_thread();
     if let Some(workers) = workers {
@@ -171,7 +175,7 @@ fn runtime(name: &str, workers: Option<usize>, time_slice: Option<Duration>) -> 
             }
         });
     }
-    let built = builder.enable_all().thread_name(name).build();
+    let built = builder.enable_all().max_blocking_threads(BLOCKING_THREADS_MAX).thread_name(name).build();
     built.map_err(|error| CliError::new(format!("threads cannot be started: {error}")))
 }
 

@@ -1,8 +1,12 @@
 //! The [`Disk`] implementation for the operating system's files. No operation is ever pending: appends go to
 //! the page cache, and syncs block the calling thread.
+//!
+//! Operations that normally wait for the device use [`run_blocking`], and so does a read that misses the page
+//! cache. An append cannot, because the kernel does not announce that it will wait.
 
 use super::cgroup::{self, HostMemory};
 use super::{DirEntry, DirLock, DirtyMemory, Disk, DiskFile, EntryKind, OpenMode, Space, Submitted};
+use crate::runtime::blocking::run_blocking;
 use crate::runtime::os;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice};
@@ -10,6 +14,7 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 /// The unit of `st_blocks` in bytes, regardless of the file system's own block size.
@@ -25,7 +30,11 @@ const FREE_SPACE_RETRY_DELAY: Duration = Duration::from_millis(25);
 pub struct RealDisk;
 
 #[derive(Debug)]
-struct RealFile(File);
+struct RealFile {
+    file: File,
+    /// Cleared once the file system has rejected a read from the page cache only, as tmpfs does.
+    supports_cached_reads: AtomicBool,
+}
 
 /// An exclusive file lock, which is released when the descriptor is closed.
 #[derive(Debug)]
@@ -42,27 +51,32 @@ impl Disk for RealDisk {
             OpenMode::CreateNew => options.read(true).write(true).create_new(true),
             OpenMode::CreateEmpty => options.read(true).write(true).create(true).truncate(true),
         };
-        Ok(Arc::new(RealFile(options.open(path)?)))
+        let file = match mode {
+            // A node with many partitions reopens recently used segments all the time.
+            OpenMode::Read | OpenMode::Write => options.open(path)?,
+            OpenMode::CreateNew | OpenMode::CreateEmpty => run_blocking(|| options.open(path))?,
+        };
+        Ok(Arc::new(RealFile { file, supports_cached_reads: AtomicBool::new(true) }))
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        fs::rename(from, to)
+        run_blocking(|| fs::rename(from, to))
     }
 
     fn exchange(&self, first: &Path, second: &Path) -> io::Result<()> {
-        os::exchange_names(first, second)
+        run_blocking(|| os::exchange_names(first, second))
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        fs::remove_file(path)
+        run_blocking(|| fs::remove_file(path))
     }
 
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        fs::create_dir(path)
+        run_blocking(|| fs::create_dir(path))
     }
 
     fn remove_dir(&self, path: &Path) -> io::Result<()> {
-        fs::remove_dir(path)
+        run_blocking(|| fs::remove_dir(path))
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<DirEntry>> {
@@ -120,7 +134,7 @@ impl Disk for RealDisk {
     fn waits_for_room(&self, attempts: u32) -> bool {
         let should_wait = attempts < FREE_SPACE_ATTEMPTS;
         if should_wait {
-            std::thread::sleep(FREE_SPACE_RETRY_DELAY);
+            run_blocking(|| std::thread::sleep(FREE_SPACE_RETRY_DELAY));
         }
         should_wait
     }
@@ -148,33 +162,44 @@ fn parse_vmstat(vmstat: &str, page_bytes: u64) -> Option<(DirtyMemory, HostMemor
     Some((DirtyMemory { bytes: dirty + bytes_queued, bytes_max, bytes_queued }, host))
 }
 
-impl DiskFile for RealFile {
-    fn append(&self, position: u64, parts: &[IoSlice<'_>]) -> Submitted<()> {
-        Submitted::Done(write_all_at(self.0.as_fd(), position, parts))
-    }
-
-    fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
+impl RealFile {
+    fn read_blocking_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
         loop {
-            match self.0.read_at(buf, position) {
+            match self.file.read_at(buf, position) {
                 Err(e) if e.kind() == io::ErrorKind::Interrupted => {}
                 result => return result,
             }
         }
     }
+}
 
-    fn read_cached_at(&self, buf: &mut [u8], position: u64) -> io::Result<Option<usize>> {
-        match os::read_cached_at(self.0.as_fd(), buf, position) {
-            // Some file systems, such as tmpfs, do not support cache-only reads. Treat their data as cached, or
-            // every read would take the slow path.
-            Err(error) if error.kind() == io::ErrorKind::Unsupported => {
-                self.read_at(buf, position).map(|n| Some(n).filter(|n| *n > 0 || buf.is_empty()))
-            }
-            read => read,
+impl DiskFile for RealFile {
+    fn append(&self, position: u64, parts: &[IoSlice<'_>]) -> Submitted<()> {
+        Submitted::Done(write_all_at(self.file.as_fd(), position, parts))
+    }
+
+    fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
+        match self.read_cached_at(buf, position)? {
+            Some(read) if read == buf.len() => Ok(read),
+            _ => run_blocking(|| self.read_blocking_at(buf, position)),
         }
     }
 
+    fn read_cached_at(&self, buf: &mut [u8], position: u64) -> io::Result<Option<usize>> {
+        if self.supports_cached_reads.load(Relaxed) {
+            match os::read_cached_at(self.file.as_fd(), buf, position) {
+                Err(error) if error.kind() == io::ErrorKind::Unsupported => {
+                    self.supports_cached_reads.store(false, Relaxed);
+                }
+                read => return read,
+            }
+        }
+        // Treat the data as cached, or every read would take the slow path.
+        self.read_blocking_at(buf, position).map(|n| Some(n).filter(|n| *n > 0 || buf.is_empty()))
+    }
+
     fn read_passing_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
-        let file = self.0.as_fd();
+        let file = self.file.as_fd();
         if let Ok(Some(read)) = os::read_cached_at(file, buf, position)
             && read == buf.len()
         {
@@ -188,32 +213,32 @@ impl DiskFile for RealFile {
     }
 
     fn len(&self) -> io::Result<u64> {
-        Ok(self.0.metadata()?.len())
+        Ok(self.file.metadata()?.len())
     }
 
     fn sync(&self) -> Submitted<()> {
-        Submitted::Done(self.0.sync_data())
+        Submitted::Done(run_blocking(|| self.file.sync_data()))
     }
 
     fn truncate(&self, len: u64) -> io::Result<()> {
-        self.0.set_len(len)
+        run_blocking(|| self.file.set_len(len))
     }
 
     fn preallocate(&self, from: u64, len: u64) -> io::Result<()> {
-        os::preallocate(self.0.as_fd(), from, len)
+        os::preallocate(self.file.as_fd(), from, len)
     }
 
     fn start_writeback(&self, from: u64, len: u64) {
         // This is only a hint. The next sync reports any error that prevents the write.
-        let _ = os::start_writeback(self.0.as_fd(), from, len);
+        let _ = os::start_writeback(self.file.as_fd(), from, len);
     }
 
     fn descriptor(&self) -> Option<BorrowedFd<'_>> {
-        Some(self.0.as_fd())
+        Some(self.file.as_fd())
     }
 
     fn owns(&self, bytes: u64) -> io::Result<bool> {
-        let metadata = self.0.metadata()?;
+        let metadata = self.file.metadata()?;
         // A copy-on-write file system may count blocks only after it has written them out.
         Ok(metadata.len() >= bytes || metadata.blocks().saturating_mul(BLOCK_BYTES) >= bytes)
     }
@@ -221,7 +246,8 @@ impl DiskFile for RealFile {
 
 /// Syncs a directory. Returns `false`, not an error, if the file system does not support syncing directories.
 fn sync_dir(dir: &Path) -> io::Result<bool> {
-    match File::open(dir)?.sync_all() {
+    let dir = File::open(dir)?;
+    match run_blocking(|| dir.sync_all()) {
         Ok(()) => Ok(true),
         Err(error) if os::is_unsupported(&error) => Ok(false),
         Err(error) => Err(error),
