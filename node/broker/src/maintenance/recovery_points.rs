@@ -9,6 +9,7 @@
 //! bytes are written back to the device before the flusher (the worker that syncs logs) receives the sync
 //! request, because one large sync would fill the device's queue, and delay the syncs that producers wait for.
 
+use crate::maintenance::paced_writeback::{PacedWriteback, QUEUE_INTERVAL};
 use crate::maintenance::worker::MaintenanceContext;
 use crate::partition::{LogGrowth, Partition};
 use crate::storage::disk::WritebackWorker;
@@ -17,7 +18,6 @@ use highwater_core::ids::Offset;
 use highwater_core::time::Instant;
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
-use std::time::Duration;
 
 /// A log that is never idle is flushed once it has grown by this multiple of
 /// `highwater.checkpoint.grown.bytes`, provided that its growth has been checked at least `BUSY_POLLS` times.
@@ -26,11 +26,10 @@ const BUSY_GROWTH_FACTOR: u64 = 64;
 /// that a short burst causes no sync. An unfinished flush is also requested again after this many polls.
 const BUSY_POLLS: u32 = 5;
 
-/// How often the device's queue is polled while logs await writeback.
-const QUEUE_INTERVAL: Duration = Duration::from_millis(2);
-/// The longest time that a writeback request waits for space in the device's queue, which other processes may
-/// keep full.
-const QUEUE_WAIT_MAX: Duration = Duration::from_millis(50);
+/// The growth of a log during its writeback from which another round of writeback precedes the sync.
+const CATCH_UP_BYTES_MIN: usize = 256 << 10;
+/// The maximum number of such rounds.
+const CATCH_UP_ROUNDS_MAX: u32 = 16;
 
 /// Flushes the logs that have grown, so that their recovery points can advance.
 #[derive(Debug, Default)]
@@ -39,7 +38,6 @@ pub(super) struct RecoveryPointAdvancer {
     /// The logs that await writeback to the device, in the order in which they are written.
     writing: VecDeque<PendingWriteback>,
     poll_at: Instant,
-    writeback_started_at: Instant,
 }
 
 /// A log that has grown, and whose recovery point will advance after its next flush.
@@ -67,7 +65,53 @@ enum FlushStage {
 #[derive(Debug)]
 struct PendingWriteback {
     partition: Weak<Partition>,
-    regions: VecDeque<FileRegion>,
+    writeback: PacedWriteback,
+    /// The newest region that `writeback` has received.
+    last_region: Option<FileRegion>,
+    round_bytes: usize,
+    catch_up_rounds: u32,
+}
+
+impl PendingWriteback {
+    fn new(partition: Weak<Partition>, regions: Vec<FileRegion>) -> Self {
+        let mut pending = Self {
+            partition,
+            writeback: PacedWriteback::default(),
+            last_region: None,
+            round_bytes: 0,
+            catch_up_rounds: 0,
+        };
+        pending.add(regions);
+        pending
+    }
+
+    fn add(&mut self, regions: Vec<FileRegion>) {
+        self.round_bytes = regions.iter().map(|region| region.len).sum();
+        self.last_region = regions.last().cloned();
+        self.writeback.extend(regions);
+    }
+
+    /// Adds the bytes that the log has gained during the writeback, unless the sync can write them quickly.
+    fn catch_up(&mut self, mut unflushed: Vec<FileRegion>) {
+        if let Some(last) = &self.last_region
+            && let Some(index) = unflushed.iter().position(|region| Arc::ptr_eq(&region.file, &last.file))
+        {
+            unflushed.drain(..index);
+            let region = &mut unflushed[0];
+            let submitted =
+                ((last.from + last.len as u64).saturating_sub(region.from) as usize).min(region.len);
+            *region = region.slice(submitted, region.len - submitted);
+        }
+        // A writeback of length 0 would cover the rest of the file.
+        unflushed.retain(|region| region.len > 0);
+        let bytes: usize = unflushed.iter().map(|region| region.len).sum();
+        // Other logs wait for their turn, so the rounds must shrink quickly.
+        let is_converging = bytes <= self.round_bytes / 4 * 3;
+        if bytes >= CATCH_UP_BYTES_MIN && is_converging && self.catch_up_rounds < CATCH_UP_ROUNDS_MAX {
+            self.catch_up_rounds += 1;
+            self.add(unflushed);
+        }
+    }
 }
 
 /// The action that a periodic check chooses for a growing log, in order to advance its recovery point.
@@ -87,7 +131,7 @@ impl FlushStage {
                 let is_idle = end == Some(growth.end);
                 let has_grown_much =
                     polls >= BUSY_POLLS && growth.bytes >= bytes_min.saturating_mul(BUSY_GROWTH_FACTOR);
-                if is_idle || has_grown_much {
+                if is_idle || has_grown_much || growth.is_sealed_flush_deferred {
                     return FlushDecision::Flush;
                 }
                 FlushDecision::Wait(Self::Growing { end: Some(growth.end), polls: polls.saturating_add(1) })
@@ -134,8 +178,8 @@ impl RecoveryPointAdvancer {
             match stage.decide(growth, bytes_min) {
                 FlushDecision::Wait(stage) => self.watched.push(WatchedLog { partition: weak, stage }),
                 FlushDecision::Flush => {
-                    let regions = partition.start_advancing_recovery_point().into();
-                    self.writing.push_back(PendingWriteback { partition: weak, regions });
+                    let regions = partition.start_advancing_recovery_point();
+                    self.writing.push_back(PendingWriteback::new(weak, regions));
                 }
                 FlushDecision::StorePoint => {
                     if !partition.unwatch_if_idle() {
@@ -148,26 +192,18 @@ impl RecoveryPointAdvancer {
         flushed
     }
 
-    /// Starts the writeback of the next part of a log, if the device's queue has space or the wait for space
-    /// has reached `QUEUE_WAIT_MAX`. After the log's last part, requests a sync of the log.
+    /// Continues the writeback of the first waiting log. After the log's last part, requests a sync of the log.
     fn write_back_next_part(&mut self, writeback: &WritebackWorker, now: Instant) {
         let Some(writing) = self.writing.front_mut() else { return };
-        if let Some(region) = writing.regions.front_mut() {
-            if writeback.is_queue_full() && now.since(self.writeback_started_at) < QUEUE_WAIT_MAX {
-                return;
-            }
-            self.writeback_started_at = now;
-            let len = region.len.min(writeback.range_bytes() as usize);
-            // Writeback is only a hint. The sync detects any problem with the file.
-            if let Ok(file) = region.file.handle() {
-                file.start_writeback(region.from, len as u64);
-            }
-            region.from += len as u64;
-            region.len -= len;
-            writing.regions.pop_front_if(|region| region.len == 0);
+        writing.writeback.submit(writeback, now);
+        if writing.writeback.is_complete()
+            && let Some(partition) = writing.partition.upgrade()
+            && let Ok(unflushed) = partition.with_log(|log| log.unflushed_regions())
+        {
+            writing.catch_up(unflushed);
         }
         if let Some(PendingWriteback { partition: weak, .. }) =
-            self.writing.pop_front_if(|log| log.regions.is_empty())
+            self.writing.pop_front_if(|log| log.writeback.is_complete())
             && let Some(partition) = weak.upgrade()
             && let Some(growth) = partition.growth()
         {
@@ -190,7 +226,7 @@ mod tests {
         let (mut stage, mut bytes) = (FlushStage::INITIAL, 0);
         growths.iter().position(|growth| {
             bytes += growth;
-            match stage.decide(LogGrowth { end: Offset(bytes as i64), flushed: Offset::ZERO, bytes }, 10) {
+            match stage.decide(LogGrowth { end: Offset(bytes as i64), bytes, ..LogGrowth::default() }, 10) {
                 FlushDecision::Wait(next) => stage = next,
                 decision => return decision == FlushDecision::Flush,
             }
@@ -206,10 +242,33 @@ mod tests {
     }
 
     #[test]
+    fn busy_log_is_flushed_at_the_first_poll_after_a_roll() {
+        let growth = LogGrowth { is_sealed_flush_deferred: true, ..LogGrowth::default() };
+        assert_eq!(FlushStage::INITIAL.decide(growth, 10), FlushDecision::Flush);
+    }
+
+    #[test]
+    fn writeback_follows_a_growing_log_only_while_it_gains_on_it() {
+        use crate::storage::disk::RealDisk;
+        use crate::storage::log::{OpenFiles, SegmentFile};
+        let file = SegmentFile::existing(Arc::new(RealDisk), OpenFiles::new(1), "unopened".into());
+        let unflushed = |len| vec![FileRegion::new(file.clone(), 100, len)];
+        let last_range =
+            |pending: &PendingWriteback| pending.last_region.as_ref().map(|last| (last.from, last.len));
+        let mut pending = PendingWriteback::new(Weak::new(), unflushed(1 << 20));
+        pending.catch_up(unflushed((1 << 20) + 1000));
+        assert_eq!(last_range(&pending), Some((100, 1 << 20)), "the sync writes a short tail");
+        pending.catch_up(unflushed(3 << 19));
+        assert_eq!(last_range(&pending), Some((100 + (1 << 20), 1 << 19)));
+        pending.catch_up(unflushed(2 << 20));
+        assert_eq!(pending.catch_up_rounds, 1, "the log grows as fast as the device writes");
+    }
+
+    #[test]
     fn flush_invalidated_by_truncation_is_requested_again() {
         let flushing = |polls| FlushStage::Flushing { through: Offset(100), polls };
         let growth_with_flushed =
-            |flushed| LogGrowth { end: Offset(120), flushed: Offset(flushed), bytes: 0 };
+            |flushed| LogGrowth { end: Offset(120), flushed: Offset(flushed), ..LogGrowth::default() };
         assert_eq!(flushing(0).decide(growth_with_flushed(100), 10), FlushDecision::StorePoint);
         assert_eq!(flushing(0).decide(growth_with_flushed(99), 10), FlushDecision::Wait(flushing(1)));
         assert_eq!(flushing(BUSY_POLLS).decide(growth_with_flushed(99), 10), FlushDecision::Flush);

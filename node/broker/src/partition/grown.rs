@@ -44,13 +44,15 @@ impl GrownPartitions {
 }
 
 /// Describes how far a log has grown beyond its recovery point.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct LogGrowth {
     pub(crate) end: Offset,
     pub(crate) flushed: Offset,
     /// The bytes appended since the maintenance worker last started to advance the recovery point
     /// ([`Partition::start_advancing_recovery_point`]).
     pub(crate) bytes: u64,
+    /// Whether the log has left the sync of a sealed segment to the maintenance worker.
+    pub(crate) is_sealed_flush_deferred: bool,
 }
 
 impl Partition {
@@ -61,7 +63,12 @@ impl Partition {
         let log = &state.storage.log;
         let is_healthy = log.poison_cause().is_none() && !log.is_deleted() && !state.cell.has_failed();
         let bytes = state.storage.grown_bytes;
-        is_healthy.then(|| LogGrowth { end: log.confirmed_end(), flushed: log.flushed_through(), bytes })
+        is_healthy.then(|| LogGrowth {
+            end: log.confirmed_end(),
+            flushed: log.flushed_through(),
+            bytes,
+            is_sealed_flush_deferred: state.storage.is_sealed_flush_deferred,
+        })
     }
 
     /// Starts to advance the log's recovery point: returns the unflushed regions of the log's files, which the
@@ -70,6 +77,7 @@ impl Partition {
     pub(crate) fn start_advancing_recovery_point(&self) -> Vec<FileRegion> {
         let Ok(mut state) = self.cell.lock() else { return Vec::new() };
         state.storage.grown_bytes = 0;
+        state.storage.is_sealed_flush_deferred = false;
         state.storage.log.unflushed_regions()
     }
 

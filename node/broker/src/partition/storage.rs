@@ -16,6 +16,9 @@ use super::PartitionOpenError;
 use super::tier::TierState;
 use super::truncation::{self, TruncationSnapshots};
 
+/// The maximum number of unsynced bytes with which a log is synced directly after a roll.
+const IMMEDIATE_SEALED_FLUSH_BYTES_MAX: u64 = 2 << 20;
+
 /// A partition's log, and the work that the log needs from the flusher (the worker that syncs logs to disk) and
 /// from the maintenance worker.
 ///
@@ -35,6 +38,8 @@ pub(super) struct PartitionStorage {
     /// A flush of only the sealed segments was requested and has not been passed to the flusher yet. After that
     /// flush, recovery reads only the active segment.
     is_sealed_flush_requested: bool,
+    /// A sealed segment has too many unsynced bytes for one sync, so the maintenance worker writes it back first.
+    pub(super) is_sealed_flush_deferred: bool,
     /// The part of the log that the flusher must sync when it processes this partition.
     flush_scope: FlushScope,
     /// The partition is in the flusher's queue of logs to sync.
@@ -69,7 +74,7 @@ impl PartitionStorage {
         Self {
             // Count the unflushed bytes that recovery has just read, because the next start would read them
             // again.
-            grown_bytes: log.unflushed_regions().iter().map(|region| region.len as u64).sum(),
+            grown_bytes: log.unflushed_bytes(),
             truncation_snapshots: TruncationSnapshots::new(&log),
             log,
             lost: LostOffsets::default(),
@@ -77,6 +82,7 @@ impl PartitionStorage {
             is_durability_requested: false,
             is_flush_requested: false,
             is_sealed_flush_requested: false,
+            is_sealed_flush_deferred: false,
             flush_scope: FlushScope::Sealed,
             is_flush_queued: false,
             is_flush_in_flight: false,
@@ -188,14 +194,22 @@ impl PartitionStorage {
     fn handle_append_result(&mut self, result: Result<AppendInfo, LogError>) -> LogResult<Offset> {
         match result {
             Ok(appended) => {
-                self.is_sealed_flush_requested |= appended.has_rolled;
                 self.has_unreported_roll |= appended.has_rolled;
                 if appended.has_rolled {
+                    self.request_sealed_flush();
                     self.tier.request_run();
                 }
                 LogResult::Done(appended.end)
             }
             Err(error) => self.report_failure(&error, "appending failed; the partition goes offline"),
+        }
+    }
+
+    fn request_sealed_flush(&mut self) {
+        if self.is_growth_watched && self.log.unflushed_bytes() > IMMEDIATE_SEALED_FLUSH_BYTES_MAX {
+            self.is_sealed_flush_deferred = true;
+        } else {
+            self.is_sealed_flush_requested = true;
         }
     }
 

@@ -7,7 +7,9 @@
 // A method that used the trait's default implementation would never reach the wrapped disk.
 #![deny(clippy::missing_trait_methods)]
 
-use super::disk::{Completion, DirEntry, DirLock, DirtyMemory, Disk, DiskFile, OpenMode, Space, Submitted};
+use super::disk::{
+    BlockDevice, Completion, DirEntry, DirLock, DirtyMemory, Disk, DiskFile, OpenMode, Space, Submitted,
+};
 use crate::runtime::clock::Clock;
 use crate::runtime::latency::LatencyHistogram;
 use highwater_core::sync::Mutex;
@@ -223,8 +225,8 @@ impl Disk for MeteredDisk {
         self.disk.dirty_memory()
     }
 
-    fn device_dirty_memory(&self, path: &Path) -> Option<DirtyMemory> {
-        self.disk.device_dirty_memory(path)
+    fn block_device(&self, path: &Path) -> Option<BlockDevice> {
+        self.disk.block_device(path)
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DirLock>> {

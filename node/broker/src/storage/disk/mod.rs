@@ -16,14 +16,16 @@
 //!   that wait for a slow device.
 
 mod cgroup;
-mod device_limit;
+mod device;
 mod in_flight;
 mod page_cache;
+mod queue_limit;
 mod real;
 mod spare;
 mod uncached;
 mod writeback;
 
+pub use device::BlockDevice;
 pub(crate) use in_flight::InFlightDiskOps;
 pub use real::RealDisk;
 pub use spare::{SPARE_SPACE_FILE, SpareBytes, SpareSpace, is_full};
@@ -207,9 +209,8 @@ pub trait Disk: Debug + Send + Sync {
         None
     }
 
-    /// Like [`Disk::dirty_memory`], for the device that holds `path`. Returns `None` unless that device has its
-    /// own limit on dirty pages. The amounts are upper bounds, which may include the pages of other devices.
-    fn device_dirty_memory(&self, _path: &Path) -> Option<DirtyMemory> {
+    /// Returns the device that holds `path`, or `None` if the system does not name one.
+    fn block_device(&self, _path: &Path) -> Option<BlockDevice> {
         None
     }
 

@@ -5,7 +5,9 @@
 //! cache. An append cannot, because the kernel does not announce that it will wait.
 
 use super::cgroup::{self, HostMemory};
-use super::{DirEntry, DirLock, DirtyMemory, Disk, DiskFile, EntryKind, OpenMode, Space, Submitted};
+use super::{
+    BlockDevice, DirEntry, DirLock, DirtyMemory, Disk, DiskFile, EntryKind, OpenMode, Space, Submitted,
+};
 use crate::runtime::blocking::run_blocking;
 use crate::runtime::os;
 use std::fs::{self, File, OpenOptions};
@@ -121,8 +123,8 @@ impl Disk for RealDisk {
         })
     }
 
-    fn device_dirty_memory(&self, path: &Path) -> Option<DirtyMemory> {
-        super::device_limit::dirty_memory(path, || self.dirty_memory())
+    fn block_device(&self, path: &Path) -> Option<BlockDevice> {
+        BlockDevice::of_path(path)
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DirLock>> {

@@ -17,7 +17,8 @@
 //! write and sync passes through that disk, so it also counts them in [`InFlightDiskOps`].
 
 use super::{
-    Completion, DirEntry, DirLock, DirtyMemory, Disk, DiskFile, InFlightDiskOps, OpenMode, Space, Submitted,
+    BlockDevice, Completion, DirEntry, DirLock, DirtyMemory, Disk, DiskFile, InFlightDiskOps, OpenMode,
+    Space, Submitted,
 };
 use crate::runtime::background::WorkerNotifier;
 use highwater_core::config::BrokerConfig;
@@ -342,8 +343,8 @@ impl Disk for SpareSpaceDisk {
         self.0.disk.dirty_memory()
     }
 
-    fn device_dirty_memory(&self, path: &Path) -> Option<DirtyMemory> {
-        self.0.disk.device_dirty_memory(path)
+    fn block_device(&self, path: &Path) -> Option<BlockDevice> {
+        self.0.disk.block_device(path)
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn DirLock>> {

@@ -7,13 +7,15 @@
 //! device's completions take CPU time from clients.
 //!
 //! Logs therefore only report the ranges that they append. Shortly before the kernel would start, a worker
-//! thread starts writeback and keeps the device's queue short. If producers write faster than the device, each
+//! thread starts writeback and keeps the device's queue [short](QueueLimit). If producers write faster than the device, each
 //! is throttled in proportion to its own bytes ([`WritebackWorker::throttle_time`]), and its connection is not read
 //! during that time. Small producers are hardly affected.
 //!
-//! A device can have its own, much lower limit ([`Disk::device_dirty_memory`]). The page cache then cannot absorb
-//! a burst anyway, so the worker writes small ranges back at once.
+//! A device can have its own, much lower limit on dirty pages. The page cache then cannot absorb a burst anyway,
+//! so the worker writes small ranges back at once.
 
+use super::device::DeviceStats;
+use super::queue_limit::{QUEUE_BYTES_MAX, QueueLimit};
 use super::{DirtyMemory, Disk, DiskFile};
 use crate::runtime::background::{BackgroundWorker, WorkerNotifier};
 use highwater_core::sync::{Mutex, MutexGuard};
@@ -34,15 +36,12 @@ const POLL_BYTES: u64 = 16 << 20;
 /// The interval between polls of the dirty memory while producers are throttled.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The worker submits more writeback only while the device has fewer than this many bytes queued.
-const QUEUE_BYTES_MAX: u64 = 16 << 20;
-
 /// The number of appended bytes after which a log queues a range for writeback. It is large enough that small
 /// logs cause no extra system call.
 const RANGE_BYTES: u64 = 8 << 20;
 
-/// Replaces `RANGE_BYTES` and `QUEUE_BYTES_MAX` on a device with its own limit.
-const LIMITED_DEVICE_STEP_BYTES: u64 = 1 << 20;
+/// Replaces `RANGE_BYTES` on a device with its own limit.
+const LIMITED_DEVICE_RANGE_BYTES: u64 = 1 << 20;
 
 /// The interval between polls of the device's queue while that queue is full.
 const QUEUE_INTERVAL: Duration = Duration::from_millis(1);
@@ -68,8 +67,10 @@ const THROTTLE_DOUBLINGS: u64 = 10;
 /// [module](self).
 pub struct WritebackWorker {
     gauge: Box<DirtyMemoryGauge>,
-    /// The gauge of the data directory's device, if that had its own limit when the directory was opened.
-    device_gauge: Option<Box<DirtyMemoryGauge>>,
+    device_gauge: Box<DeviceGauge>,
+    /// Whether the device had its own limit on dirty pages when the data directory was opened.
+    is_device_limited: bool,
+    queue_limit: Mutex<QueueLimit>,
     ranges: Mutex<VecDeque<DirtyRange>>,
     notifier: WorkerNotifier,
     /// The total number of bytes that all logs have appended.
@@ -81,6 +82,9 @@ pub struct WritebackWorker {
 /// A function that returns the current amount of dirty memory, or `None` if it is unknown.
 type DirtyMemoryGauge = dyn Fn() -> Option<DirtyMemory> + Send + Sync;
 
+/// A function that returns the statistics of the data directory's device, or `None` if they are unknown.
+type DeviceGauge = dyn Fn() -> Option<DeviceStats> + Send + Sync;
+
 /// A range of a file that was appended and has not been submitted for writeback.
 struct DirtyRange {
     /// The file whose appended bytes await writeback. If the file has been closed, the worker leaves its
@@ -88,6 +92,15 @@ struct DirtyRange {
     file: Weak<dyn DiskFile>,
     from: u64,
     len: u64,
+}
+
+/// The state of a device's queue, for work that writes in the background.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct DeviceQueue {
+    /// Whether more writeback would delay clients, and should wait.
+    pub(crate) is_full: bool,
+    /// The number of bytes to submit at once.
+    pub(crate) step_bytes: u64,
 }
 
 impl fmt::Debug for WritebackWorker {
@@ -100,26 +113,21 @@ impl WritebackWorker {
     /// Creates the writeback state for `disk`. No writeback happens until the caller starts the [`BackgroundWorker`] with
     /// [`WritebackWorker::notifier`].
     pub fn new(disk: Arc<dyn Disk>) -> Arc<Self> {
-        Self::with_gauges(Box::new(move || disk.dirty_memory()), None)
+        Self::with_gauges(Box::new(move || disk.dirty_memory()), Box::new(|| None))
     }
 
-    /// Like [`WritebackWorker::new`], but also respects the limit of the device that holds `dir`, if it has one.
+    /// Like [`WritebackWorker::new`], but adapts to the device that holds `dir`.
     pub(crate) fn for_dir(disk: Arc<dyn Disk>, dir: &Path) -> Arc<Self> {
-        if disk.device_dirty_memory(dir).is_none() {
-            return Self::new(disk);
-        }
-        let dir = dir.to_owned();
-        let device = disk.clone();
-        Self::with_gauges(
-            Box::new(move || disk.dirty_memory()),
-            Some(Box::new(move || device.device_dirty_memory(&dir))),
-        )
+        let device = disk.block_device(dir);
+        Self::with_gauges(Box::new(move || disk.dirty_memory()), Box::new(move || device.as_ref()?.stats()))
     }
 
-    fn with_gauges(gauge: Box<DirtyMemoryGauge>, device_gauge: Option<Box<DirtyMemoryGauge>>) -> Arc<Self> {
+    fn with_gauges(gauge: Box<DirtyMemoryGauge>, device_gauge: Box<DeviceGauge>) -> Arc<Self> {
         Arc::new(Self {
             gauge,
+            is_device_limited: device_gauge().is_some_and(|device| device.dirty_bytes_max.is_some()),
             device_gauge,
+            queue_limit: Mutex::default(),
             ranges: Mutex::default(),
             notifier: WorkerNotifier::new(),
             appended_bytes: AtomicU64::new(0),
@@ -127,29 +135,27 @@ impl WritebackWorker {
         })
     }
 
-    fn is_device_limited(&self) -> bool {
-        self.device_gauge.is_some()
-    }
-
-    /// Returns the size of the ranges in which logs are written back.
-    pub(crate) fn range_bytes(&self) -> u64 {
-        if self.is_device_limited() { LIMITED_DEVICE_STEP_BYTES } else { RANGE_BYTES }
-    }
-
-    fn queue_bytes_max(&self) -> u64 {
-        if self.is_device_limited() { LIMITED_DEVICE_STEP_BYTES } else { QUEUE_BYTES_MAX }
+    /// Returns the number of appended bytes after which a log queues a range for writeback.
+    pub(crate) const fn range_bytes(&self) -> u64 {
+        if self.is_device_limited { LIMITED_DEVICE_RANGE_BYTES } else { RANGE_BYTES }
     }
 
     /// Reads the dirty memory of the host or of the device, whichever is nearer to its limit.
     fn read_gauge(&self) -> Option<DirtyMemory> {
-        let host = (self.gauge)();
-        let Some(mut device) = self.device_gauge.as_ref().and_then(|gauge| gauge()) else { return host };
+        let host = (self.gauge)()?;
+        let Some(DeviceStats { dirty_bytes_max: Some(bytes_max), queued_bytes_max, .. }) =
+            (self.device_gauge)()
+        else {
+            return Some(host);
+        };
         // The kernel does not report one device's dirty pages, but the queued ranges are most of them.
         let backlog: u64 = self.ranges().iter().map(|range| range.len).sum();
-        device.bytes = device.bytes.min(backlog + device.bytes_queued);
-        device.bytes_max = device.bytes_max.min(RANGES_MAX as u64 * LIMITED_DEVICE_STEP_BYTES);
-        let nearer = host.filter(|host| host.is_nearer_to_limit(&device)).unwrap_or(device);
-        Some(DirtyMemory { bytes_queued: device.bytes_queued, ..nearer })
+        let device = DirtyMemory {
+            bytes: host.bytes.min(backlog + host.bytes_queued.min(queued_bytes_max)),
+            bytes_max: bytes_max.min(RANGES_MAX as u64 * LIMITED_DEVICE_RANGE_BYTES),
+            ..host
+        };
+        Some(if host.is_nearer_to_limit(&device) { host } else { device })
     }
 
     /// Returns the notifier that wakes the writeback worker.
@@ -172,7 +178,7 @@ impl WritebackWorker {
             ranges.pop_front();
         }
         ranges.push_back(DirtyRange { file: Arc::downgrade(file), from, len });
-        if self.is_device_limited() {
+        if self.is_device_limited {
             self.notifier.notify();
         }
     }
@@ -186,9 +192,33 @@ impl WritebackWorker {
         }
     }
 
-    /// Returns whether the device has so much to write that more writeback should wait.
-    pub(crate) fn is_queue_full(&self) -> bool {
-        self.read_gauge().is_some_and(|memory| memory.bytes_queued >= self.queue_bytes_max())
+    /// Returns the current state of the device's queue.
+    pub(crate) fn device_queue(&self) -> DeviceQueue {
+        self.device_queue_with(|| (self.gauge)())
+    }
+
+    /// Calls `read_host`, which is expensive, only if the device's own statistics allow a full queue.
+    fn device_queue_with(&self, read_host: impl FnOnce() -> Option<DirtyMemory>) -> DeviceQueue {
+        let mut queue_limit = self.queue_limit.lock();
+        let device = (self.device_gauge)();
+        let limit = device.map_or(QUEUE_BYTES_MAX, |device| queue_limit.update(device.counters));
+        drop(queue_limit);
+        let is_full = device.is_none_or(|device| device.queued_bytes_max >= limit)
+            && read_host().is_some_and(|host| host.bytes_queued >= limit);
+        DeviceQueue { is_full, step_bytes: limit / 2 }
+    }
+
+    /// Removes at most `bytes_max` bytes from the oldest queued range.
+    fn take_range(&self, bytes_max: u64) -> Option<DirtyRange> {
+        let mut ranges = self.ranges();
+        let oldest = ranges.front_mut()?;
+        if oldest.len <= bytes_max || oldest.file.strong_count() == 0 {
+            return ranges.pop_front();
+        }
+        let part = DirtyRange { file: oldest.file.clone(), from: oldest.from, len: bytes_max };
+        oldest.from += bytes_max;
+        oldest.len -= bytes_max;
+        Some(part)
     }
 
     /// Reads the amount of dirty memory and updates the throttle time. Returns the reading if it is high enough
@@ -198,7 +228,7 @@ impl WritebackWorker {
         // Stop throttling if the amount of dirty memory is no longer known.
         self.nanos_per_kib.store(memory.as_ref().map_or(0, nanos_per_kib), Relaxed);
         memory.filter(|memory| {
-            self.is_device_limited() || memory.bytes >= memory.bytes_max / 100 * WRITEBACK_START_PERCENT
+            self.is_device_limited || memory.bytes >= memory.bytes_max / 100 * WRITEBACK_START_PERCENT
         })
     }
 
@@ -210,10 +240,11 @@ impl WritebackWorker {
 impl BackgroundWorker for WritebackWorker {
     fn run_once(&self) -> Option<Duration> {
         while let Some(memory) = self.poll_dirty_memory() {
-            if memory.bytes_queued >= self.queue_bytes_max() {
+            let queue = self.device_queue_with(|| Some(memory));
+            if queue.is_full {
                 return Some(QUEUE_INTERVAL);
             }
-            let Some(DirtyRange { file, from, len }) = self.ranges().pop_front() else { break };
+            let Some(DirtyRange { file, from, len }) = self.take_range(queue.step_bytes) else { break };
             if let Some(file) = file.upgrade() {
                 // Blocks while the device's queue is full.
                 file.start_writeback(from, len);
@@ -280,7 +311,7 @@ mod tests {
             let (bytes, bytes_queued) = (gauge_dirty.load(Relaxed), gauge_queued.load(Relaxed));
             Some(DirtyMemory { bytes, bytes_max: 1000, bytes_queued })
         };
-        let writeback = WritebackWorker::with_gauges(Box::new(memory), None);
+        let writeback = WritebackWorker::with_gauges(Box::new(memory), Box::new(|| None));
         let file: Arc<dyn DiskFile> = Arc::new(MockFile(dirty.clone()));
         let closed: Arc<dyn DiskFile> = Arc::new(MockFile(dirty.clone()));
         writeback.enqueue_range(&closed, 0, 60);
@@ -308,16 +339,14 @@ mod tests {
 
     #[test]
     fn limited_device_throttles_by_its_own_backlog_and_writes_all_of_it() {
-        let queued = Arc::new(AtomicU64::new(LIMITED_DEVICE_STEP_BYTES));
+        let queued = Arc::new(AtomicU64::new(LIMITED_DEVICE_RANGE_BYTES));
         let gauge_queued = queued.clone();
         let device = move || {
-            Some(DirtyMemory {
-                bytes: 1 << 30,
-                bytes_max: 10 << 20,
-                bytes_queued: gauge_queued.load(Relaxed),
-            })
+            let queued_bytes_max = gauge_queued.load(Relaxed);
+            Some(DeviceStats { queued_bytes_max, dirty_bytes_max: Some(10 << 20), ..DeviceStats::default() })
         };
-        let writeback = WritebackWorker::with_gauges(Box::new(|| None), Some(Box::new(device)));
+        let host = || Some(DirtyMemory { bytes: 1 << 30, bytes_max: 4 << 30, bytes_queued: 1 << 29 });
+        let writeback = WritebackWorker::with_gauges(Box::new(host), Box::new(device));
         writeback.run_once();
         assert_eq!(writeback.throttle_time(1 << 20), Duration::ZERO, "other devices have the dirty pages");
 
@@ -328,6 +357,24 @@ mod tests {
         assert!(writeback.throttle_time(1 << 20) > Duration::ZERO);
         queued.store(0, Relaxed);
         assert_eq!((writeback.run_once(), dirty.load(Relaxed)), (None, 0));
+    }
+
+    #[test]
+    fn device_without_its_own_limit_also_gets_a_short_queue() {
+        const DIRTY_BYTES: u64 = 1 << 30;
+        let dirty = Arc::new(AtomicU64::new(DIRTY_BYTES));
+        let file: Arc<dyn DiskFile> = Arc::new(MockFile(dirty.clone()));
+        // The device completes no write, so all submitted bytes stay in flight.
+        let in_flight = move || DIRTY_BYTES - dirty.load(Relaxed);
+        let device_in_flight = in_flight.clone();
+        let device =
+            move || Some(DeviceStats { queued_bytes_max: device_in_flight(), ..DeviceStats::default() });
+        let host =
+            || Some(DirtyMemory { bytes: DIRTY_BYTES, bytes_max: DIRTY_BYTES, bytes_queued: DIRTY_BYTES });
+        let writeback = WritebackWorker::with_gauges(Box::new(host), Box::new(device));
+        writeback.enqueue_range(&file, 0, RANGE_BYTES);
+        assert_eq!(writeback.run_once(), Some(QUEUE_INTERVAL));
+        assert_eq!(in_flight(), 512 << 10);
     }
 
     #[test]

@@ -233,6 +233,11 @@ impl Log {
         unflushed.map(region).filter(|region| region.len > 0).collect()
     }
 
+    /// Returns the total length of [`Log::unflushed_regions`].
+    pub(crate) fn unflushed_bytes(&self) -> u64 {
+        self.unflushed_regions().iter().map(|region| region.len as u64).sum()
+    }
+
     /// Writes the unsaved entries of the active segment's index, because recovery scans the segment from the
     /// last saved entry. Skips the write without an error if the log is deleted, an append is pending or the
     /// disk is full.
