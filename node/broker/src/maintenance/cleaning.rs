@@ -4,6 +4,7 @@
 //! Between two slices the maintenance worker does its other work, and a stopping node waits for at most one
 //! slice.
 
+use crate::maintenance::paced_writeback::PacedWriteback;
 use crate::maintenance::worker::MaintenanceContext;
 use crate::partition::Partition;
 use crate::runtime::cell::CellPoisoned;
@@ -23,6 +24,9 @@ pub(crate) struct LogCleaner {
     /// The partitions that the current round of compaction, which visits every compacted log, has yet to visit.
     pending: VecDeque<Weak<Partition>>,
     pass: Option<CompactionPass>,
+    /// The output that the device has yet to accept. Compaction pauses until then, because its dirty pages would
+    /// otherwise make the kernel block producers.
+    writeback: PacedWriteback,
 }
 
 /// A compaction pass in progress over one partition's log.
@@ -49,13 +53,20 @@ impl LogCleaner {
         }
         let settings = view.broker_config().maintenance;
         for _ in 0..settings.cleaner_steps_per_turn {
+            self.writeback.submit(&context.data_dir.context().writeback, context.shell.clock.mono());
+            if !self.writeback.is_complete() {
+                break;
+            }
             let Some(mut pass) = self.pass.take().or_else(|| self.next_pass(context)) else { return false };
             let Some(partition) = pass.partition.upgrade() else {
                 pass.abandon();
                 continue;
             };
             match pass.step(&partition, settings.cleaner_step_bytes.into()) {
-                Ok(false) => self.pass = Some(pass),
+                Ok(false) => {
+                    self.writeback.extend(pass.cleaning.take_dirty_region());
+                    self.pass = Some(pass);
+                }
                 Ok(true) => self.finish(pass, &partition),
                 Err(error) => {
                     match &error {
@@ -114,6 +125,8 @@ impl CompactionPass {
             CleaningStep::Done => Ok(true),
             CleaningStep::Swap => {
                 partition.forget_aborted(self.cleaning.take_removable_markers()).map_err(poisoned)?;
+                // The kernel frees a deleted file at its last close, which must not happen under the lock.
+                let _replaced = self.cleaning.replaced_files();
                 partition.with_log(|log| log.swap_cleaned(&mut self.cleaning)).map_err(poisoned)??;
                 Ok(false)
             }

@@ -232,7 +232,11 @@ impl ExpiredSegments {
         }
         let wall = context.shell.clock.now().wall;
         let mut next = None;
-        self.partitions.retain(|partition| match partition.with_log(|log| log.delete_due_segments(wall)) {
+        let delete_due = |partition: &Partition| {
+            let _freed_after_unlock = partition.with_log(|log| log.open_large_expired_files());
+            partition.with_log(|log| log.delete_due_segments(wall))
+        };
+        self.partitions.retain(|partition| match delete_due(partition) {
             Ok(Ok(Some(due))) => {
                 let at = now + positive_duration(due.ms_since(wall));
                 next = Some(next.map_or(at, |next: Instant| next.min(at)));

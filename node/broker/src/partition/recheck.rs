@@ -11,7 +11,7 @@
 use super::Partition;
 use crate::runtime::background::{BackgroundWorker, WorkerNotifier};
 use crate::runtime::clock::Clock;
-use crate::storage::log::{FileRegion, find_corruption, read_regions};
+use crate::storage::log::{FileRegion, ReadPriority, find_corruption, read_regions};
 use bytes::Bytes;
 use highwater_core::fetch::{RecheckCause, SentBatches};
 use highwater_core::sync::Mutex;
@@ -39,7 +39,16 @@ impl Partition {
     /// Fails if a file cannot be read or a batch is corrupt. The partition has then already handled the
     /// corrupt batch, so the next attempt stops before it or finds that another replica has taken over.
     pub(crate) fn read_verified(&self, regions: &[FileRegion]) -> io::Result<Bytes> {
-        let bytes = read_regions(regions)?;
+        self.read_verified_with(regions, ReadPriority::Foreground)
+    }
+
+    /// Like [`Partition::read_verified`], with the given priority.
+    pub(super) fn read_verified_with(
+        &self,
+        regions: &[FileRegion],
+        priority: ReadPriority,
+    ) -> io::Result<Bytes> {
+        let bytes = read_regions(regions, priority)?;
         let Some(suspect) = find_corruption(regions, &bytes) else { return Ok(bytes) };
         self.verify_corruption(&suspect);
         Err(io::Error::new(io::ErrorKind::InvalidData, suspect.cause))

@@ -5,7 +5,7 @@
 use super::Partition;
 use super::state::LockedPartitionState;
 use crate::runtime::cell::CellPoisoned;
-use crate::storage::log::{LogError, RecoveryPoints};
+use crate::storage::log::{LogError, ReadPriority, RecoveryPoints};
 use bytes::Bytes;
 use highwater_core::ids::Offset;
 use highwater_core::replica::{Replica, ReplicaInput};
@@ -290,7 +290,9 @@ impl Partition {
             UploaderError::Disk(format!("reading the log from offset {from} on has failed: {reason}"))
         };
         let plan = plan.map_err(|code| read_error(code.name().to_owned()))?;
-        let bytes = self.read_verified(&plan.regions).map_err(|error| read_error(error.to_string()))?;
+        let bytes = self
+            .read_verified_with(&plan.regions, ReadPriority::Background)
+            .map_err(|error| read_error(error.to_string()))?;
         if plan.is_invalidated() {
             return Err(read_error("it was cut meanwhile".to_owned()));
         }

@@ -271,7 +271,8 @@ pub trait DiskFile: Debug + Send + Sync {
     }
 
     /// Like [`DiskFile::read_at`], but does not leave previously uncached bytes in the page cache. Intended for
-    /// large background reads. Falls back to a normal read if the system does not support this.
+    /// large background reads, and may return fewer bytes than the file has.
+    /// Falls back to a normal read if the system does not support this.
     fn read_passing_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
         self.read_at(buf, position)
     }

@@ -27,6 +27,9 @@ const BLOCK_BYTES: u64 = 512;
 const FREE_SPACE_ATTEMPTS: u32 = 40;
 const FREE_SPACE_RETRY_DELAY: Duration = Duration::from_millis(25);
 
+/// The maximum size of a background read. The I/O of a client waits behind at most one of them per reader.
+const BACKGROUND_READ_BYTES: u64 = 128 << 10;
+
 /// The real file system of the machine on which this process runs.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct RealDisk;
@@ -202,15 +205,19 @@ impl DiskFile for RealFile {
 
     fn read_passing_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
         let file = self.file.as_fd();
-        if let Ok(Some(read)) = os::read_cached_at(file, buf, position)
+        // Aligned steps leave no partly read pages behind, which the eviction would skip.
+        let len = buf.len().min((BACKGROUND_READ_BYTES - position % BACKGROUND_READ_BYTES) as usize);
+        let buf = &mut buf[..len];
+        // Even a failed read from the page cache starts readahead. If this hint or the eviction fails, the data
+        // stays cached for a while.
+        let _ = os::disable_readahead(file);
+        if let Ok(Some(read)) = self.read_cached_at(buf, position)
             && read == buf.len()
         {
             return Ok(read);
         }
-        // Both calls are only hints. If they fail, the data stays in the page cache for a while.
-        let _ = os::disable_readahead(file);
-        let read = self.read_at(buf, position)?;
-        let _ = os::evict_from_page_cache(file, position, read as u64);
+        let read = self.read_blocking_at(buf, position)?;
+        let _ = os::evict_from_page_cache(file, position, len as u64);
         Ok(read)
     }
 
@@ -280,7 +287,7 @@ fn write_all_at(fd: BorrowedFd<'_>, position: u64, parts: &[IoSlice<'_>]) -> io:
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::storage::disk::{read_all, replace_file};
+    use crate::storage::disk::{read_all, read_exact_at, replace_file, with_uncached_reads};
 
     #[test]
     fn appended_parts_are_consecutive_and_readable() {
@@ -310,6 +317,19 @@ mod tests {
         assert_eq!(read_all(&RealDisk, &path, 100).unwrap(), b"a longer third version");
         let names = RealDisk.list(dir.path()).unwrap().into_iter().map(|entry| entry.name);
         assert!(names.eq(["small", "small.new"]), "the next version will be written to small.new");
+    }
+
+    #[test]
+    fn background_reads_are_small_and_add_up_to_the_requested_range() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = RealDisk.open(&dir.path().join("f"), OpenMode::CreateNew).unwrap();
+        let content: Vec<u8> = (0..200_000u32).flat_map(u32::to_be_bytes).collect();
+        file.write_now(0, &content).unwrap();
+        let file = with_uncached_reads(file);
+        let mut buf = vec![0; content.len() - 10];
+        assert_eq!(file.read_at(&mut buf, 10).unwrap() as u64, BACKGROUND_READ_BYTES - 10);
+        read_exact_at(&*file, &mut buf, 10).unwrap();
+        assert_eq!(buf, content[10..]);
     }
 
     #[test]

@@ -23,12 +23,13 @@
 //! A copy is written as `.cleaned`, synced, and renamed to `<base>-<end>.swap`. After a crash, recovery
 //! completes the swap if the rename happened, and otherwise deletes the copy.
 
+use super::blocks::SegmentAllocation;
 use super::error::{Corruption, LogError};
-use super::file::SegmentFile;
+use super::file::{FileRegion, SegmentFile};
 use super::flush::{FlushJob, FlushScope};
 use super::index::SegmentIndex;
 use super::offset_map::OffsetMap;
-use super::scan::{BatchScanner, ScannedBatch};
+use super::scan::{BATCHES_WINDOW_BYTES, BatchScanner, ScannedBatch};
 use super::segment::{
     CLEANED_EXTENSION, INDEX_EXTENSION, LOG_EXTENSION, LogContext, Segment, file_name, swap_name,
 };
@@ -42,6 +43,9 @@ use highwater_core::sorted::SortedSet;
 use highwater_core::time::Timestamp;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+/// The number of written bytes from which a cleaned segment is written back before its final sync.
+const WRITEBACK_BYTES_MIN: u64 = 1 << 20;
 
 /// The limits of one compaction pass, and the batches that it must retain.
 #[derive(Clone, Debug)]
@@ -101,6 +105,7 @@ struct CleanedSegment {
     index: SegmentIndex,
     size: u64,
     buffer: Vec<u8>,
+    blocks: SegmentAllocation,
 }
 
 /// One compaction pass over one log. It first builds an offset map from the dirty segments, and then copies the
@@ -357,6 +362,19 @@ impl CleaningPass {
         self.is_partial
     }
 
+    /// Returns the newly written part of the cleaned segment, once it is large enough for a writeback.
+    pub(crate) fn take_dirty_region(&mut self) -> Option<FileRegion> {
+        let copy = self.copy.as_mut()?;
+        let written = copy.size - copy.buffer.len() as u64;
+        let (from, len) = copy.blocks.take_writeback_range(written, WRITEBACK_BYTES_MIN)?;
+        Some(FileRegion::new(copy.file.clone(), from, len as usize))
+    }
+
+    /// Returns the files that the next [`Log::swap_cleaned`] deletes.
+    pub(crate) fn replaced_files(&self) -> Vec<Arc<SegmentFile>> {
+        self.copy.iter().flat_map(|copy| &copy.sources).map(|source| source.file.clone()).collect()
+    }
+
     /// Ends a pass that failed or whose log was deleted, and deletes the files of its unfinished cleaned
     /// segment.
     pub(crate) fn abandon(self) -> Result<(), LogError> {
@@ -485,6 +503,7 @@ impl CleaningPass {
             index,
             size: 0,
             buffer: Vec::new(),
+            blocks: SegmentAllocation::new(0),
         })
     }
 
@@ -605,8 +624,8 @@ impl CleaningPass {
 impl SourceSegment {
     fn batches(&self) -> Result<BatchScanner, LogError> {
         let epoch = LeaderEpoch(i32::MIN);
-        BatchScanner::new(&self.file, 0, self.size, self.base, epoch)
-            .map_err(LogError::io("read", &self.file.path()))
+        let handle = self.file.background_handle().map_err(LogError::io("read", &self.file.path()))?;
+        Ok(BatchScanner::with_read_size(handle, 0, self.size, (self.base, epoch), BATCHES_WINDOW_BYTES))
     }
 
     fn corrupt(&self, position: u64, offset: Offset, cause: String) -> LogError {

@@ -8,7 +8,7 @@
 use super::error::{LogError, is_data_loss};
 use super::sync_status::SyncStatus;
 use super::verification::FileVerification;
-use crate::storage::disk::{Disk, DiskFile, OpenMode, Submitted, read_exact_at};
+use crate::storage::disk::{Disk, DiskFile, OpenMode, Submitted, read_exact_at, with_uncached_reads};
 use highwater_core::sync::Mutex;
 use std::collections::VecDeque;
 use std::io;
@@ -164,6 +164,21 @@ impl SegmentFile {
         Ok(opened)
     }
 
+    /// Returns a handle for a long background read, which makes small requests and leaves nothing in the page
+    /// cache. Falls back to the shared handle if the file cannot be opened a second time.
+    pub(super) fn background_handle(&self) -> io::Result<Arc<dyn DiskFile>> {
+        let shared = self.handle()?;
+        if shared.descriptor().is_none() {
+            return Ok(shared);
+        }
+        let path = self.path();
+        Ok(match self.disk.open(&path, OpenMode::Read) {
+            // After a removal or a rename, the path may belong to another file.
+            Ok(own) if !self.is_removed() && self.path() == path => with_uncached_reads(own),
+            _ => shared,
+        })
+    }
+
     /// Returns this process's record of the file's unverified and damaged ranges.
     pub(super) const fn verification(&self) -> &FileVerification {
         &self.verification
@@ -311,6 +326,12 @@ impl FileRegion {
     pub fn read_into(&self, buf: &mut [u8]) -> io::Result<()> {
         assert_eq!(buf.len(), self.len, "the buffer is made for the region");
         self.file.read_exact_at(buf, self.from)
+    }
+
+    /// Like [`FileRegion::read_into`], but yields the device and the page cache to clients.
+    pub(crate) fn read_in_background(&self, buf: &mut [u8]) -> io::Result<()> {
+        assert_eq!(buf.len(), self.len, "the buffer is made for the region");
+        read_exact_at(&*self.file.background_handle()?, buf, self.from)
     }
 
     /// Reads the region into `buf` if all of it is in the page cache. Returns `false` if the read would need

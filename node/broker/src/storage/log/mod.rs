@@ -96,7 +96,7 @@ pub(crate) use offset_map::KEY_BYTES;
 pub use owner::{StoredOwner, read_owner};
 pub use read::{BatchesFrom, ReadPlan, TimestampOffset};
 pub use recovery::{RecoveryReport, TruncatedTail};
-pub(crate) use regions::{find_corruption, read_regions};
+pub(crate) use regions::{ReadPriority, find_corruption, read_regions};
 pub use removal::DeletedLog;
 pub use scan::{BatchFault, HeaderIter, LocatedBatch};
 pub(crate) use scrub::SegmentScrub;

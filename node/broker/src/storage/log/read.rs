@@ -3,7 +3,7 @@
 use super::Log;
 use super::error::LogError;
 use super::file::FileRegion;
-use super::regions::read_regions;
+use super::regions::{ReadPriority, read_regions};
 use super::scan::{HeaderIter, LocatedBatch};
 use super::segment::Segment;
 use bytes::Bytes;
@@ -62,7 +62,7 @@ impl ReadPlan {
     /// # Errors
     /// Fails if a segment file cannot be read.
     pub fn read(&self) -> io::Result<Bytes> {
-        read_regions(&self.regions)
+        read_regions(&self.regions, ReadPriority::Foreground)
     }
 }
 

@@ -7,15 +7,26 @@ use highwater_core::batch::parse_replicated_batches;
 use highwater_core::ids::Offset;
 use std::io;
 
+/// Whether a client waits for a read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ReadPriority {
+    Foreground,
+    /// The read yields the device and the page cache to clients.
+    Background,
+}
+
 /// Reads `regions` into one buffer, without verifying them. May block on disk I/O. A region whose data is lost
 /// becomes unverified, so that its next reader reports the damage.
-pub(crate) fn read_regions(regions: &[FileRegion]) -> io::Result<Bytes> {
+pub(crate) fn read_regions(regions: &[FileRegion], priority: ReadPriority) -> io::Result<Bytes> {
     let mut bytes = BytesMut::zeroed(regions.iter().map(|region| region.len).sum());
     let mut filled = 0;
     for region in regions {
-        region
-            .read_into(&mut bytes[filled..filled + region.len])
-            .inspect_err(|error| region.report_read_error(error))?;
+        let buf = &mut bytes[filled..filled + region.len];
+        let read = match priority {
+            ReadPriority::Foreground => region.read_into(buf),
+            ReadPriority::Background => region.read_in_background(buf),
+        };
+        read.inspect_err(|error| region.report_read_error(error))?;
         filled += region.len;
     }
     Ok(bytes.freeze())

@@ -14,12 +14,13 @@ use super::identity::{
     unfinished_copy_name,
 };
 use super::{Log, LogDirEntry, SegmentFile};
-use crate::storage::disk::{Disk, EntryKind, copy_file};
+use crate::storage::disk::{Disk, DiskFile, EntryKind, copy_file};
 use highwater_core::ids::TopicPartition;
 use highwater_core::metadata::METADATA_TOPIC;
 use highwater_core::sorted::SortedSet;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// The directory of a deleted log, whose files have not been removed yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -243,7 +244,20 @@ fn remove_files(disk: &dyn Disk, dir: &Path) -> Result<(), LogError> {
     Ok(())
 }
 
+/// The size from which the kernel needs about a millisecond to free a deleted file.
+const LARGE_FILE_BYTES_MIN: u64 = 4 << 20;
+/// The maximum number of file descriptors that [`Log::open_large_expired_files`] uses.
+const LARGE_FILES_MAX: usize = 64;
+
 impl Log {
+    /// Opens the large files that [`Log::delete_due_segments`] deletes next. The kernel frees a deleted file at
+    /// its last close, so the caller drops the result after it has released the partition's lock.
+    pub(crate) fn open_large_expired_files(&self) -> Vec<Arc<dyn DiskFile>> {
+        let segments = self.segments_to_delete.iter().map(|removed| &removed.segment);
+        let large = segments.filter(|segment| segment.size >= LARGE_FILE_BYTES_MIN).take(LARGE_FILES_MAX);
+        large.filter_map(|segment| segment.file.handle().ok()).collect()
+    }
+
     /// Returns the files of all segments, including those that wait for their deletion.
     fn segment_files(&self) -> impl Iterator<Item = &SegmentFile> {
         let removed = self.segments_to_delete.iter().map(|removed| &removed.segment);

@@ -13,7 +13,7 @@ use std::sync::Arc;
 const HEADERS_WINDOW_BYTES: usize = 8 * 1024;
 
 /// The maximum read-ahead of one file read in a scan that validates complete batches.
-const BATCHES_WINDOW_BYTES: usize = 1024 * 1024;
+pub(super) const BATCHES_WINDOW_BYTES: usize = 1024 * 1024;
 
 /// A batch's header together with the batch's position in its segment file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
