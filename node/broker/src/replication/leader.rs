@@ -10,7 +10,7 @@ use super::Replication;
 use super::cold::{self, ColdReads};
 use super::throttle;
 use crate::partition::{Partition, PartitionWaiter, WakeTarget};
-use crate::storage::log::ReadPlan;
+use crate::storage::log::{FileRegion, ReadPlan};
 use crate::storage::region::FollowerPart;
 use crate::view::NodeView;
 use bytes::Bytes;
@@ -422,7 +422,9 @@ impl LocalSessionHost<'_> {
             // started.
             return read.map(|bytes| Some(bytes.slice(..bytes.len().min(plan.bytes))));
         }
-        if plan.is_checked()
+        let needs_load = plan.needs_stepwise_load();
+        if !needs_load
+            && plan.is_checked()
             && let Some(bytes) =
                 self.replication.buffers.fill_buffer(plan.bytes, |bytes| cold::read_cached(&plan, bytes))?
             && !plan.is_invalidated()
@@ -434,6 +436,10 @@ impl LocalSessionHost<'_> {
             let (weak_self, reply) = (self.session.weak_self.clone(), *reply);
             let replica = self.view.partition_table().get(reply.partition);
             self.replication.cold_reads.submit(move || {
+                if needs_load {
+                    // The check or the read reports any error.
+                    let _ = plan.regions.iter().try_for_each(FileRegion::load);
+                }
                 let read = match plan.check() {
                     Ok(()) => plan.read().and_then(|bytes| match plan.is_invalidated() {
                         true => Err(io::Error::other("the log was truncated during the read")),

@@ -301,9 +301,10 @@ impl FetchHost for &PendingFetch {
         {
             return self.read_cold(partition, log, (from, fetched.bounds), limit);
         }
-        let needs_disk = !fetched.plan.is_checked() || !fetched.plan.is_cached();
-        let unchecked =
-            needs_disk.then(|| Box::new(UncheckedRead { partition: partition.clone(), from, limit }));
+        let is_cached = fetched.plan.is_cached();
+        let needs_disk = !is_cached || !fetched.plan.is_checked();
+        let unchecked = needs_disk
+            .then(|| Box::new(UncheckedRead { partition: partition.clone(), from, limit, is_cached }));
         Ok(response::partition_read(partition, fetched, unchecked))
     }
 }

@@ -22,6 +22,8 @@ pub(super) struct UncheckedRead {
     pub(super) partition: Arc<Partition>,
     pub(super) from: ConsumerFetchParams,
     pub(super) limit: ReadLimit,
+    /// Whether the batches were in the page cache when the read was planned.
+    pub(super) is_cached: bool,
 }
 
 /// A worker job that loads and verifies a completed fetch's batches, one partition per step,
@@ -36,10 +38,14 @@ pub(super) struct FetchCheckJob {
     pub(super) checked: usize,
 }
 
-fn load_and_check(region: &FileRegion) -> Result<(), LogError> {
-    // If loading fails, the check or the connection reads the region, and reports the error.
-    let _ = region.load();
-    region.check()
+impl UncheckedRead {
+    fn load_and_check(&self, region: &FileRegion) -> Result<(), LogError> {
+        if !self.is_cached {
+            // If loading fails, the check or the connection reads the region, and reports the error.
+            let _ = region.load();
+        }
+        region.check()
+    }
 }
 
 impl TimeSlicedTask for FetchCheckJob {
@@ -48,11 +54,11 @@ impl TimeSlicedTask for FetchCheckJob {
         self.checked += 1;
         if let Ok(read) = outcome
             && let Some(unchecked) = read.records.unchecked.take()
-            && read.records.regions.iter().try_for_each(load_and_check).is_err()
+            && read.records.regions.iter().try_for_each(|region| unchecked.load_and_check(region)).is_err()
         {
             // The repeated read detects the damage again and reports it. If the replica stays online, the read
             // skips the damaged range.
-            let UncheckedRead { partition, from, limit } = *unchecked;
+            let UncheckedRead { partition, from, limit, .. } = *unchecked;
             let fetched = partition.fetch(from, limit.bytes_max, limit.at_least_one_batch);
             *outcome = fetched.map(|fetched| response::partition_read(&partition, fetched, None));
         }

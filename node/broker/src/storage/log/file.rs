@@ -6,6 +6,7 @@
 //! an `Arc<dyn DiskFile>` during the read, so the pool never closes a descriptor that is in use.
 
 use super::error::{LogError, is_data_loss};
+use super::loaded_ranges::{LOADED_BYTES_MIN, LoadedRange, LoadedRanges};
 use super::sync_status::SyncStatus;
 use super::verification::FileVerification;
 use crate::storage::disk::{Disk, DiskFile, OpenMode, Submitted, read_exact_at, with_uncached_reads};
@@ -24,13 +25,14 @@ pub struct OpenFiles {
     /// The open files in the order of opening, for second-chance eviction. Entries of dropped files are removed
     /// lazily.
     open: Mutex<VecDeque<Weak<SegmentFile>>>,
+    loaded: LoadedRanges,
 }
 
 impl OpenFiles {
     /// Creates a pool that keeps at most about `open_max` files open. Panics if `open_max` is 0.
     pub fn new(open_max: usize) -> Arc<Self> {
         assert!(open_max > 0, "no file could ever be open");
-        Arc::new(Self { open_max, open: Mutex::default() })
+        Arc::new(Self { open_max, open: Mutex::default(), loaded: LoadedRanges::default() })
     }
 
     /// Returns the number of files that the pool counts as open.
@@ -177,6 +179,13 @@ impl SegmentFile {
             Ok(own) if !self.is_removed() && self.path() == path => with_uncached_reads(own),
             _ => shared,
         })
+    }
+
+    /// Records that `range` was loaded for a reader of old records, which may evict earlier such ranges.
+    pub(super) fn record_load(self: &Arc<Self>, range: std::ops::Range<u64>) {
+        // By default, the threshold for dirty pages is a tenth of the memory of the host or the cgroup.
+        let bytes_max = self.disk.dirty_memory().map_or(0, |memory| memory.bytes_max).max(LOADED_BYTES_MIN);
+        self.pool.loaded.add(self, range, bytes_max).into_iter().for_each(LoadedRange::evict);
     }
 
     /// Returns this process's record of the file's unverified and damaged ranges.

@@ -48,6 +48,7 @@ mod gaps;
 mod identity;
 mod index;
 mod journal;
+mod loaded_ranges;
 mod log_ends;
 mod markers;
 mod offset_map;

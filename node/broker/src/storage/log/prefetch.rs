@@ -43,6 +43,12 @@ impl ReadPlan {
         (self.is_at_tail && self.bytes <= ASSUMED_CACHED_BYTES_MAX)
             || self.regions.iter().all(FileRegion::is_cached)
     }
+
+    /// Whether the records must be [loaded](FileRegion::load) before they are read into a buffer. Even a read from
+    /// the page cache only would request all missing bytes from the device at once.
+    pub(crate) fn needs_stepwise_load(&self) -> bool {
+        self.bytes as u64 > LOAD_STEP_BYTES && !self.is_cached()
+    }
 }
 
 impl FileRegion {
@@ -71,6 +77,9 @@ impl FileRegion {
             start_step(next)?;
             file.read_at(&mut [0], next.min(end) - 1)?;
         }
+        if file.descriptor().is_some() {
+            self.file.record_load(first..end.next_multiple_of(LOAD_STEP_BYTES));
+        }
         Ok(())
     }
 }
@@ -83,7 +92,7 @@ mod tests {
     use std::sync::Arc;
 
     #[test]
-    fn loading_brings_every_byte_of_an_evicted_region_into_the_page_cache() {
+    fn loading_brings_an_evicted_region_into_the_page_cache() {
         let dir = tempfile::tempdir().unwrap();
         let file =
             SegmentFile::create(Arc::new(RealDisk), OpenFiles::new(2), dir.path().join("log")).unwrap();
@@ -94,7 +103,9 @@ mod tests {
 
         let region = FileRegion::new(file, 1000, 3 << 20);
         region.load().unwrap();
-        assert!(region.is_cached());
-        assert!(region.read_cached_into(&mut vec![0; region.len]).unwrap());
+        // The device may complete the pages of one request in any order, so check those that `load` waits for.
+        for end in (1..=24).map(|step| step * LOAD_STEP_BYTES) {
+            assert_eq!(handle.read_cached_at(&mut [0], end - 1).unwrap(), Some(1));
+        }
     }
 }
