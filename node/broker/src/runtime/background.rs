@@ -194,11 +194,7 @@ pub fn for_each<T: Sync>(items: &[T], work: impl Fn(&T) + Sync) {
     });
 }
 
-/// Starts a worker on its own thread. `name` is the thread name that operators see, and is limited to 15 bytes.
-pub fn start(name: &str, worker: Arc<dyn BackgroundWorker>, notifier: &WorkerNotifier) -> WorkerHandle {
-    WorkerHandle(start_threads(name, &worker, notifier, 1))
-}
-
+/// Starts a worker on its own threads. `name` is the thread name that operators see, and is limited to 15 bytes.
 fn start_threads(
     name: &str,
     worker: &Arc<dyn BackgroundWorker>,

@@ -51,6 +51,13 @@ pub struct RecoveryPoint {
     pub cleaned: Offset,
 }
 
+impl RecoveryPoint {
+    /// Whether any retained record is known to be synced. A reset raises `flushed` without a sync.
+    pub(super) fn has_flushed_records(&self) -> bool {
+        self.flushed > self.log_start
+    }
+}
+
 /// Describes how the previous process on this data directory ended, and whether its writes can have been lost.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LastRun {
@@ -294,7 +301,7 @@ impl RecoveryPoints {
             match content.points.get_mut(&tp) {
                 Some(point) if point.flushed > flushed || point.log_start > end => {
                     point.flushed = point.flushed.min(flushed);
-                    point.position = point.position.min(LogPosition { segment: flushed, position: 0 });
+                    point.position = point.position.min(LogPosition::start_of(flushed));
                     point.log_start = point.log_start.min(end);
                     point.cleaned = point.cleaned.min(end);
                 }

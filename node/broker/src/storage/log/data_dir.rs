@@ -492,7 +492,7 @@ impl DataDir {
             None => {
                 let entries = disk.list(dir).map_err(LogError::io("list", dir))?;
                 let has_records = entries.iter().any(super::rebuilding::is_segment_with_records);
-                let was_flushed = self.recovery_points.point(tp).is_some_and(|p| p.flushed > p.log_start);
+                let was_flushed = self.recovery_points.point(tp).is_some_and(|p| p.has_flushed_records());
                 if !has_records || !was_flushed {
                     // The replica may have been on this node before, and left entries in the journal.
                     self.journal.revoke_all(tp)?;
@@ -514,7 +514,7 @@ impl DataDir {
     /// are written in place, so a crash cannot change them.
     fn rewrite_identity(&self, path: &Path, tp: TopicPartition, text: &[u8]) -> Result<(), LogError> {
         // A reset raises the flushed offset to the log start without syncing this file.
-        let is_durable = self.recovery_points.point(tp).is_some_and(|point| point.flushed > point.log_start);
+        let is_durable = self.recovery_points.point(tp).is_some_and(|point| point.has_flushed_records());
         if is_durable || self.last_run.was_clean {
             return Ok(());
         }

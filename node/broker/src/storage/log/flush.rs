@@ -184,7 +184,7 @@ impl FlushState {
         self.through = self.through.min(end);
         self.durable_through = self.durable_through.min(end);
         self.journal_tail = JournalTail::default();
-        self.position = self.position.min(LogPosition { segment: base.min(end), position: 0 });
+        self.position = self.position.min(LogPosition::start_of(base.min(end)));
         self.truncation_count += 1;
     }
 
@@ -193,7 +193,7 @@ impl FlushState {
         self.through = offset;
         self.durable_through = offset;
         self.journal_tail = JournalTail::default();
-        self.position = LogPosition { segment: offset, position: 0 };
+        self.position = LogPosition::start_of(offset);
         self.truncation_count += 1;
     }
 }

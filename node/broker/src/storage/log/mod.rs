@@ -437,7 +437,7 @@ impl Log {
         self.remove_segments(0)?;
         // The removal of the old files must be durable before the recovery point records the new log start.
         self.context.disk.sync_dir(&self.dir).now().map_err(LogError::io("sync", &self.dir))?;
-        let position = LogPosition { segment: offset, position: 0 };
+        let position = LogPosition::start_of(offset);
         let point = RecoveryPoint { log_start: offset, flushed: offset, position, cleaned: offset };
         self.recovery_points.set(self.tp, point);
         self.recovery_points.write()?;

@@ -119,6 +119,14 @@ pub(super) fn derive_recovery_point(
     Ok(Some(RecoveryPoint { log_start, flushed, position: recovery_position, cleaned: Offset::ZERO }))
 }
 
+/// Reads the `partition.metadata` file at `path`. A file that is lost reads as empty.
+pub(super) fn read_identity(disk: &dyn Disk, path: &Path) -> Result<Vec<u8>, LogError> {
+    match read_all(disk, path, METADATA_BYTES_MAX) {
+        Err(error) if is_data_loss(&error) => Ok(Vec::new()),
+        read => read.map_err(LogError::io("read", path)),
+    }
+}
+
 impl DataDir {
     /// Rewrites a log's `partition.metadata` if it is damaged, and returns whether it did. The cluster metadata
     /// must assign this replica to this node.
@@ -128,11 +136,7 @@ impl DataDir {
     pub(crate) fn repair_identity(&self, topic: &str, tp: TopicPartition) -> Result<bool, LogError> {
         let dir = self.path().join(dir_name(topic, tp.partition));
         let path = dir.join(METADATA_FILE);
-        let actual = match read_all(self.disk(), &path, METADATA_BYTES_MAX) {
-            Ok(actual) => actual,
-            Err(error) if is_data_loss(&error) => Vec::new(),
-            Err(error) => return Err(LogError::io("read", &path)(error)),
-        };
+        let actual = read_identity(self.disk(), &path)?;
         let expected = identity::encode(tp.topic_id);
         let is_damaged = match identity::decode(&actual) {
             Some(id) if id == tp.topic_id => false,
@@ -154,7 +158,7 @@ impl DataDir {
     /// flushed, or the previous process had it open and lost no writes.
     fn has_lost_identity(&self, topic: &str, tp: TopicPartition) -> io::Result<bool> {
         let point = self.recovery_points().point(tp);
-        let was_flushed = point.is_some_and(|point| point.flushed > point.log_start);
+        let was_flushed = point.is_some_and(|point| point.has_flushed_records());
         // A young log has no stored recovery point yet.
         let was_open =
             point.is_some() || self.recovery_points().log_ends.recorded_end(tp) > Some(Offset::ZERO);

@@ -151,7 +151,7 @@ impl LogRecovery<'_> {
             }
             validated => validated?,
         };
-        let is_nothing_flushed = point.flushed <= point.log_start;
+        let is_nothing_flushed = !point.has_flushed_records();
         let mut segments = match self.open_segments(&files, point, &mut report) {
             // A power loss can restore deleted segments and lose new ones. Nothing in this log was flushed, so
             // start empty.
@@ -317,12 +317,12 @@ impl LogRecovery<'_> {
         let point = stored_point.unwrap_or_default();
         let is_start_present = match files.keys().next() {
             Some(first) => *first <= point.log_start,
-            None => point.flushed <= point.log_start,
+            None => !point.has_flushed_records(),
         };
         if is_start_present {
             return Ok(point);
         }
-        if point.flushed <= point.log_start && !self.last_run.is_page_cache_intact {
+        if !point.has_flushed_records() && !self.last_run.is_page_cache_intact {
             self.remove_all(files)?;
             return Ok(point);
         }

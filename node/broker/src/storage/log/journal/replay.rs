@@ -4,10 +4,10 @@
 //! as if each acknowledgement had synced them. An interrupted replay is simply repeated.
 
 use super::files::{RING_FILE, STATE_FILE};
-use crate::storage::disk::{OpenMode, read_all};
+use crate::storage::disk::OpenMode;
 use crate::storage::log::error::is_data_loss;
-use crate::storage::log::identity::{self, METADATA_BYTES_MAX, METADATA_FILE};
-use crate::storage::log::rebuilding::{is_near_match, sync_segment_files};
+use crate::storage::log::identity::{self, METADATA_FILE};
+use crate::storage::log::rebuilding::{is_near_match, read_identity, sync_segment_files};
 use crate::storage::log::removal::free_leftover_space;
 use crate::storage::log::segment::{LOG_EXTENSION, file_name};
 use crate::storage::log::{DataDir, LogError};
@@ -107,10 +107,7 @@ impl DataDir {
     /// Whether the directory of `name` still belongs to the topic that wrote the entries.
     fn has_log_of(&self, name: &SegmentName) -> Result<bool, LogError> {
         let path = self.path().join(&name.directory).join(METADATA_FILE);
-        let text = match read_all(self.disk(), &path, METADATA_BYTES_MAX) {
-            Err(error) if is_data_loss(&error) => Vec::new(),
-            read => read.map_err(LogError::io("read", &path))?,
-        };
+        let text = read_identity(self.disk(), &path)?;
         // Accept the same damage that `DataDir::repair_identity` repairs later.
         let is_same_id = is_near_match(&text, identity::encode(name.partition.topic_id).as_bytes());
         Ok(is_same_id
