@@ -1,6 +1,10 @@
 //! The stored forms of the journal's blocks, entries and state.
 //!
 //! Every block starts with its own header, so a client's record can never be mistaken for the start of a frame.
+//!
+//! Every sector of a block ends with a *stamp*, which names the lap of the ring in which it was written. A device
+//! writes a sector entirely or not at all, so a torn block has a sector of an earlier lap, and a damaged block
+//! does not.
 
 use super::LogPosition;
 use crate::batch::crc32c;
@@ -8,6 +12,7 @@ use crate::ids::TopicPartition;
 use crate::sorted::SortedMap;
 use bytes::{Buf, BufMut};
 use serde::{Deserialize, Serialize};
+use std::borrow::Cow;
 use std::ops::Range;
 
 /// The size of a block. Frames never share a block, so a torn write cannot harm an acknowledged frame.
@@ -16,7 +21,49 @@ pub const BLOCK_BYTES: usize = 4096;
 const CHECKSUM_BYTES: usize = 4;
 /// The checksum, the block's number, the frame's first and end blocks, and the length of the payload.
 const BLOCK_HEADER_BYTES: usize = CHECKSUM_BYTES + 3 * 8 + 2;
-pub(super) const BLOCK_PAYLOAD_BYTES: usize = BLOCK_BYTES - BLOCK_HEADER_BYTES;
+pub(super) const BLOCK_PAYLOAD_BYTES: usize = BLOCK_BODY_BYTES - BLOCK_HEADER_BYTES;
+
+pub(super) const SECTOR_BYTES: usize = 512;
+/// The start of a stamp. The lap follows as a single byte, which even a failed write cannot split.
+const STAMP_PREFIX: &[u8] = b"lap";
+const SECTOR_BODY_BYTES: usize = SECTOR_BYTES - STAMP_PREFIX.len() - 1;
+/// The size of a block without its stamps.
+const BLOCK_BODY_BYTES: usize = BLOCK_BYTES / SECTOR_BYTES * SECTOR_BODY_BYTES;
+
+/// The last byte of a stamp.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Lap(u8);
+
+impl Lap {
+    const UNUSED: Self = Self(u8::MAX);
+
+    pub(super) const fn of_block(number: u64, ring_block_count: u64) -> Self {
+        Self((number / ring_block_count % Self::UNUSED.0 as u64) as u8)
+    }
+
+    /// Appends the sectors of the block with this `body` to `out`.
+    fn stamp(self, body: &[u8; BLOCK_BODY_BYTES], out: &mut Vec<u8>) {
+        for sector in body.chunks(SECTOR_BODY_BYTES) {
+            out.put_slice(sector);
+            out.put_slice(STAMP_PREFIX);
+            out.put_u8(self.0);
+        }
+    }
+
+    /// Whether `block` has a sector that this lap has provably not written.
+    pub(super) fn has_unwritten_sector(self, block: &[u8; BLOCK_BYTES]) -> bool {
+        let mut laps =
+            block.chunks(SECTOR_BYTES).map(|sector| sector[SECTOR_BODY_BYTES..].strip_prefix(STAMP_PREFIX));
+        laps.any(|lap| lap.is_some_and(|lap| lap != [self.0]))
+    }
+}
+
+/// Returns the content with which each block of a new ring must be filled.
+pub fn unused_block() -> Vec<u8> {
+    let mut block = Vec::with_capacity(BLOCK_BYTES);
+    Lap::UNUSED.stamp(&[0; BLOCK_BODY_BYTES], &mut block);
+    block
+}
 
 /// One block of a frame.
 #[derive(Debug)]
@@ -25,26 +72,28 @@ pub(super) struct Block<'a> {
     pub(super) number: u64,
     /// The numbers of all blocks of this block's frame.
     pub(super) frame: Range<u64>,
-    pub(super) payload: &'a [u8],
+    pub(super) payload: Cow<'a, [u8]>,
 }
 
-impl<'a> Block<'a> {
-    pub(super) fn encode(&self, out: &mut Vec<u8>) {
+impl Block<'_> {
+    pub(super) fn encode(&self, lap: Lap, out: &mut Vec<u8>) {
         assert!(self.payload.len() <= BLOCK_PAYLOAD_BYTES, "the caller splits a frame into blocks");
-        let start = out.len();
-        out.put_u32(0);
-        out.put_u64(self.number);
-        out.put_u64(self.frame.start);
-        out.put_u64(self.frame.end);
-        out.put_u16(self.payload.len() as u16);
-        out.put_slice(self.payload);
-        let (checksum, checked) = out[start..].split_at_mut(CHECKSUM_BYTES);
-        checksum.copy_from_slice(&crc32c(checked).to_be_bytes());
-        out.resize(start + BLOCK_BYTES, 0);
+        let mut body = [0; BLOCK_BODY_BYTES];
+        let mut rest = &mut body[CHECKSUM_BYTES..];
+        rest.put_u64(self.number);
+        rest.put_u64(self.frame.start);
+        rest.put_u64(self.frame.end);
+        rest.put_u16(self.payload.len() as u16);
+        rest.put_slice(&self.payload);
+        let checksum = crc32c(&body[CHECKSUM_BYTES..BLOCK_HEADER_BYTES + self.payload.len()]);
+        body[..CHECKSUM_BYTES].copy_from_slice(&checksum.to_be_bytes());
+        lap.stamp(&body, out);
     }
 
     /// Returns `None` if the block was never written, or is torn or damaged.
-    pub(super) fn decode(bytes: &'a [u8; BLOCK_BYTES]) -> Option<Self> {
+    pub(super) fn decode(block: &[u8; BLOCK_BYTES]) -> Option<Self> {
+        let mut bytes = Vec::with_capacity(BLOCK_BODY_BYTES);
+        block.chunks(SECTOR_BYTES).for_each(|sector| bytes.put_slice(&sector[..SECTOR_BODY_BYTES]));
         let mut rest = &bytes[..];
         let checksum = rest.get_u32();
         let number = rest.get_u64();
@@ -52,7 +101,11 @@ impl<'a> Block<'a> {
         let len = usize::from(rest.get_u16());
         let payload = rest.get(..len)?;
         let is_intact = checksum == crc32c(&bytes[CHECKSUM_BYTES..BLOCK_HEADER_BYTES + len]);
-        (is_intact && frame.contains(&number)).then_some(Self { number, frame, payload })
+        (is_intact && frame.contains(&number)).then(|| Self {
+            number,
+            frame,
+            payload: payload.to_vec().into(),
+        })
     }
 }
 

@@ -24,7 +24,7 @@ mod tail;
 #[cfg(test)]
 mod tests;
 
-pub use format::{BLOCK_BYTES, JournalEntry, JournalState};
+pub use format::{BLOCK_BYTES, JournalEntry, JournalState, unused_block};
 pub use replay::{JournalScan, SegmentName, SegmentWrite};
 pub use ring::{JournalFrame, JournalMark, JournalRing};
 pub use tail::JournalTail;

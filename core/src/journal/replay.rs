@@ -2,10 +2,11 @@
 //!
 //! A replay writes bytes to the positions at which a log had already written them, so it is idempotent.
 
-use super::format::{BLOCK_BYTES, Block, JournalEntry, JournalState, intersection};
+use super::format::{BLOCK_BYTES, Block, JournalEntry, JournalState, Lap, intersection};
 use crate::guard;
 use crate::ids::{Offset, TopicPartition};
 use crate::sorted::SortedMap;
+use std::borrow::Cow;
 
 /// Identifies the segment file to which journal entries belong.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,6 +60,9 @@ impl JournalScan {
             }
             number += payloads.len() as u64;
         }
+        if let Some(incomplete) = first_incomplete.filter(|first| !reader.is_torn(*first)) {
+            scan.damaged_position.get_or_insert(reader.position(incomplete));
+        }
         scan
     }
 
@@ -105,14 +109,28 @@ impl<'a> RingReader<'a> {
         number % self.block_count * BLOCK_BYTES as u64
     }
 
+    fn slot(&self, number: u64) -> Option<&'a [u8; BLOCK_BYTES]> {
+        self.blocks.get((number % self.block_count) as usize)
+    }
+
+    /// Whether the incomplete frame at block `first` was never written completely, so that no producer has
+    /// received an acknowledgement for it.
+    fn is_torn(&self, first: u64) -> bool {
+        let missing = (first..first + self.block_count).find(|number| self.block(*number).is_none());
+        missing.is_some_and(|number| {
+            self.slot(number)
+                .is_some_and(|slot| Lap::of_block(number, self.block_count).has_unwritten_sector(slot))
+        })
+    }
+
     /// Returns the block `number`, unless its slot is invalid or still has a block of an earlier lap.
     fn block(&self, number: u64) -> Option<Block<'a>> {
-        let block = Block::decode(self.blocks.get((number % self.block_count) as usize)?)?;
+        let block = Block::decode(self.slot(number)?)?;
         guard!(JournalBlockOfThisLap, block.number == number).then_some(block)
     }
 
     /// Returns the payload of each block of the frame that starts at block `first`, if all of them are intact.
-    fn frame(&self, first: u64) -> Option<Vec<&'a [u8]>> {
+    fn frame(&self, first: u64) -> Option<Vec<Cow<'a, [u8]>>> {
         let frame = self.block(first).filter(|block| block.number == block.frame.start)?.frame;
         frame.map(|number| Some(self.block(number)?.payload)).collect()
     }

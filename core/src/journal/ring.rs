@@ -9,7 +9,7 @@
 
 use super::LogPosition;
 use super::format::{
-    BLOCK_BYTES, BLOCK_PAYLOAD_BYTES, Block, JournalEntry, JournalState, Revocation, intersection,
+    BLOCK_BYTES, BLOCK_PAYLOAD_BYTES, Block, JournalEntry, JournalState, Lap, Revocation, intersection,
 };
 use crate::guard;
 use crate::ids::TopicPartition;
@@ -50,7 +50,8 @@ impl JournalFrame {
     pub fn write_with<E>(&self, mut write: impl FnMut(u64, &[u8]) -> Result<(), E>) -> Result<(), E> {
         let mut bytes = Vec::with_capacity((self.blocks.end - self.blocks.start) as usize * BLOCK_BYTES);
         for (number, payload) in self.blocks.clone().zip(self.payload.chunks(BLOCK_PAYLOAD_BYTES)) {
-            Block { number, frame: self.blocks.clone(), payload }.encode(&mut bytes);
+            let block = Block { number, frame: self.blocks.clone(), payload: payload.into() };
+            block.encode(Lap::of_block(number, self.ring_block_count), &mut bytes);
         }
         let slot = self.blocks.start % self.ring_block_count;
         let bytes_until_end = (self.ring_block_count - slot) as usize * BLOCK_BYTES;
@@ -75,7 +76,7 @@ pub struct JournalRing {
 }
 
 impl JournalRing {
-    /// Creates an empty ring for a file of `block_count` zeroed blocks.
+    /// Creates an empty ring for a file of `block_count` [unused](super::unused_block) blocks.
     pub fn new(block_count: u64) -> Self {
         assert!(block_count > 0, "a ring needs a block");
         Self {

@@ -15,7 +15,7 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
-        Self { ring: JournalRing::new(BLOCKS as u64), file: vec![0; BLOCKS * BLOCK_BYTES] }
+        Self { ring: JournalRing::new(BLOCKS as u64), file: unused_block().repeat(BLOCKS) }
     }
 
     fn stage(&mut self, position: u64, bytes: &[u8]) -> bool {
@@ -60,15 +60,39 @@ fn full_ring_accepts_entries_after_a_checkpoint_and_replays_only_those() {
 }
 
 #[test]
-fn incomplete_frame_is_damage_only_if_another_follows() {
-    for torn_block in [1, 2] {
+fn frame_with_an_unwritten_sector_is_damage_only_if_another_follows() {
+    for (earlier_laps, torn_block) in [(0, 1), (0, 2), (1, 1), (255, 2)] {
         let mut journal = Fixture::new();
+        for _ in 0..earlier_laps * BLOCKS {
+            journal.commit(0, &[2; 4000]);
+            journal.checkpoint();
+        }
         journal.commit(0, b"a");
+        let before = journal.file.clone();
         journal.commit(1, &[1; 5000]);
-        journal.file[torn_block * BLOCK_BYTES + 100] ^= 1;
+        let start = torn_block * BLOCK_BYTES + format::SECTOR_BYTES;
+        let sector = start..start + format::SECTOR_BYTES;
+        journal.file[sector.clone()].copy_from_slice(&before[sector]);
         journal.assert_replay(&[(0, b"a")], None);
         journal.commit(5001, b"c");
         journal.assert_replay(&[(0, b"a"), (5001, b"c")], Some(BLOCK_BYTES));
+    }
+}
+
+#[test]
+fn damage_to_the_last_frame_is_not_taken_for_a_torn_write() {
+    let damages: [fn(&mut [u8]); 4] = [
+        |rest| rest[5] ^= 1,
+        |rest| rest[BLOCK_BYTES + 100] ^= 1,
+        |rest| rest.fill(0),
+        |rest| rest.fill(0xff),
+    ];
+    for damage in damages {
+        let mut journal = Fixture::new();
+        journal.commit(0, b"a");
+        journal.commit(1, &[1; 5000]);
+        damage(&mut journal.file[BLOCK_BYTES..]);
+        journal.assert_replay(&[(0, b"a")], Some(BLOCK_BYTES));
     }
 }
 

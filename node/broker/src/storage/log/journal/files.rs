@@ -6,7 +6,7 @@
 use crate::storage::disk::{Disk, DiskFile, OpenMode, read_all, replace_file};
 use crate::storage::log::owner::{DataDirFormat, set_format};
 use crate::storage::log::{LogContext, LogError};
-use highwater_core::journal::JournalState;
+use highwater_core::journal::{BLOCK_BYTES, JournalState, unused_block};
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -55,10 +55,10 @@ impl JournalFiles {
     fn fill_ring(&self, len: u64) -> io::Result<()> {
         let disk = self.disk().without_spare_room().unwrap_or_else(|| self.context.disk.clone());
         let file = disk.open(&self.dir.join(RING_FILE), OpenMode::CreateNew)?;
-        let zeroes = vec![0; FILL_WRITE_BYTES as usize];
-        for position in (0..len).step_by(zeroes.len()) {
+        let blocks = unused_block().repeat(FILL_WRITE_BYTES as usize / BLOCK_BYTES);
+        for position in (0..len).step_by(blocks.len()) {
             let end = len.min(position + FILL_WRITE_BYTES);
-            file.write_now(position, &zeroes[..(end - position) as usize])?;
+            file.write_now(position, &blocks[..(end - position) as usize])?;
             if end == len || end.is_multiple_of(FILL_SYNC_BYTES) {
                 file.sync_now()?;
             }
