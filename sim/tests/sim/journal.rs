@@ -24,6 +24,11 @@ fn topic_id_of_a_reset_log_survives_a_failed_sync() {
     storage::run(6755).unwrap();
 }
 
+#[test]
+fn replay_does_not_declare_a_partly_deleted_log_complete() {
+    storage::run(3645).unwrap();
+}
+
 #[cfg(sim)]
 #[test]
 fn detects_each_missing_guard() {

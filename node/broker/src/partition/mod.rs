@@ -662,8 +662,10 @@ impl DeadlineHandler for Partition {
 impl JournaledLog for Partition {
     fn on_synced(&self, ticket: &FlushTicket, result: io::Result<()>) {
         // Compaction or a truncation can hold the lock during several syncs, and all other partitions wait for
-        // the journal's thread. A failure is never deferred, so that no later success can overtake it.
+        // the journal's thread. A failure is never deferred, so that no later success can overtake it. Nor is
+        // a checkpoint's result, because the checkpoint stores the recovery point next.
         if result.is_ok()
+            && ticket.is_for_journal()
             && self.cell.is_busy()
             && let Some(me) = self.me.upgrade()
         {

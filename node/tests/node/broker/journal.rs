@@ -107,3 +107,16 @@ async fn damage_after_a_kill_costs_no_record() {
     node.damage_block(2);
     assert_eq!(node.recovered_record_count().await, 1 + JOURNALED_RECORDS);
 }
+
+#[tokio::test]
+async fn damage_before_replayed_records_does_not_truncate_them() {
+    let node = KilledNode::new().await;
+    let complete_bytes = fs::metadata(node.path(SEGMENT)).unwrap().len();
+    node.lose_power();
+    let mut segment = fs::read(node.path(SEGMENT)).unwrap();
+    *segment.last_mut().unwrap() ^= 1;
+    fs::write(node.path(SEGMENT), segment).unwrap();
+    let broker = node.serve().start();
+    broker.says("serving the intact records of a corrupt log");
+    assert_eq!(fs::metadata(node.path(SEGMENT)).unwrap().len(), complete_bytes);
+}

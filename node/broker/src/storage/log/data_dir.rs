@@ -230,7 +230,7 @@ impl DataDir {
         spare_space.restore();
         let available_bytes_min = config.available_bytes_min;
         let data_dir = Self {
-            journal: Journal::new(context.clone(), &path),
+            journal: Journal::new(context.clone(), &path, recovery_points.clone()),
             context,
             spare_space,
             path,

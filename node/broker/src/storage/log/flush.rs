@@ -85,6 +85,11 @@ enum FlushMedium {
 }
 
 impl FlushTicket {
+    /// Whether the ticket belongs to a sync of the journal, which advances no recovery point.
+    pub(crate) fn is_for_journal(&self) -> bool {
+        self.medium == FlushMedium::Journal
+    }
+
     /// Converts the ticket of a journal entry into the ticket for a later sync of the entry's segment.
     pub(super) const fn for_segments(self) -> Self {
         Self { medium: FlushMedium::Segments, ..self }

@@ -381,17 +381,18 @@ impl Log {
             Some(batch) => offset.min(batch.header.base_offset),
             None => offset,
         };
-        // Recovery relies on the recovery point being at a batch boundary or at the start of a segment.
-        self.recovery_points.lower(self.tp, end.min(self.segments[segment_index].base), end)?;
-        self.recovery_points.log_ends.lower(self.tp, end);
-        self.flush.on_truncated(end, self.segments[segment_index].base);
         let Segment { base, size, .. } = self.segments[segment_index];
         let position = located.map_or(size, |batch| batch.position);
+        // Revoke first, because a replay would raise the lowered recovery point again.
         if end < base {
             self.journal.revoke_all(self.tp)?;
         } else {
             self.journal.revoke(self.tp, LogPosition { segment: base, position }..LogPosition::MAX)?;
         }
+        // Recovery relies on the recovery point being at a batch boundary or at the start of a segment.
+        self.recovery_points.lower(self.tp, end.min(base), end)?;
+        self.recovery_points.log_ends.lower(self.tp, end);
+        self.flush.on_truncated(end, base);
         self.recent_batches.clear();
         self.remove_segments(segment_index + 1)?;
         self.segments.truncate(segment_index + 1);
@@ -428,11 +429,11 @@ impl Log {
     }
 
     fn reset_files(&mut self, offset: Offset, now: Timestamp) -> Result<(), LogError> {
+        self.journal.revoke_all(self.tp)?;
         let start = self.log_start.min(offset);
         // The log start may lie inside a segment or a gap, where recovery cannot accept a recovery point.
         self.recovery_points.lower(self.tp, start.min(self.segments[0].base), start)?;
         self.recovery_points.log_ends.remove(self.tp);
-        self.journal.revoke_all(self.tp)?;
         self.recent_batches.clear();
         self.remove_segments(0)?;
         // The removal of the old files must be durable before the recovery point records the new log start.

@@ -47,6 +47,8 @@ impl DataDir {
             Err(error) => {
                 tracing::debug!(dir = %log.dir().display(), %error, "cannot rename the directory of a deleted log; deleting its files in place");
                 log.prepare_delete_in_place();
+                // A power loss can restore some of the files, which a replay must not declare complete.
+                self.journal().revoke_all(tp)?;
                 self.delete_in_place(log.dir())?;
             }
         }

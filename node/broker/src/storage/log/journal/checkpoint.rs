@@ -177,7 +177,17 @@ impl Journal {
         Ok(remaining.unwrap_or(0))
     }
 
+    /// Stores the recovery points before the journal forgets the entries that they cover. Recovery would
+    /// otherwise take damage to those records for a torn tail, and truncate the log there. A failure is no error,
+    /// because the journal must work on a full disk.
+    pub(super) fn store_recovery_points(&self) {
+        if let Err(error) = self.recovery_points.write() {
+            tracing::warn!(%error, "failed to store the recovery points of journaled logs");
+        }
+    }
+
     fn complete_checkpoint(&self, mark: JournalMark) -> Result<(), LogError> {
+        self.store_recovery_points();
         let mut stored_state = self.stored_state.lock();
         if let Some(state) = self.with_active(|active| active.ring.state_after_checkpoint(mark)) {
             self.store_state(&mut stored_state, state)?;

@@ -14,7 +14,7 @@ mod replay;
 
 pub use checkpoint::{JournalCheckpointer, JournalConfig};
 
-use super::{FlushTicket, LogContext, LogError, SegmentFile};
+use super::{FlushTicket, LogContext, LogError, RecoveryPoints, SegmentFile};
 use crate::runtime::background::{BackgroundWorker, WorkerNotifier};
 use crate::storage::disk::DiskFile;
 use files::JournalFiles;
@@ -100,6 +100,7 @@ enum JournalPhase {
 #[derive(Debug)]
 pub struct Journal {
     files: JournalFiles,
+    recovery_points: Arc<RecoveryPoints>,
     /// Producers acquire this lock under a partition's lock, so no thread performs I/O while it holds it.
     phase: Mutex<JournalPhase>,
     /// The state that is known to be in the state file. A writer of that file acquires this lock before `phase`,
@@ -110,9 +111,10 @@ pub struct Journal {
 }
 
 impl Journal {
-    pub(super) fn new(context: LogContext, dir: &Path) -> Arc<Self> {
+    pub(super) fn new(context: LogContext, dir: &Path, recovery_points: Arc<RecoveryPoints>) -> Arc<Self> {
         Arc::new(Self {
             files: JournalFiles { context, dir: dir.to_owned() },
+            recovery_points,
             phase: Mutex::new(JournalPhase::Unused),
             stored_state: Mutex::default(),
             writer_notifier: WorkerNotifier::new(),

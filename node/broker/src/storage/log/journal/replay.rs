@@ -3,16 +3,17 @@
 //! The replay runs before any log is opened, and ends by removing the journal. Log recovery then finds the files
 //! as if each acknowledgement had synced them. An interrupted replay is simply repeated.
 
-use super::files::{RING_FILE, STATE_FILE};
+use super::files::{JournalFiles, RING_FILE, STATE_FILE};
 use crate::storage::disk::OpenMode;
 use crate::storage::log::error::is_data_loss;
 use crate::storage::log::identity::{self, METADATA_FILE};
 use crate::storage::log::rebuilding::{is_near_match, read_identity, sync_segment_files};
 use crate::storage::log::removal::free_leftover_space;
 use crate::storage::log::segment::{LOG_EXTENSION, file_name};
-use crate::storage::log::{DataDir, LogError};
+use crate::storage::log::{DataDir, LogError, RecoveryPoint};
+use highwater_core::batch::complete_batches;
 use highwater_core::guard;
-use highwater_core::journal::{JournalScan, JournalState, SegmentName, SegmentWrite};
+use highwater_core::journal::{JournalScan, JournalState, LogPosition, SegmentName, SegmentWrite};
 use std::io;
 use std::path::Path;
 
@@ -29,6 +30,35 @@ enum ReplayError {
          one replica instead, move its directory out of the data directory"
     )]
     Interrupted(#[from] LogError),
+}
+
+impl JournalFiles {
+    /// Reads the journal, or returns `None` if there is none.
+    fn scan(&self) -> Result<Option<JournalScan>, ReplayError> {
+        let unreadable = |name: &str, error: io::Error| {
+            if is_data_loss(&error) {
+                return ReplayError::Damaged(format!("the file {name} cannot be read: {error}"));
+            }
+            LogError::io("read", &self.dir.join(name))(error).into()
+        };
+        let state = match self.read(STATE_FILE) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+            read => read.map_err(|error| unreadable(STATE_FILE, error))?,
+        };
+        let state = JournalState::decode(&state)
+            .ok_or_else(|| ReplayError::Damaged(format!("the file {STATE_FILE} is damaged")))?;
+        let ring = self.read(RING_FILE).map_err(|error| unreadable(RING_FILE, error))?;
+        Ok(Some(JournalScan::new(&state, &ring)))
+    }
+}
+
+fn check_intact(scan: &JournalScan) -> Result<(), ReplayError> {
+    match scan.damaged_position {
+        Some(position) => {
+            Err(ReplayError::Damaged(format!("the file {RING_FILE} is damaged at byte {position}")))
+        }
+        None => Ok(()),
+    }
 }
 
 impl DataDir {
@@ -67,37 +97,55 @@ impl DataDir {
 
     fn replay_journal(&self) -> Result<(), ReplayError> {
         let files = &self.journal().files;
-        let unreadable = |name: &str, error: io::Error| {
-            if is_data_loss(&error) {
-                return ReplayError::Damaged(format!("the file {name} cannot be read: {error}"));
+        let Some(scan) = files.scan()? else {
+            if files.exists(RING_FILE) && !self.last_run().is_page_cache_intact {
+                tracing::warn!(
+                    "discarding a journal without the file {STATE_FILE}. If that file was removed after a power \
+                     loss, this node may lack the newest durable records"
+                );
             }
-            LogError::io("read", &self.path().join(name))(error).into()
+            return Ok(());
         };
-        let state = match files.read(STATE_FILE) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
-            read => read.map_err(|error| unreadable(STATE_FILE, error))?,
-        };
-        let state = JournalState::decode(&state)
-            .ok_or_else(|| ReplayError::Damaged(format!("the file {STATE_FILE} is damaged")))?;
-        let scan =
-            JournalScan::new(&state, &files.read(RING_FILE).map_err(|error| unreadable(RING_FILE, error))?);
-
+        let integrity = check_intact(&scan);
         let segments = Vec::from_iter(scan.writes);
         let replayed =
             self.context().workers.map(&segments, |(name, writes)| self.replay_segment(name, writes));
-        let bytes = replayed.into_iter().sum::<Result<u64, _>>()?;
-        tracing::info!(segments = segments.len(), bytes, "replayed the journal");
-        match scan.damaged_position {
-            Some(position) => {
-                Err(ReplayError::Damaged(format!("the file {RING_FILE} is damaged at byte {position}")))
+        let replayed = replayed.into_iter().collect::<Result<Vec<_>, _>>()?;
+        let mut bytes = 0;
+        for ((name, writes), count) in segments.iter().zip(replayed) {
+            bytes += writes[..count].iter().map(|write| write.bytes.len()).sum::<usize>();
+            // A damaged journal can leave holes, at which recovery must truncate once the operator allows it.
+            if let (Ok(()), Some(last)) = (&integrity, writes[..count].last()) {
+                self.raise_recovery_point(name, last);
             }
-            None => Ok(()),
+        }
+        if bytes > 0 {
+            self.journal().store_recovery_points();
+        }
+        tracing::info!(segments = segments.len(), bytes, "replayed the journal");
+        integrity
+    }
+
+    /// Records that a log is synced up to the end of `write`. A log stages an entry only after durable bytes.
+    fn raise_recovery_point(&self, name: &SegmentName, write: &SegmentWrite) {
+        let Some((last, _)) = complete_batches(write.bytes.clone().into()).last() else { return };
+        let point = self.recovery_points().point(name.partition).unwrap_or_default();
+        if last.next_offset() > point.flushed {
+            let position =
+                LogPosition { segment: name.base, position: write.position + write.bytes.len() as u64 };
+            self.recovery_points()
+                .set(name.partition, RecoveryPoint { flushed: last.next_offset(), position, ..point });
         }
     }
 
-    /// Applies `writes` to a segment if it still exists, and returns the number of bytes written.
-    fn replay_segment(&self, name: &SegmentName, writes: &[SegmentWrite]) -> Result<u64, LogError> {
+    /// Applies `writes` to a segment if it still exists, and returns how many of them it has applied.
+    fn replay_segment(&self, name: &SegmentName, writes: &[SegmentWrite]) -> Result<usize, LogError> {
         if !guard!(JournalEntryOfThisTopic, self.has_log_of(name)?) {
+            tracing::warn!(
+                log = name.directory,
+                "discarding the journaled records of a log that is gone. They are lost on this node, which is \
+                 expected only if the topic was deleted or the replica was reassigned"
+            );
             return Ok(0);
         }
         let path = self.path().join(&name.directory).join(file_name(name.base, LOG_EXTENSION));
@@ -117,7 +165,7 @@ impl DataDir {
             })
     }
 
-    fn write_and_sync(&self, path: &Path, writes: &[SegmentWrite]) -> io::Result<u64> {
+    fn write_and_sync(&self, path: &Path, writes: &[SegmentWrite]) -> io::Result<usize> {
         let file = match self.disk().open(path, OpenMode::Write) {
             // A segment's name is durable before its first entry, so the segment was deleted.
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
@@ -134,7 +182,7 @@ impl DataDir {
                 break;
             }
             file.write_now(*position, bytes)?;
-            written += bytes.len() as u64;
+            written += 1;
         }
         file.sync_now()?;
         Ok(written)
