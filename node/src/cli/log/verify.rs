@@ -8,8 +8,8 @@ use super::walk::{Next, Walk};
 use clap::Args;
 use highwater_broker::storage::disk::RealDisk;
 use highwater_broker::storage::log::{
-    IndexFile, IndexFileMatch, LOG_EXTENSION, METADATA_FILE, RecoveryPoint, RecoveryPoints, SegmentLoss,
-    decode_partition_metadata, parse_file_name, parse_swap_name,
+    IndexFile, IndexFileMatch, LOG_EXTENSION, LogContext, METADATA_FILE, RecoveryPoint, RecoveryPoints,
+    ReplayError, SegmentLoss, decode_partition_metadata, parse_file_name, parse_swap_name, verify_journal,
 };
 use highwater_cli_common::Output;
 use highwater_cli_common::output::{align_right, bytes, count, progress, table, text};
@@ -20,6 +20,7 @@ use highwater_report::CliError;
 use indicatif::ProgressBar;
 use serde::Serialize;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// Flags of `highwater log verify`.
 #[derive(Debug, Args)]
@@ -45,6 +46,9 @@ struct Verdict {
     /// `whole`, `torn` (the next start cuts unflushed tails off) or `corrupt`.
     verdict: &'static str,
     logs: Vec<LogVerdict>,
+    /// The bytes of records that the next start writes from the journal to the data directory's logs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    journal_bytes: Option<u64>,
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -154,6 +158,10 @@ impl Verify<'_> {
                 verdict.logs.push(LogVerdict::of_dir(dir, cause));
             }
         }
+        // A running broker changes its journal during the read.
+        if let (Some(dir), false) = (data_dir, self.is_live) {
+            verdict.add_journal(dir)?;
+        }
         Ok(verdict.judged())
     }
 
@@ -165,7 +173,7 @@ impl Verify<'_> {
             LogVerdict { log: name, segments: 1, log_start_offset: segment.base.0, ..Default::default() };
         self.segment(segment, None, &mut progress, &mut judged)?;
         judged.log_end_offset = progress.next.unwrap_or(segment.base).0;
-        Ok(Verdict { verdict: "", logs: vec![judged] }.judged())
+        Ok(Verdict { logs: vec![judged], ..Verdict::default() }.judged())
     }
 
     fn log(&self, log: &LogDir) -> Result<(LogVerdict, Option<TopicId>), CliError> {
@@ -174,7 +182,9 @@ impl Verify<'_> {
         let topic_id = std::fs::read(&metadata).ok().and_then(|text| decode_partition_metadata(&text));
         if topic_id.is_none() {
             let cause = "the file that tells the topic's id is missing or damaged".to_owned();
-            judged.find(true, &metadata, 0, -1, cause);
+            // The broker syncs that file with a log's first records, and otherwise writes it again after a crash.
+            let is_corruption = log.segments.iter().any(|segment| segment.len > 0);
+            judged.find(is_corruption, &metadata, 0, -1, cause);
         }
         let partition = log.partition;
         let id = topic_id.map(|topic_id| TopicPartition { topic_id, partition });
@@ -379,6 +389,19 @@ impl LogVerdict {
 }
 
 impl Verdict {
+    fn add_journal(&mut self, data_dir: &Path) -> Result<(), CliError> {
+        match verify_journal(LogContext::new(Arc::new(RealDisk), 1), data_dir) {
+            Ok(bytes) => self.journal_bytes = (bytes > 0).then_some(bytes),
+            Err(ReplayError::Damaged(cause)) => {
+                let cause =
+                    format!("{cause}. After a power loss, the node refuses to start and names the next step");
+                self.logs.push(LogVerdict::of_dir(data_dir, cause));
+            }
+            Err(ReplayError::Interrupted(error)) => return Err(CliError::new(error.to_string())),
+        }
+        Ok(())
+    }
+
     fn judged(mut self) -> Self {
         let mut findings =
             self.logs.iter().flat_map(|log| &log.findings).map(|finding| finding.is_corruption);
@@ -424,6 +447,12 @@ fn human(path: &Path, verdict: &Verdict) -> String {
         let offset =
             if finding.offset >= 0 { format!(" (offset {})", finding.offset) } else { String::new() };
         out.push_str(&format!("{} at byte {}{offset}: {}\n", finding.path, finding.position, finding.cause));
+    }
+    if let Some(size) = verdict.journal_bytes.map(bytes) {
+        out.push_str(&format!(
+            "The data directory's journal has {size} of records that the logs may lack until the next start. Until \
+             then, copy only the entire data directory.\n"
+        ));
     }
     let logs = count(verdict.logs.len() as u64, "log", "logs");
     let size = bytes(verdict.logs.iter().map(|log| log.bytes).sum());

@@ -120,3 +120,22 @@ async fn damage_before_replayed_records_does_not_truncate_them() {
     broker.says("serving the intact records of a corrupt log");
     assert_eq!(fs::metadata(node.path(SEGMENT)).unwrap().len(), complete_bytes);
 }
+
+#[tokio::test]
+async fn verify_reports_the_journal_and_its_damage() {
+    let node = KilledNode::new().await;
+    node.lose_power();
+    // A power loss also empties the topic id of a log without synced records.
+    for file in ["plain-0/partition.metadata", "plain-0/00000000000000000000.log"] {
+        fs::write(node.path(file), "").unwrap();
+    }
+    let assert_verdict = |code, expected: &str| {
+        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_highwater"));
+        let output = command.args(["log", "verify"]).arg(node.root.path()).output().unwrap();
+        let text = String::from_utf8_lossy(&output.stdout);
+        assert!(output.status.code() == Some(code) && text.contains(expected), "{text}");
+    };
+    assert_verdict(0, "of records that the logs may lack");
+    node.damage_block(JOURNALED_RECORDS - 1);
+    assert_verdict(1, "the file journal is damaged");
+}

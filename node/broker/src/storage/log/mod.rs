@@ -86,7 +86,7 @@ pub use error::{Corruption, LogError};
 pub use file::{FileRegion, OpenFiles, SegmentFile};
 pub use flush::{FlushJob, FlushScope, FlushTicket, LogStartTicket, SyncTarget};
 pub use gaps::SegmentLoss;
-pub use journal::{Journal, JournalCheckpointer, JournalConfig, JournaledLog};
+pub use journal::{Journal, JournalCheckpointer, JournalConfig, JournaledLog, ReplayError, verify_journal};
 pub(crate) use markers::CleanerTransactionState;
 // This export is for the command line, which is not part of a simulated node.
 pub use index::{IndexFile, IndexFileMatch};

@@ -10,7 +10,7 @@ use crate::storage::log::identity::{self, METADATA_FILE};
 use crate::storage::log::rebuilding::{is_near_match, read_identity, sync_segment_files};
 use crate::storage::log::removal::free_leftover_space;
 use crate::storage::log::segment::{LOG_EXTENSION, file_name};
-use crate::storage::log::{DataDir, LogError, RecoveryPoint};
+use crate::storage::log::{DataDir, LogContext, LogError, RecoveryPoint};
 use highwater_core::batch::complete_batches;
 use highwater_core::guard;
 use highwater_core::journal::{JournalScan, JournalState, LogPosition, SegmentName, SegmentWrite};
@@ -19,7 +19,7 @@ use std::path::Path;
 
 /// The reason why a journal was not replayed completely.
 #[derive(Debug, thiserror::Error)]
-enum ReplayError {
+pub enum ReplayError {
     #[error(
         "{0}, so this node may lack acknowledged records. Check the disk. To start without those records, remove \
          the file {STATE_FILE}; partitions with other replicas fetch them again"
@@ -59,6 +59,15 @@ fn check_intact(scan: &JournalScan) -> Result<(), ReplayError> {
         }
         None => Ok(()),
     }
+}
+
+/// Verifies the journal in the data directory `dir` without changing any file. Returns the bytes of records that
+/// the next start will replay.
+pub fn verify_journal(context: LogContext, dir: &Path) -> Result<u64, ReplayError> {
+    let files = JournalFiles { context, dir: dir.to_owned() };
+    let Some(scan) = files.scan()? else { return Ok(0) };
+    check_intact(&scan)?;
+    Ok(scan.writes.values().flatten().map(|write| write.bytes.len() as u64).sum())
 }
 
 impl DataDir {
