@@ -318,8 +318,9 @@ impl MetadataImage {
     /// reflect the values on which all brokers must agree, and any mirror that writes to the topic.
     pub fn topic_config(&self, broker: BrokerId, static_config: &ConfigMap, topic: TopicId) -> TopicConfig {
         let settings = self.config(&ConfigResource::Topic(topic));
-        let config =
+        let mut config =
             TopicConfig::resolve(&self.layers(broker, &self.with_agreed_values(static_config)), settings);
+        config.acks_durable = config.acks_durable || self.inherits_durability(topic);
         match self.mirrors.role_of(topic) {
             Some(role) => config.with_mirror_role(role),
             None => config,

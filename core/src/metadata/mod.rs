@@ -16,6 +16,7 @@ mod cow_map;
 mod describe;
 mod difference;
 mod disks;
+mod durability;
 mod evidence;
 mod failures;
 mod features;

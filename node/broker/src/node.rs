@@ -488,6 +488,7 @@ impl ControllerHost for Node {
         self.shell.bucket.update_lease_from_metadata(image, &self.controller);
         let mut changes = MetadataChanges::from_records(&committed.records, self.id());
         changes.has_settings_change |= image.has_agreed_settings_changed(&previous);
+        changes.add_inherited_durability(&previous, image);
         self.security.apply_records(&committed.records, &changes);
         if image.is_recovered_since(&previous)
             && let Err(error) = self.replicas.reconcile_after_quorum_recovery(image)

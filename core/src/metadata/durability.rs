@@ -1,0 +1,99 @@
+//! Makes the coordinators' topics durable while any user topic is.
+//!
+//! A power loss can otherwise erase a coordinator's decision to commit after only some partitions have synced
+//! their markers. The other partitions of that transaction would then hang, and could only be aborted.
+
+use super::following::MetadataChanges;
+use super::image::MetadataImage;
+use super::records::ConfigResource;
+use crate::config::parse_boolean;
+use crate::coordinator::internal_topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
+use crate::ids::TopicId;
+
+const DURABLE_ACKS: &str = "highwater.acks.durable";
+
+const COORDINATOR_TOPICS: [&str; 3] = [OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC];
+
+impl MetadataImage {
+    /// Whether `topic` is durable because it stores the offsets or transactions of a durable topic. A setting on
+    /// `topic` itself takes precedence.
+    pub(super) fn inherits_durability(&self, topic: TopicId) -> bool {
+        self.topic_by_id(topic).is_some_and(|topic| COORDINATOR_TOPICS.contains(&&*topic.name))
+            && !self.config(&ConfigResource::Topic(topic)).contains_key(DURABLE_ACKS)
+            && self.has_durable_user_topic()
+    }
+
+    fn has_durable_user_topic(&self) -> bool {
+        self.configs.iter().any(|(resource, settings)| {
+            let ConfigResource::Topic(id) = resource else { return false };
+            settings.get(DURABLE_ACKS).and_then(|value| parse_boolean(value)) == Some(true)
+                && self.topic_by_id(*id).is_some_and(|topic| !topic.is_internal())
+        })
+    }
+}
+
+impl MetadataChanges {
+    /// Adds the coordinators' topics to the reconfigured topics if the step from `previous` to `image` has
+    /// added the first durable user topic or removed the last one.
+    pub fn add_inherited_durability(&mut self, previous: &MetadataImage, image: &MetadataImage) {
+        let has_topic_change = !self.reconfigured_topics.is_empty() || !self.deleted_topics.is_empty();
+        if has_topic_change && previous.has_durable_user_topic() != image.has_durable_user_topic() {
+            let topics = COORDINATOR_TOPICS.iter().filter_map(|name| image.topic(name));
+            self.reconfigured_topics.extend(topics.map(|topic| topic.id));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::ConfigMap;
+    use crate::coordinator::internal_topics::{SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID};
+    use crate::ids::BrokerId;
+    use crate::metadata::Record;
+
+    const OFFSETS: TopicId = TopicId([1; 16]);
+    const TRANSACTIONS: TopicId = TopicId([2; 16]);
+    const PAYMENTS: TopicId = TopicId([3; 16]);
+    const RIDES: TopicId = TopicId([4; 16]);
+
+    fn set_durable(id: TopicId, value: &str) -> Record {
+        Record::Config {
+            resource: ConfigResource::Topic(id),
+            name: DURABLE_ACKS.to_owned(),
+            value: Some(value.to_owned()),
+        }
+    }
+
+    /// Applies `record`, and asserts which topics are then durable, and that the replicas learn of each change.
+    #[track_caller]
+    fn assert_durable_after(image: &mut MetadataImage, record: Record, expected: &[TopicId]) {
+        let previous = image.clone();
+        image.replay(&record);
+        let mut changes = MetadataChanges::from_records(&[record], BrokerId(1));
+        changes.add_inherited_durability(&previous, image);
+        for id in [OFFSETS, TRANSACTIONS, RIDES] {
+            let is_durable =
+                |image: &MetadataImage| image.topic_config(BrokerId(1), &ConfigMap::new(), id).acks_durable;
+            assert_eq!(is_durable(image), expected.contains(&id));
+            assert!(is_durable(image) == is_durable(&previous) || changes.reconfigured_topics.contains(&id));
+        }
+    }
+
+    #[test]
+    fn coordinators_are_durable_while_a_user_topic_is() {
+        let topics = [
+            (OFFSETS, OFFSETS_TOPIC),
+            (TRANSACTIONS, TRANSACTIONS_TOPIC),
+            (SCHEMAS_TOPIC_ID, SCHEMAS_TOPIC),
+            (PAYMENTS, "payments"),
+            (RIDES, "rides"),
+        ];
+        let records = topics.map(|(id, name)| Record::Topic { id, name: name.to_owned() });
+        let image = &mut MetadataImage::default().replayed(&records);
+        assert_durable_after(image, set_durable(SCHEMAS_TOPIC_ID, "true"), &[]);
+        assert_durable_after(image, set_durable(PAYMENTS, "TRUE"), &[OFFSETS, TRANSACTIONS]);
+        assert_durable_after(image, set_durable(OFFSETS, "false"), &[TRANSACTIONS]);
+        assert_durable_after(image, Record::RemoveTopic { id: PAYMENTS }, &[]);
+    }
+}
