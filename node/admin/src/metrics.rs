@@ -518,6 +518,9 @@ impl Page<'_> {
         let is_full = !node.data_dir().spare_space().has_free_space();
         let help = "Whether the disk is full, so that this node refuses the records of producers";
         self.gauge("highwater_disk_full", help, i64::from(is_full))?;
+        let help = "Share of the journal that waits for a checkpoint. At 100, durable writes bypass the journal and are slower";
+        let used_percent = node.data_dir().journal().used_percent();
+        self.gauge("highwater_journal_used_percent", help, used_percent.cast_signed())?;
         let is_stalled = node.counters().is_disk_stalled.load(Relaxed);
         let help = "Whether the disk stalls: a write or a sync has not returned for highwater.disk.stall.ms";
         self.gauge("highwater_disk_stalled", help, i64::from(is_stalled))

@@ -20,7 +20,7 @@ const SUBJECTS: Subjects = &[
     ),
     (
         "Partitions and disk",
-        "highwater_partitions highwater_log_bytes highwater_log_damages highwater_lost highwater_scrub highwater_disk",
+        "highwater_partitions highwater_log_bytes highwater_log_damages highwater_lost highwater_scrub highwater_disk highwater_journal",
     ),
     ("Object store", "highwater_store"),
     ("Mirrors", "highwater_mirror"),

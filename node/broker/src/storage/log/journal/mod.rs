@@ -133,6 +133,16 @@ impl Journal {
         &self.checkpoint_notifier
     }
 
+    /// Returns how much of the journal waits for a checkpoint. A journal that is needed but could not be created
+    /// yet counts as full, because the logs bypass it in the same way.
+    pub fn used_percent(&self) -> u64 {
+        match &*self.phase.lock() {
+            JournalPhase::Unused => 0,
+            JournalPhase::Requested => 100,
+            JournalPhase::Active(active) => active.ring.used_percent(),
+        }
+    }
+
     fn with_active<R>(&self, work: impl FnOnce(&mut ActiveJournal) -> R) -> Option<R> {
         match &mut *self.phase.lock() {
             JournalPhase::Active(active) => Some(work(active)),
