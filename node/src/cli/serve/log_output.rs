@@ -45,8 +45,9 @@ pub(super) fn start_log(format: LogFormat) -> io::Result<LogOutput> {
 /// What chooses the lines, and what is chosen where it is silent.
 const VARIABLE: &str = "HIGHWATER_LOG";
 const USUAL: &str = "info";
-/// That crate logs every retry, and the node reports a failing store once. The variable can name the crate to hear it.
-const QUIET: &str = "object_store=off";
+/// `object_store` logs every retry, although the node reports a failing store once. After a power loss, sled warns
+/// of a "corrupt configuration file", which it recreates. `HIGHWATER_LOG` can name either target to enable it.
+const QUIET: &str = "object_store=off,sled::config=error";
 
 /// A level such as `warn` leaves the audit log on. Only `off` and `audit=off` end it.
 fn directives(wanted: &str) -> String {
