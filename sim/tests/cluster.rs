@@ -7,6 +7,7 @@
 //! - `HIGHWATER_CLUSTER_SEEDS=a..b` runs a range of seeds up to the first failure, which it then shrinks.
 //! - `HIGHWATER_OFF=Guard` disables a guard.
 //! - `HIGHWATER_CLUSTER_NODES=n` sets the number of nodes of all runs.
+//! - `HIGHWATER_CLUSTER_DURABLE=1` enables durable acknowledgements in all runs, and `0` disables them.
 //! - `HIGHWATER_CLUSTER_PROFILE=power-loss` draws the faults from that profile.
 //! - `HIGHWATER_CLUSTER_ENDING=lost-quorum` ends every run in that way.
 //! - `HIGHWATER_CLUSTER_MS=n` sets how long faults are injected.
@@ -54,6 +55,7 @@ fn base_plan() -> ClusterPlan {
     };
     ClusterPlan {
         nodes: env_number("HIGHWATER_CLUSTER_NODES").map(|nodes| nodes as usize).or(plan.nodes),
+        durable: env_number("HIGHWATER_CLUSTER_DURABLE").map(|flag| flag != 0).or(plan.durable),
         fault_duration_ms: env_number("HIGHWATER_CLUSTER_MS").or(plan.fault_duration_ms),
         profile: env_scenario("HIGHWATER_CLUSTER_PROFILE", "profile")
             .map_or(plan.profile, |named| named.profile),
