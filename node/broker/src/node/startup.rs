@@ -130,7 +130,8 @@ impl Node {
         let image = starting_controller.image().clone();
         let view =
             Arc::new(NodeView::new(config.node_id, config.fixed.clone(), clock.clone(), image.clone()));
-        let replication = Replication::new(Arc::downgrade(&view), clock.clone(), peers.clone());
+        let writeback = data_dir.context().writeback.clone();
+        let replication = Replication::new(Arc::downgrade(&view), clock.clone(), peers.clone(), writeback);
         let rolled = RolledPartitions::new();
         let shell = Arc::new(PartitionShell {
             replication: replication.clone(),

@@ -2,6 +2,7 @@
 //! replies to the partitions.
 
 use super::Replication;
+use super::catch_up::CatchUpPause;
 use super::throttle;
 use crate::runtime::cell::CellLock;
 use crate::view::NodeView;
@@ -200,16 +201,18 @@ impl FetcherCell {
         while let Some(tasks) = permit.next() {
             let mut outcomes = Vec::new();
             let mut has_delivered = false;
+            let mut pause = CatchUpPause::default();
             for task in tasks {
                 match task {
                     FetcherTask::Send(fetch) => self.send(replication, &fetch),
                     FetcherTask::Deliver(reply, bytes) => {
                         has_delivered = true;
-                        outcomes.extend(self.deliver(replication, &reply, bytes));
+                        outcomes.extend(self.deliver(replication, &reply, bytes, &mut pause));
                     }
                 }
             }
             if has_delivered {
+                outcomes.extend(pause.into_changes(replication.clock.mono()));
                 self.pause_throttled_partitions(replication, &mut outcomes);
                 self.step(replication, FetcherInput::Changed(outcomes), &[]);
             }
@@ -292,6 +295,7 @@ impl FetcherCell {
         replication: &Replication,
         reply: &PartitionFetchReply,
         bytes: Option<Option<Bytes>>,
+        pause: &mut CatchUpPause,
     ) -> Option<FetchPartitionChange> {
         let partition = reply.partition;
         let Some(replica) = replication.view().and_then(|view| view.partition_table().get(partition)) else {
@@ -314,6 +318,7 @@ impl FetcherCell {
         let bytes: usize = batches.iter().map(batch::StampedBatch::size_bytes).sum();
         replication.counters.bytes_in.fetch_add(bytes as u64, Relaxed);
         self.count_throttled(replication, reply, bytes);
+        pause.charge(partition, replication.writeback.throttle_time(bytes as u64), is_in_isr);
         let Ok(outcome) = replica.replicate(cell::to_replicated(self.leader, reply, batches)) else {
             return Some(FetchPartitionChange::Unfollow { partition });
         };

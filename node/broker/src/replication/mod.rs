@@ -14,6 +14,7 @@
 //! [`ReplicaWatcher`].
 
 mod buffers;
+mod catch_up;
 mod cold;
 mod follower;
 mod isr;
@@ -30,6 +31,7 @@ use crate::partition::{FollowChange, IsrProposal, Partition, ReplicaWatcher};
 use crate::peers::{FrameHandler, LinkWatcher, Peers};
 use crate::runtime::clock::Clock;
 use crate::runtime::jobs::JobQueue;
+use crate::storage::disk::WritebackWorker;
 use crate::view::NodeView;
 use follower::FetcherCell;
 use highwater_core::config::BrokerConfig;
@@ -67,6 +69,7 @@ pub struct Replication {
     weak_self: Weak<Replication>,
     clock: Clock,
     peers: Arc<Peers>,
+    writeback: Arc<WritebackWorker>,
     runtime: Handle,
     view: Weak<NodeView>,
     fetchers: Mutex<SortedMap<BrokerId, Arc<FetcherCell>>>,
@@ -90,7 +93,12 @@ impl fmt::Debug for Replication {
 impl Replication {
     /// Creates the replication service, without fetchers or sessions, and subscribes it to replica fetches and
     /// their replies. Must be called inside the tokio runtime on which its tasks are to run.
-    pub fn new(view: Weak<NodeView>, clock: Clock, peers: Arc<Peers>) -> Arc<Self> {
+    pub fn new(
+        view: Weak<NodeView>,
+        clock: Clock,
+        peers: Arc<Peers>,
+        writeback: Arc<WritebackWorker>,
+    ) -> Arc<Self> {
         let replication = Arc::new_cyclic(|weak_self: &Weak<Self>| {
             let handler: Weak<dyn FrameHandler> = weak_self.clone();
             peers.register_handler(FrameKind::ReplicaFetch, handler.clone());
@@ -100,6 +108,7 @@ impl Replication {
                 weak_self: weak_self.clone(),
                 clock,
                 peers,
+                writeback,
                 runtime: Handle::current(),
                 view,
                 fetchers: Mutex::default(),
