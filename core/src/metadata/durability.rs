@@ -1,24 +1,25 @@
-//! Makes the coordinators' topics durable while any user topic is.
+//! Makes the transaction coordinator's topic durable while any user topic is.
 //!
 //! A power loss can otherwise erase a coordinator's decision to commit after only some partitions have synced
 //! their markers. The other partitions of that transaction would then hang, and could only be aborted.
+//!
+//! The topics of offsets and queues must not inherit durability. They serve all topics, and an offset that
+//! survives its records makes the consumer skip the records that later reuse their offsets.
 
 use super::following::MetadataChanges;
 use super::image::MetadataImage;
 use super::records::ConfigResource;
 use crate::config::parse_boolean;
-use crate::coordinator::internal_topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
+use crate::coordinator::internal_topics::TRANSACTIONS_TOPIC;
 use crate::ids::TopicId;
 
 const DURABLE_ACKS: &str = "highwater.acks.durable";
 
-const COORDINATOR_TOPICS: [&str; 3] = [OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC];
-
 impl MetadataImage {
-    /// Whether `topic` is durable because it stores the offsets or transactions of a durable topic. A setting on
+    /// Whether `topic` is durable because it stores the transactions of a durable topic. A setting on
     /// `topic` itself takes precedence.
-    pub(super) fn inherits_durability(&self, topic: TopicId) -> bool {
-        self.topic_by_id(topic).is_some_and(|topic| COORDINATOR_TOPICS.contains(&&*topic.name))
+    pub(super) fn has_inherited_durability(&self, topic: TopicId) -> bool {
+        self.topic_by_id(topic).is_some_and(|topic| &*topic.name == TRANSACTIONS_TOPIC)
             && !self.config(&ConfigResource::Topic(topic)).contains_key(DURABLE_ACKS)
             && self.has_durable_user_topic()
     }
@@ -33,13 +34,12 @@ impl MetadataImage {
 }
 
 impl MetadataChanges {
-    /// Adds the coordinators' topics to the reconfigured topics if the step from `previous` to `image` has
+    /// Adds the transactions' topic to the reconfigured topics if the step from `previous` to `image` has
     /// added the first durable user topic or removed the last one.
     pub fn add_inherited_durability(&mut self, previous: &MetadataImage, image: &MetadataImage) {
         let has_topic_change = !self.reconfigured_topics.is_empty() || !self.deleted_topics.is_empty();
         if has_topic_change && previous.has_durable_user_topic() != image.has_durable_user_topic() {
-            let topics = COORDINATOR_TOPICS.iter().filter_map(|name| image.topic(name));
-            self.reconfigured_topics.extend(topics.map(|topic| topic.id));
+            self.reconfigured_topics.extend(image.topic(TRANSACTIONS_TOPIC).map(|topic| topic.id));
         }
     }
 }
@@ -48,7 +48,7 @@ impl MetadataChanges {
 mod tests {
     use super::*;
     use crate::config::ConfigMap;
-    use crate::coordinator::internal_topics::{SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID};
+    use crate::coordinator::internal_topics::{OFFSETS_TOPIC, SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID};
     use crate::ids::BrokerId;
     use crate::metadata::Record;
 
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn coordinators_are_durable_while_a_user_topic_is() {
+    fn transactions_but_not_offsets_are_durable_while_a_user_topic_is() {
         let topics = [
             (OFFSETS, OFFSETS_TOPIC),
             (TRANSACTIONS, TRANSACTIONS_TOPIC),
@@ -92,8 +92,8 @@ mod tests {
         let records = topics.map(|(id, name)| Record::Topic { id, name: name.to_owned() });
         let image = &mut MetadataImage::default().replayed(&records);
         assert_durable_after(image, set_durable(SCHEMAS_TOPIC_ID, "true"), &[]);
-        assert_durable_after(image, set_durable(PAYMENTS, "TRUE"), &[OFFSETS, TRANSACTIONS]);
-        assert_durable_after(image, set_durable(OFFSETS, "false"), &[TRANSACTIONS]);
+        assert_durable_after(image, set_durable(PAYMENTS, "TRUE"), &[TRANSACTIONS]);
+        assert_durable_after(&mut image.clone(), set_durable(TRANSACTIONS, "false"), &[]);
         assert_durable_after(image, Record::RemoveTopic { id: PAYMENTS }, &[]);
     }
 }

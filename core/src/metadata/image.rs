@@ -320,7 +320,7 @@ impl MetadataImage {
         let settings = self.config(&ConfigResource::Topic(topic));
         let mut config =
             TopicConfig::resolve(&self.layers(broker, &self.with_agreed_values(static_config)), settings);
-        config.acks_durable = config.acks_durable || self.inherits_durability(topic);
+        config.acks_durable = config.acks_durable || self.has_inherited_durability(topic);
         match self.mirrors.role_of(topic) {
             Some(role) => config.with_mirror_role(role),
             None => config,
