@@ -49,6 +49,8 @@ struct Verdict {
     /// The bytes of records that the next start writes from the journal to the data directory's logs.
     #[serde(skip_serializing_if = "Option::is_none")]
     journal_bytes: Option<u64>,
+    #[serde(skip)]
+    is_journal_damaged: bool,
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -393,8 +395,7 @@ impl Verdict {
         match verify_journal(LogContext::new(Arc::new(RealDisk), 1), data_dir) {
             Ok(bytes) => self.journal_bytes = (bytes > 0).then_some(bytes),
             Err(ReplayError::Damaged(cause)) => {
-                let cause =
-                    format!("{cause}. After a power loss, the node refuses to start and names the next step");
+                self.is_journal_damaged = true;
                 self.logs.push(LogVerdict::of_dir(data_dir, cause));
             }
             Err(ReplayError::Interrupted(error)) => return Err(CliError::new(error.to_string())),
@@ -462,6 +463,7 @@ fn human(path: &Path, verdict: &Verdict) -> String {
         "torn" => {
             format!("{path} is whole but for tails that were never flushed; the next start cuts them off\n")
         }
+        _ if verdict.is_journal_damaged => format!("{path} is CORRUPT: after a power loss, the node refuses to start and names the next step\n"),
         _ => format!(
             "{path} is CORRUPT: a broker serves only the undamaged records of the logs named above, and copies these logs again if \
              another replica is complete\n"

@@ -155,6 +155,13 @@ impl Journal {
             checkpointing: Vec::new(),
         }));
         tracing::info!(bytes, "created the journal for durable acknowledgements");
+        if bytes < bytes_max / 2 {
+            tracing::warn!(
+                bytes,
+                "the journal is much smaller than highwater.journal.bytes, because the disk is nearly full. \
+                 Durable writes may be slower until you free space and restart the node"
+            );
+        }
         Ok(())
     }
 

@@ -87,7 +87,7 @@ impl JournalFiles {
         set_format(self.disk(), &self.dir, DataDirFormat::WithoutJournal)
     }
 
-    pub(super) fn exists(&self, name: &str) -> bool {
+    fn exists(&self, name: &str) -> bool {
         let opened = self.disk().open(&self.dir.join(name), OpenMode::Read);
         !opened.is_err_and(|error| error.kind() == io::ErrorKind::NotFound)
     }
