@@ -6,6 +6,7 @@
 mod address;
 pub mod datetime;
 pub mod os;
+pub mod sockets;
 pub mod text;
 
 pub use address::{CLIENT_PORT, HostPort};

@@ -5,7 +5,8 @@
 
 use std::ffi::CString;
 use std::io::{self, IoSlice};
-use std::os::fd::{AsRawFd, BorrowedFd};
+use std::net::TcpStream;
+use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, RawFd};
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 use std::time::Duration;
@@ -365,7 +366,7 @@ fn checked_pid(pid: u32) -> io::Result<libc::pid_t> {
 /// freed when its last descriptor closes.
 #[cfg(target_os = "linux")]
 pub fn memory_file() -> io::Result<std::fs::File> {
-    use std::os::fd::{FromRawFd, OwnedFd};
+    use std::os::fd::OwnedFd;
     // SAFETY: the name is NUL-terminated and live.
     let fd = unsafe { libc::memfd_create(c"highwater".as_ptr(), libc::MFD_CLOEXEC) };
     if fd < 0 {
@@ -518,6 +519,15 @@ pub fn send_file(
 #[cfg(not(target_os = "linux"))]
 pub fn send_before_more(_socket: BorrowedFd<'_>, _bytes: &[u8]) -> io::Result<usize> {
     Err(io::ErrorKind::Unsupported.into())
+}
+
+/// Returns a new handle to the socket with the number `descriptor`, which another thread owns. That thread may
+/// have closed the socket and reused the number, so the caller must check which socket it has received.
+pub(crate) fn duplicate_socket(descriptor: RawFd) -> io::Result<TcpStream> {
+    // SAFETY: takes integers only, and fails if `descriptor` is closed.
+    let duplicate = check_size(|| unsafe { libc::fcntl(descriptor, libc::F_DUPFD_CLOEXEC, 0) } as isize)?;
+    // SAFETY: the descriptor is new, so nothing else owns it.
+    Ok(unsafe { TcpStream::from_raw_fd(duplicate as RawFd) })
 }
 
 fn checked_offset(value: u64) -> io::Result<libc::off_t> {

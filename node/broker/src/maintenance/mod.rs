@@ -8,4 +8,5 @@ pub(crate) mod journal;
 mod paced_writeback;
 mod recovery_points;
 pub(crate) mod scrubbing;
+pub mod stall_watchdog;
 pub mod worker;

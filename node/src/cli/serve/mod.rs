@@ -4,6 +4,7 @@
 //! goes to standard error. SIGTERM, Ctrl-C and a terminal that is closed end it in order, with exit code 0.
 
 mod advice;
+mod disk_stall;
 mod ends;
 mod ephemeral;
 mod founder;
@@ -276,6 +277,8 @@ async fn serve(
         .attach_to(broker.node())
         .map_err(|error| CliError::new(format!("no thread for the keys: {error}")))?;
     clients.serve(&mut broker, &keys);
+    disk_stall::watch(broker.node(), clients.bound.iter().map(|(_, address)| *address).collect())
+        .map_err(|error| CliError::new(format!("threads cannot be started: {error}")))?;
     serve_internal_clients(&mut broker, visitors);
     let records = records
         .map(|port| {

@@ -18,6 +18,8 @@ pub(crate) struct InFlightDiskOps {
     /// The number of consecutive polls that found the same group of older writes or syncs still in flight. It
     /// measures for how long the disk has been stalled.
     stalled_polls: AtomicU32,
+    /// The number of polls that found no stalled operation.
+    healthy_polls: AtomicU32,
     is_stalling_node: AtomicBool,
 }
 
@@ -48,7 +50,14 @@ impl InFlightDiskOps {
         }
         self.current_generation.store(older, Relaxed);
         self.stalled_polls.store(0, Relaxed);
+        self.healthy_polls.fetch_add(1, Relaxed);
         0
+    }
+
+    /// Returns a number that stays the same while an operation is stalled, even if the monitor no longer polls.
+    /// Returns `None` if no operation is in flight.
+    pub(crate) fn progress_marker(&self) -> Option<u32> {
+        self.counts.iter().any(|count| count.load(Relaxed) > 0).then(|| self.healthy_polls.load(Relaxed))
     }
 
     /// Returns whether the disk is stalled and the controller may therefore have moved this node's leaderships
