@@ -17,6 +17,7 @@ use crate::controller::{ControllerCell, ControllerHost};
 use crate::forward::Forwarder;
 use crate::maintenance::checkpoints::Checkpoints;
 use crate::maintenance::disk_monitor::DiskMonitor;
+use crate::maintenance::stall_watchdog::StallWatchdog;
 use crate::mirrors::{MirrorService, NodeMirrors};
 use crate::partition::PartitionShell;
 use crate::partition_table::PartitionTable;
@@ -326,6 +327,12 @@ impl Node {
     /// Returns the broker's effective settings.
     pub fn broker_config(&self) -> Arc<BrokerConfig> {
         self.view.broker_config()
+    }
+
+    /// Polls `watchdog`, and returns whether the caller must disconnect the clients of this node's stalled disk.
+    #[doc(hidden)]
+    pub fn poll_stall_watchdog(&self, watchdog: &mut StallWatchdog) -> bool {
+        watchdog.poll(&self.view, self.data_dir.spare_space().in_flight_ops())
     }
 
     /// Returns the value of `fetch.max.bytes`.

@@ -8,11 +8,13 @@ use std::{fs, io};
 /// The owners of the connections find them closed by the next read. Needs Linux's `/proc`.
 pub fn disconnect_clients(listeners: &[SocketAddr]) -> io::Result<usize> {
     let is_client = |socket: &TcpStream| {
-        // A listening socket has no peer.
-        let (Ok(local), Ok(_)) = (socket.local_addr(), socket.peer_addr()) else { return false };
-        listeners.iter().any(|listener| {
-            listener.port() == local.port() && (listener.ip().is_unspecified() || listener.ip() == local.ip())
-        })
+        let Ok(local) = socket.local_addr() else { return false };
+        let is_connected = socket.peer_addr().is_ok();
+        is_connected
+            && listeners.iter().any(|listener| {
+                listener.port() == local.port()
+                    && (listener.ip().is_unspecified() || listener.ip() == local.ip())
+            })
     };
     let sockets = fs::read_dir("/proc/self/fd")?.filter_map(|entry| open_socket(&entry.ok()?));
     Ok(sockets.filter(|socket| is_client(socket) && socket.shutdown(Shutdown::Both).is_ok()).count())

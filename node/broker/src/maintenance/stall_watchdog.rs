@@ -4,8 +4,9 @@
 //! controller moves the leaders, but clients would wait for their responses until a timeout of up to a minute.
 //! A closed connection makes them request new metadata at once.
 
-use crate::node::Node;
 use crate::registration::is_only_broker;
+use crate::storage::disk::InFlightDiskOps;
+use crate::view::NodeView;
 use std::time::Duration;
 
 /// The time that the controller gets to move the leaders before the clients look for them.
@@ -23,10 +24,10 @@ impl StallWatchdog {
     pub const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
     /// Returns whether the caller must disconnect the clients now, which happens once in each stall.
-    pub fn poll(&mut self, node: &Node) -> bool {
-        let marker = node.data_dir().spare_space().in_flight_ops().progress_marker();
-        let limit = node.broker_config().maintenance.disk_stall_timeout + ELECTION_TIME;
-        self.observe(marker, limit) && !is_only_broker(&node.image(), node.id())
+    pub(crate) fn poll(&mut self, view: &NodeView, operations: &InFlightDiskOps) -> bool {
+        let marker = operations.progress_marker();
+        let limit = view.broker_config().maintenance.disk_stall_timeout + ELECTION_TIME;
+        self.observe(marker, limit) && !is_only_broker(&view.image(), view.id())
     }
 
     fn observe(&mut self, progress_marker: Option<u32>, limit: Duration) -> bool {

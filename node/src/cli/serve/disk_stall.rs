@@ -12,7 +12,8 @@ pub(super) fn watch(node: &Arc<Node>, listeners: Vec<SocketAddr>) -> io::Result<
     let node = Arc::downgrade(node);
     let run = move || {
         let mut watchdog = StallWatchdog::default();
-        while let Some(should_disconnect) = node.upgrade().map(|node| watchdog.poll(&node)) {
+        while let Some(should_disconnect) = node.upgrade().map(|node| node.poll_stall_watchdog(&mut watchdog))
+        {
             if should_disconnect {
                 match disconnect_clients(&listeners) {
                     Ok(connections) => tracing::warn!(
@@ -20,7 +21,7 @@ pub(super) fn watch(node: &Arc<Node>, listeners: Vec<SocketAddr>) -> io::Result<
                         "the disk is stalled, so the clients were disconnected to find the new leaders"
                     ),
                     Err(error) => {
-                        tracing::warn!(%error, "failed to disconnect the clients of a stalled disk")
+                        tracing::warn!(%error, "failed to disconnect the clients of a stalled disk");
                     }
                 }
             }
