@@ -97,8 +97,7 @@ impl BucketClientBuilder<'_> {
             if region.starts_with("cn-") { ".cn" } else { "" }
         );
         let mut endpoint = StoreEndpoint::parse(custom_endpoint.unwrap_or(&default_endpoint))?;
-        let is_amazon =
-            [".amazonaws.com", ".amazonaws.com.cn"].iter().any(|end| endpoint.server.ends_with(end));
+        let is_amazon = endpoint.is_amazon_s3();
         // Amazon's certificate does not cover a host name that includes a bucket name with a dot.
         let is_path_style =
             settings.is_path_style.unwrap_or(custom_endpoint.is_some() || bucket.name.contains('.'));
@@ -316,6 +315,25 @@ struct StoreEndpoint {
 }
 
 impl StoreEndpoint {
+    /// Whether the server is Amazon S3. Hosts under `amazonaws.com` also include customers' own load balancers and
+    /// instances, which must not receive requests that are signed with the machine's role.
+    fn is_amazon_s3(&self) -> bool {
+        let Some(host) =
+            [".amazonaws.com", ".amazonaws.com.cn"].iter().find_map(|end| self.server.strip_suffix(end))
+        else {
+            return false;
+        };
+        let is_s3 =
+            |label: &str| label == "s3" || label.starts_with("s3-") || label.starts_with("s3express-");
+        let is_region =
+            |label: &str| label.matches('-').count() >= 2 && label.ends_with(|c: char| c.is_ascii_digit());
+        // Customers choose the labels before the service's, so the name is read from its end.
+        let mut labels = host.rsplit('.');
+        labels
+            .find(|label| is_s3(label) || !(is_region(label) || matches!(*label, "vpce" | "dualstack")))
+            .is_some_and(is_s3)
+    }
+
     /// Parses an `http` or `https` URL without user, query or fragment. Both the `url` and the `http` crate
     /// must accept the URL, or `object_store` would panic.
     fn parse(text: &str) -> Result<Self, StoreError> {
@@ -333,5 +351,31 @@ impl StoreEndpoint {
         endpoint.ok_or_else(|| {
             permanent_error("the store's endpoint is no URL of a server: highwater.tiering.endpoint takes http://HOST:PORT or https://HOST:PORT")
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::StoreEndpoint;
+
+    #[test]
+    fn only_hosts_of_the_s3_service_are_amazon_s3() {
+        for (host, expected) in [
+            ("s3.amazonaws.com", true),
+            ("s3.cn-north-1.amazonaws.com.cn", true),
+            ("s3-eu-west-1.amazonaws.com", true),
+            ("s3-fips.dualstack.us-gov-east-1.amazonaws.com", true),
+            ("bucket.vpce-1a2b-3c4d.s3.us-east-1.vpce.amazonaws.com", true),
+            ("s3-gateway-12.eu-west-1.elb.amazonaws.com", false),
+            ("s3-gateway-12.elb.eu-west-1.amazonaws.com", false),
+            ("ec2-192-0-2-1.compute-1.amazonaws.com", false),
+            ("s3.example.com", false),
+        ] {
+            assert_eq!(
+                StoreEndpoint::parse(&format!("https://{host}")).unwrap().is_amazon_s3(),
+                expected,
+                "{host}"
+            );
+        }
     }
 }
