@@ -7,6 +7,8 @@ use crate::runtime::StoreRuntime;
 use crate::{READ_BYTES_MAX, already_exists_error, permanent_error, too_large_error, transient_error};
 use bytes::Bytes;
 use highwater_core::sync::Mutex;
+use highwater_tier::backup::BACKUPS_PREFIX;
+use highwater_tier::ownership::MARKERS_PREFIX;
 use highwater_tier::store::{LIST_PAGE_SIZE, ListedObject, Store, StoreError, StoreFuture};
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -20,8 +22,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use tempfile::NamedTempFile;
 
-/// The subdirectory for objects that are still being written. Its presence also shows that the store is
-/// mounted, because an empty mount point lacks it.
+/// The subdirectory for objects that are still being written. It is usually empty, so a clean-up job or a
+/// copy may remove it.
 const STAGING_DIR: &str = ".incoming";
 /// The time without modification after which a file in [`STAGING_DIR`] counts as left over from a crash, and is
 /// removed.
@@ -41,8 +43,8 @@ pub(crate) struct DirectoryStore {
 #[derive(Debug)]
 struct ObjectFiles {
     root: PathBuf,
-    /// Whether this process has seen the staging directory `STAGING_DIR`, which shows that the store is
-    /// mounted. If the directory vanishes afterwards, the store counts as unavailable rather than empty.
+    /// Whether this process has seen `STAGING_DIR` or an object, which shows that the store is mounted. If both
+    /// vanish afterwards, the store counts as unavailable rather than empty.
     was_seen: AtomicBool,
     /// When this process last removed the staging files that crashed writers left.
     last_cleanup: Mutex<Option<Instant>>,
@@ -101,7 +103,7 @@ impl ObjectFiles {
     fn put(&self, name: &str, parts: &[Bytes], if_exists: IfExists) -> Result<(), StoreError> {
         let path = self.path(name)?;
         let to_error = |error| self.to_store_error("write", name, &error);
-        if !self.check_exists()? {
+        if !self.check_exists()? || !self.root.join(STAGING_DIR).exists() {
             create_directories_durably(&self.root.join(STAGING_DIR)).map_err(to_error)?;
             self.was_seen.store(true, Ordering::Relaxed);
         }
@@ -256,17 +258,32 @@ impl ObjectFiles {
     fn check_exists(&self) -> Result<bool, StoreError> {
         // Load the flag first, because another thread may create the store between the two steps.
         let was_seen = self.was_seen.load(Ordering::Relaxed);
-        let metadata = ignore_not_found(fs::metadata(self.root.join(STAGING_DIR)));
-        if metadata.map_err(|error| self.to_store_error("open", "the store", &error))?.is_some() {
+        if self.has_contents().map_err(|error| self.to_store_error("open", "the store", &error))? {
             self.was_seen.store(true, Ordering::Relaxed);
             return Ok(true);
         }
         if was_seen {
             let root = self.root.display();
             return Err(transient_error(format!(
-                "{root}/{STAGING_DIR} has vanished: is the store's file system mounted? If the store is lost for good, \
+                "the store in {root} has vanished: is the store's file system mounted? If the store is lost for good, \
                  `highwater backup reclaim` begins anew there"
             )));
+        }
+        Ok(false)
+    }
+
+    /// Returns whether the root has the staging directory, an ownership marker or a backup. An empty mount point has
+    /// none of them.
+    fn has_contents(&self) -> io::Result<bool> {
+        if ignore_not_found(fs::metadata(self.root.join(STAGING_DIR)))?.is_some() {
+            return Ok(true);
+        }
+        for prefix in [MARKERS_PREFIX, BACKUPS_PREFIX] {
+            if ignore_not_found(fs::read_dir(self.root.join(prefix)))?
+                .is_some_and(|mut files| files.next().is_some())
+            {
+                return Ok(true);
+            }
         }
         Ok(false)
     }
