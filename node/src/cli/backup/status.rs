@@ -248,9 +248,7 @@ impl Report {
             let objects = count(self.missing_objects.len() as u64, "object", "objects");
             return fail(format!("the store has lost {objects}, such as {first}"));
         }
-        if args.max_records.is_some() || args.max_age.is_some() {
-            self.check_all_are_uploaded()?;
-        }
+        self.check_all_are_uploaded()?;
         let lost: Option<u64> = self.topics.iter().map(|row| row.unsaved_records).sum();
         if let Some(most) = args.max_records.filter(|most| lost.is_none_or(|lost| lost > *most)) {
             let lost =
