@@ -47,6 +47,6 @@ pub use throttled::ThrottledReplicas;
 pub use tiering::{StoreSettings, TieringConfig};
 pub use topic::{CleanupPolicy, InvalidTopicConfig, TopicConfig, validate_topic};
 pub use topic_tiering::TopicTieringConfig;
-pub(crate) use topic_tiering::validate_topic_tiering;
+pub(crate) use topic_tiering::{fit_local_limits, validate_topic_tiering};
 pub(crate) use value::parse_boolean;
 pub use value::{InvalidSettingValue, parse_long, split_list};

@@ -102,6 +102,26 @@ fn retention_limits(age_ms_max: Option<i64>, size_bytes_max: Option<i64>) -> Ret
     RetentionLimits { age_ms_max, size_bytes_max: size_bytes_max.map(i64::unsigned_abs) }
 }
 
+/// Makes the local retention and the copy lag of a tiered topic follow its retention where they would exceed it, and
+/// returns the changed settings as `name=value`. These settings have no effect until a restore makes the topic tiered,
+/// and would then cause every later change of the topic to be rejected.
+pub(crate) fn fit_local_limits(layers: &ConfigLayers<'_>, settings: &mut ConfigMap) -> Vec<String> {
+    let mut changed = Vec::new();
+    for names in [&AGE_SETTINGS, &SIZE_SETTINGS] {
+        for (name, value) in [(names.local, INHERIT_RETENTION), (names.lag, INHERIT_LOCAL_RETENTION)] {
+            let reader = TopicSettingsReader { layers, overrides: settings };
+            if reader.boolean("remote.storage.enable")
+                && names.validate(&reader).is_err()
+                && reader.long(name) != value
+            {
+                settings.insert(name.to_owned(), value.to_string());
+                changed.push(format!("{name}={value}"));
+            }
+        }
+    }
+    changed
+}
+
 impl TopicTieringConfig {
     pub(super) fn resolve(reader: &TopicSettingsReader<'_>) -> Self {
         let mut tiering = Self {

@@ -66,7 +66,7 @@ pub use records::{
     BrokerRegistration, BrokerState, ConfigResource, Endpoint, FeatureRange, PartitionState, QuotaEntity,
     Record, RecordError,
 };
-pub use store_lease::{CHECKS_ACLS, HAS_STORE, StoreLease};
+pub use store_lease::{CHECKS_ACLS, DENIES_WITHOUT_ACL, HAS_STORE, StoreLease};
 pub use topic_name::{
     InvalidTopicName, METADATA_TOPIC, REDRIVES_TOPIC, is_internal, is_read_only,
     validate as validate_topic_name,

@@ -4,10 +4,10 @@
 //! (`highwater_tier::restore`), and sends it. The controller validates it like any other client input, and
 //! commits it as one batch.
 
-use super::{ConfigResource, MetadataImage, Record};
+use super::{CHECKS_ACLS, ConfigResource, DENIES_WITHOUT_ACL, MetadataImage, Record};
 use crate::config::ConfigMap;
 use crate::ids::{BrokerId, LeaderEpoch, Offset, ProducerId, TopicId};
-use crate::security::{Acls, SecurityRecord, affects_authentication};
+use crate::security::{Acl, Acls, SecurityRecord, affects_authentication};
 use crate::tier::ManifestPointer;
 use crate::time::Timestamp;
 use bytes::Bytes;
@@ -26,6 +26,10 @@ pub const PRODUCER_ID_JUMP: i64 = 1 << 32;
 /// The number of producer id ranges from which a cluster with an object store picks one at random. All ids stay
 /// below 2^53, so that JSON readers can represent them.
 const PRODUCER_ID_RANGES: u64 = 1 << 19;
+
+/// The bit that marks the producer ids in the downloaded records of a restored topic. It lies above all ranges, so no
+/// client has such an id.
+pub const RETIRED_PRODUCER_BIT: i64 = 1 << 52;
 
 /// Prefixes of the cluster-wide broker settings that a restore skips. They configure the new cluster's own
 /// object store, listeners and authentication.
@@ -72,6 +76,10 @@ pub struct RestoreTargetSummary {
     /// them to become available.
     pub offline_nodes: Vec<BrokerId>,
     pub topics: Vec<ExistingTopic>,
+    /// Whether the controller applies [`RestorePayload::protection`]. It is encoded after the other fields, where
+    /// earlier releases neither write nor read it.
+    #[serde(skip)]
+    pub checks_protection: bool,
 }
 
 /// A topic that already exists in the target cluster of a restore.
@@ -101,6 +109,41 @@ pub struct RestorePayload {
     /// separately after the other fields, where earlier releases neither write nor read them.
     #[serde(skip)]
     pub conditions: RestoreConditions,
+    /// How the backed-up cluster protected the restored data. It is encoded after `conditions`.
+    #[serde(skip)]
+    pub protection: OriginalProtection,
+}
+
+/// How a cluster treats a request for a resource that no ACL names.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum DefaultAccess {
+    /// The cluster has no authorizer.
+    #[default]
+    Unchecked,
+    /// The cluster has `allow.everyone.if.no.acl.found=true`.
+    Allowed,
+    Denied,
+    /// The cluster has an authorizer, but its release does not record that setting.
+    Unknown,
+}
+
+/// The access control of a backed-up cluster, which a restore must not weaken without the operator's consent.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OriginalProtection {
+    pub default_access: DefaultAccess,
+    /// The original of a topic restore.
+    pub topic: Option<OriginalTopic>,
+}
+
+/// The backed-up topic from which a topic restore creates a new one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OriginalTopic {
+    pub id: TopicId,
+    pub name: String,
+    /// The backup's ACLs that apply to the topic, including those with a prefix or a wildcard.
+    pub acls: Vec<Acl>,
+    /// Whether the backup is in another cluster's store.
+    pub is_foreign: bool,
 }
 
 /// The backed-up cluster's broker defaults, the current time and the operator's override for a restore.
@@ -124,7 +167,7 @@ pub struct RestoreConditions {
 /// A topic from a backup that a restore request adds to the cluster.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct RestoredTopic {
-    /// The topic's original id, which is part of the names of its objects in the store.
+    /// The topic's id, which is part of the names of its objects in the store.
     pub id: TopicId,
     /// The name under which the topic is restored.
     pub name: String,
@@ -148,27 +191,41 @@ pub struct RestoredPartition {
 impl RestoreTargetSummary {
     /// Encodes this summary of a restore's target cluster, which the controller sends to `highwater restore`.
     pub fn encode(&self) -> Bytes {
-        postcard::to_allocvec(self).expect("postcard can encode every field").into()
+        postcard::to_allocvec(&(self, self.checks_protection))
+            .expect("postcard can encode every field")
+            .into()
     }
 
     /// Decodes the output of [`RestoreTargetSummary::encode`]. Returns `None` if the bytes are malformed.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        postcard::from_bytes(bytes).ok()
+        let (summary, mut rest) = postcard::take_from_bytes::<Self>(bytes).ok()?;
+        Some(Self { checks_protection: take_extension(&mut rest)?, ..summary })
     }
 }
 
+/// Decodes a value that a later release has appended to a message. Returns its default if the message ends before it.
+fn take_extension<T: Default + serde::de::DeserializeOwned>(bytes: &mut &[u8]) -> Option<T> {
+    if bytes.is_empty() {
+        return Some(T::default());
+    }
+    let (value, rest) = postcard::take_from_bytes(bytes).ok()?;
+    *bytes = rest;
+    Some(value)
+}
+
 impl RestorePayload {
-    /// Encodes this payload of a restore request, followed by its `conditions`, for sending to the controller.
+    /// Encodes this payload of a restore request, followed by its `conditions` and `protection`.
     pub fn encode(&self) -> Bytes {
-        postcard::to_allocvec(&(self, &self.conditions)).expect("postcard can encode every field").into()
+        postcard::to_allocvec(&(self, &self.conditions, &self.protection))
+            .expect("postcard can encode every field")
+            .into()
     }
 
     /// Decodes the output of [`RestorePayload::encode`]. Returns `None` if the bytes are malformed.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let (restoration, rest) = postcard::take_from_bytes::<Self>(bytes).ok()?;
-        let conditions =
-            if rest.is_empty() { RestoreConditions::default() } else { postcard::from_bytes(rest).ok()? };
-        Some(Self { conditions, ..restoration })
+        let (restoration, mut rest) = postcard::take_from_bytes::<Self>(bytes).ok()?;
+        let conditions = take_extension(&mut rest)?;
+        Some(Self { conditions, protection: take_extension(&mut rest)?, ..restoration })
     }
 
     /// Returns the ACLs that a cluster would have after this restore: the `existing` ACLs plus those from the
@@ -214,6 +271,22 @@ pub fn is_restorable(record: &Record) -> bool {
 }
 
 impl MetadataImage {
+    /// Returns how the strictest registered broker treats resources without an ACL.
+    pub fn default_access(&self) -> DefaultAccess {
+        let is_announced = |feature: &str| {
+            self.brokers().any(|(_, broker)| broker.features.iter().any(|range| range.name == feature))
+        };
+        if !is_announced(CHECKS_ACLS) {
+            DefaultAccess::Unchecked
+        } else if is_announced(DENIES_WITHOUT_ACL) {
+            DefaultAccess::Denied
+        } else if self.supports_redundancy() {
+            DefaultAccess::Allowed
+        } else {
+            DefaultAccess::Unknown
+        }
+    }
+
     /// Returns the lowest producer id that a broker may assign to a new producer. A broker discards any lower
     /// ids that the controller allocated to it earlier.
     ///

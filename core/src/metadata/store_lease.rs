@@ -25,6 +25,10 @@ pub const HAS_STORE: &str = "highwater.has.store";
 /// finalized.
 pub const CHECKS_ACLS: &str = "highwater.checks.acls";
 
+/// The feature name that a broker announces if its authorizer denies access to resources without an ACL. It is only a
+/// flag, and cannot be finalized. Releases below metadata level 8 never announce it.
+pub const DENIES_WITHOUT_ACL: &str = "highwater.denies.without.acl";
+
 /// The metadata's record of the lease that permits this cluster to write to its object store. The lease keeps a
 /// cluster that runs on a copy of the disks from writing there too. See the [module](self).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

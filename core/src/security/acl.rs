@@ -279,6 +279,15 @@ fn parse_network(host: &str) -> Option<(u128, u32)> {
     (bits <= 128).then(|| (address_bits(address), bits))
 }
 
+impl Acl {
+    /// Whether this rule applies to every principal, host and operation to which `other` applies. Ignores the resources.
+    pub(crate) fn includes(&self, other: &Self) -> bool {
+        (self.principal == other.principal || self.principal == "User:*")
+            && (self.host == other.host || self.host == WILDCARD)
+            && self.covers_operation(other.operation)
+    }
+}
+
 impl fmt::Display for Acl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {} on ", self.permission.name(), self.operation.name())?;

@@ -36,6 +36,7 @@ mod pointers;
 mod quotas;
 mod reassignment;
 mod restore;
+mod restore_access;
 mod restore_conditions;
 mod schemas_topic;
 mod sessions;

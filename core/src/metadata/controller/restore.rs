@@ -9,7 +9,7 @@
 
 use super::restore_conditions::{RetentionOutcome, SettingsComparison, retention_outcome};
 use super::{ApiError, Controller, Plan, PlanContext, configs, resource_type};
-use crate::config::{BrokerConfig, ConfigMap, TopicConfig, validate_topic};
+use crate::config::{BrokerConfig, ConfigMap, TopicConfig, fit_local_limits, validate_topic};
 use crate::coordinator::internal_topics::{SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID};
 use crate::ids::{PartitionIndex, TopicId};
 use crate::metadata::placement::{ReplicaPlacer, placement_brokers};
@@ -20,8 +20,8 @@ use crate::metadata::restoration::{
 };
 use crate::metadata::topic_name::{self, METADATA_TOPIC};
 use crate::metadata::{FORMAT_FEATURE, FORMAT_TIERING};
-use crate::security::SecurityRecord;
 use crate::security::scram::{Hash, ITERATIONS, check_user_name};
+use crate::security::{Acl, SecurityRecord};
 use crate::sorted::{SortedMap, SortedSet};
 use crate::tier::PointerKind;
 use highwater_protocol::ErrorCode;
@@ -73,6 +73,7 @@ impl Controller {
             is_compacted_by_default: TopicConfig::resolve(&layers, &ConfigMap::new()).cleanup_policy.compact,
             offline_nodes: offline.map(|(id, _)| id).collect(),
             topics: topics.collect(),
+            checks_protection: true,
         }
     }
 
@@ -138,12 +139,19 @@ impl RestorePlanner<'_> {
             self.add_settings(&restoration.records)?;
             self.add_quotas(&restoration.records);
             self.add_users(&restoration.records)?;
-            self.add_acls(&restoration.records)?;
+            self.add_acls(restoration.records.iter().filter_map(|record| match record {
+                Record::Security(SecurityRecord::Acl(acl, true)) => Some(acl),
+                _ => None,
+            }))?;
             if restoration.next_producer_id > self.controller.latest.next_producer_id() {
                 self.add([Record::ProducerIds { next: restoration.next_producer_id }]);
             }
         }
-        let mut comparison = self.controller.compare_with_backup(self.context, restoration)?;
+        let access = self.controller.plan_restored_access(self.context, restoration);
+        let mut comparison =
+            self.controller.compare_with_backup(self.context, restoration, access.weaknesses)?;
+        self.add_acls(access.acls.iter())?;
+        self.notes.extend(access.notes);
         self.notes.append(&mut comparison.notes);
         let topics = self.preserve_retention(&restoration.topics, &comparison, &restoration.conditions)?;
         self.add_topics(&topics)?;
@@ -335,11 +343,8 @@ impl RestorePlanner<'_> {
         Ok(())
     }
 
-    fn add_acls(&mut self, records: &[Record]) -> Result<(), ApiError> {
-        let creations = records.iter().filter_map(|record| match record {
-            Record::Security(SecurityRecord::Acl(acl, true)) => Some(acl.to_creation()),
-            _ => None,
-        });
+    fn add_acls<'a>(&mut self, acls: impl Iterator<Item = &'a Acl>) -> Result<(), ApiError> {
+        let creations = acls.map(Acl::to_creation);
         let plan = self.controller.plan_create_acls(CreateAclsRequest { creations: creations.collect() });
         // Fail the restore, because a skipped ACL might be a DENY rule.
         if let Some(reason) = plan.response.results.into_iter().find_map(|result| result.error_message) {
@@ -370,6 +375,9 @@ impl RestorePlanner<'_> {
             }
             // Invalid settings are rejected later, when the topic is added.
             if validate_topic(&layers, &settings).is_ok() {
+                for setting in fit_local_limits(&layers, &mut settings) {
+                    self.notes.push(format!("The tiered topic {} gets {setting}, because the previous value does not fit its retention.", truncate_name(&topic.name)));
+                }
                 match retention_outcome(
                     topic,
                     &settings,

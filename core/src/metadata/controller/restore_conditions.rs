@@ -5,10 +5,8 @@
 use super::{ApiError, Controller, PlanContext};
 use crate::config::agreed::AGREED_SETTINGS;
 use crate::config::{ConfigMap, TopicConfig};
-use crate::metadata::records::Record;
 use crate::metadata::restoration::{RestoreConditions, RestorePayload, RestoredTopic};
-use crate::metadata::{CHECKS_ACLS, topic_name};
-use crate::security::SecurityRecord;
+use crate::metadata::topic_name;
 use crate::tier::ManifestPointer;
 use highwater_protocol::ErrorCode;
 
@@ -47,12 +45,13 @@ impl Controller {
     /// Compares this cluster's broker defaults with those of the backed-up cluster. Call it after adding the
     /// backup's dynamic settings.
     ///
-    /// Rejects a full-cluster restore if the backup's ACLs would not be enforced or committed offsets would
+    /// Rejects the restore if there are `weaknesses` in access control, or if a cluster's committed offsets would
     /// expire sooner. With `--allow-weaker-settings`, these only produce notes for the operator.
     pub(super) fn compare_with_backup(
         &self,
         context: PlanContext<'_>,
         restoration: &RestorePayload,
+        weaknesses: Vec<String>,
     ) -> Result<SettingsComparison, ApiError> {
         let RestoreConditions { old_defaults, allow_weaker_settings, .. } = &restoration.conditions;
         let static_config = self.latest.with_agreed_values(context.static_config);
@@ -68,11 +67,9 @@ impl Controller {
                 comparison.weaker.push(WeakerSetting { name: setting.name, old, new });
             }
         }
-        if restoration.generation.is_none() {
-            return Ok(comparison);
-        }
-        let mut blocking = Vec::from_iter(self.unenforced_acls(restoration));
-        for WeakerSetting { name, old, new } in &comparison.weaker {
+        let mut blocking = weaknesses;
+        let cluster_wide = if restoration.generation.is_some() { &comparison.weaker[..] } else { &[] };
+        for WeakerSetting { name, old, new } in cluster_wide {
             let difference = format!("The old cluster had {name}={old}, and this one has {new}.");
             if *name == OFFSETS_RETENTION {
                 blocking.push(format!("{difference} Idle groups would lose their offsets."));
@@ -82,24 +79,13 @@ impl Controller {
         }
         if !blocking.is_empty() && !allow_weaker_settings {
             let message = format!(
-                "{} Start the nodes with the old settings, or go on with --allow-weaker-settings.",
+                "{} Give this cluster the old settings and ACLs, or accept that with --allow-weaker-settings.",
                 blocking.join(" ")
             );
             return Err(ApiError::new(ErrorCode::PolicyViolation, message));
         }
         comparison.notes.extend(blocking);
         Ok(comparison)
-    }
-
-    /// Returns a warning for the operator if the backup contains ACLs and some broker of this cluster has no
-    /// authorizer to enforce them.
-    fn unenforced_acls(&self, restoration: &RestorePayload) -> Option<String> {
-        let is_acl = |record: &Record| matches!(record, Record::Security(SecurityRecord::Acl(..)));
-        let without_authorizer = self.latest.brokers_announcing(CHECKS_ACLS, false);
-        let first = without_authorizer.first().filter(|_| restoration.records.iter().any(is_acl))?;
-        Some(format!(
-            "The backup has ACLs, but broker {first} has no authorizer.class.name, so it would let everybody do anything."
-        ))
     }
 }
 

@@ -7,8 +7,10 @@
 use crate::config::Roles;
 use highwater_core::metadata::voting::OBSERVER_ONLY_FEATURE;
 use highwater_core::metadata::{
-    CHECKS_ACLS, FORMAT_FEATURE, FORMAT_NEWEST, FORMAT_REPLICA_HEALTH, FeatureRange, MetadataImage,
+    CHECKS_ACLS, DENIES_WITHOUT_ACL, FORMAT_FEATURE, FORMAT_NEWEST, FORMAT_REPLICA_HEALTH, FeatureRange,
+    MetadataImage,
 };
+use highwater_core::security::Authorizer;
 use highwater_protocol::BrokerFeatures;
 use highwater_protocol::messages::{FinalizedFeatureKey, SupportedFeatureKey};
 
@@ -52,14 +54,16 @@ const SUPPORTED: &[(&str, i16, i16)] = &[
 ];
 
 /// Returns the feature ranges that this node announces to the controller. They include pseudo-features that
-/// report whether the node is only an observer of the quorum, and whether it checks ACLs.
-pub fn supported(roles: Roles, has_authorizer: bool) -> Vec<FeatureRange> {
+/// report whether the node is only an observer of the quorum, and how it checks ACLs.
+pub fn supported(roles: Roles, authorizer: Option<&Authorizer>) -> Vec<FeatureRange> {
     let observer_feature = (!roles.controller).then_some((OBSERVER_ONLY_FEATURE, 0, 0));
-    let all = SUPPORTED.iter().copied().chain(observer_feature).chain(has_authorizer.then_some((
-        CHECKS_ACLS,
-        0,
-        0,
-    )));
+    let is_closed = authorizer.is_some_and(|authorizer| !authorizer.allow_if_no_acl());
+    let all = SUPPORTED
+        .iter()
+        .copied()
+        .chain(observer_feature)
+        .chain(authorizer.map(|_| (CHECKS_ACLS, 0, 0)))
+        .chain(is_closed.then_some((DENIES_WITHOUT_ACL, 0, 0)));
     all.map(|(name, min, max)| FeatureRange { name: name.to_owned(), min, max }).collect()
 }
 

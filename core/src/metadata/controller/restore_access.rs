@@ -1,0 +1,149 @@
+//! Decides which ACLs a restored topic receives, and finds the ways in which a restore would widen access.
+//!
+//! A rule for a prefix or for all topics becomes a literal rule for the restored topic, so no other topic is affected.
+
+use super::{Controller, PlanContext};
+use crate::metadata::CHECKS_ACLS;
+use crate::metadata::records::Record;
+use crate::metadata::restoration::{DefaultAccess, OriginalTopic, RestorePayload};
+use crate::security::{Acl, Authorizer, PatternType, Permission, Resource, ResourceType, SecurityRecord};
+use crate::text::format_name_list;
+
+/// The effect of a restore on access control.
+#[derive(Default)]
+pub(super) struct AccessPlan {
+    /// The ACLs to create for a restored topic.
+    pub(super) acls: Vec<Acl>,
+    /// The ways in which the restored data would be less protected than the original, as sentences.
+    pub(super) weaknesses: Vec<String>,
+    pub(super) notes: Vec<String>,
+}
+
+impl Controller {
+    /// Compares the protection that the restored data will have with that of the original.
+    pub(super) fn plan_restored_access(
+        &self,
+        context: PlanContext<'_>,
+        restoration: &RestorePayload,
+    ) -> AccessPlan {
+        let before = restoration.protection.default_access;
+        let is_open = match self.latest.default_access() {
+            DefaultAccess::Unknown => {
+                Authorizer::from_config(context.static_config).is_some_and(|it| it.allow_if_no_acl())
+            }
+            access => access == DefaultAccess::Allowed,
+        };
+        let mut plan = AccessPlan::default();
+        let is_acl = |record: &Record| matches!(record, Record::Security(SecurityRecord::Acl(..)));
+        let mut has_acls = restoration.records.iter().any(is_acl);
+        let may_have_denied = matches!(before, DefaultAccess::Denied | DefaultAccess::Unknown);
+        let mut relies_on_default = before == DefaultAccess::Denied;
+
+        if let Some((original, topic)) = restoration.protection.topic.as_ref().zip(restoration.topics.first())
+        {
+            let rules = self.rules_of_original(original, &mut plan);
+            let existing = self.topic_acls(&topic.name);
+            has_acls = !original.acls.is_empty() && before != DefaultAccess::Unchecked;
+            let was_protected =
+                has_acls || before == DefaultAccess::Denied || (original.is_foreign && may_have_denied);
+            relies_on_default = was_protected && rules.is_empty() && existing.is_empty();
+            let is_protected_here = !original.is_foreign && (!rules.is_empty() || !is_open);
+            if was_protected || is_protected_here {
+                plan.find_wider_grants(&rules, &existing, original, &topic.name);
+            }
+            plan.add_missing_rules(&rules, &existing, &topic.name);
+        }
+
+        if let Some(broker) = self.latest.brokers_announcing(CHECKS_ACLS, false).first()
+            && (has_acls || may_have_denied)
+        {
+            plan.weaknesses.push(format!(
+                "The backup is protected by ACLs, but broker {broker} has no authorizer.class.name, so it would let everybody do anything."
+            ));
+        } else if is_open && relies_on_default {
+            plan.weaknesses.push(
+                "This cluster has allow.everyone.if.no.acl.found=true, so everybody could use restored topics that have no ACL, \
+                 although they were protected before.".to_owned(),
+            );
+        }
+        plan
+    }
+
+    fn topic_acls(&self, name: &str) -> Vec<Acl> {
+        self.latest.security().acls.for_resource(Resource::topic(name)).cloned().collect()
+    }
+
+    /// Returns the rules that define who may use the original topic.
+    ///
+    /// This cluster's ACLs outlive a topic and are newer than its backup. A grant that only the backup has may have been
+    /// revoked on purpose, so it does not return. The denials of a deleted topic do.
+    fn rules_of_original(&self, original: &OriginalTopic, plan: &mut AccessPlan) -> Vec<Acl> {
+        if original.is_foreign {
+            return original.acls.clone();
+        }
+        let mut rules = self.topic_acls(&original.name);
+        if self.latest.topic_by_id(original.id).is_some() {
+            return rules;
+        }
+        let removed = original.acls.iter().filter(|acl| !is_implied(acl, &rules)).cloned();
+        let (denials, grants): (Vec<Acl>, Vec<Acl>) =
+            removed.partition(|acl| acl.permission == Permission::Deny);
+        if !grants.is_empty() {
+            plan.notes.push(format!(
+                "These ACLs were removed after the backup and do not return; `highwater acl allow` grants them again: {}.",
+                format_acls(&grants)
+            ));
+        }
+        rules.extend(denials);
+        rules
+    }
+}
+
+impl AccessPlan {
+    /// Reports the `existing` grants for the new name that the original's `rules` neither contain nor deny.
+    fn find_wider_grants(&mut self, rules: &[Acl], existing: &[Acl], original: &OriginalTopic, name: &str) {
+        let is_denied = |grant: &Acl| {
+            rules
+                .iter()
+                .chain(existing)
+                .any(|rule| rule.permission == Permission::Deny && rule.includes(grant))
+        };
+        let grants = existing.iter().filter(|acl| acl.permission == Permission::Allow);
+        let wider =
+            Vec::from_iter(grants.filter(|grant| !is_implied(grant, rules) && !is_denied(grant)).cloned());
+        if !wider.is_empty() {
+            self.weaknesses.push(format!(
+                "These ACLs apply to {name}, but not to the original {}: {}. Choose another name with --as, or deny that access.",
+                original.name,
+                format_acls(&wider)
+            ));
+        }
+    }
+
+    fn add_missing_rules(&mut self, rules: &[Acl], existing: &[Acl], name: &str) {
+        for rule in rules.iter().filter(|rule| !is_implied(rule, existing)) {
+            self.acls.push(Acl {
+                resource_type: ResourceType::Topic,
+                pattern: PatternType::Literal,
+                name: name.to_owned(),
+                ..rule.clone()
+            });
+        }
+        self.acls.sort();
+        self.acls.dedup();
+        if !self.acls.is_empty() {
+            self.notes.push(format!(
+                "The topic has received the ACLs of the original: {}.",
+                format_acls(&self.acls)
+            ));
+        }
+    }
+}
+
+fn is_implied(acl: &Acl, rules: &[Acl]) -> bool {
+    rules.iter().any(|rule| rule.permission == acl.permission && rule.includes(acl))
+}
+
+fn format_acls(acls: &[Acl]) -> String {
+    format_name_list(&Vec::from_iter(acls.iter().map(Acl::to_string)))
+}
