@@ -120,10 +120,11 @@ impl ManifestPointer {
         self.kind == PointerKind::Tiered
     }
 
-    /// Whether a leader may have replaced a placeholder with repaired records since the pointer `earlier`. Such a
-    /// change adds bytes but no offsets. If versions lie between the two pointers, any of them may be one.
-    pub fn may_have_backfill_since(&self, earlier: &Self) -> bool {
-        self.version > earlier.version + 1 || (self.end == earlier.end && self.bytes > earlier.bytes)
+    /// Whether a leader may have replaced chunks or placeholders since the pointer `earlier`. Such a change writes a
+    /// new manifest for the same offsets. If versions lie between the two pointers, any of them may be one.
+    pub fn may_have_rewrite_since(&self, earlier: &Self) -> bool {
+        let has_same_offsets = self.start == earlier.start && self.end == earlier.end;
+        self.version > earlier.version + 1 || (has_same_offsets && self.manifest != earlier.manifest)
     }
 
     /// Whether `0 <= start <= end` holds, and the pointer names a manifest if and only if that range is not

@@ -79,7 +79,7 @@ impl ManifestEntry {
 
     /// Builds the parent entry for the manifest page `id`, with the combined offset range and totals of the
     /// page's `entries`. Panics if `entries` is empty.
-    fn from_children(id: ObjectId, entries: &[Self]) -> Self {
+    pub(crate) fn from_children(id: ObjectId, entries: &[Self]) -> Self {
         let first = Self { id, height: entries[0].height.saturating_add(1), footer_bytes: 0, ..entries[0] };
         entries[1..].iter().fold(first, |total, entry| Self {
             end: entry.end,
@@ -156,12 +156,20 @@ impl Manifest {
     /// Decodes a manifest's root object, and validates it against the offsets in `pointer`, the entry in the
     /// cluster metadata that references it.
     pub fn decode(bytes: &[u8], pointer: &ManifestPointer) -> Result<Self, FormatError> {
+        let manifest = Self::decode_unreferenced(bytes)?;
+        if manifest.entries[0].start > pointer.start || manifest.producer_snapshot.end != pointer.end {
+            return Err(FormatError::Malformed("it is not the list that the pointer names"));
+        }
+        Ok(manifest)
+    }
+
+    /// Decodes a manifest's root object for which the caller has no pointer.
+    pub(crate) fn decode_unreferenced(bytes: &[u8]) -> Result<Self, FormatError> {
         let manifest: Self = sealed::open(MANIFEST_TAG, bytes)?;
         check_order(&manifest.entries)?;
-        let (first, last) = (manifest.entries[0], manifest.entries[manifest.entries.len() - 1]);
-        let covers_pointer = first.start <= pointer.start && last.end == pointer.end;
-        if !first.is_chunk() || !covers_pointer || manifest.producer_snapshot.end != last.end {
-            return Err(FormatError::Malformed("it is not the list that the pointer names"));
+        let end = manifest.entries[manifest.entries.len() - 1].end;
+        if !manifest.entries[0].is_chunk() || manifest.producer_snapshot.end != end {
+            return Err(FormatError::Malformed("its entries do not match its producer snapshot"));
         }
         Ok(manifest)
     }
@@ -204,6 +212,25 @@ impl Manifest {
             self.entries.push(entry);
             pages.push((entry, bytes));
         }
+    }
+
+    /// Builds the manifest of contiguous `chunks`, which end where `producer_snapshot` ends. Also returns its pages,
+    /// as [`Manifest::push`] does.
+    pub(crate) fn from_chunks(
+        chunks: impl IntoIterator<Item = ManifestEntry>,
+        producer_snapshot: ProducerSnapshot,
+        page_entries: usize,
+        mut new_id: impl FnMut() -> ObjectId,
+    ) -> (Self, Vec<(ManifestEntry, Bytes)>) {
+        let end = producer_snapshot.end;
+        let mut manifest = Self { entries: Vec::new(), producer_snapshot };
+        let mut pages = Vec::new();
+        for chunk in chunks {
+            manifest.producer_snapshot.end = chunk.end;
+            pages.extend(manifest.push(chunk, page_entries, &mut new_id));
+        }
+        assert_eq!(manifest.producer_snapshot.end, end, "the producer snapshot must end with the last chunk");
+        (manifest, pages)
     }
 
     /// Replaces the manifest's first entry, which must reference `page`, with the entries of that page, so that

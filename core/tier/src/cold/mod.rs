@@ -15,7 +15,7 @@
 //! 3. After each call, execute the effects from [`ColdReads::take_effects`] and set a timer for
 //!    [`ColdReads::next_timeout`].
 //! 4. Call [`ColdReads::remove_partition`] when a replica is removed or its manifest pointer is no longer of
-//!    kind `Tiered`, and when [a backfill](ManifestPointer::may_have_backfill_since) may have replaced a placeholder.
+//!    kind `Tiered`, and when [a rewrite](ManifestPointer::may_have_rewrite_since) may have replaced a chunk.
 //!
 //! Invariants:
 //!

@@ -1,14 +1,15 @@
 //! Selects the uploader's next job from the manifest pointer, the log and the settings.
 
-use super::backfill::BackfillJob;
 use super::chunks::{UploadJob, UploadPlan};
 use super::damage::is_at_damage;
 use super::download::DownloadJob;
 use super::expiry::{self, ExpiryJob};
+use super::merge::MergeLimits;
 use super::placeholders::{PlaceholderScanJob, covered_end};
 use super::producer_snapshot::{ProducerSnapshotJob, ReplicaInputJob};
 use super::proposal::{ProposalJob, VersionWriter};
 use super::request::{has_all_uploaded_records, has_lost_uploaded_records_from};
+use super::rewrite::{RewriteGoal, RewriteJob};
 use super::{
     DISK_POLL_INTERVAL, JobBackoff, UploadOverrides, UploaderContext, UploaderJob, UploaderJobKind,
     UploaderWakeup, first_offset_to_upload,
@@ -32,8 +33,10 @@ const STABLE_OFFSET_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// 1. Update the manifest pointer, the partition's tiering entry in the metadata.
 /// 2. Bring the local replica in line with the store, for example by downloading records.
 /// 3. Find or upload repaired records that the store lacks.
-/// 4. Expire stored records.
-/// 5. Upload records.
+/// 4. Replace a lost chunk.
+/// 5. Expire stored records.
+/// 6. Merge small chunks.
+/// 7. Upload records.
 ///
 /// If there is no such job, or the replica is offline, returns `Err` with the time or log growth, if any, after
 /// which the uploader should run again.
@@ -53,6 +56,8 @@ pub(super) fn choose(
             UploaderJobKind::UpdatePointer => selector.pointer_update_job(),
             UploaderJobKind::SyncReplica => selector.sync_replica_job(),
             UploaderJobKind::Backfill => selector.backfill_job(random),
+            UploaderJobKind::Repair => selector.repair_job(random),
+            UploaderJobKind::Merge => selector.merge_job(random),
             UploaderJobKind::Expire => selector.expiry_job(random),
             UploaderJobKind::Upload => selector.upload_job(random),
         };
@@ -172,7 +177,7 @@ impl JobSelector<'_> {
         let pointer = replica.pointer();
         let is_tiering_enabled = settings.is_tiered && generation.is_some() && pointer.has_records();
         let ends_safely = !log.was_cleaned() || pointer.end == replica.last_stable_offset();
-        let is_backup_intact = replica.matches_pointer() && !self.overrides.is_broken(pointer);
+        let is_backup_intact = replica.matches_pointer() && !self.overrides.is_suspect(pointer);
         is_tiering_enabled && is_backup_intact && ends_safely && self.settled_epoch().is_some()
     }
 
@@ -216,7 +221,7 @@ impl JobSelector<'_> {
         pointer.is_tiered()
             && pointer.has_records()
             && replica.matches_pointer()
-            && !self.overrides.is_broken(pointer)
+            && !self.overrides.is_suspect(pointer)
     }
 
     /// Returns a job that scans the manifest for placeholders, or that uploads repaired records, if one is due.
@@ -240,7 +245,44 @@ impl JobSelector<'_> {
         if !settings.is_upload_enabled || repaired.end > replica.last_stable_offset() {
             return None;
         }
-        Some(Box::new(BackfillJob::new(self.context, self.new_writer(random)?, repaired)))
+        Some(Box::new(RewriteJob::new(
+            self.context,
+            self.new_writer(random)?,
+            RewriteGoal::Backfill(repaired),
+        )))
+    }
+
+    fn repair_job(&mut self, random: &mut SplitMix64) -> Option<Box<dyn UploaderJob>> {
+        let goal = self.overrides.repair.next_goal(self.context.replica.pointer())?;
+        let writer = self.new_rewriter(random)?;
+        Some(Box::new(RewriteJob::new(self.context, writer, goal)))
+    }
+
+    fn merge_job(&mut self, random: &mut SplitMix64) -> Option<Box<dyn UploaderJob>> {
+        if !self.overrides.merges.is_due() || self.overrides.is_suspect(self.context.replica.pointer()) {
+            return None;
+        }
+        let writer = self.new_rewriter(random)?;
+        Some(Box::new(RewriteJob::new(
+            self.context,
+            writer,
+            RewriteGoal::Merge(MergeLimits::from_context(self.context)),
+        )))
+    }
+
+    /// Returns a writer if this replica may replace stored chunks with its own records. It must know the outcome of
+    /// their transactions, which a new leader may not.
+    fn new_rewriter(&mut self, random: &mut SplitMix64) -> Option<VersionWriter> {
+        let UploaderContext { replica, settings, .. } = *self.context;
+        if !settings.is_upload_enabled || !replica.pointer().has_records() || !replica.matches_pointer() {
+            return None;
+        }
+        let writer = self.new_writer(random)?;
+        if replica.last_stable_offset() < replica.pointer().end {
+            self.wake_soon();
+            return None;
+        }
+        Some(writer)
     }
 
     /// Returns whether local retention waits for a scan for placeholders, or this leader has not yet scanned the offsets
@@ -299,13 +341,14 @@ impl JobSelector<'_> {
         }
         let writer = self.new_writer(random)?;
         let until = planted!(UploadBelowStable, replica.high_watermark(), replica.last_stable_offset());
-        let has_all_records = has_all_uploaded_records(replica) || self.overrides.discard_cold_records;
-        let should_repair = self.overrides.is_broken(&pointer)
+        let is_abandoned = self.overrides.repair.is_abandoned(&pointer);
+        let has_all_records = has_all_uploaded_records(replica) || is_abandoned;
+        let should_repair = (self.overrides.is_broken(&pointer) || self.overrides.repair.needs_full_upload())
             && has_all_records
             && until >= pointer.end.min(replica.log_end());
         if should_repair || (pointer.has_records() && !pointer.is_tiered() && self.is_backup_outdated()) {
             let mut plan = UploadPlan::full(self.context, until);
-            plan.preserve_uploaded = should_repair && !self.overrides.discard_cold_records;
+            plan.preserve_uploaded = should_repair && !is_abandoned;
             return Some(Box::new(UploadJob::new(self.now, self.context, writer, plan)));
         }
         let (from, until) = (

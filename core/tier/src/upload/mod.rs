@@ -9,7 +9,8 @@
 //! - Producer snapshot (every replica): read the manifest, persist its producer snapshot, and then delete
 //!   uploaded segments or restart the log at the end of the stored records.
 //! - Placeholder scan (every replica): read the manifest and its pages, to find local records that the store lacks.
-//! - Backfill (leader): upload such records, write a manifest that lists them, and propose its pointer.
+//! - Rewrite (leader): upload such records, those of a lost chunk, or those of several small chunks as one chunk, write
+//!   a manifest that lists it, and propose its pointer.
 //! - Download (elected replica): read the manifest, read the blocks, and append them to the log.
 //!
 //! An [`Uploader`] runs one job at a time, and a job has one [`UploaderTask`] in flight at a time. The host,
@@ -21,30 +22,36 @@
 //! restart and a failure all follow the same code path. Garbage collection removes the objects that an
 //! abandoned job leaves in the store.
 
-mod backfill;
 mod choose;
 mod chunks;
 mod damage;
 mod download;
 mod expiry;
 mod host;
+mod merge;
 mod placeholders;
 mod producer_snapshot;
 mod proposal;
+mod repair;
 mod request;
+mod rewrite;
 mod settings;
 
 pub use host::{LocalLog, UploaderContext, UploaderError, UploaderTask, UploaderWakeup};
+pub use repair::{RepairRequest, RepairState};
 pub use request::{UploadRequest, UploadShortfall};
 pub use settings::UploaderSettings;
 
+use crate::names::ObjectKind;
 use bytes::Bytes;
 use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::random::SplitMix64;
 use highwater_core::replica::Replica;
 use highwater_core::tier::{ManifestPointer, ObjectId};
 use highwater_core::time::{Instant, Now};
+use merge::MergeSchedule;
 use placeholders::PlaceholderScan;
+use repair::PendingRepair;
 use std::fmt;
 use std::time::Duration;
 
@@ -79,12 +86,24 @@ enum JobStep {
     ContinueWith(Box<dyn UploaderJob>),
     Done,
     /// End the job as with `Done`, and retain its result.
-    Scanned(PlaceholderScan),
+    Finished(JobResult),
     /// Abandon the job without reporting an error, for example because its work is invalid or the replica
     /// ignored its input. The next job of the same kind starts after a backoff.
     Abandon,
     /// Abandon the job as with `Abandon`, and report this failure to the operator.
     Fail(UploaderError),
+}
+
+/// The finding of a job that has written nothing.
+#[derive(Debug)]
+enum JobResult {
+    Scanned(PlaceholderScan),
+    /// The chunk that ends at `until` needs no repair any more, or cannot be repaired.
+    Repaired {
+        until: Offset,
+        outcome: RepairState,
+    },
+    NothingToMerge,
 }
 
 /// The category of an uploader job. Each category has its own backoff, so that repeated failures in one do not
@@ -99,14 +118,24 @@ enum UploaderJobKind {
     UpdatePointer,
     /// Finds the placeholders that the store has for local records, or replaces one with those records.
     Backfill,
+    /// Replaces a missing or damaged chunk.
+    Repair,
     Expire,
+    Merge,
     Upload,
 }
 
 impl UploaderJobKind {
     /// All kinds, in descending order of priority.
-    const ALL: [Self; 5] =
-        [Self::UpdatePointer, Self::SyncReplica, Self::Backfill, Self::Expire, Self::Upload];
+    const ALL: [Self; 7] = [
+        Self::UpdatePointer,
+        Self::SyncReplica,
+        Self::Backfill,
+        Self::Repair,
+        Self::Expire,
+        Self::Merge,
+        Self::Upload,
+    ];
 }
 
 /// The backoff state of one kind of job: its consecutive failures, and the earliest time of its next start.
@@ -144,9 +173,8 @@ struct UploadOverrides {
     /// The id of a manifest that references a missing or damaged object, and the number of times that this was
     /// detected.
     broken_manifest: Option<(ObjectId, u32)>,
-    /// Whether a manifest that references a missing or damaged object may be replaced by a full re-upload even
-    /// if the local disk lacks some of its records, which are then lost.
-    discard_cold_records: bool,
+    repair: PendingRepair,
+    merges: MergeSchedule,
     /// The result of the last scan of a tiered log's manifest, which limits local retention.
     placeholders: PlaceholderScan,
     /// The end of the uploaded records at the uploader's first run. Repairing files needs a restart, so a leader
@@ -155,7 +183,10 @@ struct UploadOverrides {
 }
 
 impl UploadOverrides {
-    fn observe_pointer(&mut self, pointer: &ManifestPointer) {
+    fn observe(&mut self, context: &UploaderContext<'_>) {
+        let pointer = context.replica.pointer();
+        self.repair.update(context, self.is_broken(pointer));
+        self.merges.observe(pointer, context.settings.chunk_bytes);
         self.initial_uploaded_end.get_or_insert(pointer.end);
         if !pointer.is_tiered() {
             // If the log becomes tiered again, it may have another manifest for the same offsets.
@@ -163,8 +194,21 @@ impl UploadOverrides {
         }
     }
 
+    fn record(&mut self, result: JobResult) {
+        match result {
+            JobResult::Scanned(scan) => self.placeholders = scan,
+            JobResult::Repaired { until, outcome } => self.repair.advance(until, outcome),
+            JobResult::NothingToMerge => self.merges.postpone(),
+        }
+    }
+
+    /// Returns whether the store may lack records that `pointer` covers, so that the local log must retain them.
+    fn is_suspect(&self, pointer: &ManifestPointer) -> bool {
+        self.is_broken(pointer) || self.repair.state() == RepairState::InProgress
+    }
+
     /// Returns whether the manifest that `pointer` names is confirmed to reference a missing or damaged object,
-    /// by `ATTEMPTS_MAX` detections or by an explicit request to replace it.
+    /// by `ATTEMPTS_MAX` detections.
     fn is_broken(&self, pointer: &ManifestPointer) -> bool {
         self.broken_manifest.is_some_and(|(manifest, detections)| {
             pointer.manifest == Some(manifest) && detections >= ATTEMPTS_MAX
@@ -175,7 +219,7 @@ impl UploadOverrides {
 impl Uploader {
     /// Creates an idle uploader. `seed` determines the names of its objects, so no other process may use the
     /// same seed.
-    pub const fn new(partition: TopicPartition, seed: u64) -> Self {
+    pub fn new(partition: TopicPartition, seed: u64) -> Self {
         Self {
             partition,
             random: SplitMix64::new(seed),
@@ -186,7 +230,8 @@ impl Uploader {
             overrides: UploadOverrides {
                 flush_until: Offset::ZERO,
                 broken_manifest: None,
-                discard_cold_records: false,
+                repair: PendingRepair::default(),
+                merges: MergeSchedule::default(),
                 placeholders: PlaceholderScan::NONE,
                 initial_uploaded_end: None,
             },
@@ -198,12 +243,20 @@ impl Uploader {
     /// [`Uploader::next_task`] afterwards.
     pub fn add_request(&mut self, request: UploadRequest) {
         self.overrides.flush_until = self.overrides.flush_until.max(request.until);
-        if let Some(manifest) = request.manifest_to_replace {
-            self.overrides.broken_manifest = Some((manifest, ATTEMPTS_MAX));
-            self.overrides.discard_cold_records = request.discard_cold_records;
-        }
         // Clear the backoff, because the store may have recovered.
         self.backoffs[UploaderJobKind::Upload as usize].until = Instant::ZERO;
+    }
+
+    /// Registers a repair of the objects that `pointer`, the replica's current pointer, references. The caller must
+    /// call [`Uploader::next_task`] afterwards.
+    pub fn add_repair(&mut self, request: RepairRequest, pointer: &ManifestPointer) {
+        self.overrides.repair.add(request, pointer);
+        self.backoffs[UploaderJobKind::Repair as usize].until = Instant::ZERO;
+    }
+
+    /// Returns the progress of the requested repairs as of the last call to [`Uploader::next_task`].
+    pub const fn repair_state(&self) -> RepairState {
+        self.overrides.repair.state()
     }
 
     /// Returns whether the uploader is re-uploading an entire log. The log cleaner should wait, because
@@ -226,7 +279,7 @@ impl Uploader {
             self.abandon_job(now, context.settings);
         }
         self.retryable_request = None;
-        self.overrides.observe_pointer(context.replica.pointer());
+        self.overrides.observe(context);
         loop {
             let Some((kind, job)) = &mut self.job else {
                 match choose::choose(now, context, &self.backoffs, &self.overrides, &mut self.random) {
@@ -241,6 +294,11 @@ impl Uploader {
                 JobStep::Execute(task) => {
                     if job.is_rewriting() {
                         self.retryable_request = task.clone_for_retry().map(|task| (task, 0));
+                        if let UploaderTask::Put { name, .. } = &task
+                            && name.kind == ObjectKind::Manifest
+                        {
+                            self.overrides.repair.replacement = Some(name.id);
+                        }
                     }
                     return task;
                 }
@@ -252,8 +310,8 @@ impl Uploader {
                     self.backoffs[*kind as usize] = JobBackoff::default();
                     self.job = None;
                 }
-                JobStep::Scanned(scan) => {
-                    self.overrides.placeholders = scan;
+                JobStep::Finished(result) => {
+                    self.overrides.record(result);
                     self.backoffs[*kind as usize] = JobBackoff::default();
                     self.job = None;
                 }
@@ -275,7 +333,6 @@ impl Uploader {
         self.has_failed = result.is_err();
         if let (Err(UploaderError::Object { .. }), Some(manifest)) = (&result, self.manifest) {
             let previous = self.overrides.broken_manifest.filter(|(broken_id, _)| *broken_id == manifest);
-            self.overrides.discard_cold_records &= previous.is_some();
             self.overrides.broken_manifest =
                 Some((manifest, previous.map_or(1, |(_, detections)| detections.saturating_add(1))));
         }

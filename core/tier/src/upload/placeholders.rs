@@ -3,11 +3,11 @@
 //! An upload writes a placeholder for records that are damaged on the only replica. If an operator later repairs the
 //! files, the disks hold the only copy of records that the manifest pointer counts as uploaded. Each replica therefore
 //! reads the manifest before it deletes local segments, and retains such records until the leader has
-//! [uploaded them](super::backfill).
+//! [uploaded them](super::rewrite).
 
 use super::damage::first_lost_range;
 use super::proposal::{decode_manifest, decode_page, manifest_read_task, page_read_task};
-use super::{JobStep, UploaderContext, UploaderError, UploaderJob};
+use super::{JobResult, JobStep, UploaderContext, UploaderError, UploaderJob};
 use crate::manifest::ManifestEntry;
 use bytes::Bytes;
 use highwater_core::ids::{Offset, TopicPartition};
@@ -98,11 +98,11 @@ impl UploaderJob for PlaceholderScanJob {
         }
         let mut placeholders = std::mem::take(&mut self.placeholders);
         placeholders.sort_by_key(|offsets| offsets.start);
-        JobStep::Scanned(PlaceholderScan {
+        JobStep::Finished(JobResult::Scanned(PlaceholderScan {
             version: self.pointer.version,
             end: self.offsets.end,
             placeholders,
-        })
+        }))
     }
 
     fn complete_task(&mut self, bytes: Bytes) -> Result<(), UploaderError> {

@@ -2,10 +2,9 @@
 //! only partially.
 
 use super::damage::{first_lost_range, is_upload_blocked_by_damage};
-use super::{LocalLog, first_offset_to_upload};
+use super::{LocalLog, RepairState, first_offset_to_upload};
 use highwater_core::ids::Offset;
 use highwater_core::replica::Replica;
-use highwater_core::tier::ObjectId;
 use serde::{Deserialize, Serialize};
 
 /// An explicit request to upload a partition's records now. The requester polls [`UploadRequest::is_satisfied`]
@@ -16,12 +15,8 @@ pub struct UploadRequest {
     pub until: Offset,
     /// Whether an open transaction starts at `until` and prevents the upload of later replicated records.
     pub is_blocked_by_transaction: bool,
-    /// If set, the id of a manifest (the index of a partition's uploaded objects) that the leader must replace
-    /// by uploading the entire log again.
-    pub manifest_to_replace: Option<ObjectId>,
-    /// Whether to replace that manifest (`manifest_to_replace`) even if this loses records that are not on the
-    /// local disk.
-    pub discard_cold_records: bool,
+    /// Whether a [repair](super::RepairRequest) accompanies this request.
+    pub includes_repair: bool,
 }
 
 /// The reason why a replica fulfilled an upload request only partially.
@@ -29,7 +24,7 @@ pub struct UploadRequest {
 pub enum UploadShortfall {
     /// Some records were not uploaded, because they follow the start of an open transaction.
     OpenTransaction,
-    /// The manifest was not replaced, because it references records that are not on the local disk.
+    /// Some objects were not replaced, because their records are not on the local disk.
     DiskLacksRecords,
     /// Some records were not uploaded, because they follow damaged records that another replica may have. A
     /// controller of an older release cannot decode this, and keeps waiting for the upload.
@@ -45,16 +40,16 @@ impl UploadRequest {
     }
 
     /// Returns whether the replica has done all that it can for this request: the requested records are
-    /// uploaded and the manifest to replace is gone, the replacement is impossible because the local disk
-    /// lacks records, or damaged records block the upload. Always `true` if the replica is not the leader.
-    pub fn is_satisfied(&self, replica: &Replica, log: &dyn LocalLog) -> bool {
+    /// uploaded and the repair is complete, the repair is impossible because the local disk lacks records, or
+    /// damaged records block the upload. Always `true` if the replica is not the leader.
+    pub fn is_satisfied(&self, replica: &Replica, log: &dyn LocalLog, repair: RepairState) -> bool {
         if replica.leader_epoch().is_none() {
             return true;
         }
-        if self.is_replacement_pending(replica) {
+        if self.includes_repair && repair != RepairState::Complete {
             // New records may be impossible to append to a broken manifest, so the request does not wait for
             // them.
-            return !self.discard_cold_records && !has_all_uploaded_records(replica);
+            return repair == RepairState::DiskLacksRecords;
         }
         let from = first_offset_to_upload(replica);
         from >= self.until
@@ -63,10 +58,10 @@ impl UploadRequest {
     }
 
     /// Returns the reason why a satisfied request was fulfilled only partially, or `None` if no such reason is
-    /// known. Only a leader reports a manifest that was not replaced, so on another replica `None` does not
+    /// known. Only a leader reports an incomplete repair, so on another replica `None` does not
     /// prove success.
-    pub fn shortfall(&self, replica: &Replica) -> Option<UploadShortfall> {
-        if self.is_replacement_pending(replica) && replica.leader_epoch().is_some() {
+    pub fn shortfall(&self, replica: &Replica, repair: RepairState) -> Option<UploadShortfall> {
+        if self.includes_repair && repair == RepairState::DiskLacksRecords {
             Some(UploadShortfall::DiskLacksRecords)
         } else if self.is_blocked_by_damage(replica) {
             Some(UploadShortfall::DamagedRecords)
@@ -77,20 +72,6 @@ impl UploadRequest {
 
     fn is_blocked_by_damage(&self, replica: &Replica) -> bool {
         first_offset_to_upload(replica) < self.until && is_upload_blocked_by_damage(replica)
-    }
-
-    /// Returns whether this request must replace a manifest, and that manifest is still the partition's current
-    /// one.
-    fn is_replacement_pending(&self, replica: &Replica) -> bool {
-        self.manifest_to_replace.is_some() && self.manifest_to_replace == replica.pointer().manifest
-    }
-
-    /// Combines this request with a later one, using the larger `until`. All other fields come from `later` if
-    /// it replaces a manifest, and otherwise from `self`.
-    #[must_use]
-    pub fn merge(self, later: Self) -> Self {
-        let with_replacement = if later.manifest_to_replace.is_some() { later } else { self };
-        Self { until: self.until.max(later.until), ..with_replacement }
     }
 }
 

@@ -9,11 +9,11 @@ use crate::storage::log::{LogError, ReadPriority, RecoveryPoints};
 use bytes::Bytes;
 use highwater_core::ids::Offset;
 use highwater_core::replica::{Replica, ReplicaInput};
-use highwater_core::tier::{ManifestPointer, ObjectId, ProducerSnapshot};
+use highwater_core::tier::{ManifestPointer, ProducerSnapshot};
 use highwater_core::time::{Instant, Timestamp};
 use highwater_tier::upload::{
-    LocalLog, UploadRequest, UploadShortfall, Uploader, UploaderContext, UploaderError, UploaderSettings,
-    UploaderTask, first_offset_to_upload,
+    LocalLog, RepairRequest, RepairState, UploadRequest, UploadShortfall, Uploader, UploaderContext,
+    UploaderError, UploaderSettings, UploaderTask, first_offset_to_upload,
 };
 use std::collections::VecDeque;
 use std::task::Poll;
@@ -41,6 +41,9 @@ pub(super) struct TierState {
     is_rewriting: bool,
     /// A requested upload that has not been passed to the uploader yet.
     request: Option<UploadRequest>,
+    /// The requested repairs that have not been passed to the uploader yet.
+    repairs: Vec<RepairRequest>,
+    repair_state: RepairState,
     /// Whether no records awaited upload at the last run, so that the next appended batch triggers a run
     /// immediately.
     was_idle: bool,
@@ -138,7 +141,7 @@ impl Partition {
     /// records. Also evicts them if they may contain a placeholder for records that the store now has.
     pub(crate) fn apply_pointer(&self, pointer: ManifestPointer) {
         let is_cache_outdated =
-            self.inspect(|replica, _| pointer.may_have_backfill_since(replica.pointer())).unwrap_or(false);
+            self.inspect(|replica, _| pointer.may_have_rewrite_since(replica.pointer())).unwrap_or(false);
         self.apply_tier_input(ReplicaInput::Pointer(pointer));
         if !pointer.is_tiered() || !pointer.has_records() || is_cache_outdated {
             self.evict_cold_cache();
@@ -161,26 +164,20 @@ impl Partition {
 
     /// Requests that the leader upload all records below its last stable offset to the object store. Returns
     /// the request for [`Partition::poll_upload`], or `None` unless this replica is the leader.
-    ///
-    /// If `manifest_to_replace` is set, the leader uploads the entire log again. The id names the manifest (the
-    /// list of uploaded records) that this upload replaces. The flag permits it to discard records that the
-    /// local disk lacks.
-    pub(crate) fn request_upload(
-        &self,
-        manifest_to_replace: Option<(ObjectId, bool)>,
-    ) -> Option<UploadRequest> {
+    pub(crate) fn request_upload(&self, repair: Option<RepairRequest>) -> Option<UploadRequest> {
         let requested = self.step(|state, _| {
             let replica = state.cell.replica();
             replica.leader_epoch()?;
-            let (manifest_to_replace, discard_cold_records) = manifest_to_replace
-                .map_or((None, false), |(manifest, discard_cold)| (Some(manifest), discard_cold));
             let request = UploadRequest {
-                manifest_to_replace,
-                discard_cold_records,
+                includes_repair: repair.is_some(),
                 ..UploadRequest::for_stable_records(replica)
             };
             let tier = &mut state.storage.tier;
-            tier.request = Some(tier.request.map_or(request, |earlier| earlier.merge(request)));
+            tier.request = Some(request);
+            if let Some(repair) = repair {
+                tier.repairs.push(repair);
+                tier.repair_state = RepairState::InProgress;
+            }
             tier.request_run();
             Some(request)
         });
@@ -191,14 +188,13 @@ impl Partition {
     /// done all it can. It is `Ready(Some(reason))` if the request was only partly fulfilled, and `Ready(None)`
     /// if it was fulfilled or the partition has panicked.
     pub(crate) fn poll_upload(&self, request: &UploadRequest) -> Poll<Option<UploadShortfall>> {
-        let outcome = self.inspect(|replica, log| {
-            if request.is_satisfied(replica, log) {
-                Poll::Ready(request.shortfall(replica))
-            } else {
-                Poll::Pending
-            }
-        });
-        outcome.unwrap_or(Poll::Ready(None))
+        let Ok(state) = self.cell.lock() else { return Poll::Ready(None) };
+        let (replica, repair) = (state.cell.replica(), state.storage.tier.repair_state);
+        if request.is_satisfied(replica, &state.storage.log, repair) {
+            Poll::Ready(request.shortfall(replica, repair))
+        } else {
+            Poll::Pending
+        }
     }
 
     /// Starts the uploader run for which the partition was queued, and returns the uploader, the state machine
@@ -244,7 +240,11 @@ impl Partition {
         if let Some(request) = storage.tier.request.take() {
             uploader.add_request(request);
         }
+        for repair in storage.tier.repairs.drain(..) {
+            uploader.add_repair(repair, replica.pointer());
+        }
         let task = uploader.next_task(now, &context);
+        storage.tier.repair_state = uploader.repair_state();
         storage.tier.is_rewriting = uploader.is_rewriting();
         storage.tier.sample_stable_offset(replica, now.mono);
         if let UploaderTask::Sleep(sleep) = &task {

@@ -24,7 +24,7 @@ use highwater_tier::control::{
 };
 use highwater_tier::garbage;
 use highwater_tier::names::ObjectKind;
-use highwater_tier::upload::{UploadRequest, UploadShortfall, UploaderSettings};
+use highwater_tier::upload::{RepairRequest, UploadRequest, UploadShortfall, UploaderSettings};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -467,6 +467,9 @@ impl BackupRequests {
                 image.pointer(partition.id()).and_then(|it| it.manifest).filter(|_| upload.is_full_upload);
             let replaces =
                 broken.get(&partition.id()).copied().or(rewritten_manifest.map(|manifest| (manifest, false)));
+            let replaces = replaces.map(|(manifest, accepts_loss)| {
+                if accepts_loss { RepairRequest::AbandonManifest(manifest) } else { RepairRequest::Everything }
+            });
             progress.pending.extend(
                 partition.request_upload(replaces).map(|request| (Arc::downgrade(partition), request)),
             );

@@ -43,8 +43,8 @@ fn repaired_records_are_uploaded_before_local_retention_deletes_them() {
     assert_eq!(footer.aborted_within(Offset(14), Offset(15)).len(), 1);
 
     let backfilled = ManifestPointer { version: before.version + 1, ..leader.pointer() };
-    assert!(backfilled.may_have_backfill_since(&before));
-    assert!(!ManifestPointer { end: Offset(31), ..backfilled }.may_have_backfill_since(&before));
+    assert!(backfilled.may_have_rewrite_since(&before));
+    assert!(!ManifestPointer { end: Offset(31), ..backfilled }.may_have_rewrite_since(&before));
 }
 
 #[test]

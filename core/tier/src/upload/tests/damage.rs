@@ -19,21 +19,24 @@ fn lost_records_block_the_upload_only_while_another_replica_may_have_them() {
     let mut harness = leader_with_follower();
     harness.input(ReplicaInput::Damaged(LOST));
     let request = UploadRequest::for_stable_records(&harness.replica);
-    assert!(!request.is_satisfied(&harness.replica, &harness.log));
+    assert!(!request.is_satisfied(&harness.replica, &harness.log, harness.uploader.repair_state()));
     harness.run();
     assert_eq!(
         (harness.uploaded_offsets(), &harness.failures[..]),
         (offsets(0..3), &[UploaderError::Lost(LOST)][..])
     );
-    assert!(request.is_satisfied(&harness.replica, &harness.log));
-    assert_eq!(request.shortfall(&harness.replica), Some(UploadShortfall::DamagedRecords));
+    assert!(request.is_satisfied(&harness.replica, &harness.log, harness.uploader.repair_state()));
+    assert_eq!(
+        request.shortfall(&harness.replica, harness.uploader.repair_state()),
+        Some(UploadShortfall::DamagedRecords)
+    );
 
     harness.elect(2);
-    assert!(!request.is_satisfied(&harness.replica, &harness.log));
+    assert!(!request.is_satisfied(&harness.replica, &harness.log, harness.uploader.repair_state()));
     harness.advance_seconds(2);
     harness.run();
     assert_eq!(harness.uploaded_offsets(), [0, 1, 2, 5, 6, 7, 8, 9]);
-    assert_eq!(request.shortfall(&harness.replica), None);
+    assert_eq!(request.shortfall(&harness.replica, harness.uploader.repair_state()), None);
     let gaps = harness.chunks().into_iter().filter(|(footer, _)| footer.is_lost());
     assert_eq!(
         gaps.map(|(footer, _)| (footer.start, footer.end)).collect::<Vec<_>>(),

@@ -466,18 +466,15 @@ fn a_request_uploads_immediately_and_discards_cold_records_only_if_allowed() {
     harness.produce_records(1);
     let request = crate::upload::UploadRequest { until: Offset(11), ..Default::default() };
     harness.run();
-    assert!(!request.is_satisfied(&harness.replica, &harness.log));
+    assert!(!request.is_satisfied(&harness.replica, &harness.log, harness.uploader.repair_state()));
     harness.uploader.add_request(request);
     harness.run();
-    assert!(request.is_satisfied(&harness.replica, &harness.log));
+    assert!(request.is_satisfied(&harness.replica, &harness.log, harness.uploader.repair_state()));
 
     delete_all_objects(&harness);
-    for (discard_cold_records, start) in [(false, 0), (true, 8)] {
-        harness.uploader.add_request(crate::upload::UploadRequest {
-            manifest_to_replace: harness.pointer().manifest,
-            discard_cold_records,
-            ..request
-        });
+    let abandon = crate::upload::RepairRequest::AbandonManifest(harness.pointer().manifest.unwrap());
+    for (repair, start) in [(crate::upload::RepairRequest::Everything, 0), (abandon, 8)] {
+        harness.uploader.add_repair(repair, &harness.pointer());
         harness.run();
         assert_eq!(harness.tier_offsets(), (start, 8, 11));
     }
@@ -492,19 +489,21 @@ fn a_log_with_lost_records_does_not_replace_a_backup_that_contains_them() {
         let mut harness = UploadHarness::leader(backup_settings());
         harness.produce_records(20);
         harness.run();
-        let request = UploadRequest {
-            manifest_to_replace: harness.pointer().manifest,
-            ..UploadRequest::for_stable_records(&harness.replica)
-        };
+        let request =
+            UploadRequest { includes_repair: true, ..UploadRequest::for_stable_records(&harness.replica) };
         harness.uploader.add_request(request);
+        harness.uploader.add_repair(crate::upload::RepairRequest::Everything, &harness.pointer());
         for _ in 0..steps_before_damage {
             harness.step();
         }
         harness.input(ReplicaInput::Damaged(LostRange { first: Offset(17), next: Offset(19) }));
         run_with_retries(&mut harness);
         assert_eq!(harness.uploaded_offsets(), offsets(0..20));
-        assert!(request.is_satisfied(&harness.replica, &harness.log));
-        assert_eq!(request.shortfall(&harness.replica), Some(UploadShortfall::DiskLacksRecords));
+        assert!(request.is_satisfied(&harness.replica, &harness.log, harness.uploader.repair_state()));
+        assert_eq!(
+            request.shortfall(&harness.replica, harness.uploader.repair_state()),
+            Some(UploadShortfall::DiskLacksRecords)
+        );
     }
 }
 

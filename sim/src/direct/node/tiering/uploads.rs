@@ -80,7 +80,7 @@ pub(crate) struct ReplicaTiering {
 }
 
 impl ReplicaTiering {
-    pub(crate) const fn new(
+    pub(crate) fn new(
         partition: TopicPartition,
         seed: u64,
         settings: UploaderSettings,
