@@ -5,7 +5,7 @@
 //! the object store and for mirror sources.
 
 use crate::sealed::{self, EnvelopeTag, FormatError};
-use crate::store::{Store, StoreError};
+use crate::store::{Store, StoreError, list_parsed};
 use bytes::Bytes;
 use highwater_core::config::BROKER;
 use highwater_core::ids::Offset;
@@ -147,14 +147,7 @@ pub async fn write(
 
 /// Lists all metadata backups in the store, oldest first by generation and metadata offset.
 pub async fn list(store: &dyn Store) -> Result<Vec<BackupName>, StoreError> {
-    let mut names = Vec::new();
-    let mut after: Option<String> = None;
-    loop {
-        let mut page = store.list(BACKUPS_PREFIX, after.as_deref()).await?;
-        names.extend(page.iter().filter_map(|listed| BackupName::parse(&listed.name)));
-        let Some(last) = page.pop() else { break };
-        after = Some(last.name);
-    }
+    let mut names = list_parsed(store, BACKUPS_PREFIX, BackupName::parse).await?;
     names.sort_unstable();
     Ok(names)
 }

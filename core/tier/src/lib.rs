@@ -15,6 +15,7 @@
 //! | [`ownership`], [`lease`] | which cluster owns the store, and which running cluster may write to it |
 //! | [`backup`], [`garbage`], [`control`] | metadata backups, garbage collection, and the messages of `highwater backup` |
 //! | [`cold`] | reads of records that exist only in the store |
+//! | [`history`] | groups the backups into branches |
 //! | [`restore`] | plans and runs the restore of a cluster or a topic |
 //!
 //! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they change
@@ -28,6 +29,7 @@ pub mod chunk;
 pub mod cold;
 pub mod control;
 pub mod garbage;
+pub mod history;
 pub mod lease;
 pub mod manifest;
 pub mod memory;

@@ -3,13 +3,19 @@
 //! The first cluster writes `claims/0000` with a conditional PUT. Each restore writes the marker of the next
 //! generation, and the newest marker identifies the owner. Highwater never deletes a marker.
 //!
+//! An expiry rule or an incomplete copy can lose a marker. The other objects then identify the owner: a backup
+//! contains its cluster's identity, and a chunk's name contains a topic id.
+//!
 //! A cluster notices that it has been superseded only when it next checks the markers. Its writes until then
 //! are harmless, because every object name contains the generation. Garbage collection checks the markers
 //! before each batch of deletions.
 
 use crate::backup::{self, BackupError};
+use crate::names::{ObjectName, TOPICS_PREFIX, topic_prefix};
+use crate::probe;
 use crate::sealed::{self, EnvelopeTag, FormatError};
-use crate::store::{Store, StoreError, StoreErrorKind};
+use crate::store::{Store, StoreError, StoreErrorKind, list_parsed};
+use highwater_core::coordinator::internal_topics::SCHEMAS_TOPIC_ID;
 use highwater_core::metadata::MetadataImage;
 use highwater_core::tier::{ManifestPointer, PointerKind};
 use highwater_core::time::Timestamp;
@@ -115,6 +121,10 @@ pub enum OwnershipError {
     WrongStore,
     /// The store has no ownership marker, and its newest backup belongs to another cluster, which has this id.
     ForeignBackup(String),
+    /// The store has neither an ownership marker nor a backup, but has this object of another cluster's topic.
+    ForeignRecords(Box<ObjectName>),
+    /// The store overwrites an object in spite of a conditional PUT.
+    ConditionIgnored,
     /// An ownership marker is missing, and the backup that would identify the owner cannot be loaded.
     Backup(BackupError),
 }
@@ -133,9 +143,16 @@ impl fmt::Display for OwnershipError {
             ),
             Self::ForeignBackup(cluster_id) => write!(
                 f,
-                "the store has no ownership marker, but it has backups of the cluster {cluster_id}. Give this cluster another \
-                 prefix in highwater.tiering.url"
+                "the store has no ownership marker, but it has backups of the cluster {cluster_id}. Restore them with \
+                 `highwater restore`, or give this cluster another prefix in highwater.tiering.url"
             ),
+            Self::ForeignRecords(object) => write!(
+                f,
+                "the store has no ownership marker and no backup, but it has records of another cluster, such as {object}. \
+                 If the store is being copied, wait for the copy; otherwise give this cluster another prefix in \
+                 highwater.tiering.url"
+            ),
+            Self::ConditionIgnored => f.write_str(probe::CONDITION_IGNORED),
             Self::Backup(error) => write!(f, "an ownership marker is missing in the store, and {error}"),
         }
     }
@@ -195,14 +212,7 @@ async fn newest_from(store: &dyn Store, first: u32) -> Result<Option<OwnershipMa
 }
 
 async fn listed_generations(store: &dyn Store) -> Result<Vec<u32>, StoreError> {
-    let mut generations = Vec::new();
-    let mut after: Option<String> = None;
-    loop {
-        let mut page = store.list(MARKERS_PREFIX, after.as_deref()).await?;
-        generations.extend(page.iter().filter_map(|listed| parse_generation(&listed.name)));
-        let Some(last) = page.pop() else { break };
-        after = Some(last.name);
-    }
+    let mut generations = list_parsed(store, MARKERS_PREFIX, parse_generation).await?;
     generations.sort_unstable();
     Ok(generations)
 }
@@ -248,7 +258,8 @@ pub async fn acquire(
 }
 
 /// Whether the cluster `owner` may take the store back. It may if the store holds its ownership marker for
-/// `image.restored_generation()`, if it wrote the newest backup, or if there is no backup.
+/// `image.restored_generation()`, if it wrote the newest backup, or if the store has neither a backup nor
+/// another cluster's records.
 pub async fn can_reclaim(
     store: &dyn Store,
     owner: &StoreOwner,
@@ -263,7 +274,9 @@ pub async fn can_reclaim(
         // The cluster's marker may be corrupt or deleted, so check the backups.
         _ => {}
     }
-    let Some(newest) = backup::list(store).await?.pop() else { return Ok(true) };
+    let Some(newest) = backup::list(store).await?.pop() else {
+        return Ok(find_foreign_object(store, image).await?.is_none());
+    };
     let backup_image = backup::load(store, newest).await.map_err(OwnershipError::Backup)?.image;
     Ok(StoreOwner::from_image(&backup_image).as_ref() == Some(owner))
 }
@@ -318,5 +331,71 @@ pub async fn establish(
     }) {
         return Err(OwnershipError::WrongStore);
     }
+    if let Some(object) = find_foreign_object(store, image).await? {
+        return Err(OwnershipError::ForeignRecords(Box::new(object)));
+    }
+    if !probe::enforces_conditions(store).await? {
+        return Err(OwnershipError::ConditionIgnored);
+    }
     acquire(store, image.restored_generation(), &owner, now).await
+}
+
+/// For a store without markers and backups, returns one of its partition objects, unless the store has objects of a
+/// topic in `image`. Topic ids are random, so such a topic shows that the cluster has written to this store.
+pub(crate) async fn find_foreign_object(
+    store: &dyn Store,
+    image: &MetadataImage,
+) -> Result<Option<ObjectName>, StoreError> {
+    let page = store.list(TOPICS_PREFIX, None).await?;
+    let Some(object) = page.iter().find_map(|listed| ObjectName::parse(&listed.name)) else {
+        return Ok(None);
+    };
+    let mut uploaded = Vec::from_iter(image.pointers().map(|(partition, _)| partition.topic_id));
+    uploaded.dedup();
+    // Every cluster gives the schemas topic the same id.
+    uploaded.retain(|id| *id != SCHEMAS_TOPIC_ID);
+    for topic_id in uploaded {
+        if !store.list(&topic_prefix(topic_id), None).await?.is_empty() {
+            return Ok(None);
+        }
+    }
+    Ok(Some(object))
+}
+
+/// The owner of a store according to all of its objects.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct IdentifiedOwner {
+    pub marker: OwnershipMarker,
+    /// Whether the marker is missing or damaged in the store, and was derived from a backup.
+    pub is_derived: bool,
+}
+
+/// Like [`newest`], but derives a missing or damaged marker from a backup. Only the owner of a generation writes
+/// backups of that generation.
+pub async fn identify_owner(store: &dyn Store) -> Result<Option<IdentifiedOwner>, OwnershipError> {
+    // A marker precedes its backups, so this order cannot mistake a new marker for a lost one.
+    let backups = backup::list(store).await?;
+    let stored = newest(store, None).await;
+    let first_unexplained = match &stored {
+        Ok(marker) => marker.as_ref().map_or(0, |marker| marker.generation.saturating_add(1)),
+        Err(OwnershipError::Unreadable { generation, .. }) => *generation,
+        Err(error) => return Err(error.clone()),
+    };
+    let orphans = &backups[backups.partition_point(|name| name.generation < first_unexplained)..];
+    if let Some(newest) = crate::history::newest_backup(store, orphans).await?
+        && let Some(owner) = StoreOwner::from_image(&newest.backup.image)
+    {
+        let generation = newest.backup.name.generation;
+        let created_at = orphans[orphans.partition_point(|name| name.generation < generation)].time;
+        return Ok(Some(IdentifiedOwner {
+            marker: OwnershipMarker { generation, owner, created_at },
+            is_derived: true,
+        }));
+    }
+    Ok(stored?.map(|marker| IdentifiedOwner { marker, is_derived: false }))
+}
+
+/// Writes a marker that [`identify_owner`] has derived. This does not change the store's owner.
+pub async fn rewrite_marker(store: &dyn Store, marker: &OwnershipMarker) -> Result<(), StoreError> {
+    store.put(&marker_name(marker.generation), vec![sealed::seal(TAG, marker)]).await
 }

@@ -5,21 +5,27 @@ use std::future::{Future, poll_fn};
 use std::pin::Pin;
 use std::task::Poll;
 
-/// The maximum number of futures that run concurrently. Each may hold an entire chunk in memory.
-const RUNNING_MAX: usize = 8;
+/// The concurrency limit for futures that may each hold an entire chunk or backup in memory.
+pub(crate) const LARGE_OBJECTS: usize = 8;
 
-/// Runs `futures`, at most `RUNNING_MAX` at a time. Returns their results in input order, or the first error.
-pub(crate) async fn try_join_all<T, F>(futures: impl Iterator<Item = F>) -> Result<Vec<T>, StoreError>
+/// The concurrency limit for futures that read only listings and manifests.
+pub(crate) const SMALL_OBJECTS: usize = 32;
+
+/// Runs `futures`, at most `running_max` at a time. Returns their results in input order, or the first error.
+pub(crate) async fn try_join_all<T, F>(
+    running_max: usize,
+    futures: impl IntoIterator<Item = F>,
+) -> Result<Vec<T>, StoreError>
 where
     F: Future<Output = Result<T, StoreError>> + Unpin,
 {
-    let mut waiting = futures.enumerate();
+    let mut waiting = futures.into_iter().enumerate();
     let mut running: Vec<(usize, F)> = Vec::new();
     let mut results: Vec<(usize, T)> = Vec::new();
     poll_fn(|context| {
         let mut index = 0;
         loop {
-            running.extend(waiting.by_ref().take(RUNNING_MAX - running.len()));
+            running.extend(waiting.by_ref().take(running_max - running.len()));
             let Some((_, future)) = running.get_mut(index) else {
                 return if running.is_empty() { Poll::Ready(Ok(())) } else { Poll::Pending };
             };

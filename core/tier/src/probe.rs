@@ -21,6 +21,13 @@ pub const PROBE_OBJECT: &str = "probe";
 /// cluster switches to another object store. An outdated copy of the store lacks the newest ones.
 const MANIFESTS_CHECKED: usize = 32;
 
+/// The number of conditional PUTs of the probe object that must all succeed before the store counts as ignoring the
+/// condition. Two would suffice, but nodes that start together delete each other's probe object.
+const CONDITIONAL_PUTS_MAX: usize = 16;
+
+pub(crate) const CONDITION_IGNORED: &str = "the server ignores conditional writes (If-None-Match) and overwrites the \
+    object, so two clusters could use one store. Choose another server; for Google Cloud Storage, use a gs:// URL";
+
 /// The reason why a cluster cannot switch to another object store.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StoreChangeError {
@@ -48,16 +55,32 @@ impl From<StoreError> for StoreChangeError {
     }
 }
 
+/// Returns whether the store rejects a conditional PUT of an object that exists.
+pub(crate) async fn enforces_conditions(store: &dyn Store) -> Result<bool, StoreError> {
+    let mut is_enforced = false;
+    for _ in 0..CONDITIONAL_PUTS_MAX {
+        match store.put_new(PROBE_OBJECT, Bytes::new()).await {
+            Err(error) if error.kind == StoreErrorKind::Exists => {
+                is_enforced = true;
+                break;
+            }
+            put => put?,
+        }
+    }
+    // A leftover probe object is harmless, and `check_access` tests the permission to delete.
+    let _ = store.delete(PROBE_OBJECT).await;
+    Ok(is_enforced)
+}
+
 /// Checks that the store permits listing, reading, deleting, and the conditional PUT that ownership markers and
 /// leases need.
 pub async fn check_access(store: &dyn Store) -> Result<(), StoreError> {
     // List first, because some servers create a missing bucket on a PUT.
     store.list(MARKERS_PREFIX, None).await?;
-    match store.put_new(PROBE_OBJECT, Bytes::new()).await {
-        // Another node has written the probe object.
-        Err(error) if error.kind == StoreErrorKind::Exists => store.put(PROBE_OBJECT, Vec::new()).await?,
-        put => put?,
+    if !enforces_conditions(store).await? {
+        return Err(StoreError::new(StoreErrorKind::Rejected, CONDITION_IGNORED));
     }
+    store.put(PROBE_OBJECT, Vec::new()).await?;
     let read = store.get(PROBE_OBJECT, None).await;
     store.delete(PROBE_OBJECT).await?;
     match read {
@@ -73,7 +96,8 @@ pub async fn check_access(store: &dyn Store) -> Result<(), StoreError> {
 /// It may belong to another cluster only if this cluster has no user topics and no uploaded records, so that it
 /// can be restored from there.
 pub async fn check_change(store: &dyn Store, image: &MetadataImage) -> Result<(), StoreChangeError> {
-    let newest = ownership::newest(store, None).await.map_err(StoreChangeError::Ownership)?;
+    let owner = ownership::identify_owner(store).await.map_err(StoreChangeError::Ownership)?;
+    let newest = owner.map(|owner| owner.marker);
     let status = match StoreOwner::from_image(image) {
         Some(owner) => OwnershipStatus::from_newest(newest, &owner),
         None => newest.map_or(OwnershipStatus::Unowned, OwnershipStatus::Foreign),
@@ -88,7 +112,12 @@ pub async fn check_change(store: &dyn Store, image: &MetadataImage) -> Result<()
         OwnershipStatus::Unowned if !manifests.is_empty() => {
             return Err(StoreChangeError::MissingObject(ownership::marker_name(image.restored_generation())));
         }
-        _ => {}
+        OwnershipStatus::Unowned => {
+            if let Some(object) = ownership::find_foreign_object(store, image).await? {
+                return Err(StoreChangeError::Ownership(OwnershipError::ForeignRecords(Box::new(object))));
+            }
+        }
+        OwnershipStatus::Foreign(_) | OwnershipStatus::Owned(_) => {}
     }
     // Issue all requests before awaiting the first, so that a real store serves them concurrently.
     let reads: Vec<_> = manifests.iter().map(|name| store.get(name, Some(0..1))).collect();

@@ -25,6 +25,12 @@ pub trait Store: fmt::Debug + Send + Sync {
     /// Like [`Store::put`], but fails with [`StoreErrorKind::Exists`] if an object with this name exists.
     fn put_new(&self, name: &str, body: Bytes) -> StoreFuture<()>;
 
+    /// Copies an object inside the store, without transferring its contents. Returns `None` if the store has no such
+    /// operation. Some servers reject or mishandle it, so the caller must verify the copy.
+    fn copy(&self, _from: &str, _to: &str) -> Option<StoreFuture<()>> {
+        None
+    }
+
     /// Reads an object, or a non-empty byte range of it. Returns fewer bytes if the object ends within the
     /// range.
     fn get(&self, name: &str, range: Option<Range<u64>>) -> StoreFuture<Bytes>;
@@ -35,6 +41,22 @@ pub trait Store: fmt::Debug + Send + Sync {
     /// Lists up to [`LIST_PAGE_SIZE`] objects under `prefix` whose names sort after `after`, in name order.
     /// `prefix` must end with a slash. An empty result marks the end of the listing.
     fn list(&self, prefix: &str, after: Option<&str>) -> StoreFuture<Vec<ListedObject>>;
+}
+
+/// Lists all objects under `prefix`, and returns the names that `parse` accepts, in name order.
+pub(crate) async fn list_parsed<T>(
+    store: &dyn Store,
+    prefix: &str,
+    parse: fn(&str) -> Option<T>,
+) -> Result<Vec<T>, StoreError> {
+    let mut parsed = Vec::new();
+    let mut after: Option<String> = None;
+    loop {
+        let mut page = store.list(prefix, after.as_deref()).await?;
+        parsed.extend(page.iter().filter_map(|listed| parse(&listed.name)));
+        let Some(last) = page.pop() else { return Ok(parsed) };
+        after = Some(last.name);
+    }
 }
 
 /// One object in the result of [`Store::list`].

@@ -21,6 +21,11 @@ pub fn parse_ago(text: &str) -> Result<Timestamp, String> {
     ago.map(to_timestamp).ok_or_else(|| format!("{text:?} is no duration; write 1h, 2d or PT30M"))
 }
 
+/// Returns whether the time that [`parse`] returns for `text` depends on the current time.
+pub fn is_relative(text: &str) -> bool {
+    parse_at(text, Instant::UNIX_EPOCH) != parse(text)
+}
+
 fn parse_at(text: &str, now: Instant) -> Result<Timestamp, String> {
     let trimmed = text.trim();
     let (digits, has_at_prefix) = match trimmed.strip_prefix('@') {

@@ -99,6 +99,14 @@ impl Store for CloudStore {
         self.runtime.run(Box::pin(self.operations.clone().put(name.to_owned(), body.into(), PutMode::Create)))
     }
 
+    fn copy(&self, from: &str, to: &str) -> Option<StoreFuture<()>> {
+        // The client cannot give a copy a storage class.
+        if self.operations.storage_class.is_some() {
+            return None;
+        }
+        Some(self.runtime.run(Box::pin(self.operations.clone().copy(from.to_owned(), to.to_owned()))))
+    }
+
     fn get(&self, name: &str, range: Option<Range<u64>>) -> StoreFuture<Bytes> {
         self.runtime.run(Box::pin(self.operations.clone().get(name.to_owned(), range)))
     }
@@ -155,6 +163,13 @@ impl BucketOperations {
                 return Err(self.to_store_error(&error));
             }
         }
+    }
+
+    async fn copy(self: Arc<Self>, from: String, to: String) -> Result<(), StoreError> {
+        self.client
+            .copy(&self.path(&from)?, &self.path(&to)?)
+            .await
+            .map_err(|error| self.to_store_error(&error))
     }
 
     async fn get(self: Arc<Self>, name: String, range: Option<Range<u64>>) -> Result<Bytes, StoreError> {

@@ -70,6 +70,26 @@ impl GroupDurable {
         lowered
     }
 
+    /// Returns the records that remove the offsets of topics that are not restored. They could otherwise apply to a later
+    /// topic of the same name. `is_restored` receives a topic name, and the topic id if the commit has one.
+    pub fn remove_orphaned_offsets(
+        &self,
+        is_restored: impl Fn(&str, Option<TopicId>) -> bool,
+    ) -> Vec<CoordinatorRecord> {
+        let mut removals = Vec::new();
+        for (group_id, topics) in &self.offsets {
+            for (topic, partitions) in topics {
+                for (&partition, committed) in partitions {
+                    let topic_id = (!committed.topic_id.is_zero()).then_some(TopicId(committed.topic_id.0));
+                    if !is_restored(topic, topic_id) {
+                        removals.push(records::offset_tombstone(group_id, topic, partition));
+                    }
+                }
+            }
+        }
+        removals
+    }
+
     /// Returns the records that remove all members from all groups. A classic, consumer or streams group that
     /// had members then counts as empty since `now`, so the retention period of its offsets starts again.
     pub fn remove_members(&self, now: Timestamp) -> Vec<CoordinatorRecord> {

@@ -5,8 +5,8 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use super::{
-    RegistryMode, SchemaId, SchemaReference, StoredSchema, Subject, SubjectSettings, SubjectVersion,
-    similarity,
+    ExportedVersion, RegistryMode, SchemaId, SchemaReference, StoredSchema, Subject, SubjectSettings,
+    SubjectVersion, similarity,
 };
 use crate::metadata::CowMap;
 use crate::planted;
@@ -262,6 +262,14 @@ impl Catalog {
     /// Returns one version of a subject, whether it is live or soft-deleted.
     pub fn version(&self, subject: &Subject, number: i32) -> Option<SubjectVersion> {
         self.subjects.get(subject)?.get(number)
+    }
+
+    /// Returns a live or soft-deleted version together with its schema.
+    pub fn export(&self, subject: &Subject, number: i32) -> Option<ExportedVersion> {
+        let SubjectVersion { id, is_deleted, .. } = self.version(subject, number)?;
+        let schema = self.schema(&subject.id(id))?.clone();
+        let level = self.own_settings(subject).and_then(|settings| settings.level);
+        Some(ExportedVersion { subject: subject.clone(), number, id, is_deleted, schema, level })
     }
 
     /// Returns the subjects that have versions, starting at `first`, ordered by context and name.

@@ -25,7 +25,8 @@ pub use change::{SchemaChange, SchemaChangeOutcome, SchemaRegistration, SchemaRe
 pub use losses::{IDS_PER_LOSS, epoch_after_loss};
 pub use subject::{InvalidSubject, SUBJECT_BYTES_MAX, SchemaId, Subject};
 pub use values::{
-    Compatibility, RegistryMode, SchemaReference, StoredSchema, SubjectSettings, SubjectVersion,
+    Compatibility, ExportedVersion, RegistryMode, SchemaReference, StoredSchema, SubjectSettings,
+    SubjectVersion,
 };
 
 use std::convert::Infallible;

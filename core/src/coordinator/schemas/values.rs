@@ -25,6 +25,20 @@ pub struct StoredSchema {
     pub guid: [u8; 16],
 }
 
+/// One version of a subject, with everything that another registry needs to import it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ExportedVersion {
+    pub subject: super::Subject,
+    /// The version number.
+    pub number: i32,
+    /// The schema's id in the subject's context.
+    pub id: i32,
+    pub is_deleted: bool,
+    pub schema: std::sync::Arc<StoredSchema>,
+    /// The subject's own compatibility level.
+    pub level: Option<Compatibility>,
+}
+
 impl StoredSchema {
     /// The name of the schema metadata property that contains the schema's version number within its subject,
     /// if the client requested a number.

@@ -1,110 +1,141 @@
-//! Audits the store for partitions that have lost an object. An idle partition would not otherwise detect the
-//! loss.
+//! Audits the stored objects of partitions. An idle partition would not otherwise detect the loss of an object.
 
 use super::referenced::{ManifestLoadError, ReferencedObjects};
-use crate::names::{ObjectName, TOPICS_PREFIX, partition_prefix};
-use crate::store::{Store, StoreError, StoreErrorKind};
-use highwater_core::ids::TopicPartition;
-use highwater_core::metadata::MetadataImage;
-use highwater_core::sorted::SortedSet;
+use crate::manifest::ManifestEntry;
+use crate::names::{ObjectKind, ObjectName, topic_prefix};
+use crate::parallel;
+use crate::store::{Store, StoreError, StoreErrorKind, list_parsed};
+use highwater_core::ids::{Offset, PartitionIndex, TopicPartition};
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::tier::ManifestPointer;
+use std::ops::Range;
 
-/// An audit finding: a partition's manifest pointer (its entry in the metadata) that directly or indirectly
-/// references a missing object or a damaged manifest.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct BrokenPointer {
-    /// The first missing or damaged object that the audit found.
-    pub object: ObjectName,
+/// The number of missing chunks of one partition that an audit confirms with a request each. If that many are gone,
+/// it trusts the listing for the others.
+const CONFIRMED_LOSSES_MAX: usize = 16;
+
+/// A missing chunk, or a missing or damaged manifest or page.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LostObject {
+    pub name: ObjectName,
+    /// The offsets that may be unreadable without the object.
+    pub offsets: Range<Offset>,
+}
+
+/// The state of one partition's objects.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PartitionAudit {
+    pub partition: TopicPartition,
+    /// The pointer whose objects were audited.
     pub pointer: ManifestPointer,
+    /// The lost objects, in offset order.
+    pub lost: Vec<LostObject>,
+    /// The offsets for which the store has placeholders, because their records were damaged before their upload.
+    pub gaps: Vec<Range<Offset>>,
+    /// The pointer version for which the oldest chunk with records was written.
+    pub oldest_chunk_version: Option<u64>,
 }
 
-/// Finds the partitions in `image` whose stored data include a missing object or a damaged manifest. Lists the
-/// store once and reads each partition's manifest and manifest pages, but downloads no records.
-pub async fn audit(store: &dyn Store, image: &MetadataImage) -> Result<Vec<BrokenPointer>, StoreError> {
-    let mut audit = StoreAudit { store, image, checked: SortedSet::new(), broken: Vec::new() };
-    // The objects of a partition are adjacent in a listing.
-    let mut listed: Vec<ObjectName> = Vec::new();
-    let mut after: Option<String> = None;
-    loop {
-        let mut page = store.list(TOPICS_PREFIX, after.as_deref()).await?;
-        for object in page.iter().filter_map(|listed| ObjectName::parse(&listed.name)) {
-            if let Some(previous) = listed.first().filter(|previous| previous.partition != object.partition) {
-                audit.check(previous.partition, &listed).await?;
-                listed.clear();
+impl PartitionAudit {
+    /// Returns the lost objects that the later pointer `current` may still need. Only another audit can show that
+    /// a chunk was replaced.
+    pub fn still_lost(&self, current: &ManifestPointer) -> impl Iterator<Item = &LostObject> {
+        self.lost.iter().filter(move |object| match object.name.kind {
+            ObjectKind::Manifest => current.manifest == self.pointer.manifest,
+            ObjectKind::ManifestPage | ObjectKind::Chunk => {
+                current.has_records() && object.offsets.end > current.start
             }
-            listed.push(object);
+        })
+    }
+}
+
+/// Audits the partitions concurrently, and returns one result for each pointer. Lists the objects of their
+/// topics and reads each manifest and pages, but downloads no records.
+pub async fn audit(
+    store: &dyn Store,
+    pointers: &[(TopicPartition, ManifestPointer)],
+) -> Result<Vec<PartitionAudit>, StoreError> {
+    let topics = SortedSet::from_iter(
+        pointers.iter().filter(|(_, pointer)| pointer.has_records()).map(|(partition, _)| partition.topic_id),
+    );
+    let listings =
+        Vec::from_iter(topics.iter().map(|id| Box::pin(ChunkListing::read(store, topic_prefix(*id)))));
+    let listings = parallel::try_join_all(parallel::SMALL_OBJECTS, listings).await?;
+    let listings = SortedMap::from_iter(topics.into_iter().zip(listings));
+    let no_chunks = ChunkListing::default();
+    let mut audits = Vec::new();
+    for &(partition, pointer) in pointers {
+        let listing = listings.get(&partition.topic_id).unwrap_or(&no_chunks);
+        audits.push(Box::pin(audit_partition(store, listing, partition, pointer)));
+    }
+    parallel::try_join_all(parallel::SMALL_OBJECTS, audits).await
+}
+
+async fn audit_partition(
+    store: &dyn Store,
+    listing: &ChunkListing,
+    partition: TopicPartition,
+    pointer: ManifestPointer,
+) -> Result<PartitionAudit, StoreError> {
+    let mut audit =
+        PartitionAudit { partition, pointer, lost: Vec::new(), gaps: Vec::new(), oldest_chunk_version: None };
+    match ReferencedObjects::load_with_retry(store, partition, &pointer).await {
+        Ok(ReferencedObjects { mut chunks, .. }) => {
+            chunks.retain(|chunk| chunk.end > pointer.start);
+            chunks.sort_by_key(|chunk| chunk.start);
+            audit.gaps.extend(chunks.iter().filter_map(|chunk| chunk.lost_offsets(pointer.start)));
+            audit.oldest_chunk_version =
+                chunks.iter().filter(|chunk| chunk.bytes > 0).map(|chunk| chunk.id.version).min();
+            audit.lost = listing.find_missing(store, partition, &chunks).await?;
         }
-        let Some(last) = page.pop() else { break };
-        after = Some(last.name);
+        Err(ManifestLoadError::Store(_, error)) if error.kind != StoreErrorKind::NotFound => {
+            return Err(error);
+        }
+        Err(ManifestLoadError::Store(name, _) | ManifestLoadError::Format(name, _)) => {
+            audit.lost.push(LostObject { name, offsets: pointer.start..pointer.end });
+        }
     }
-    if let Some(last) = listed.first() {
-        audit.check(last.partition, &listed).await?;
-    }
-    for partition in Vec::from_iter(image.pointers().map(|(partition, _)| partition)) {
-        audit.check(partition, &[]).await?;
-    }
-    Ok(audit.broken)
+    Ok(audit)
 }
 
-struct StoreAudit<'a> {
-    store: &'a dyn Store,
-    image: &'a MetadataImage,
-    checked: SortedSet<TopicPartition>,
-    broken: Vec<BrokenPointer>,
-}
+/// The chunks of one topic that a listing has returned. To save memory, it holds only the random part of each id.
+#[derive(Default)]
+pub(crate) struct ChunkListing(SortedSet<(PartitionIndex, u64)>);
 
-impl StoreAudit<'_> {
-    async fn check(&mut self, partition: TopicPartition, listed: &[ObjectName]) -> Result<(), StoreError> {
-        let Some(pointer) = self.image.pointer(partition).filter(|_| self.checked.insert(partition)) else {
-            return Ok(());
+impl ChunkListing {
+    /// Lists the chunks under the `prefix` of a topic or partition.
+    pub(crate) async fn read(store: &dyn Store, prefix: String) -> Result<Self, StoreError> {
+        let parse = |name: &str| {
+            let chunk = ObjectName::parse(name).filter(|name| name.kind == ObjectKind::Chunk)?;
+            Some((chunk.partition.partition, chunk.id.random))
         };
-        let object = first_lost(self.store, partition, pointer, listed).await?;
-        self.broken.extend(object.map(|object| BrokenPointer { object, pointer: *pointer }));
-        Ok(())
+        Ok(Self(list_parsed(store, &prefix, parse).await?.into_iter().collect()))
     }
-}
 
-/// Returns whether the manifest that `pointer` names, or one of its pages, is damaged or missing, or references
-/// a missing object. This is [`audit`] for a single partition.
-pub(crate) async fn has_lost_object(
-    store: &dyn Store,
-    partition: TopicPartition,
-    pointer: &ManifestPointer,
-) -> Result<bool, StoreError> {
-    let (prefix, mut listed, mut after) = (partition_prefix(partition), Vec::new(), None::<String>);
-    loop {
-        let mut page = store.list(&prefix, after.as_deref()).await?;
-        listed.extend(page.iter().filter_map(|listed| ObjectName::parse(&listed.name)));
-        let Some(last) = page.pop() else { break };
-        after = Some(last.name);
-    }
-    Ok(first_lost(store, partition, pointer, &listed).await?.is_some())
-}
-
-async fn first_lost(
-    store: &dyn Store,
-    partition: TopicPartition,
-    pointer: &ManifestPointer,
-    listed: &[ObjectName],
-) -> Result<Option<ObjectName>, StoreError> {
-    match ReferencedObjects::load_with_retry(store, partition, pointer).await {
-        Ok(referenced) => first_missing(store, referenced.without(partition, listed)).await,
-        Err(ManifestLoadError::Store(_, error)) if error.kind != StoreErrorKind::NotFound => Err(error),
-        Err(ManifestLoadError::Store(object, _) | ManifestLoadError::Format(object, _)) => Ok(Some(object)),
-    }
-}
-
-/// Returns the first object in `unlisted` that does not exist. A listing may be stale, so only a GET request
-/// proves that an object is missing.
-async fn first_missing(
-    store: &dyn Store,
-    unlisted: Vec<ObjectName>,
-) -> Result<Option<ObjectName>, StoreError> {
-    for object in unlisted {
-        match store.get(&object.to_string(), Some(0..1)).await {
-            Err(error) if error.kind == StoreErrorKind::NotFound => return Ok(Some(object)),
-            result => drop(result?),
+    /// Returns those of a partition's `chunks` that the store lacks.
+    pub(crate) async fn find_missing(
+        &self,
+        store: &dyn Store,
+        partition: TopicPartition,
+        chunks: &[ManifestEntry],
+    ) -> Result<Vec<LostObject>, StoreError> {
+        let mut missing = Vec::new();
+        for chunk in chunks {
+            let name = chunk.name(partition);
+            let is_listed = self.0.contains(&(partition.partition, chunk.id.random));
+            // A listing may be stale, so only a GET request proves that an object is missing.
+            if !is_listed && (missing.len() >= CONFIRMED_LOSSES_MAX || !exists(store, name).await?) {
+                missing.push(LostObject { name, offsets: chunk.start..chunk.end });
+            }
         }
+        Ok(missing)
     }
-    Ok(None)
+}
+
+async fn exists(store: &dyn Store, name: ObjectName) -> Result<bool, StoreError> {
+    match store.get(&name.to_string(), Some(0..1)).await {
+        Err(error) if error.kind == StoreErrorKind::NotFound => Ok(false),
+        Err(error) if error.kind != StoreErrorKind::Archived => Err(error),
+        _ => Ok(true),
+    }
 }

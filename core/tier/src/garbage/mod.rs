@@ -22,8 +22,9 @@
 //! An entire cluster is restored under a new generation, and writes its first backup only after the restore is
 //! committed ([`backup::is_restore_pending`]). Backups of older generations never serve as a basis.
 //!
-//! A single topic is restored under its old id, within the same generation. `restore --topic` therefore writes
-//! a [`RestoreHold`] first, and only then checks that its backup still exists. The collector uses the opposite
+//! A single topic is copied to a new id, within the same generation; earlier releases restore it under its old
+//! id. `restore --topic` therefore writes a [`RestoreHold`] for the original and for the copy first, and only
+//! then checks that its backup still exists. The collector uses the opposite
 //! order: it deletes backups first and lists holds afterwards. So either the restore finds that its backup was
 //! deleted, or the collector finds the hold. A hold protects the entire topic until the basis contains the
 //! restored topic or shows that the restore failed.
@@ -37,13 +38,11 @@
 //! Highwater would not have written.
 
 mod audit;
-mod gaps;
 mod hold;
 mod referenced;
 
-pub(crate) use audit::has_lost_object;
-pub use audit::{BrokenPointer, audit};
-pub use gaps::{StoredGap, find_gaps};
+pub(crate) use audit::ChunkListing;
+pub use audit::{LostObject, PartitionAudit, audit};
 pub use hold::RestoreHold;
 
 use crate::backup::{self, BackupError, BackupName, MetadataBackup};

@@ -1,24 +1,23 @@
 //! Collects the objects that a partition's pointers reference: manifests, manifest pages and chunks. Garbage
-//! collection, the audit and the search for gaps use the set.
+//! collection and the audit use the set.
 
-use crate::manifest::{Manifest, ManifestPage};
+use crate::manifest::{Manifest, ManifestEntry, ManifestPage};
 use crate::names::{ObjectKind, ObjectName};
 use crate::sealed::FormatError;
 use crate::store::{Store, StoreError};
 use bytes::Bytes;
-use highwater_core::ids::{Offset, TopicPartition};
+use highwater_core::ids::TopicPartition;
 use highwater_core::sorted::SortedSet;
 use highwater_core::tier::{ManifestPointer, ObjectId};
 use std::fmt;
-use std::ops::Range;
 
 /// The set of stored objects (manifests, manifest pages and chunks of records) that are reachable from a
-/// partition's metadata. It uses about 50 bytes for each chunk.
+/// partition's metadata. It uses about 150 bytes for each chunk.
 #[derive(Debug)]
 pub(super) struct ReferencedObjects {
     objects: SortedSet<(ObjectId, ObjectKind)>,
-    /// The offsets that the referenced placeholders mark as lost, in no particular order.
-    pub(super) gaps: Vec<Range<Offset>>,
+    /// The entries of the referenced chunks, in no particular order.
+    pub(super) chunks: Vec<ManifestEntry>,
 }
 
 /// The reason why a manifest or manifest page cannot be read.
@@ -46,7 +45,7 @@ impl ReferencedObjects {
         partition: TopicPartition,
         pointers: [Option<&ManifestPointer>; 2],
     ) -> Result<Self, ManifestLoadError> {
-        let mut referenced = Self { objects: SortedSet::new(), gaps: Vec::new() };
+        let mut referenced = Self { objects: SortedSet::new(), chunks: Vec::new() };
         for pointer in pointers {
             if let Some(pointer) = pointer
                 && let Some(id) = pointer.manifest
@@ -75,14 +74,6 @@ impl ReferencedObjects {
         self.objects.contains(&(object.id, object.kind))
     }
 
-    /// Returns the referenced objects that are not in `objects`.
-    pub(super) fn without(mut self, partition: TopicPartition, objects: &[ObjectName]) -> Vec<ObjectName> {
-        for object in objects {
-            self.objects.remove(&(object.id, object.kind));
-        }
-        self.objects.iter().map(|&(id, kind)| ObjectName { partition, id, kind }).collect()
-    }
-
     async fn add_manifest(
         &mut self,
         store: &dyn Store,
@@ -97,8 +88,9 @@ impl ReferencedObjects {
         while let Some(entry) = entries.pop() {
             let name = entry.name(root.partition);
             let is_new = self.objects.insert((name.id, name.kind));
-            self.gaps.extend(entry.lost_offsets(pointer.start));
-            if is_new && !entry.is_chunk() {
+            if is_new && entry.is_chunk() {
+                self.chunks.push(entry);
+            } else if is_new {
                 let page = ManifestPage::decode(&get(store, name).await?, &entry);
                 entries.extend(page.map_err(|error| ManifestLoadError::Format(name, error))?.entries);
             }

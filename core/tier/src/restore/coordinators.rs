@@ -66,7 +66,8 @@ impl CoordinatorReplay {
 
     /// Returns the records that a restore must append to this coordinator's partition. They lower committed
     /// offsets and share group states that lie beyond the end of a partition in the backup `image`, and remove
-    /// the members of all groups. The second value lists each lowered offset, for the report to the operator.
+    /// the offsets of other topics and the members of all groups.
+    /// The second value lists each lowered offset, for the report to the operator.
     pub(super) fn repair_records(
         &self,
         image: &MetadataImage,
@@ -74,14 +75,19 @@ impl CoordinatorReplay {
     ) -> (Vec<CoordinatorRecord>, Vec<LoweredOffset>) {
         match self {
             Self::Groups(groups) => {
+                // An offset committed for a deleted topic does not apply to a later topic with the same name.
+                let find_topic = |name: &str, id: Option<TopicId>| {
+                    image.topic(name).filter(|topic| id.is_none_or(|id| id == topic.id))
+                };
                 let end_offset_of = |name: &str, id: Option<TopicId>, partition: PartitionIndex| {
-                    // An offset committed for a deleted topic does not apply to a later topic with the same
-                    // name.
-                    let topic = image.topic(name).filter(|topic| id.is_none_or(|id| id == topic.id))?;
-                    Some(saved_end_offset(image, TopicPartition { topic_id: topic.id, partition }))
+                    Some(saved_end_offset(
+                        image,
+                        TopicPartition { topic_id: find_topic(name, id)?.id, partition },
+                    ))
                 };
                 let (mut records, lowered): (Vec<_>, Vec<_>) =
                     groups.lower_offsets(end_offset_of).into_iter().unzip();
+                records.extend(groups.remove_orphaned_offsets(|name, id| find_topic(name, id).is_some()));
                 records.extend(groups.remove_members(now));
                 (records, lowered)
             }

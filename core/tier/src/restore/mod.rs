@@ -2,7 +2,7 @@
 //!
 //! [`command`] runs a restore, in these steps:
 //!
-//! 1. [`newest_backup`] selects a backup.
+//! 1. The command selects a backup from the [history](crate::history), and may [advance](RestoreState::advance) it.
 //! 2. [`plan`] builds a [`RestorePlan`], and only reads from the store.
 //! 3. The command takes ownership of the store.
 //! 4. [`RestorePlan::write_repairs`] writes the repair objects.
@@ -23,42 +23,45 @@
 //! is not restored; it is only read to report transactions that may be torn (restored in only some of their
 //! partitions).
 
-mod choose;
 pub mod command;
 mod coordinators;
 mod copy;
 mod partition;
+mod point_in_time;
 mod reader;
-mod receipt;
+mod schemas;
 #[cfg(test)]
 mod tests;
 mod torn;
 
-pub use choose::{SelectedBackup, newest_backup, newest_backup_with_topic, topics_with_name};
 pub use copy::CopyParams;
 pub use highwater_core::coordinator::group::LoweredOffset;
+pub use point_in_time::cut::ChunkExcerpt;
+pub use point_in_time::{CutReason, PartitionCut, PointInTime, RestoreState};
 pub use reader::DamagedObject;
-pub use receipt::RestoreReceipt;
+pub(crate) use reader::READ_ATTEMPTS;
 pub use torn::TornTransaction;
 
-use crate::backup::MetadataBackup;
 use crate::control::LostOffsetRange;
+use crate::history::partitions_of;
 use crate::names::ObjectName;
 use crate::parallel;
 use crate::store::{Store, StoreError};
 use bytes::Bytes;
 use highwater_core::config::{ConfigMap, split_list};
-use highwater_core::coordinator::internal_topics::{SCHEMAS_TOPIC_ID, TRANSACTIONS_TOPIC};
-use highwater_core::coordinator::schemas::epoch_after_loss;
-use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex, ProducerId, TopicId, TopicPartition};
+use highwater_core::coordinator::internal_topics::TRANSACTIONS_TOPIC;
+use highwater_core::ids::{LeaderEpoch, Offset, ProducerId, TopicId, TopicPartition};
 use highwater_core::metadata::restoration::{
-    PRODUCER_ID_JUMP, RestorePayload, RestoredPartition, RestoredTopic, is_restorable,
+    OriginalTopic, PRODUCER_ID_JUMP, RestorePayload, RestoredPartition, RestoredTopic, is_restorable,
 };
 use highwater_core::metadata::{ConfigResource, MetadataImage, Topic};
+use highwater_core::replica::{PROMOTED_EPOCH_MIN, is_promoted};
+use highwater_core::security::Resource;
 use highwater_core::sorted::SortedMap;
-use highwater_core::tier::{ManifestPointer, PointerKind};
+use highwater_core::tier::{ManifestPointer, ObjectId, PointerKind};
 use highwater_core::time::Timestamp;
 use partition::{ExaminationResult, PartitionRestoreJob};
+use reader::PartitionObjectReader;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -111,6 +114,14 @@ pub struct RestoreOptions {
     pub random: u64,
 }
 
+impl RestoreOptions {
+    /// Returns the id of an object that this restore writes. `number` must be unique within the partition.
+    const fn object_id(&self, version: u64, leader_epoch: LeaderEpoch, number: u64) -> ObjectId {
+        let Self { generation, metadata_offset, random, .. } = *self;
+        ObjectId { generation, version, leader_epoch, metadata_offset, random: random.wrapping_add(number) }
+    }
+}
+
 /// Progress counters of [`plan`], which another task may read while it runs.
 #[derive(Debug, Default)]
 pub struct RestoreProgress {
@@ -122,6 +133,8 @@ pub struct RestoreProgress {
     pub objects: AtomicU64,
     /// The total size of the objects read so far.
     pub bytes: AtomicU64,
+    /// The total size of the record batches copied so far.
+    pub bytes_copied: AtomicU64,
 }
 
 /// Describes where a partition ends in the backup and after the restore.
@@ -139,9 +152,10 @@ pub struct PartitionEnd {
     /// including those that the restore appends. `None` if nothing of the partition was saved.
     /// `RestorePlan::copy` does not update it to reference the copies.
     pub restored: Option<ManifestPointer>,
-    /// The offset ranges whose records the cluster had already lost when it wrote the backup. Complete only if
-    /// the restore reads all objects of the partition; see [`RestoreOptions::verify_all`].
+    /// The offset ranges whose records the cluster had already lost when it wrote the backup.
     pub gaps: Vec<Range<Offset>>,
+    /// How the log was extended, in a restore to a point in time. `saved` then describes the extended log.
+    pub cut: Option<PartitionCut>,
 }
 
 impl PartitionEnd {
@@ -151,9 +165,35 @@ impl PartitionEnd {
     }
 }
 
-/// The objects that a restore must still write to the store, by name. Each value holds the object's bytes in
-/// consecutive parts.
-pub type RepairObjects = SortedMap<ObjectName, Vec<Bytes>>;
+/// The objects that a restore must still write to the store, by name.
+pub type RepairObjects = SortedMap<ObjectName, PlannedObject>;
+
+/// The contents of an object that a restore will write.
+#[derive(Clone, Debug)]
+pub enum PlannedObject {
+    /// The object's bytes, in consecutive parts.
+    Encoded(Vec<Bytes>),
+    /// A chunk that is built from a stored one whenever it is needed.
+    Excerpt(ChunkExcerpt),
+}
+
+impl PlannedObject {
+    async fn write(&self, store: &dyn Store, name: ObjectName) -> Result<(), StoreError> {
+        let parts = match self {
+            Self::Encoded(parts) => parts.clone(),
+            Self::Excerpt(excerpt) => {
+                let (no_objects, progress) = (RepairObjects::new(), RestoreProgress::default());
+                let chunk = PartitionObjectReader::new(store, &no_objects, &progress, "", name.partition)
+                    .excerpt(excerpt)
+                    .await?;
+                let chunk = chunk
+                    .ok_or_else(|| StoreError::not_found(&excerpt.source.name(name.partition).to_string()))?;
+                chunk.seal(name.id, excerpt.source.retention_timestamp).1
+            }
+        };
+        store.put(&name.to_string(), parts).await
+    }
+}
 
 /// A planned restore. Planning writes nothing to the store.
 #[derive(Debug, Default)]
@@ -173,6 +213,14 @@ pub struct RestorePlan {
     pub torn: Vec<TornTransaction>,
     /// Whether the restore covers an entire cluster whose backup contains the topic `__transaction_state`.
     pub had_transactions: bool,
+    /// The transactional id of each producer, as far as `__transaction_state` was read.
+    pub transactional_ids: SortedMap<ProducerId, String>,
+    /// The topics that were restored or created again so close to the point in time that the restore leaves them out.
+    pub omitted_topics: Vec<String>,
+    /// The subjects of the schemas that a restored topic has in the registry.
+    pub subjects: Vec<String>,
+    /// Whether no new range of schema ids is left, so that the restored registry may assign lost ids again.
+    pub are_schema_ids_exhausted: bool,
     /// The stored objects that are missing or damaged. The restore proceeds without their records. A partition
     /// that brokers read from the store keeps referencing a damaged chunk, so that an operator can put the
     /// object back.
@@ -186,22 +234,29 @@ impl RestorePlan {
     /// Writes the objects in `repairs`, which make the restored partitions consistent, to the store. Nothing
     /// references them until the controller has committed the restore.
     pub async fn write_repairs(&self, store: &dyn Store) -> Result<(), StoreError> {
-        let puts = self.repairs.iter().map(|(name, parts)| store.put(&name.to_string(), parts.clone()));
-        parallel::try_join_all(puts).await.map(drop)
+        let puts =
+            Vec::from_iter(self.repairs.iter().map(|(name, object)| Box::pin(object.write(store, *name))));
+        parallel::try_join_all(parallel::LARGE_OBJECTS, puts).await.map(drop)
+    }
+
+    /// Adds those of the damaged objects that are not listed yet.
+    fn add_damage(&mut self, mut damage: Vec<DamagedObject>) {
+        damage.retain(|found| self.damage.iter().all(|listed| listed.object != found.object));
+        self.damage.extend(damage);
     }
 }
 
-/// Plans a restore from `backup`. Writes nothing, and fails only if a store request fails.
+/// Plans the restore of `state`. Writes nothing, and fails only if a store request fails.
 pub async fn plan(
     store: &dyn Store,
-    backup: &MetadataBackup,
+    state: &RestoreState,
     scope: RestoreScope<'_>,
     options: RestoreOptions,
     progress: &RestoreProgress,
 ) -> Result<RestorePlan, StoreError> {
-    let image: &MetadataImage = &backup.image;
+    let image: &MetadataImage = &state.image;
     // A deleted topic is restored within its own generation, which still counts as one leap.
-    let leaps = options.generation.saturating_sub(backup.name.generation).max(1);
+    let leaps = options.generation.saturating_sub(state.generation).max(1);
     let topics: Vec<&Topic> = match scope {
         RestoreScope::Cluster => image.topics().map(|topic| &**topic).collect(),
         RestoreScope::Topic(id, _) => image.topic_by_id(id).map(|topic| &**topic).into_iter().collect(),
@@ -211,11 +266,15 @@ pub async fn plan(
     progress.partitions.store(jobs.len() as u64, Relaxed);
     let mut examinations = Vec::new();
     for job in &jobs {
-        examinations.push(job.examine(store, progress));
+        examinations.push(Box::pin(job.examine(store, &state.objects, progress)));
     }
-    let examined = parallel::try_join_all(examinations.into_iter().map(Box::pin)).await?;
+    let examined = parallel::try_join_all(parallel::LARGE_OBJECTS, examinations).await?;
 
-    let mut plan = RestorePlan::default();
+    let mut plan = RestorePlan {
+        omitted_topics: state.omitted_topics.clone(),
+        repairs: state.objects.clone(),
+        ..RestorePlan::default()
+    };
     let mut torn_detector = torn::TornTransactionDetector::default();
     let mut partitions: SortedMap<TopicId, Vec<RestoredPartition>> = SortedMap::new();
     for (job, examined) in jobs.iter().zip(examined) {
@@ -226,7 +285,7 @@ pub async fn plan(
         if &*job.topic.name == TRANSACTIONS_TOPIC {
             continue;
         }
-        plan.repairs.extend(repairs);
+        plan.repairs.extend(repairs.into_iter().map(|(name, parts)| (name, PlannedObject::Encoded(parts))));
         plan.lowered.extend(lowered);
         plan.partitions.push(PartitionEnd {
             topic: restored_name(job.topic, scope),
@@ -235,30 +294,54 @@ pub async fn plan(
             saved: image.pointer(job.partition).copied(),
             restored: pointer,
             gaps,
+            cut: state.cuts.get(&job.partition).cloned(),
         });
         let restored = RestoredPartition { leader_epoch: first_epoch(job), pointer };
         partitions.entry(job.topic.id).or_default().push(restored);
     }
+    plan.add_damage(state.damage.clone());
+    plan.repairs.retain(|name, _| partitions.contains_key(&name.partition.topic_id));
+    plan.transactional_ids = torn_detector.transactional_ids().clone();
     plan.torn = torn_detector.into_torn_transactions();
-    plan.restoration.conditions.old_defaults = image.known_defaults();
-    plan.restoration.conditions.now = Some(options.now);
 
     for topic in topics {
         if let Some(partitions) = partitions.remove(&topic.id) {
             plan.add_topic(image, topic, restored_name(topic, scope), partitions);
         }
     }
-    if matches!(scope, RestoreScope::Cluster) {
-        let leap = PRODUCER_ID_JUMP.saturating_mul(i64::from(leaps));
-        plan.had_transactions = image.topic(TRANSACTIONS_TOPIC).is_some();
-        plan.restoration.generation = Some(options.generation);
-        plan.restoration.records = image.snapshot().into_iter().filter(is_restorable).collect();
-        plan.restoration.next_producer_id = ProducerId(image.next_producer_id().0.saturating_add(leap));
-    }
+    plan.add_metadata(image, scope, options, leaps);
     Ok(plan)
 }
 
 impl RestorePlan {
+    /// Adds the metadata other than topics, and the values against which the controller checks its own settings.
+    fn add_metadata(
+        &mut self,
+        image: &MetadataImage,
+        scope: RestoreScope<'_>,
+        options: RestoreOptions,
+        leaps: u32,
+    ) {
+        let restoration = &mut self.restoration;
+        restoration.conditions.old_defaults = image.known_defaults();
+        restoration.conditions.now = Some(options.now);
+        restoration.protection.default_access = image.default_access();
+        if let RestoreScope::Topic(id, _) = scope {
+            restoration.protection.topic = image.topic_by_id(id).map(|topic| OriginalTopic {
+                id,
+                name: topic.name.to_string(),
+                acls: image.security().acls.for_resource(Resource::topic(&topic.name)).cloned().collect(),
+                is_foreign: false,
+            });
+            return;
+        }
+        let leap = PRODUCER_ID_JUMP.saturating_mul(i64::from(leaps));
+        self.had_transactions = image.topic(TRANSACTIONS_TOPIC).is_some();
+        restoration.generation = Some(options.generation);
+        restoration.records = image.snapshot().into_iter().filter(is_restorable).collect();
+        restoration.next_producer_id = ProducerId(image.next_producer_id().0.saturating_add(leap));
+    }
+
     fn add_topic(
         &mut self,
         image: &MetadataImage,
@@ -303,8 +386,7 @@ fn topic_pointers<'a>(
     image: &'a MetadataImage,
     topic: &'a Topic,
 ) -> impl Iterator<Item = &'a ManifestPointer> {
-    let topic_partition = |index: &PartitionIndex| TopicPartition { topic_id: topic.id, partition: *index };
-    topic.partitions.iter().filter_map(move |(index, _)| image.pointer(topic_partition(index)))
+    partitions_of(topic).filter_map(|partition| image.pointer(partition))
 }
 
 fn partition_jobs<'a>(
@@ -318,7 +400,10 @@ fn partition_jobs<'a>(
     let mut jobs = Vec::new();
     for (index, state) in topic.partitions.iter() {
         let partition = TopicPartition { topic_id: topic.id, partition: *index };
-        let version = image.pointer(partition).map_or(0, |pointer| pointer.version);
+        let ManifestPointer { version, last_epoch, .. } =
+            *image.pointer(partition).unwrap_or(&ManifestPointer::NONE);
+        // An extended log may have records of leaders that were elected after the backup.
+        let epoch = state.leader_epoch.max(last_epoch);
         jobs.push(PartitionRestoreJob {
             image,
             topic,
@@ -326,7 +411,7 @@ fn partition_jobs<'a>(
             options,
             kind,
             version: version.saturating_add(VERSION_LEAP * u64::from(leaps)),
-            repair_epoch: LeaderEpoch(state.leader_epoch.0.saturating_add(epoch_leap).min(i32::MAX - 1)),
+            repair_epoch: LeaderEpoch(epoch.0.saturating_add(epoch_leap).min(i32::MAX - 1)),
         });
     }
     jobs
@@ -355,17 +440,10 @@ fn restored_pointer_kind(image: &MetadataImage, topic: &Topic, options: RestoreO
 }
 
 /// Returns the first leader epoch of a restored partition, which is higher than the epoch of the batches that
-/// the restore appends. There are two special cases:
-///
-/// - The schemas topic receives an epoch that starts a new range of schema ids, if one is left.
-/// - A topic that mirrored another cluster receives an epoch that marks it as promoted (writable), so that it
-///   discards the producer state of its source.
+/// the restore appends. A topic that mirrored another cluster receives an epoch that marks it as promoted (writable),
+/// so that it discards the producer state of its source.
 fn first_epoch(job: &PartitionRestoreJob<'_>) -> LeaderEpoch {
-    // The backup may lack the latest schemas, whose ids restored records and running producers still use.
-    if let Some(epoch) = epoch_after_loss(job.repair_epoch).filter(|_| job.topic.id == SCHEMAS_TOPIC_ID) {
-        return epoch;
-    }
-    let is_mirror = job.image.mirrors().role_of(job.topic.id).is_some();
-    let leap = if is_mirror { highwater_core::replica::PROMOTED_EPOCH_MIN } else { 0 };
+    let is_mirror = job.image.mirrors().role_of(job.topic.id).is_some() && !is_promoted(job.repair_epoch);
+    let leap = if is_mirror { PROMOTED_EPOCH_MIN } else { 0 };
     LeaderEpoch(job.repair_epoch.next().0.saturating_add(leap))
 }

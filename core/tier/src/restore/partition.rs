@@ -5,9 +5,9 @@ use super::reader::{DamagedObject, PartitionObjectReader};
 use super::torn::{ProducerActivity, TransactionLog};
 use super::{LoweredOffset, RepairObjects, RestoreOptions, RestoreProgress};
 use crate::chunk::Chunk;
-use crate::garbage::has_lost_object;
+use crate::garbage::ChunkListing;
 use crate::manifest::{Manifest, ManifestEntry};
-use crate::names::ObjectName;
+use crate::names::{ObjectName, partition_prefix};
 use crate::store::{Store, StoreError};
 use bytes::{Bytes, BytesMut};
 use highwater_core::batch::{
@@ -27,7 +27,7 @@ use std::sync::atomic::Ordering::Relaxed;
 /// block and page size, so this constant, `BLOCK_BYTES` and `PAGE_ENTRIES` need not match the cluster's
 /// settings.
 const BATCH_BYTES: usize = 256 << 10;
-const BLOCK_BYTES: usize = 2 << 20;
+pub(super) const BLOCK_BYTES: usize = 2 << 20;
 pub(super) const PAGE_ENTRIES: usize = 128;
 
 /// The inputs for planning the restore of one partition.
@@ -75,18 +75,13 @@ impl PartitionRestoreJob<'_> {
     pub(super) async fn examine(
         &self,
         store: &dyn Store,
+        unwritten: &RepairObjects,
         progress: &RestoreProgress,
     ) -> Result<ExaminationResult, StoreError> {
         let mut examined = ExaminationResult::default();
         if let Some(saved) = self.image.pointer(self.partition) {
-            let reader = PartitionObjectReader {
-                store,
-                unwritten: &RepairObjects::new(),
-                progress,
-                topic: &self.topic.name,
-                partition: self.partition,
-                damage: Vec::new(),
-            };
+            let reader =
+                PartitionObjectReader::new(store, unwritten, progress, &self.topic.name, self.partition);
             let replay = CoordinatorReplay::for_topic(self.topic);
             examined =
                 PartitionExamination { job: self, saved, reader, replay, result: examined, ids_allocated: 0 }
@@ -136,11 +131,13 @@ impl PartitionExamination<'_> {
     async fn repair(&mut self, mut manifest: Manifest) -> Result<ManifestPointer, StoreError> {
         let PartitionRestoreJob { kind, version, options, .. } = *self.job;
         let stored = manifest.entries.clone();
-        let should_read_all = kind == PointerKind::Restoring || options.verify_all;
-        if should_read_all || has_lost_object(self.reader.store, self.job.partition, self.saved).await? {
-            self.read_all(&mut manifest).await?;
-        } else {
-            self.result.gaps.extend(stored.iter().filter_map(|entry| entry.lost_offsets(self.saved.start)));
+        let entries = self.reader.flatten(&stored, self.saved.start).await?;
+        self.result.gaps.extend(entries.iter().filter_map(|entry| entry.lost_offsets(self.saved.start)));
+        if kind == PointerKind::Restoring
+            || options.verify_all
+            || self.has_lost_object(entries.clone()).await?
+        {
+            self.read_all(&mut manifest, entries).await?;
         }
         let open = self.open_transactions(&manifest.producer_snapshot.producers, &stored).await?;
         for (id, producer) in manifest.producer_snapshot.producers.iter() {
@@ -162,7 +159,8 @@ impl PartitionExamination<'_> {
                 (self.saved.end, self.job.repair_epoch.max(manifest.producer_snapshot.last_epoch()));
             let chunk = build_chunk(start, start, &batches, epoch, &open, &mut manifest.producer_snapshot);
             let entry = self.add_chunk(chunk);
-            self.push(&mut manifest, entry);
+            let pages = manifest.push(entry, PAGE_ENTRIES, || self.new_id());
+            self.add_pages(pages);
         }
         if self.result.repairs.is_empty() {
             return Ok(ManifestPointer { version, kind, ..*self.saved });
@@ -172,32 +170,35 @@ impl PartitionExamination<'_> {
         Ok(manifest.pointer(id, kind, self.saved.start, self.saved.uploaded_at))
     }
 
-    /// Reads and verifies every manifest page and chunk of the partition after its start offset, and replays
+    /// Returns whether one of the flattened `entries` is an unreadable page or a missing chunk.
+    async fn has_lost_object(&self, mut entries: Vec<ManifestEntry>) -> Result<bool, StoreError> {
+        if !entries.iter().all(ManifestEntry::is_chunk) {
+            return Ok(true);
+        }
+        let PartitionObjectReader { store, unwritten, partition, .. } = self.reader;
+        entries.retain(|entry| !unwritten.contains_key(&entry.name(partition)));
+        let listing = ChunkListing::read(store, partition_prefix(partition)).await?;
+        Ok(!listing.find_missing(store, partition, &entries).await?.is_empty())
+    }
+
+    /// Reads and verifies the chunks in `entries`, the flattened entries of `manifest`, and replays
     /// the records of an internal topic into its coordinator state.
     ///
     /// A broker would wait forever to download a damaged chunk, so if the partition will be downloaded, each
     /// damaged chunk is replaced with a placeholder in the manifest, and so is a chunk of lost records at which a
     /// transaction is open. In a tiered partition, damaged chunks
     /// stay: readers receive an error only for those offsets, and an operator may put the object back.
-    async fn read_all(&mut self, manifest: &mut Manifest) -> Result<(), StoreError> {
+    async fn read_all(
+        &mut self,
+        manifest: &mut Manifest,
+        entries: Vec<ManifestEntry>,
+    ) -> Result<(), StoreError> {
         let is_downloaded = self.job.kind == PointerKind::Restoring;
-        let mut pending_entries: Vec<ManifestEntry> = manifest.entries.iter().rev().copied().collect();
         let mut chunks = Vec::new();
         // The producer state that a broker has after it has downloaded `chunks`.
         let mut producer_snapshot = ProducerSnapshot::empty(manifest.entries[0].start);
-        while let Some(entry) = pending_entries.pop() {
-            if entry.end <= self.saved.start {
-                continue;
-            }
-            self.result.gaps.extend(entry.lost_offsets(self.saved.start));
-            let chunk = if entry.is_chunk() {
-                self.reader.verified_batches(&entry).await?
-            } else if let Some(page) = self.reader.page(&entry).await? {
-                pending_entries.extend(page.entries.iter().rev());
-                continue;
-            } else {
-                None
-            };
+        for entry in entries {
+            let chunk = if entry.is_chunk() { self.reader.verified_batches(&entry).await? } else { None };
             // The cluster had already lost such a chunk's records, which may include markers.
             let may_lack_marker = entry.lost_offsets(self.saved.start).is_some()
                 && producer_snapshot.producers.first_unstable_offset().is_some();
@@ -217,12 +218,10 @@ impl PartitionExamination<'_> {
         }
         if !self.result.repairs.is_empty() {
             let producer_snapshot = std::mem::take(&mut manifest.producer_snapshot);
-            manifest.entries.clear();
-            for entry in chunks {
-                manifest.producer_snapshot.end = entry.end;
-                self.push(manifest, entry);
-            }
-            manifest.producer_snapshot = producer_snapshot;
+            let (rebuilt, pages) =
+                Manifest::from_chunks(chunks, producer_snapshot, PAGE_ENTRIES, || self.new_id());
+            *manifest = rebuilt;
+            self.add_pages(pages);
         }
         Ok(())
     }
@@ -336,23 +335,15 @@ impl PartitionExamination<'_> {
         entry
     }
 
-    fn push(&mut self, manifest: &mut Manifest, chunk: ManifestEntry) {
-        for (page, bytes) in manifest.push(chunk, PAGE_ENTRIES, || self.new_id()) {
-            self.result.repairs.push((page.name(self.job.partition), vec![bytes]));
-        }
+    fn add_pages(&mut self, pages: Vec<(ManifestEntry, Bytes)>) {
+        self.result
+            .repairs
+            .extend(pages.into_iter().map(|(page, bytes)| (page.name(self.job.partition), vec![bytes])));
     }
 
     fn new_id(&mut self) -> ObjectId {
-        let RestoreOptions { generation, metadata_offset, random, .. } = self.job.options;
         self.ids_allocated += 1;
-        let (version, leader_epoch) = (self.job.version, self.job.repair_epoch);
-        ObjectId {
-            generation,
-            version,
-            leader_epoch,
-            metadata_offset,
-            random: random.wrapping_add(self.ids_allocated),
-        }
+        self.job.options.object_id(self.job.version, self.job.repair_epoch, self.ids_allocated)
     }
 }
 

@@ -1,7 +1,7 @@
 //! Reads and verifies the stored objects of one partition for a restore, and records the damage that it finds.
 
-use super::{RepairObjects, RestoreProgress};
-use crate::chunk::ChunkFooter;
+use super::{ChunkExcerpt, PlannedObject, RepairObjects, RestoreProgress};
+use crate::chunk::{Chunk, ChunkFooter};
 use crate::manifest::{Manifest, ManifestEntry, ManifestPage, entry_at};
 use crate::names::ObjectName;
 use crate::sealed::FormatError;
@@ -16,7 +16,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 /// The maximum number of attempts to read an object during a restore. A checksum error or an unavailable store
 /// is retried, because the failure may be transient.
-pub(super) const READ_ATTEMPTS: usize = 3;
+pub(crate) const READ_ATTEMPTS: usize = 3;
 
 /// An object of a backup that is missing or cannot be read, with the offsets that are affected.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,7 +55,48 @@ pub(super) struct PartitionObjectReader<'a> {
     pub(super) damage: Vec<DamagedObject>,
 }
 
-impl PartitionObjectReader<'_> {
+impl<'a> PartitionObjectReader<'a> {
+    pub(super) const fn new(
+        store: &'a dyn Store,
+        unwritten: &'a RepairObjects,
+        progress: &'a RestoreProgress,
+        topic: &'a str,
+        partition: TopicPartition,
+    ) -> Self {
+        Self { store, unwritten, progress, topic, partition, damage: Vec::new() }
+    }
+
+    /// Reads a manifest that no backup names, for the records from offset `from` on.
+    pub(super) async fn unreferenced_manifest(
+        &mut self,
+        id: ObjectId,
+        from: Offset,
+    ) -> Result<Option<Manifest>, StoreError> {
+        let name = ObjectName::manifest(self.partition, id);
+        self.read(name, None, from..from.plus(1), &|bytes| Manifest::decode_unreferenced(bytes)).await
+    }
+
+    /// Returns the chunks under `entries` that end after `start`. An unreadable page stays as an entry.
+    pub(super) async fn flatten(
+        &mut self,
+        entries: &[ManifestEntry],
+        start: Offset,
+    ) -> Result<Vec<ManifestEntry>, StoreError> {
+        let mut flattened = Vec::new();
+        let mut pending = Vec::from_iter(entries.iter().rev().copied());
+        while let Some(entry) = pending.pop() {
+            if entry.end <= start {
+                continue;
+            }
+            let page = if entry.is_chunk() { None } else { self.page(&entry).await? };
+            match page {
+                Some(page) => pending.extend(page.entries.into_iter().rev()),
+                None => flattened.push(entry),
+            }
+        }
+        Ok(flattened)
+    }
+
     pub(super) async fn manifest(
         &mut self,
         id: ObjectId,
@@ -74,10 +115,19 @@ impl PartitionObjectReader<'_> {
 
     /// Reads and verifies the chunk that `entry` references, and returns its batches and its footer. If the
     /// chunk is damaged or missing, records the damage and returns `None`.
-    pub(super) async fn chunk(
-        &mut self,
-        entry: &ManifestEntry,
-    ) -> Result<Option<(Bytes, ChunkFooter)>, StoreError> {
+    pub(super) async fn chunk(&mut self, entry: &ManifestEntry) -> Result<Option<Chunk>, StoreError> {
+        match self.unwritten.get(&entry.name(self.partition)) {
+            Some(PlannedObject::Excerpt(excerpt)) => self.excerpt(excerpt).await,
+            _ => self.encoded_chunk(entry).await,
+        }
+    }
+
+    /// Reads the source of `excerpt`, and builds the excerpt from it.
+    pub(super) async fn excerpt(&mut self, excerpt: &ChunkExcerpt) -> Result<Option<Chunk>, StoreError> {
+        Ok(self.encoded_chunk(&excerpt.source).await?.map(|source| excerpt.build(&source)))
+    }
+
+    async fn encoded_chunk(&mut self, entry: &ManifestEntry) -> Result<Option<Chunk>, StoreError> {
         let decode = |object: &Bytes| {
             let batch_bytes = usize::try_from(entry.bytes).unwrap_or(usize::MAX);
             let (batches, footer) = object.split_at_checked(batch_bytes).ok_or(FormatError::Checksum)?;
@@ -86,7 +136,7 @@ impl PartitionObjectReader<'_> {
                 // Decoding the footer has verified that its blocks add up to the entry's size.
                 block.check(&batches[block.position as usize..][..block.bytes as usize])?;
             }
-            Ok((object.slice(..batch_bytes), footer))
+            Ok(Chunk { batches: object.slice(..batch_bytes), footer })
         };
         // Requesting one extra byte detects an object that is too long without reading all of it.
         let range = 0..entry.footer_range().end.saturating_add(1);
@@ -99,7 +149,7 @@ impl PartitionObjectReader<'_> {
         &mut self,
         entry: &ManifestEntry,
     ) -> Result<Option<Bytes>, StoreError> {
-        let Some((batches, _)) = self.chunk(entry).await? else { return Ok(None) };
+        let Some(Chunk { batches, .. }) = self.chunk(entry).await? else { return Ok(None) };
         if let Err(error) = parse_replicated_batches(&batches) {
             let reason = format!("it was uploaded with damage: {error}");
             self.record_damage(entry.name(self.partition), entry.start..entry.end, reason);
@@ -123,6 +173,9 @@ impl PartitionObjectReader<'_> {
             entry = *entry_at(&page.entries, offset).expect("a page covers the offsets of its entry");
         }
         let (name, offsets) = (entry.name(self.partition), entry.start..entry.end);
+        if self.unwritten.contains_key(&name) {
+            return Ok(self.chunk(&entry).await?.map(|chunk| chunk.footer));
+        }
         // The extra byte ensures that the requested range is never empty.
         let range = entry.bytes..entry.footer_range().end.saturating_add(1);
         self.read(name, Some(range), offsets, &|bytes| ChunkFooter::decode(bytes, &entry)).await
@@ -143,7 +196,7 @@ impl PartitionObjectReader<'_> {
         offsets: Range<Offset>,
         decode: &(dyn Fn(&Bytes) -> Result<T, FormatError> + Sync),
     ) -> Result<Option<T>, StoreError> {
-        if let Some(parts) = self.unwritten.get(&name) {
+        if let Some(PlannedObject::Encoded(parts)) = self.unwritten.get(&name) {
             return Ok(Some(
                 decode(&parts.concat().into())
                     .expect("an unwritten repair object is read in full and is intact"),

@@ -127,8 +127,14 @@ impl LostCluster {
         let name = BackupName { generation: 0, offset: self.image.offset(), time: WRITE_TIME };
         let backup = MetadataBackup { name, image: self.image.clone() };
         let before = self.store.objects();
-        let plan =
-            run_ready(plan(&self.store, &backup, scope, options, &RestoreProgress::default())).unwrap();
+        let plan = run_ready(plan(
+            &self.store,
+            &RestoreState::from_backup(&backup),
+            scope,
+            options,
+            &RestoreProgress::default(),
+        ))
+        .unwrap();
         assert_eq!(self.store.objects(), before, "a plan only reads");
         run_ready(plan.write_repairs(&self.store)).unwrap();
         plan

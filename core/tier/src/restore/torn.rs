@@ -197,6 +197,11 @@ impl<'a> TornTransactionDetector<'a> {
         }
     }
 
+    /// Returns the transactional id of each producer that the transaction log knows.
+    pub(super) const fn transactional_ids(&self) -> &SortedMap<ProducerId, String> {
+        &self.log.ids
+    }
+
     pub(super) fn into_torn_transactions(self) -> Vec<TornTransaction> {
         let TransactionLog { mut ids, ongoing, mut torn } = self.log;
         for (producer_id, risk) in ongoing {

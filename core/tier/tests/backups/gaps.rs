@@ -2,7 +2,7 @@
 
 use crate::fixtures::{ModelCluster, partition};
 use highwater_core::ids::Offset;
-use highwater_tier::garbage::{StoredGap, find_gaps};
+use highwater_tier::garbage::audit;
 use highwater_tier::memory::run_ready;
 
 #[test]
@@ -16,6 +16,7 @@ fn a_gap_is_found_although_the_first_read_of_its_manifest_is_corrupt() {
     let pointers = [(partition(1), *cluster.image.pointer(partition(1)).unwrap())];
 
     cluster.store.faults.lock().corrupt_next_read = true;
-    let gaps = run_ready(find_gaps(&*cluster.store, &pointers)).unwrap();
-    assert_eq!(gaps, [StoredGap { partition: partition(1), offsets: Offset(10)..Offset(20) }]);
+    let audits = run_ready(audit(&*cluster.store, &pointers)).unwrap();
+    assert_eq!(audits[0].gaps, [Offset(10)..Offset(20)]);
+    assert_eq!(audits[0].lost, []);
 }

@@ -6,12 +6,13 @@
 //!
 //! Frames can be lost, so the requester repeats its request until the peer replies that the work is done.
 
+use super::audits::{AuditResults, StoreAuditor, partition_name};
 use super::store_maintenance::StoreMaintenance;
 use super::tasks::StoreTasks;
 use super::{backups, is_uploaded, leasing};
 use crate::partition::Partition;
 use crate::peers::{FrameHandler, Peers};
-use highwater_core::ids::{BrokerId, TopicId, TopicPartition};
+use highwater_core::ids::{BrokerId, Offset, TopicId, TopicPartition};
 use highwater_core::metadata::{MetadataImage, Topic};
 use highwater_core::random::SplitMix64;
 use highwater_core::sorted::{SortedMap, SortedSet};
@@ -19,14 +20,13 @@ use highwater_core::sync::Mutex;
 use highwater_core::tier::ObjectId;
 use highwater_core::time::Instant;
 use highwater_core::transport::{Frame, FrameKind, PeerIdentity, TrafficClass};
-use highwater_tier::control::{
-    BackupControlReply, BackupGaps, BackupRequest, LostOffsetRange, MissingObject,
-};
-use highwater_tier::garbage;
+use highwater_tier::control::{BackupControlReply, BackupGaps, BackupRequest};
+use highwater_tier::garbage::PartitionAudit;
 use highwater_tier::names::ObjectKind;
 use highwater_tier::upload::{RepairRequest, UploadRequest, UploadShortfall, UploaderSettings};
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::sync::{Arc, Weak};
 use std::task::Poll;
 use std::time::Duration;
@@ -35,6 +35,9 @@ const VERSION: u8 = 0;
 
 /// How often a node repeats a backup or upload request to a peer while it waits for completion.
 const RESEND_INTERVAL: Duration = Duration::from_millis(25);
+
+/// How often a backup checks whether a partition that needs a repair has a leader.
+const LEADER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The time after which the controller stops waiting for the brokers' uploads in an on-demand backup or repair.
 /// A backup thus ends even if the operator's command has exited.
@@ -57,7 +60,7 @@ const RELEASE_TIME_MAX: Duration = Duration::from_secs(1);
 const SHORTFALL_WARNING: &str = "the backup lacks the records after open transactions or damaged records";
 
 /// The active controller's command to all brokers to upload the partitions that they lead.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct UploadCommand {
     id: u64,
     /// The topics to upload. Empty means all topics.
@@ -69,6 +72,47 @@ struct UploadCommand {
     /// Whether each partition must replace its manifest and upload its records again, even if the manifest is
     /// intact.
     is_full_upload: bool,
+    /// The offsets of the missing chunks, for those of `broken_manifests` that have lost nothing else. They follow the
+    /// message, where older releases ignore them and upload the entire log.
+    #[serde(skip)]
+    missing_offsets: Vec<(TopicPartition, Vec<Range<Offset>>)>,
+}
+
+impl UploadCommand {
+    fn add_repairs(&mut self, audits: &AuditResults, request: &BackupRequest) {
+        for audit in audits.broken() {
+            let manifest = audit.pointer.manifest.expect("only a pointer with records can lose objects");
+            let kind = audit.lost[0].name.kind;
+            self.broken_manifests.push((
+                audit.partition,
+                manifest,
+                request.abandon_lost && kind == ObjectKind::Manifest,
+            ));
+            if kind == ObjectKind::Chunk {
+                let runs = audit.lost.chunk_by(|a, b| a.offsets.end == b.offsets.start);
+                let offsets = runs.map(|run| run[0].offsets.start..run[run.len() - 1].offsets.end);
+                self.missing_offsets.push((audit.partition, offsets.collect()));
+            }
+        }
+    }
+
+    fn repairs(&self) -> SortedMap<TopicPartition, RepairRequest> {
+        let mut repairs = SortedMap::new();
+        for &(partition, manifest, accepts_loss) in &self.broken_manifests {
+            repairs.insert(
+                partition,
+                if accepts_loss {
+                    RepairRequest::AbandonManifest(manifest)
+                } else {
+                    RepairRequest::Everything
+                },
+            );
+        }
+        for (partition, offsets) in &self.missing_offsets {
+            repairs.insert(*partition, RepairRequest::Offsets(offsets.clone()));
+        }
+        repairs
+    }
 }
 
 /// A message between the active controller and another node about an on-demand backup. For such a backup, the
@@ -90,10 +134,32 @@ enum BackupMessage {
     BackedUp(u64, bool),
 }
 
+impl BackupMessage {
+    fn encode(&self) -> Vec<u8> {
+        let bytes = match self {
+            Self::Upload(upload) => postcard::to_allocvec(&(self, &upload.missing_offsets)),
+            _ => postcard::to_allocvec(self),
+        };
+        bytes.expect("postcard can encode every backup message")
+    }
+
+    fn decode(bytes: &[u8]) -> postcard::Result<Self> {
+        let (mut message, rest) = postcard::take_from_bytes(bytes)?;
+        if let Self::Upload(upload) = &mut message
+            && !rest.is_empty()
+        {
+            upload.missing_offsets = postcard::from_bytes(rest)?;
+        }
+        Ok(message)
+    }
+}
+
 /// The progress of one on-demand backup on the active controller.
 #[derive(Debug)]
 struct BackupJob {
     reply: BackupControlReply,
+    /// The id of the upload for which the job waits.
+    upload_id: Option<u64>,
     /// The brokers that have started their upload for this backup. The value is `None` until the broker has
     /// finished, and then lists the partitions that it uploaded incompletely.
     brokers: SortedMap<BrokerId, Option<PartitionShortfalls>>,
@@ -125,11 +191,7 @@ pub(crate) struct BackupRequests {
     /// The id of the last backup that the controller reported to this node as written, and whether that backup
     /// contains all records.
     last_completed: Mutex<Option<(u64, bool)>>,
-    /// The result of the last audit of the object store: the partitions' manifest pointers (their entries in
-    /// the metadata) that refer to missing or damaged objects.
-    broken_pointers: Mutex<Vec<garbage::BrokenPointer>>,
-    /// The offsets that the store marked as lost when each topic was last checked.
-    stored_gaps: Mutex<Vec<garbage::StoredGap>>,
+    pub(super) auditor: StoreAuditor,
     pub(super) status_lock: tokio::sync::Mutex<()>,
 }
 
@@ -158,8 +220,7 @@ impl BackupRequests {
             jobs: Mutex::default(),
             uploads: Mutex::default(),
             last_completed: Mutex::default(),
-            broken_pointers: Mutex::default(),
-            stored_gaps: Mutex::default(),
+            auditor: StoreAuditor::default(),
             status_lock: tokio::sync::Mutex::default(),
         });
         requests.peers.register_handler(FrameKind::Backup, Arc::<Self>::downgrade(&requests));
@@ -225,15 +286,18 @@ impl BackupRequests {
     /// Returns none if no store is configured, or the cluster's feature level does not support the store's
     /// lease.
     pub(crate) fn filter_backed_up(&self, topics: &[&Arc<Topic>]) -> Vec<TopicId> {
-        let (view, config) = (&self.maintenance.view, self.maintenance.view.broker_config());
-        let image = view.image();
-        let is_backed_up = |id: &TopicId| {
-            UploaderSettings::new(&view.topic_config(&image, *id), false, &config.tiering).is_upload_enabled
-        };
-        let ids = topics.iter().map(|topic| topic.id);
-        ids.filter(|_| config.tiering.store.is_some() && image.supports_store_lease())
-            .filter(is_backed_up)
-            .collect()
+        let image = self.maintenance.view.image();
+        if self.maintenance.view.broker_config().tiering.store.is_none() || !image.supports_store_lease() {
+            return Vec::new();
+        }
+        topics.iter().map(|topic| topic.id).filter(|id| self.is_upload_enabled(&image, *id)).collect()
+    }
+
+    fn is_upload_enabled(&self, image: &MetadataImage, id: TopicId) -> bool {
+        let view = &self.maintenance.view;
+        let is_internal = image.topic_by_id(id).is_some_and(|topic| topic.is_internal());
+        UploaderSettings::new(&view.topic_config(image, id), is_internal, &view.broker_config().tiering)
+            .is_upload_enabled
     }
 
     /// Brings the backup of `topics` up to date before they are deleted, and logs a warning if that fails.
@@ -244,11 +308,10 @@ impl BackupRequests {
         let limit = self.maintenance.view.broker_config().tiering.stop_timeout.min(DELETION_WAIT_MAX);
         let timeout =
             if self.can_back_up() { time_limit.unwrap_or(limit).min(limit) } else { Duration::ZERO };
-        let upload =
-            UploadCommand { id: self.next_id(), topics, broken_manifests: Vec::new(), is_full_upload: false };
+        let upload = UploadCommand { id: self.next_id(), topics, ..UploadCommand::default() };
         self.register_job(upload.id);
         let started_at = clock.mono();
-        let shortfalls = self.upload_on_all_brokers(&upload, started_at + timeout / 2).await;
+        let shortfalls = self.upload_on_all_brokers(upload.id, &upload, started_at + timeout / 2).await;
         let is_written =
             clock.before(Some(started_at + timeout), backups::write_now(&self.maintenance)).await;
         match shortfalls.filter(|_| is_written == Some(true)) {
@@ -277,7 +340,7 @@ impl BackupRequests {
         let is_new = jobs.iter().all(|(job_id, _)| *job_id != id);
         if is_new {
             let reply = BackupControlReply::InProgress("the store is checked for lost objects".to_owned());
-            push_bounded(&mut jobs, id, BackupJob { reply, brokers: SortedMap::new() });
+            push_bounded(&mut jobs, id, BackupJob { reply, upload_id: None, brokers: SortedMap::new() });
         }
         is_new
     }
@@ -301,111 +364,91 @@ impl BackupRequests {
 
     /// Runs one backup: audits the store for lost objects if requested, commands all brokers to upload, and
     /// writes the metadata. Returns what the backup lacks. Returns `None` if this cluster may not write to the
-    /// store, the store fails, the uploads time out, or this node is no longer the active controller.
+    /// store, the store fails, the uploads time out, a repair must be repeated, or this node is no longer the active controller.
     async fn back_up(&self, request: &BackupRequest) -> Option<BackupGaps> {
         let deadline = self.maintenance.clock().steady().mono() + BACKUP_TIME_MAX;
         let image = self.maintenance.view.image();
         self.maintenance.bucket.generation()?;
         let topics = Vec::from_iter(request.topics.iter().filter_map(|name| Some(image.topic(name)?.id)));
-        let is_selected = |id: TopicId| request.topics.is_empty() || topics.contains(&id);
-        let mut lost = if request.audit { self.audit(&image).await? } else { Vec::new() };
-        lost.retain(|broken| is_selected(broken.object.partition.topic_id));
-        let broken = lost.iter().filter_map(|entry| {
-            let accepts_loss = request.abandon_lost && entry.object.kind == ObjectKind::Manifest;
-            Some((entry.object.partition, entry.pointer.manifest?, accepts_loss))
-        });
-        let upload = UploadCommand {
-            id: request.id,
-            topics: topics.clone(),
-            broken_manifests: broken.collect(),
-            is_full_upload: request.reupload_all,
+        let is_selected = |id: TopicPartition| {
+            request.audit && (request.topics.is_empty() || topics.contains(&id.topic_id))
         };
-        let shortfalls = self.upload_on_all_brokers(&upload, deadline).await?;
+        let mut audits = AuditResults::default();
+        self.auditor.audit(&self.maintenance, is_selected, &mut audits).await?;
+        let mut upload = UploadCommand {
+            // Brokers ignore an id that they know, and a failed request is repeated under its id.
+            id: self.next_id(),
+            topics: topics.clone(),
+            is_full_upload: request.reupload_all,
+            ..UploadCommand::default()
+        };
+        upload.add_repairs(&audits, request);
+        let shortfalls = self.upload_on_all_brokers(request.id, &upload, deadline).await?;
         if !backups::write_now(&self.maintenance).await {
             return None;
         }
+        // Only the store shows whether a repair has succeeded, and whether the uploads have found damage.
+        self.auditor.audit(&self.maintenance, is_selected, &mut audits).await?;
+        let is_unrepaired = |audit: &PartitionAudit| {
+            let versions = audit.oldest_chunk_version.zip(image.pointer(audit.partition));
+            let has_old_chunk = versions.is_some_and(|(oldest, before)| oldest <= before.version);
+            !audit.lost.is_empty() || (request.reupload_all && has_old_chunk)
+        };
+        let is_explained = |id: TopicPartition| {
+            shortfalls.len() >= SHORTFALLS_MAX
+                || shortfalls.contains(&(id, UploadShortfall::DiskLacksRecords))
+                || !self.is_upload_enabled(&image, id.topic_id)
+        };
+        if let Some(audit) =
+            audits.0.values().find(|audit| is_unrepaired(audit) && !is_explained(audit.partition))
+        {
+            self.await_leader(request.id, audit.partition, deadline).await;
+            return None;
+        }
         let image = self.maintenance.view.image();
-        let named = shortfalls
-            .into_iter()
-            .filter_map(|(id, shortfall_reason)| Some((partition_name(&image, id)?, shortfall_reason)));
-        // The uploads may have found damage, so this search must follow them.
-        let gaps = if request.audit { self.find_gaps(&image, is_selected).await? } else { Vec::new() };
+        let named =
+            shortfalls.iter().filter_map(|(id, reason)| Some((partition_name(&image, *id)?, *reason)));
         Some(BackupGaps {
-            missing: still_missing(&image, &lost),
+            missing: audits.missing_objects(&image),
             shortfalls: named.collect(),
-            lost_ranges: retained_ranges(&image, &gaps),
+            lost_ranges: audits.lost_ranges(&image),
         })
     }
 
-    /// Reads which offsets of the selected topics the store marks as lost, and remembers them for
-    /// [`Self::lost_ranges`]. Returns `None` if the store fails.
-    async fn find_gaps(
-        &self,
-        image: &MetadataImage,
-        is_selected: impl Fn(TopicId) -> bool,
-    ) -> Option<Vec<garbage::StoredGap>> {
-        let selected = image.pointers().filter(|(partition, _)| is_selected(partition.topic_id));
-        let pointers = Vec::from_iter(selected.map(|(partition, pointer)| (partition, *pointer)));
-        let gaps = garbage::find_gaps(&*self.maintenance.bucket.store()?, &pointers).await.ok()?;
-        let mut known = self.stored_gaps.lock();
-        known.retain(|gap| !is_selected(gap.partition.topic_id));
-        known.extend(gaps.iter().cloned());
-        Some(gaps)
-    }
-
-    /// Updates the known gaps of all topics. Returns `false` if the store fails.
-    pub(super) async fn refresh_gaps(&self) -> bool {
-        self.find_gaps(&self.maintenance.view.image(), |_| true).await.is_some()
-    }
-
-    /// Returns the offsets that the store is known to mark as lost.
-    pub(super) fn lost_ranges(&self, image: &MetadataImage) -> Vec<LostOffsetRange> {
-        retained_ranges(image, &self.stored_gaps.lock())
-    }
-
-    /// Returns the objects that the last audit found missing and that no upload has replaced since.
-    pub(super) fn missing_objects(&self, image: &MetadataImage) -> Vec<MissingObject> {
-        still_missing(image, &self.broken_pointers.lock())
-    }
-
-    async fn audit(&self, image: &MetadataImage) -> Option<Vec<garbage::BrokenPointer>> {
-        let mut lost = garbage::audit(&*self.maintenance.bucket.store()?, image).await.ok()?;
-        // Garbage collection may have deleted a manifest that was replaced during the audit.
-        let current_image = self.maintenance.view.image();
-        lost.retain(|entry| {
-            entry.object.kind != ObjectKind::Manifest || is_still_broken(&current_image, entry)
-        });
-        for broken in &mut lost {
-            tracing::error!(object = %broken.object, "the object store has lost an object; a broker that still has its records on disk will upload them again");
-            self.maintenance.bucket.count_damage();
-            // Uploads have continued during the audit, and their manifests also refer to the lost chunk.
-            broken.pointer =
-                current_image.pointer(broken.object.partition).copied().unwrap_or(broken.pointer);
+    /// Delays the repetition of a backup whose repair of `partition` was interrupted, until the partition has a leader.
+    async fn await_leader(&self, job_id: u64, partition: TopicPartition, deadline: Instant) {
+        let (view, clock) = (&self.maintenance.view, self.maintenance.clock().steady());
+        let name = partition_name(&view.image(), partition).unwrap_or_default();
+        let reason = format!("{name} must be uploaded again, and its leader is offline or has changed");
+        self.with_job(job_id, |job| job.reply = BackupControlReply::InProgress(reason));
+        loop {
+            clock.sleep(LEADER_POLL_INTERVAL).await;
+            if view.image().partition(partition).is_none_or(|state| state.leader.is_some())
+                || clock.mono() >= deadline
+            {
+                return;
+            }
         }
-        self.broken_pointers.lock().clone_from(&lost);
-        Some(lost)
     }
 
-    /// Audits the store for lost objects, and has the partition leaders upload the affected records again.
-    /// Also updates the known gaps.
-    pub(super) async fn repair(&self) {
-        self.refresh_gaps().await;
-        let Some(lost) = self.audit(&self.maintenance.view.image()).await.filter(|lost| !lost.is_empty())
-        else {
-            return;
-        };
-        let topics = SortedSet::from_iter(lost.iter().map(|entry| entry.object.partition.topic_id));
-        let broken =
-            lost.iter().filter_map(|entry| Some((entry.object.partition, entry.pointer.manifest?, false)));
-        let (request_id, topics) = (self.next_id(), topics.iter().copied().collect());
-        let upload = UploadCommand {
-            id: request_id,
-            topics,
-            broken_manifests: broken.collect(),
-            is_full_upload: false,
-        };
-        self.register_job(request_id);
-        self.upload_on_all_brokers(&upload, self.maintenance.clock().steady().mono() + BACKUP_TIME_MAX).await;
+    /// Audits the entire store, and has the partition leaders upload the records of lost objects again. Returns `None`
+    /// if the first audit fails.
+    pub(super) async fn repair(&self) -> Option<()> {
+        let mut audits = AuditResults::default();
+        self.auditor.audit(&self.maintenance, |_| true, &mut audits).await?;
+        let broken = SortedSet::from_iter(audits.broken().map(|audit| audit.partition));
+        if broken.is_empty() {
+            return Some(());
+        }
+        let mut topics = Vec::from_iter(broken.iter().map(|partition| partition.topic_id));
+        topics.dedup();
+        let mut upload = UploadCommand { id: self.next_id(), topics, ..UploadCommand::default() };
+        upload.add_repairs(&audits, &BackupRequest::default());
+        self.register_job(upload.id);
+        let deadline = self.maintenance.clock().steady().mono() + BACKUP_TIME_MAX;
+        self.upload_on_all_brokers(upload.id, &upload, deadline).await;
+        self.auditor.audit(&self.maintenance, |partition| broken.contains(&partition), &mut audits).await;
+        Some(())
     }
 
     /// Sends `upload` to every active broker, and returns the partitions that they uploaded incompletely.
@@ -413,12 +456,14 @@ impl BackupRequests {
     /// being the active controller, or the job is no longer tracked.
     async fn upload_on_all_brokers(
         &self,
+        job_id: u64,
         upload: &UploadCommand,
         deadline: Instant,
     ) -> Option<PartitionShortfalls> {
+        self.with_job(job_id, |job| job.upload_id = Some(upload.id))?;
         let clock = self.maintenance.clock().steady();
         while self.maintenance.controller.is_active() && self.can_back_up() && clock.mono() < deadline {
-            let Some(reports) = self.with_job(upload.id, |job| job.brokers.clone()) else { break };
+            let Some(reports) = self.with_job(job_id, |job| job.brokers.clone()) else { break };
             let image = self.maintenance.view.image();
             let running = image.brokers().filter(|(_, broker)| broker.is_active()).map(|(id, _)| id);
             let awaited = Vec::from_iter(running.filter(|id| reports.get(id).is_none_or(Option::is_none)));
@@ -426,7 +471,7 @@ impl BackupRequests {
                 return Some(reports.values().flatten().flatten().copied().collect());
             };
             let waiting = BackupControlReply::InProgress(format!("broker {first} uploads records"));
-            self.with_job(upload.id, |job| job.reply = waiting);
+            self.with_job(job_id, |job| job.reply = waiting);
             for id in awaited {
                 let has_started = reports.contains_key(&id);
                 self.send(
@@ -455,24 +500,18 @@ impl BackupRequests {
             [] => view.partition_table().all(),
             topics => topics.iter().flat_map(|id| view.partition_table().topic_partitions(*id)).collect(),
         };
-        let broken = SortedMap::from_iter(
-            upload
-                .broken_manifests
-                .iter()
-                .map(|(id, manifest, accepts_loss)| (*id, (*manifest, *accepts_loss))),
-        );
+        let mut repairs = upload.repairs();
         let mut progress = UploadProgress::default();
         for partition in partitions.iter().filter(|it| is_uploaded(it, &image, &config.tiering)) {
-            let rewritten_manifest =
-                image.pointer(partition.id()).and_then(|it| it.manifest).filter(|_| upload.is_full_upload);
-            let replaces =
-                broken.get(&partition.id()).copied().or(rewritten_manifest.map(|manifest| (manifest, false)));
-            let replaces = replaces.map(|(manifest, accepts_loss)| {
-                if accepts_loss { RepairRequest::AbandonManifest(manifest) } else { RepairRequest::Everything }
-            });
-            progress.pending.extend(
-                partition.request_upload(replaces).map(|request| (Arc::downgrade(partition), request)),
-            );
+            let repair = match repairs.remove(&partition.id()) {
+                None | Some(RepairRequest::Offsets(_)) if upload.is_full_upload => {
+                    Some(RepairRequest::Everything)
+                }
+                repair => repair,
+            };
+            progress
+                .pending
+                .extend(partition.request_upload(repair).map(|request| (Arc::downgrade(partition), request)));
         }
         push_bounded(&mut self.uploads.lock(), upload.id, progress);
     }
@@ -509,8 +548,8 @@ impl BackupRequests {
         if to == self.maintenance.view.id() {
             return self.handle_message(to, message);
         }
-        let bytes = postcard::to_allocvec(&message).expect("postcard can encode every backup message");
-        let frame = Frame::with_payload(FrameKind::Backup, VERSION, Vec::new(), vec![bytes.into()]);
+        let frame =
+            Frame::with_payload(FrameKind::Backup, VERSION, Vec::new(), vec![message.encode().into()]);
         // Ignore a failed send, because the requester repeats its request.
         let _ = self.peers.send(to, TrafficClass::Bulk, frame);
     }
@@ -525,10 +564,11 @@ impl BackupRequests {
                 self.send(from, BackupMessage::UploadStatus(id, self.poll_upload(id)));
             }
             BackupMessage::UploadStatus(id, report) => {
-                self.with_job(id, |job| {
+                if let Some((_, job)) = self.jobs.lock().iter_mut().find(|(_, job)| job.upload_id == Some(id))
+                {
                     let stored = job.brokers.entry(from).or_default();
                     *stored = stored.take().or(report);
-                });
+                }
             }
             BackupMessage::BackUp(id) if self.maintenance.controller.is_active() => {
                 if let BackupControlReply::BackedUp(gaps) =
@@ -543,47 +583,9 @@ impl BackupRequests {
     }
 }
 
-fn partition_name(image: &MetadataImage, id: TopicPartition) -> Option<String> {
-    Some(format!("{}-{}", image.topic_by_id(id.topic_id)?.name, id.partition))
-}
-
-/// Describes those `gaps` that neither retention nor the deletion of their topic has removed.
-fn retained_ranges(image: &MetadataImage, gaps: &[garbage::StoredGap]) -> Vec<LostOffsetRange> {
-    let ranges = gaps.iter().filter_map(|garbage::StoredGap { partition, offsets }| {
-        let topic = image.topic_by_id(partition.topic_id)?;
-        let retained = offsets.start.max(image.pointer(*partition)?.start)..offsets.end;
-        (!retained.is_empty()).then(|| LostOffsetRange::new(&topic.name, partition.partition, &retained))
-    });
-    ranges.collect()
-}
-
-fn still_missing(image: &MetadataImage, lost: &[garbage::BrokenPointer]) -> Vec<MissingObject> {
-    let missing = lost.iter().filter(|entry| is_still_broken(image, entry)).filter_map(|entry| {
-        Some(MissingObject {
-            partition: partition_name(image, entry.object.partition)?,
-            object: entry.object.to_string(),
-            is_manifest: entry.object.kind == ObjectKind::Manifest,
-        })
-    });
-    missing.collect()
-}
-
-/// Whether a partition still refers to the lost object that an audit recorded in `broken`. It does if the
-/// metadata still names the same manifest, which is the list of the partition's uploaded objects. If the lost
-/// object is not the manifest itself, a later manifest that extends the list also counts.
-fn is_still_broken(image: &MetadataImage, broken: &garbage::BrokenPointer) -> bool {
-    image.pointer(broken.object.partition).is_some_and(|current| {
-        let is_successor = current.is_tiered()
-            && current.start <= broken.pointer.start
-            && current.chunks > broken.pointer.chunks;
-        current.manifest == broken.pointer.manifest
-            || (broken.object.kind != ObjectKind::Manifest && is_successor)
-    })
-}
-
 impl FrameHandler for BackupRequests {
     fn received(&self, from: &PeerIdentity, frame: Frame) {
-        match postcard::from_bytes(&frame.payload.concat()) {
+        match BackupMessage::decode(&frame.payload.concat()) {
             Ok(message) if frame.version == VERSION => self.handle_message(from.id, message),
             _ => tracing::warn!(from = from.id.0, "dropping a backup message that cannot be decoded"),
         }

@@ -8,8 +8,8 @@ use highwater_core::time::Timestamp;
 use highwater_tier::control::{
     BackupControlReply, BackupControlRequest, BackupOverview, OwnershipReport, TopicBackupStatus,
 };
+use highwater_tier::history::{self, RestoreReceipt, is_own_history};
 use highwater_tier::ownership::{self, OwnershipError, OwnershipStatus, StoreOwner};
-use highwater_tier::restore::{self, RestoreReceipt};
 use highwater_tier::store::Store;
 use highwater_tier::upload::UploaderSettings;
 use highwater_tier::{backup, lease};
@@ -42,9 +42,10 @@ impl BackupRequests {
                 // the cluster can send one.
                 let _guard = self.status_lock.lock().await;
                 let status = status(&self.maintenance, &image).await?;
+                let findings = self.auditor.findings();
                 Ok(BackupControlReply::Status(BackupOverview {
-                    missing: self.missing_objects(&image),
-                    lost_ranges: self.lost_ranges(&image),
+                    missing: findings.missing_objects(&image),
+                    lost_ranges: findings.lost_ranges(&image),
                     ..status
                 }))
             }
@@ -71,7 +72,7 @@ async fn status(
     let (bucket, config) = (&maintenance.bucket, maintenance.view.broker_config());
     let store = bucket.store().ok_or_else(|| bucket.fault_message().unwrap_or_default())?;
     let mut backups = backup::list(&*store).await?;
-    let newest = restore::newest_backup(&*store, &backups, None).await?.map(|chosen| chosen.backup);
+    let newest = history::newest_backup(&*store, &backups).await?.map(|chosen| chosen.backup);
     // A backup from another cluster, or from a copy of this one, contains none of this cluster's records.
     let is_own_backup = |saved: &backup::MetadataBackup| {
         is_own_history(image, &saved.image)
@@ -113,15 +114,6 @@ fn uploaded_ends(topic: &Topic, image: Option<&MetadataImage>) -> Vec<Option<(Of
         Some((pointer.end, pointer.uploaded_at))
     };
     topic.partitions.iter().map(|(index, _)| end(*index)).collect()
-}
-
-/// Whether the `current` metadata descends from the `saved` metadata of a backup: both have the same store mark
-/// (the cluster's random identity in the object store), and `current` knows the last lease token in `saved`, if
-/// there is one.
-fn is_own_history(current: &MetadataImage, saved: &MetadataImage) -> bool {
-    let last_token = saved.store_lease().tokens.last();
-    saved.store_mark() == current.store_mark()
-        && last_token.is_none_or(|token| current.store_lease().tokens.contains(token))
 }
 
 /// Returns the names of the user topics for which the backup metadata `saved` refers to uploaded records beyond
@@ -169,7 +161,7 @@ async fn reclaim(
         return Ok(BackupControlReply::Owner(report));
     }
     let backups = backup::list(&*store).await?;
-    let newest = restore::newest_backup(&*store, &backups, None).await?.map(|chosen| chosen.backup);
+    let newest = history::newest_backup(&*store, &backups).await?.map(|chosen| chosen.backup);
     if let Some(foreign_backup) = newest.filter(|saved| !is_own_history(image, &saved.image)) {
         report.newest_backup_at = Some(foreign_backup.name.time);
         report.topics_ahead = topics_ahead(&foreign_backup.image, image);

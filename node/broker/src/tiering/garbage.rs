@@ -26,18 +26,20 @@ const BACKUPS_PER_AUDIT: u32 = 30;
 pub(super) async fn run_audits(requests: Arc<BackupRequests>) {
     let (maintenance, clock) = (&requests.maintenance, requests.maintenance.clock().steady());
     let mut audited_at = clock.mono();
-    let mut are_gaps_known = false;
+    let mut has_findings = false;
     loop {
         maintenance.bucket.sleep_until_configured(&clock, TICK).await;
         let interval =
             maintenance.view.broker_config().tiering.backup_interval.saturating_mul(BACKUPS_PER_AUDIT);
         let may_write = maintenance.bucket.lease().is_some() && maintenance.bucket.generation().is_some();
-        // A new controller must not wait for its first audit before `highwater backup status` lists the gaps.
-        are_gaps_known = may_write && (are_gaps_known || requests.refresh_gaps().await);
+        // A new controller audits at once, so that `highwater backup status` lists the losses.
+        has_findings &= may_write;
         if may_write
-            && (maintenance.bucket.take_audit_request() || clock.mono().since(audited_at) >= interval)
+            && (maintenance.bucket.take_audit_request()
+                || !has_findings
+                || clock.mono().since(audited_at) >= interval)
         {
-            requests.repair().await;
+            has_findings |= requests.repair().await.is_some();
             audited_at = clock.mono();
         }
     }

@@ -2,6 +2,7 @@
 //! (reads of records that exist only in the store), and the active controller's lease, metadata backups and
 //! garbage collection. The state machines that make the decisions are in `highwater_tier`.
 
+mod audits;
 mod backup_requests;
 mod backups;
 mod bucket;

@@ -8,10 +8,12 @@ mod gap;
 mod mirror;
 mod pass;
 mod plan;
+mod restored;
 mod settings;
 
 pub use contents::Contents;
 pub use mirror::open_registry;
+pub use restored::has_schemas;
 
 use crate::{Registry, RegistryError};
 use gap::Gaps;

@@ -1,5 +1,6 @@
 //! `highwater backup`: what the object store has of a running cluster. The active controller does the work.
 
+mod list;
 mod now;
 mod reclaim;
 mod rescue;
@@ -21,6 +22,8 @@ use highwater_tier::control::{BackupControlReply, BackupControlRequest};
 #[command(after_help = "Examples:
   highwater backup status --max-age 20m
       shows what a restore would lose, and fails if records have waited for longer
+  highwater backup list s3://records/east
+      shows the branches that a restore can choose from; it needs no cluster
   highwater backup now
       uploads all that is committed, and waits until a backup has it
   highwater backup reclaim
@@ -28,6 +31,8 @@ use highwater_tier::control::{BackupControlReply, BackupControlRequest};
 pub(super) enum BackupCommand {
     /// Show the backups, their age, and what a restore would lose
     Status(status::StatusArgs),
+    /// Show the branches of the backups in a store
+    List(list::ListArgs),
     /// Back up now, and wait until that is done
     Now(now::NowArgs),
     /// Give the object store back to this cluster
@@ -38,6 +43,7 @@ pub(super) enum BackupCommand {
 pub(super) fn run(command: &BackupCommand, output: Output) -> Result<(), CliError> {
     match command {
         BackupCommand::Status(args) => status::run(args, output),
+        BackupCommand::List(args) => list::run(args, output),
         BackupCommand::Now(args) => now::run(args, output),
         BackupCommand::Reclaim(args) => reclaim::run(args, output),
     }

@@ -4,7 +4,8 @@ use highwater_cli_common::output::count;
 use highwater_cli_common::waiting::format_name_list;
 use highwater_core::metadata::restoration::RESTORATION_BYTES_MAX;
 use highwater_report::{CliError, datetime};
-use highwater_tier::restore::command::{BackupSearch, ReceiptDifference, RestoreError};
+use highwater_tier::history::Branch;
+use highwater_tier::restore::command::{BackupSearch, Candidate, ReceiptDifference, RestoreError};
 use std::fmt::Display;
 
 const USE_NEW_NAME: &str = "--as NEW brings the topic back under another name";
@@ -18,14 +19,20 @@ pub(super) fn describe(error: RestoreError) -> CliError {
         PlanningFailed { url, error } => CliError::new(format!("the backup in {url} cannot be read: {error}")),
         CopyFailed { url, error } => refusal(format!("copying to {url} has failed: {error}")),
         UnusedStore { url } => CliError::new(format!(
-            "no cluster has ever written to {url}\n  the URL has to be the old cluster's highwater.tiering.url, with its prefix"
+            "no cluster has ever written to {url}, or its backups (metadata/) are missing\n  the URL has to be the old cluster's highwater.tiering.url, with its prefix"
         )),
         NoBackup(search) => describe_search(&search),
-        AmbiguousTopic { name, last_backups } => refusal(format!(
-            "{} deleted topics had the name {name}; choose one by its last backup:{}",
-            last_backups.len(),
-            indented(last_backups.iter().map(|time| format!("--at {}", datetime::format(*time))))
+        Ambiguous { topic, candidates } => describe_choice(topic.as_deref(), &candidates),
+        SchemaConflicts(conflicts) => refusal(format!(
+            "the topic's schemas cannot be added to this cluster's registry:{}\n  \
+             if a version is taken, --as NEW uses other subjects; if an id is taken, restore into a cluster whose registry does \
+             not use it. --skip-schemas restores only the records, which consumers must then decode with the original's registry",
+            indented(conflicts.iter())
         )),
+        ProtectionUnchecked => refusal(
+            "the active controller's release cannot give the topic the ACLs of its original\n  \
+             upgrade the nodes, or create the ACLs for the new name and add --allow-weaker-settings",
+        ),
         DamagedObjects(damage) => refusal(format!(
             "{} damaged or missing:{}\n  \
              put them back, try an older backup with --at, or go on without their records with --skip-damaged",
@@ -108,22 +115,63 @@ fn indented(items: impl Iterator<Item = impl Display>) -> String {
     items.map(|item| format!("\n  {item}")).collect()
 }
 
-fn describe_search(BackupSearch { url, topic, at, backups, other_topics }: &BackupSearch) -> CliError {
-    let missing = topic
-        .as_ref()
-        .map_or("no readable backup".to_owned(), |name| format!("no backup with a topic {name}"));
-    let limit = at.map(|at| format!(" at or before {}", datetime::format(at))).unwrap_or_default();
-    let times = || backups.iter().map(|name| name.time);
-    let available = match times().min().zip(times().max()) {
-        Some((oldest, newest)) => {
-            format!("its backups reach from {} to {}", datetime::format(oldest), datetime::format(newest))
+/// Lists the branches or topics that fit the request, each with the flags that select it.
+fn describe_choice(topic: Option<&str>, candidates: &[Candidate]) -> CliError {
+    let has_several_branches = candidates.iter().any(|candidate| candidate.branch != candidates[0].branch);
+    let lines = candidates.iter().map(|Candidate { branch, summary, is_deleted }| {
+        let time = datetime::format(summary.backup.time);
+        let in_branch = || candidates.iter().filter(|other| other.branch == *branch);
+        let mut flags = Vec::from_iter(has_several_branches.then(|| format!("--branch {branch}")));
+        if in_branch().filter(|other| other.summary.topic_id == summary.topic_id).count() > 1 {
+            // An earlier release has restored the topic under its old id.
+            flags.push(format!("--at {time}"));
+        } else if in_branch().count() > 1 {
+            flags.extend(summary.topic_id.map(|id| format!("--topic-id {id}")));
         }
-        None => "the cluster that owns it has not written one".to_owned(),
-    };
-    let error = CliError::new(format!("{url} has {missing}{limit}\n  {available}"));
-    match topic {
-        Some(name) => error.suggesting(name, other_topics.iter().map(String::as_str)),
-        None => error,
+        let state = match topic {
+            None => format!(" in {}", count(summary.topics as u64, "topic", "topics")),
+            Some(_) if *is_deleted => ", deleted since".to_owned(),
+            Some(_) => ", not deleted".to_owned(),
+        };
+        format!(
+            "{}  backup of {time}: {}{state}",
+            flags.join(" "),
+            count(summary.records, "record", "records")
+        )
+    });
+    let choices =
+        topic.map_or("branches of backups".to_owned(), |name| format!("topics with the name {name}"));
+    refusal(format!(
+        "{} {choices} fit the request; add one of these flags:{}",
+        candidates.len(),
+        indented(lines)
+    ))
+}
+
+fn describe_search(BackupSearch { url, params, branches, other_topics }: &BackupSearch) -> CliError {
+    let mut missing = vec![
+        params
+            .topic
+            .as_ref()
+            .map_or("no readable backup".to_owned(), |name| format!("no backup with a topic {name}")),
+    ];
+    missing.extend(params.topic_id.map(|id| format!("with the id {id}")));
+    missing.extend(params.branch.map(|id| format!("on branch {id}")));
+    missing.extend(params.at.map(|at| format!("at or before {}", datetime::format(at))));
+    let mut available = Vec::from_iter(branches.iter().map(|Branch { id, backups, .. }| {
+        let [oldest, newest] =
+            [backups[0], backups[backups.len() - 1]].map(|name| datetime::format(name.time));
+        format!("its backups reach from {oldest} to {newest} on branch {id}")
+    }));
+    if available.is_empty() {
+        available.push("the cluster that owns it has not written one".to_owned());
+    }
+    let error = CliError::new(format!("{url} has {}{}", missing.join(" "), indented(available.iter())));
+    match &params.topic {
+        Some(name) if params.topic_id.is_none() => {
+            error.suggesting(name, other_topics.iter().map(String::as_str))
+        }
+        _ => error,
     }
 }
 
@@ -134,6 +182,11 @@ fn describe_difference(difference: ReceiptDifference, advice: &str) -> CliError 
         ReceiptDifference::Backup(name) => {
             format!("the backup of {}", name.map_or("unknown".to_owned(), |name| datetime::format(name.time)))
         }
+        ReceiptDifference::Time(at) => format!("--at {}", datetime::format(at)),
+        ReceiptDifference::Branch(id) => format!("--branch {id}"),
+        ReceiptDifference::TopicId(id) => format!("--topic-id {id}"),
+        ReceiptDifference::SkippedDamage => "--skip-damaged".to_owned(),
+        ReceiptDifference::SkippedSchemas => "--skip-schemas".to_owned(),
         ReceiptDifference::Download => "no --download".to_owned(),
         ReceiptDifference::Settings => "other values of --set".to_owned(),
     };

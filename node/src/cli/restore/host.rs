@@ -29,9 +29,9 @@ impl TerminalHost {
             ),
             RestoreActivity::Copying { source, target } => {
                 format!(
-                    "copying records to {}: {} read",
+                    "copying records to {}: {} copied",
                     target.url,
-                    bytes(source.progress.bytes.load(Relaxed))
+                    bytes(source.progress.bytes_copied.load(Relaxed))
                 )
             }
             RestoreActivity::AwaitingNodes => "not all nodes of the cluster run".to_owned(),

@@ -6,8 +6,9 @@
 mod errors;
 mod host;
 mod leaders;
+mod position;
 mod report;
-mod source;
+pub(super) mod source;
 pub(super) mod target;
 
 use clap::Args;
@@ -22,6 +23,7 @@ use highwater_core::time::Timestamp;
 use highwater_report::client::Client;
 use highwater_report::random::random;
 use highwater_report::{CliError, datetime};
+use highwater_tier::history::RequestedTime;
 use highwater_tier::restore::command::{
     CommittedRestore, RestoreCommand, RestoreOutcome, RestoreParams, RestoreStore,
 };
@@ -44,7 +46,7 @@ const TELL_INTERVAL: Duration = Duration::from_millis(200);
   highwater restore file:///mnt/highwater
       fills an empty cluster that has the same store, and takes the store over
   highwater restore --node-config server.properties --at '2h ago'
-      the same from an older backup, with the store and the keys of a node's settings
+      the same with the records up to that time, and with the store and the keys of a node's settings
   highwater restore s3://records/east --topic orders
       brings the deleted topic orders back into the running cluster
   highwater restore s3://records/east --topic orders --as orders-old --at '3h ago'
@@ -58,12 +60,21 @@ An interrupted restore can be run again.")]
 pub(super) struct RestoreArgs {
     #[command(flatten)]
     store: StoreArgs,
-    /// Take the newest backup at or before this time, such as 2026-12-24T18:00 (UTC) or '2h ago'
-    #[arg(long, value_name = "TIME", value_parser = datetime::parse, allow_hyphen_values = true)]
-    at: Option<Timestamp>,
+    /// Restore the records up to this time, such as 2026-12-24T18:00 (UTC) or '2h ago'
+    #[arg(long, value_name = "TIME", value_parser = parse_time, allow_hyphen_values = true)]
+    at: Option<RequestedTime>,
+    /// Restore from this branch of the backups, as `highwater backup list` shows it
+    #[arg(long, value_name = "N")]
+    branch: Option<u32>,
     /// Bring back only this topic, into the running cluster
     #[arg(long, value_name = "NAME")]
     topic: Option<String>,
+    /// Choose this one of several topics that have had that name
+    #[arg(long, value_name = "ID", requires = "topic", value_parser = parse_topic_id, allow_hyphen_values = true)]
+    topic_id: Option<TopicId>,
+    /// Restore that topic without its schemas
+    #[arg(long, requires = "topic")]
+    skip_schemas: bool,
     /// Give that topic another name; it may then be one that still exists
     #[arg(long = "as", value_name = "NEW", requires = "topic")]
     new_name: Option<String>,
@@ -76,7 +87,7 @@ pub(super) struct RestoreArgs {
     /// Give every restored topic this setting, such as retention.ms=-1; may be repeated
     #[arg(long = "set", value_name = "NAME=VALUE", value_parser = parse_setting)]
     settings: Vec<(String, String)>,
-    /// Go on although this cluster does not enforce the ACLs, or expires offsets sooner
+    /// Continue although this cluster protects the records less than the original, or expires offsets sooner
     #[arg(long, conflicts_with = "dry_run")]
     allow_weaker_settings: bool,
     /// Read and check every object, and change nothing
@@ -98,7 +109,11 @@ pub(super) struct RestoreArgs {
 impl RestoreArgs {
     fn params(&self) -> RestoreParams {
         RestoreParams {
-            at: self.at,
+            at: self.at.as_ref().map(|time| time.at),
+            relative_time: self.at.as_ref().and_then(|time| time.relative.clone()),
+            branch: self.branch,
+            topic_id: self.topic_id,
+            skip_schemas: self.skip_schemas,
             topic: self.topic.clone(),
             new_name: self.new_name.clone(),
             is_read_only: self.read_only,
@@ -111,12 +126,28 @@ impl RestoreArgs {
     }
 }
 
+fn parse_time(text: &str) -> Result<RequestedTime, String> {
+    Ok(RequestedTime {
+        at: datetime::parse(text)?,
+        relative: datetime::is_relative(text).then(|| text.trim().to_owned()),
+    })
+}
+
+fn parse_topic_id(text: &str) -> Result<TopicId, String> {
+    let id = text.trim().parse::<highwater_protocol::Uuid>();
+    id.map(|id| TopicId(id.0))
+        .map_err(|_| "this is no topic id; without --topic-id, the command lists the ids".to_owned())
+}
+
 /// Runs the command.
 pub(super) fn run(args: &RestoreArgs, output: Output) -> Result<(), CliError> {
     if let Some(name) = &args.topic {
         check_names(name, args.new_name.as_deref())?;
     }
     let source = &args.store.open()?;
+    if let Some(RequestedTime { at, relative: Some(text) }) = &args.at {
+        note(format!("'{text}' is --at {}", datetime::format(*at)));
+    }
     let command = &RestoreCommand {
         host: &TerminalHost::start(),
         params: &args.params(),
@@ -127,7 +158,8 @@ pub(super) fn run(args: &RestoreArgs, output: Output) -> Result<(), CliError> {
     if args.dry_run {
         return block_on(async {
             let dry_run = command.dry_run().await.map_err(errors::describe)?;
-            let report = Report::of(source, &dry_run.selected, &dry_run.plan, Outcome::Rehearsed, Vec::new());
+            let report =
+                Report::of(source, &dry_run.selection, &dry_run.plan, Outcome::Rehearsed, Vec::new());
             output.print(&report, Report::text)?;
             dry_run.verdict.map_err(errors::describe)
         });
@@ -162,26 +194,33 @@ async fn finish(
 ) -> Result<(), CliError> {
     match outcome {
         RestoreOutcome::Restored(restore) => {
-            let CommittedRestore { selected, plan, mut notes, copied_to } = *restore;
-            notes.extend(copied_to.map(|url| note_on_copy(source, &url)));
+            let CommittedRestore { selection, plan, mut notes, copied_to } = *restore;
+            notes.extend(match copied_to {
+                Some(url) => Some(note_on_copy(source, &url)),
+                None => position::note_on_branches(&selection, &plan),
+            });
             if let Some(name) = args.new_name.as_ref().or(args.topic.as_ref()) {
                 notes.push(format!(
                     "The offsets of groups do not come back with a topic. Consumers of {name} start where their \
                      auto.offset.reset says, unless `highwater group reset-offsets` moves them first."
                 ));
             }
-            output.print(&Report::of(source, &selected, &plan, Outcome::Restored, notes), Report::text)?;
+            output.print(&Report::of(source, &selection, &plan, Outcome::Restored, notes), Report::text)?;
             leaders::wait_for_plan(client, &plan).await
         }
-        RestoreOutcome::ClusterRestoredBefore(time) => {
-            let text =
-                format!("This cluster was restored from {} at {}.", source.url, datetime::format(time));
+        RestoreOutcome::RestoredBefore { restored_at, state_time } => {
+            let topic = args.new_name.as_ref().or(args.topic.as_ref());
+            let time = datetime::format(restored_at);
+            let mut text = match topic {
+                Some(name) => format!("The topic {name} was restored before, at {time}."),
+                None => format!("This cluster was restored from {} at {time}.", source.url),
+            };
+            text.extend(
+                state_time
+                    .map(|time| format!(" That restore brought the state of {}.", datetime::format(time))),
+            );
             print_done_before(output, source, &text)?;
-            leaders::wait_for_topics(client, None).await
-        }
-        RestoreOutcome::TopicRestoredBefore(name) => {
-            print_done_before(output, source, &format!("The topic {name} was restored before."))?;
-            leaders::wait_for_topics(client, Some(&name)).await
+            leaders::wait_for_topics(client, topic.map(String::as_str)).await
         }
     }
 }

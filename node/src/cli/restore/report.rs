@@ -1,9 +1,11 @@
 //! What a restore prints: where each partition ends, and what is lost or may be.
 
 use super::now;
+use super::position::{Position, notes_on_time};
 use highwater_cli_common::Output;
 use highwater_cli_common::output::{align_right, bytes, count, table, text};
 use highwater_cli_common::waiting::format_name_list;
+use highwater_core::coordinator::internal_topics::SCHEMAS_TOPIC_ID;
 use highwater_core::metadata::Record;
 use highwater_core::security::SecurityRecord;
 use highwater_core::sorted::{SortedMap, SortedSet};
@@ -11,8 +13,8 @@ use highwater_core::time::Timestamp;
 use highwater_report::groups::lag::duration;
 use highwater_report::{CliError, datetime};
 use highwater_tier::control::LostOffsetRange;
-use highwater_tier::restore::command::RestoreStore;
-use highwater_tier::restore::{PartitionEnd, RestorePlan, SelectedBackup};
+use highwater_tier::restore::command::{RestoreStore, Selection};
+use highwater_tier::restore::{PartitionEnd, RestorePlan};
 use serde::Serialize;
 use std::fmt::Write;
 use std::sync::atomic::Ordering::Relaxed;
@@ -51,6 +53,8 @@ pub(super) struct Report {
     damage: Vec<DamageRow>,
     lost_before_backup: Vec<LostOffsetRange>,
     unreadable_backups: Vec<String>,
+    #[serde(flatten)]
+    position: Position,
     notes: Vec<String>,
 }
 
@@ -154,7 +158,7 @@ impl Report {
     /// `notes` are those that the plan cannot know.
     pub(super) fn of(
         source: &RestoreStore,
-        chosen: &SelectedBackup,
+        selection: &Selection,
         plan: &RestorePlan,
         outcome: Outcome,
         notes: Vec<String>,
@@ -191,6 +195,7 @@ impl Report {
             object: damage.object.to_string(),
             why: damage.reason.clone(),
         });
+        let chosen = &selection.selected;
         let name = chosen.backup.name;
         Self {
             outcome,
@@ -210,17 +215,20 @@ impl Report {
             damage: damage.collect(),
             lost_before_backup: plan.partitions.iter().flat_map(PartitionEnd::lost_ranges).collect(),
             unreadable_backups: chosen.unreadable.clone(),
-            notes: notes_of(plan, outcome).into_iter().chain(notes).collect(),
+            position: Position::new(selection, plan),
+            notes: [notes_on_time(selection, plan), notes_of(plan, outcome), notes].concat(),
         }
     }
 
     pub(super) fn text(&self) -> String {
         let mut out = format!(
-            "Backup of the cluster {} from {}, {} old\n\n{}",
+            "Backup of the cluster {} from {}, {} old, on branch {}\n\n{}{}",
             self.cluster_id,
             datetime::format(Timestamp(self.backup_timestamp)),
             age(Some(self.backup_age_ms)),
-            self.partition_table()
+            self.position.branch,
+            self.partition_table(),
+            self.position.text()
         );
         for (title, rows, table) in [
             (
@@ -357,7 +365,11 @@ fn notes_of(plan: &RestorePlan, outcome: Outcome) -> Vec<String> {
     let mut notes = Vec::new();
     let saved = plan.partitions.iter().filter(|end| end.saved.is_some_and(|pointer| pointer.has_records()));
     let saved = SortedSet::from_iter(saved.map(|end| &end.topic));
-    let empty = plan.restoration.topics.iter().filter(|topic| !saved.contains(&topic.name));
+    let empty = plan
+        .restoration
+        .topics
+        .iter()
+        .filter(|topic| !saved.contains(&topic.name) && topic.id != SCHEMAS_TOPIC_ID);
     let empty = Vec::from_iter(empty.map(|topic| topic.name.clone()));
     if !empty.is_empty() {
         notes.push(format!(
@@ -378,6 +390,18 @@ fn notes_of(plan: &RestorePlan, outcome: Outcome) -> Vec<String> {
         notes.push(
             "Records that stay in the store may have damage that only reading finds. `highwater restore URL --dry-run` reads all."
                 .to_owned(),
+        );
+    }
+    if !plan.subjects.is_empty() {
+        notes.push(format!(
+            "The registry has the topic's schemas, with their old ids: {}.",
+            format_name_list(&plan.subjects)
+        ));
+    }
+    if plan.are_schema_ids_exhausted {
+        notes.push(
+            "Warning: earlier restores have used all ranges of schema ids, so new schemas may receive ids that the backup lacks. \
+             Import the missing schemas with `highwater schema import` before clients register any.".to_owned(),
         );
     }
     if plan.had_transactions {

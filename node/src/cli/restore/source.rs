@@ -10,7 +10,7 @@ use std::path::PathBuf;
 
 /// Flags that name the store. None of them takes a secret.
 #[derive(Clone, Debug, Args)]
-pub(super) struct StoreArgs {
+pub(in crate::cli) struct StoreArgs {
     /// The store, as in highwater.tiering.url: file:///PATH, s3://BUCKET/PREFIX, gs://... or az://...
     #[arg(value_name = "URL")]
     url: Option<String>,
@@ -27,7 +27,14 @@ pub(super) struct StoreArgs {
 
 impl StoreArgs {
     /// Opens the store. As in a node, a flag overrides a variable, and a variable overrides the file.
-    pub(super) fn open(&self) -> Result<RestoreStore, CliError> {
+    pub(in crate::cli) fn open(&self) -> Result<RestoreStore, CliError> {
+        self.open_if_named()?.ok_or_else(|| CliError::usage(
+            "no store is named: give its URL, such as file:///mnt/highwater, or a node's settings with --node-config FILE",
+        ))
+    }
+
+    /// Like [`Self::open`], but returns `None` if no flag, variable or file names a store.
+    pub(in crate::cli) fn open_if_named(&self) -> Result<Option<RestoreStore>, CliError> {
         let mut loader = ConfigLoader::new();
         if let Some(path) = &self.node_config {
             loader = loader.file(path).map_err(CliError::usage)?;
@@ -43,12 +50,15 @@ impl StoreArgs {
             }
         }
         let Some(settings) = loader.finish().map_err(CliError::usage)?.broker.tiering.store else {
-            return Err(CliError::usage(
-                "no store is named: give its URL, such as file:///mnt/highwater, or a node's settings with --node-config FILE",
-            ));
+            return Ok(None);
         };
         let store = highwater_store::open(&settings).map_err(CliError::usage)?;
-        Ok(RestoreStore::new(settings.url, store))
+        Ok(Some(RestoreStore::new(settings.url, store)))
+    }
+
+    /// Returns these flags for the store at `url`.
+    pub(in crate::cli) fn with_url(&self, url: Option<String>) -> Self {
+        Self { url, ..self.clone() }
     }
 
     /// Returns the flags for the cluster's own store at `url`, for `--read-only`. Without `--to-node-config`, a
@@ -59,7 +69,7 @@ impl StoreArgs {
         match &args.to_node_config {
             Some(file) => Self { url, node_config: Some(file.clone()), endpoint: None, region: None },
             None if is_directory => Self { url, node_config: None, endpoint: None, region: None },
-            None => Self { url, ..args.store.clone() },
+            None => args.store.with_url(url),
         }
     }
 }

@@ -5,12 +5,15 @@ use super::source::StoreArgs;
 use super::{RestoreArgs, telling};
 use crate::cli::backup;
 use bytes::Bytes;
+use highwater_core::coordinator::schemas::ExportedVersion;
 use highwater_core::metadata::restoration::{RestorePayload, RestoreTargetSummary};
 use highwater_protocol::messages::{RestoreRequest, RestoreResponse};
+use highwater_registry_client::Registry;
+use highwater_registry_client::import::{self, Import};
 use highwater_report::CliError;
 use highwater_report::client::Client;
 use highwater_tier::control::BackupOverview;
-use highwater_tier::restore::command::{RestoreError, RestoreStore, RestoreTarget};
+use highwater_tier::restore::command::{ImportMode, RestoreError, RestoreStore, RestoreTarget};
 use std::time::{Duration, Instant};
 
 /// How long the command tries to get an answer. A node with thousands of new partitions answers once it has opened them.
@@ -54,6 +57,27 @@ impl RestoreTarget for ConnectedCluster<'_> {
 
     async fn backup_status(&self) -> Option<BackupOverview> {
         backup::status(self.client, &[]).await.ok()
+    }
+
+    async fn has_schemas(&self, versions: &[ExportedVersion]) -> bool {
+        import::has_schemas(&Registry::of_cluster(self.client.clone()), versions).await.unwrap_or(false)
+    }
+
+    async fn import_schemas(&self, versions: &[ExportedVersion], mode: ImportMode) -> Vec<String> {
+        let mut import = Import::new(Registry::of_cluster(self.client.clone()));
+        let importing = async {
+            let contents = import.additions(versions).await?;
+            match mode {
+                ImportMode::Preview => import.preview(&contents).await,
+                ImportMode::Write => import.run(contents, &|_, _| {}).await,
+            }
+        };
+        match importing.await {
+            Ok(changes) => {
+                changes.failed.iter().map(|(subject, reason)| format!("{subject}: {reason}")).collect()
+            }
+            Err(error) => vec![error.to_string()],
+        }
     }
 
     fn open_store(&self, url: &str) -> Result<RestoreStore, CommandError> {

@@ -51,7 +51,8 @@ async fn plan_restore(
 ) -> Result<Option<(MetadataImage, RestorePlan)>, String> {
     let describe_error = |error| format!("a restore fails: {error}");
     let names = backup::list(copy).await.map_err(describe_error)?;
-    let Some(chosen) = restore::newest_backup(copy, &names, None).await.map_err(describe_error)? else {
+    let Some(chosen) = highwater_tier::history::newest_backup(copy, &names).await.map_err(describe_error)?
+    else {
         return Ok(None);
     };
     let options = RestoreOptions {
@@ -65,9 +66,15 @@ async fn plan_restore(
         random: 0,
     };
     let progress = RestoreProgress::default();
-    let plan = restore::plan(copy, &chosen.backup, RestoreScope::Cluster, options, &progress)
-        .await
-        .map_err(describe_error)?;
+    let plan = restore::plan(
+        copy,
+        &restore::RestoreState::from_backup(&chosen.backup),
+        RestoreScope::Cluster,
+        options,
+        &progress,
+    )
+    .await
+    .map_err(describe_error)?;
     if !chosen.unreadable.is_empty() || !plan.damage.is_empty() {
         return Err(format!("a restore cannot read {:?} and {:?}", chosen.unreadable, plan.damage));
     }

@@ -16,8 +16,8 @@ use super::{
     POLL_INTERVAL, RestoreActivity, RestoreCommand, RestoreError, RestoreHost, RestoreOutcome, RestoreStore,
     RestoreTarget, Verification,
 };
+use crate::history::RestoreReceipt;
 use crate::ownership::{self, OwnershipMarker, OwnershipStatus, StoreOwner};
-use crate::restore::{RestoreReceipt, RestoreScope};
 use highwater_core::metadata::restoration::RestorePayload;
 use std::time::Duration;
 
@@ -38,8 +38,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         // A new cluster already owns its own store, into which a read-only restore copies.
         let is_new_home = self.params.is_read_only && marker.generation == 0;
         if is_settled && !is_new_home {
-            self.check_earlier_cluster_restore(home, &marker).await?;
-            return Ok(RestoreOutcome::ClusterRestoredBefore(marker.created_at));
+            return Ok(self.find_earlier_cluster_restore(home, &marker, &summary).await?);
         }
         let is_resuming = is_owner && !is_settled;
         let generation = if is_resuming { marker.generation } else { marker.generation.saturating_add(1) };
@@ -52,15 +51,15 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             self.host.perform(RestoreActivity::AwaitingNodes, self.await_nodes(target)).await?;
         }
         let owner_activity = self.observe_owner(home, &marker).await?;
-        let selected = self.select_backup(self.params.at).await?;
         let options = self.options(generation, &summary, Verification::Downloads);
-        let mut plan = self.plan(&selected.backup, RestoreScope::Cluster, options).await?;
+        let selection = self.select(options).await?;
+        let (mut plan, _) = self.plan(&selection, options).await?;
         self.check_losses(&plan)?;
         target.validate(&plan.restoration).await?;
 
         if self.params.is_read_only {
             // Garbage collection spares the objects of a generation that has no marker yet.
-            self.copy(&mut plan, home, options).await?;
+            self.copy(&mut plan, home, options, None).await?;
         }
         if !is_owner && !self.params.force {
             self.await_owner_silence(home, &marker, &summary, &owner_activity).await?;
@@ -70,36 +69,10 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             self.await_marker(target, home, &acquired).await?;
         }
         self.write_repairs(&plan, home).await?;
-        let receipt = self.receipt(Some(selected.backup.name));
+        let receipt = self.receipt(&selection, &plan);
         let name = RestoreReceipt::name(generation);
         self.request(home, "writing the receipt", receipt.write(&*home.store, &name)).await?;
-        self.commit(target, home, selected, plan).await
-    }
-
-    /// For a cluster that owns its store and has no pending restore, fails unless an earlier run with the same
-    /// parameters restored it.
-    async fn check_earlier_cluster_restore(
-        &self,
-        home: &RestoreStore,
-        marker: &OwnershipMarker,
-    ) -> Result<(), RestoreError> {
-        let name = RestoreReceipt::name(marker.generation);
-        let reading = RestoreReceipt::read(&*home.store, &name);
-        let earlier = self.request(home, "reading the receipt", reading).await?;
-        let has_reclaimed = earlier.as_ref().is_some_and(|earlier| earlier.backup.is_none());
-        let selects_own_backup =
-            !self.params.is_read_only && self.params.at.is_some_and(|at| at >= marker.created_at);
-        if marker.generation == 0 || has_reclaimed || selects_own_backup {
-            return Err(RestoreError::OwnBackups { url: home.url.clone() });
-        }
-        let backup = match self.params.at {
-            Some(at) => Some(self.select_backup(Some(at)).await?.backup.name),
-            None => None,
-        };
-        // An earlier release wrote no receipt, and supported neither copies nor settings.
-        let assumed =
-            RestoreReceipt { backup, download_all: self.params.download_all, ..RestoreReceipt::default() };
-        self.check_same_restore(earlier.unwrap_or(assumed), backup)
+        self.commit(target, home, selection, plan).await
     }
 
     /// Waits for all nodes, because the controller places replicas only on the brokers that it knows.

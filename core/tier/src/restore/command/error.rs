@@ -2,9 +2,10 @@
 
 use crate::backup::BackupName;
 use crate::control::LostOffsetRange;
+use crate::history::{BackupSummary, Branch};
 use crate::restore::DamagedObject;
 use crate::store::StoreError;
-use highwater_core::ids::BrokerId;
+use highwater_core::ids::{BrokerId, TopicId};
 use highwater_core::time::Timestamp;
 
 /// The reason why a [`RestoreCommand`](super::RestoreCommand) has restored nothing.
@@ -16,12 +17,16 @@ pub enum RestoreError {
     PlanningFailed { url: String, error: StoreError },
     /// A request failed while objects were copied to the store at `url`.
     CopyFailed { url: String, error: StoreError },
-    /// The store at `url` has no ownership marker.
+    /// The store at `url` has neither an ownership marker nor a backup.
     UnusedStore { url: String },
     /// No readable backup matches the request.
     NoBackup(Box<BackupSearch>),
-    /// More than one deleted topic had this name. `last_backups` has the time of each one's last backup.
-    AmbiguousTopic { name: String, last_backups: Vec<Timestamp> },
+    /// More than one branch, or more than one topic with this name, fits the request.
+    Ambiguous { topic: Option<String>, candidates: Vec<Candidate> },
+    /// The topic's schemas cannot be added to the cluster's registry, for these reasons.
+    SchemaConflicts(Vec<String>),
+    /// The original is protected by ACLs, and the controller's release cannot give them to a restored topic.
+    ProtectionUnchecked,
     /// The backup references these damaged or missing objects.
     DamagedObjects(Vec<DamagedObject>),
     /// Partitions that the brokers would download lack these records.
@@ -71,16 +76,23 @@ pub enum RestoreError {
     HoldExpired,
 }
 
+/// One of several branches or topics that fit a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Candidate {
+    pub branch: u32,
+    pub summary: BackupSummary,
+    /// Whether the topic was deleted after that backup.
+    pub is_deleted: bool,
+}
+
 /// A search for a backup that found none.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupSearch {
     pub url: String,
-    /// The topic that the backup had to contain.
-    pub topic: Option<String>,
-    /// The latest acceptable time.
-    pub at: Option<Timestamp>,
-    /// All backups in the store.
-    pub backups: Vec<BackupName>,
+    /// The request that no backup fits.
+    pub params: super::RestoreParams,
+    /// All branches in the store.
+    pub branches: Vec<Branch>,
     /// The topics of the newest acceptable backup, among which the operator may have meant one.
     pub other_topics: Vec<String>,
 }
@@ -94,6 +106,16 @@ pub enum ReceiptDifference {
     Store,
     /// The earlier run restored this backup.
     Backup(Option<BackupName>),
+    /// The earlier run restored to this time.
+    Time(Timestamp),
+    /// The earlier run restored this branch.
+    Branch(u32),
+    /// The earlier run restored the topic with this id.
+    TopicId(TopicId),
+    /// The earlier run left out damaged records.
+    SkippedDamage,
+    /// The earlier run left out the topic's schemas.
+    SkippedSchemas,
     /// The earlier run did not download the records.
     Download,
     /// The earlier run gave the topics other settings.

@@ -3,6 +3,7 @@
 
 use super::{RestoreError, RestoreStore};
 use crate::control::BackupOverview;
+use highwater_core::coordinator::schemas::ExportedVersion;
 use highwater_core::metadata::restoration::{RestorePayload, RestoreTargetSummary};
 use highwater_core::time::{Instant, Now};
 use std::time::Duration;
@@ -24,6 +25,13 @@ pub enum RestoreActivity<'a> {
     AwaitingLease,
     /// Watching whether the store's owner still runs. Without a sign of life, the wait ends at `until`.
     WatchingOwner { until: Instant },
+}
+
+/// Whether [`RestoreTarget::import_schemas`] changes the registry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ImportMode {
+    Preview,
+    Write,
 }
 
 /// The process that runs a restore.
@@ -62,6 +70,17 @@ pub trait RestoreTarget {
 
     /// Queries the state of the cluster's backups. Returns `None` if the query fails.
     fn backup_status(&self) -> impl Future<Output = Option<BackupOverview>>;
+
+    /// Returns whether the cluster's registry is known to have each of these schemas under the same id.
+    fn has_schemas(&self, versions: &[ExportedVersion]) -> impl Future<Output = bool>;
+
+    /// Adds `versions` to the cluster's registry with their ids, and changes nothing that it has. Returns a description
+    /// of each subject that cannot be added.
+    fn import_schemas(
+        &self,
+        versions: &[ExportedVersion],
+        mode: ImportMode,
+    ) -> impl Future<Output = Vec<String>>;
 
     /// Opens the cluster's own store, which has this `url`.
     fn open_store(&self, url: &str) -> Result<RestoreStore, Self::Error>;

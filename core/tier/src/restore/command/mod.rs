@@ -3,22 +3,25 @@
 //! The command line and the simulator both run a [`RestoreCommand`]. Each supplies a [`RestoreHost`] for time
 //! and progress reports, and a [`RestoreTarget`] for the requests to the cluster.
 //!
-//! The active controller commits a restore as one batch. Until then the command changes only the store, and
-//! only by adding objects. The caller may therefore drop the future at any point, and run the command again.
+//! The active controller commits a restore as one batch. Until then the command only adds objects to the
+//! store and schemas to the registry. The caller may therefore drop the future at any point, and run the command again.
 
 mod cluster;
 mod error;
 mod host;
+mod repeat;
+mod select;
 mod source;
 mod target;
 mod topic;
 mod watch;
 
-pub use error::{BackupSearch, ReceiptDifference, RestoreError};
-pub use host::{RestoreActivity, RestoreHost, RestoreTarget};
+pub use error::{BackupSearch, Candidate, ReceiptDifference, RestoreError};
+pub use host::{ImportMode, RestoreActivity, RestoreHost, RestoreTarget};
+pub use select::Selection;
 
-use super::{RestoreOptions, RestorePlan, RestoreProgress, RestoreReceipt, RestoreScope, SelectedBackup};
-use crate::backup::BackupName;
+use super::{RestoreOptions, RestorePlan, RestoreProgress};
+use crate::history::SelectedBackup;
 use crate::store::Store;
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::restoration::{RESTORATION_BYTES_MAX, RestoreTargetSummary};
@@ -30,10 +33,18 @@ use std::time::Duration;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The operator's choices, which correspond to the flags of `highwater restore`.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RestoreParams {
-    /// Selects the newest backup at or before this time.
+    /// The time up to which records are restored. The exact time of a backup selects that backup as it is.
     pub at: Option<Timestamp>,
+    /// The operator's text for `at` if it was relative, such as `3h ago`.
+    pub relative_time: Option<String>,
+    /// The branch to restore from.
+    pub branch: Option<u32>,
+    /// Selects one of several topics that have had the name `topic`.
+    pub topic_id: Option<TopicId>,
+    /// Whether to restore `topic` without its schemas.
+    pub skip_schemas: bool,
     /// The topic to restore into a running cluster. `None` restores the entire cluster.
     pub topic: Option<String>,
     /// The name under which `topic` is restored, if not its own.
@@ -74,16 +85,18 @@ impl RestoreStore {
 pub enum RestoreOutcome {
     /// This run has committed the restore.
     Restored(Box<CommittedRestore>),
-    /// An earlier run with the same parameters restored the cluster at this time.
-    ClusterRestoredBefore(Timestamp),
-    /// An earlier run with the same parameters restored the topic with this name.
-    TopicRestoredBefore(String),
+    /// An earlier run with the same parameters restored the cluster or topic.
+    RestoredBefore {
+        restored_at: Timestamp,
+        /// The time of the restored state, if that run has recorded it.
+        state_time: Option<Timestamp>,
+    },
 }
 
 /// A restore that the controller has committed.
 #[derive(Debug)]
 pub struct CommittedRestore {
-    pub selected: SelectedBackup,
+    pub selection: Selection,
     pub plan: RestorePlan,
     /// The controller's notes for the operator.
     pub notes: Vec<String>,
@@ -94,7 +107,7 @@ pub struct CommittedRestore {
 /// The result of a dry run.
 #[derive(Debug)]
 pub struct DryRun {
-    pub selected: SelectedBackup,
+    pub selection: Selection,
     pub plan: RestorePlan,
     /// The reason why the backup fails the check, if it does. The plan is valid in either case.
     pub verdict: Result<(), RestoreError>,
@@ -116,7 +129,7 @@ pub struct RestoreCommand<'a, H> {
     pub source: &'a RestoreStore,
     /// A random value that distinguishes the names of this run's objects from those of other runs.
     pub random: u64,
-    /// A random id for the restored topic, which is used only if the topic cannot have its old id.
+    /// A random id for the restored topic.
     pub copy_id: TopicId,
 }
 
@@ -133,19 +146,12 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
 
     /// Plans the restore and verifies every object. Needs no cluster, and writes nothing.
     pub async fn dry_run(&self) -> Result<DryRun, RestoreError> {
-        let generation = self.newest_marker(self.source).await?.generation.saturating_add(1);
-        let (selected, scope) = match &self.params.topic {
-            Some(name) => {
-                let current = self.topic_in_newest_backup(name).await?;
-                let (selected, id) = self.select_backup_with_topic(name, current).await?;
-                (selected, RestoreScope::Topic(id, self.restored_name(name)))
-            }
-            None => (self.select_backup(self.params.at).await?, RestoreScope::Cluster),
-        };
+        let generation = self.identify_owner(self.source).await?.marker.generation.saturating_add(1);
         let options = self.options(generation, &RestoreTargetSummary::default(), Verification::AllObjects);
-        let plan = self.plan(&selected.backup, scope, options).await?;
-        let verdict = self.check_dry_run(&selected, &plan);
-        Ok(DryRun { selected, plan, verdict })
+        let selection = self.select(options).await?;
+        let (plan, _) = self.plan(&selection, options).await?;
+        let verdict = self.check_dry_run(&selection.selected, &plan);
+        Ok(DryRun { selection, plan, verdict })
     }
 
     fn check_dry_run(&self, selected: &SelectedBackup, plan: &RestorePlan) -> Result<(), RestoreError> {
@@ -202,60 +208,16 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         }
     }
 
-    /// Returns the receipt that records this run's parameters.
-    fn receipt(&self, backup: Option<BackupName>) -> RestoreReceipt {
-        RestoreReceipt {
-            backup,
-            was_chosen_by_time: self.params.at.is_some(),
-            topic: self.params.topic.clone(),
-            copied_from: self.params.is_read_only.then(|| self.source.url.clone()),
-            download_all: self.params.download_all,
-            settings: self.params.settings.iter().cloned().collect(),
-        }
-    }
-
-    /// Fails unless the run that wrote `earlier` has done what this run requests. `backup` is the backup that
-    /// this run selects, if it selects by time.
-    fn check_same_restore(
-        &self,
-        earlier: RestoreReceipt,
-        backup: Option<BackupName>,
-    ) -> Result<(), RestoreError> {
-        let requested = self.receipt(backup);
-        let is_other_backup = if requested.was_chosen_by_time {
-            requested.backup != earlier.backup
-        } else {
-            earlier.was_chosen_by_time
-        };
-        let difference = if earlier.topic != requested.topic {
-            ReceiptDifference::Topic(earlier.topic)
-        } else if earlier.copied_from != requested.copied_from {
-            ReceiptDifference::Store
-        } else if is_other_backup {
-            ReceiptDifference::Backup(earlier.backup)
-        } else if requested.download_all && !earlier.download_all {
-            ReceiptDifference::Download
-        } else if earlier.settings != requested.settings {
-            ReceiptDifference::Settings
-        } else {
-            return Ok(());
-        };
-        Err(match requested.topic {
-            Some(_) => RestoreError::TopicRestoredDifferently(difference),
-            None => RestoreError::ClusterRestoredDifferently(difference),
-        })
-    }
-
     /// Submits `plan` to the controller. `home` is the store that contains the plan's objects.
     async fn commit<T: RestoreTarget>(
         &self,
         target: &T,
         home: &RestoreStore,
-        selected: SelectedBackup,
+        selection: Selection,
         plan: RestorePlan,
     ) -> Result<RestoreOutcome, T::Error> {
         let notes = target.commit(&plan.restoration).await?;
         let copied_to = self.params.is_read_only.then(|| home.url.clone());
-        Ok(RestoreOutcome::Restored(Box::new(CommittedRestore { selected, plan, notes, copied_to })))
+        Ok(RestoreOutcome::Restored(Box::new(CommittedRestore { selection, plan, notes, copied_to })))
     }
 }

@@ -1,12 +1,13 @@
-//! The steps of a restore that need only the stores: selecting a backup, planning, and copying.
+//! The steps of a restore that need only the stores: identifying the owner, planning, and copying.
 
-use super::{BackupSearch, RestoreActivity, RestoreCommand, RestoreError, RestoreHost, RestoreStore};
-use crate::backup::{self, BackupName, MetadataBackup};
-use crate::ownership::{self, OwnershipMarker};
-use crate::restore::{self, CopyParams, RestoreOptions, RestorePlan, RestoreScope, SelectedBackup};
-use highwater_core::ids::TopicId;
+use super::{RestoreActivity, RestoreCommand, RestoreError, RestoreHost, RestoreStore, Selection};
+use crate::backup::{self, BackupName};
+use crate::ownership::{self, IdentifiedOwner, OwnershipMarker};
+use crate::restore::{self, CopyParams, RestoreOptions, RestorePlan, RestoreScope, RestoreState, schemas};
+use crate::store::StoreError;
+use highwater_core::coordinator::schemas::{Catalog, SchemaId};
 use highwater_core::metadata::is_internal;
-use highwater_core::time::Timestamp;
+use highwater_core::sorted::SortedSet;
 use std::fmt::Display;
 
 impl<H: RestoreHost> RestoreCommand<'_, H> {
@@ -25,11 +26,27 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         })
     }
 
-    /// Reads the ownership marker of the cluster that owns `store`.
+    /// Determines which cluster owns `store`. Writes nothing.
+    pub(super) async fn identify_owner(&self, store: &RestoreStore) -> Result<IdentifiedOwner, RestoreError> {
+        let owner = self
+            .request(store, "reading the ownership markers", ownership::identify_owner(&*store.store))
+            .await?;
+        owner.ok_or_else(|| RestoreError::UnusedStore { url: store.url.clone() })
+    }
+
+    /// Returns the marker of the cluster that owns `store`. Writes it again if it is lost, because the target cluster
+    /// must read it.
     pub(super) async fn newest_marker(&self, store: &RestoreStore) -> Result<OwnershipMarker, RestoreError> {
-        let reading = ownership::newest(&*store.store, None);
-        let newest = self.request(store, "reading the ownership markers", reading).await?;
-        newest.ok_or_else(|| RestoreError::UnusedStore { url: store.url.clone() })
+        let IdentifiedOwner { marker, is_derived } = self.identify_owner(store).await?;
+        if is_derived {
+            self.request(
+                store,
+                "replacing the lost ownership marker",
+                ownership::rewrite_marker(&*store.store, &marker),
+            )
+            .await?;
+        }
+        Ok(marker)
     }
 
     /// Lists the backups in `store`, oldest first.
@@ -37,110 +54,94 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         self.request(store, "listing the backups", backup::list(&*store.store)).await
     }
 
-    /// Selects the newest readable backup at or before `at`.
-    pub(super) async fn select_backup(&self, at: Option<Timestamp>) -> Result<SelectedBackup, RestoreError> {
-        let names = self.list_backups(self.source).await?;
-        let reading = restore::newest_backup(&*self.source.store, &names, at);
-        let Some(selected) = self.request(self.source, "reading the newest backup", reading).await? else {
-            return Err(RestoreError::NoBackup(self.failed_search(None, at, names)));
-        };
-        self.warn_skipped_backups(&selected);
-        Ok(selected)
-    }
-
-    /// Returns the id of the topic that has this name in the newest backup.
-    pub(super) async fn topic_in_newest_backup(&self, name: &str) -> Result<Option<TopicId>, RestoreError> {
-        Ok(self.select_backup(None).await?.backup.image.topic(name).map(|topic| topic.id))
-    }
-
-    /// Selects the topic that `name` refers to, and the newest backup that contains it. `current` is the topic
-    /// that has the name now.
-    ///
-    /// If the operator gave a time, the name refers to the last topic that had it until then. Otherwise it refers
-    /// to the deleted topic, if there is one.
-    pub(super) async fn select_backup_with_topic(
+    async fn read_source<T>(
         &self,
-        name: &str,
-        current: Option<TopicId>,
-    ) -> Result<(SelectedBackup, TopicId), RestoreError> {
-        let at = self.params.at;
-        let store = &*self.source.store;
-        let names = self.list_backups(self.source).await?;
-        let action = format!("searching {} backups for the topic {name}", names.len());
-        let topics =
-            self.request(self.source, &action, restore::topics_with_name(store, &names, at, name)).await?;
-        let deleted = Vec::from_iter(topics.iter().filter(|(id, _)| at.is_none() && Some(*id) != current));
-        if deleted.len() > 1 {
-            let last_backups = deleted.iter().map(|(_, last)| last.time).collect();
-            return Err(RestoreError::AmbiguousTopic { name: name.to_owned(), last_backups });
-        }
-        let Some(&(id, _)) = deleted.first().copied().or(topics.first()) else {
-            let mut search = self.failed_search(Some(name), at, names);
-            if let Ok(newest) = self.select_backup(at).await {
-                search.other_topics.extend(newest.backup.image.topics().map(|topic| topic.name.to_string()));
-            }
-            return Err(RestoreError::NoBackup(search));
-        };
-        let has_id = |candidate: TopicId| candidate == id;
-        let reading = restore::newest_backup_with_topic(store, &names, at, name, &has_id);
-        let Some((selected, id)) = self.request(self.source, &action, reading).await? else {
-            return Err(RestoreError::NoBackup(self.failed_search(Some(name), at, names)));
-        };
-        self.warn_skipped_backups(&selected);
-        Ok((selected, id))
+        reads: impl Future<Output = Result<T, StoreError>>,
+    ) -> Result<T, RestoreError> {
+        let result = self.host.perform(RestoreActivity::Planning(self.source), Box::pin(reads)).await;
+        result.map_err(|error| RestoreError::PlanningFailed { url: self.source.url.clone(), error })
     }
 
-    fn failed_search(
+    /// Returns the state of the topics in `scope` at the selected position.
+    pub(super) async fn read_state(
         &self,
-        topic: Option<&str>,
-        at: Option<Timestamp>,
-        backups: Vec<BackupName>,
-    ) -> Box<BackupSearch> {
-        let url = self.source.url.clone();
-        Box::new(BackupSearch { url, topic: topic.map(str::to_owned), at, backups, other_topics: Vec::new() })
-    }
-
-    fn warn_skipped_backups(&self, selected: &SelectedBackup) {
-        for reason in &selected.unreadable {
-            self.host.warn_skipped_backup(reason);
-        }
-    }
-
-    /// Plans the restore of `backup`, and adds the operator's settings and permissions to the plan.
-    pub(super) async fn plan(
-        &self,
-        backup: &MetadataBackup,
+        selection: &Selection,
         scope: RestoreScope<'_>,
         options: RestoreOptions,
-    ) -> Result<RestorePlan, RestoreError> {
-        let RestoreStore { url, store, progress } = self.source;
-        let planning = restore::plan(&**store, backup, scope, options, progress);
-        let planned = self.host.perform(RestoreActivity::Planning(self.source), planning).await;
-        let mut plan = planned.map_err(|error| RestoreError::PlanningFailed { url: url.clone(), error })?;
+    ) -> Result<RestoreState, RestoreError> {
+        let mut state = RestoreState::from_backup(&selection.selected.backup);
+        if let Some(point) = &selection.point {
+            self.read_source(state.advance(
+                &*self.source.store,
+                point,
+                scope,
+                options,
+                &self.source.progress,
+            ))
+            .await?;
+        }
+        Ok(state)
+    }
+
+    /// Plans the restore of `selection`, and adds the operator's settings and permissions to the plan. For a topic, also
+    /// returns the schemas of its cluster.
+    pub(super) async fn plan(
+        &self,
+        selection: &Selection,
+        options: RestoreOptions,
+    ) -> Result<(RestorePlan, Catalog), RestoreError> {
+        let (store, progress) = (&*self.source.store, &self.source.progress);
+        let scope = match selection.topic_id.zip(self.params.topic.as_deref()) {
+            Some((id, name)) => RestoreScope::Topic(id, self.restored_name(name)),
+            None => RestoreScope::Cluster,
+        };
+        let state = self.read_state(selection, scope, options).await?;
+        let mut plan = self.read_source(restore::plan(store, &state, scope, options, progress)).await?;
+        let mut catalog = Catalog::default();
+        if matches!(scope, RestoreScope::Cluster) {
+            // The receipt of an interrupted run has not used its range. Another store's generations are unrelated.
+            let generation = if self.params.is_read_only { u32::MAX } else { options.generation };
+            plan.start_new_schema_ids(
+                self.read_source(schemas::highest_schemas_epoch(store, generation)).await?,
+            );
+        } else if !self.params.skip_schemas {
+            let (schemas, damage) = self.read_source(schemas::read_catalog(store, &state, progress)).await?;
+            catalog = schemas;
+            plan.add_damage(damage);
+        }
+        if let Some(original) = &mut plan.restoration.protection.topic {
+            original.is_foreign = self.params.is_read_only;
+        }
         plan.restoration.conditions.allow_weaker_settings = self.params.allow_weaker_settings;
         for topic in plan.restoration.topics.iter_mut().filter(|topic| !is_internal(&topic.name)) {
             topic.settings.extend(self.params.settings.iter().cloned());
         }
-        Ok(plan)
+        Ok((plan, catalog))
     }
 
     /// Copies the objects of `plan` into `target`. Fails if that finds a loss which the operator has not allowed.
+    /// Returns the schemas of `catalog` that the records use.
     pub(super) async fn copy(
         &self,
         plan: &mut RestorePlan,
         target: &RestoreStore,
         options: RestoreOptions,
-    ) -> Result<(), RestoreError> {
+        catalog: Option<&Catalog>,
+    ) -> Result<SortedSet<SchemaId>, RestoreError> {
         let source = self.source;
         let params = CopyParams {
             source: &*source.store,
             target: &*target.store,
             options,
             progress: &source.progress,
+            is_same_store: !self.params.is_read_only,
+            catalog,
         };
         let copied = self.host.perform(RestoreActivity::Copying { source, target }, plan.copy(params)).await;
-        copied.map_err(|error| RestoreError::CopyFailed { url: target.url.clone(), error })?;
-        self.check_losses(plan).map_err(|loss| RestoreError::LossDuringCopy(Box::new(loss)))
+        let used_schemas =
+            copied.map_err(|error| RestoreError::CopyFailed { url: target.url.clone(), error })?;
+        self.check_losses(plan).map_err(|loss| RestoreError::LossDuringCopy(Box::new(loss)))?;
+        Ok(used_schemas)
     }
 
     /// Writes the objects that end open transactions and lower offsets.

@@ -34,7 +34,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         let home = target.open_store(&url)?;
         let marker = self.newest_marker(&home).await?;
         let identity = self.await_marker(target, &home, &marker).await?.identity;
-        if marker.owner != identity || self.newest_marker(self.source).await?.owner == identity {
+        if marker.owner != identity || self.identify_owner(self.source).await?.marker.owner == identity {
             return Err(RestoreError::NoSeparateStore { url: home.url }.into());
         }
         Ok(Some(home))

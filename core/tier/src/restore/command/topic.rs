@@ -1,19 +1,22 @@
 //! The restore of one topic into a running cluster.
 //!
-//! A deleted topic returns under its old id, which is part of its objects' names. A topic that still exists, or
-//! one from another store, is copied to a new id. [Garbage collection](crate::garbage) deletes the objects of
-//! topics that the cluster lacks, so the command writes a [`RestoreHold`] before it relies on them.
+//! The restored topic has a new id, so that stale replicas and running producers cannot mistake it for the original.
+//! Object names contain the id, so the command copies the objects. [Garbage collection](crate::garbage) deletes the
+//! objects of topics that the cluster lacks, so a [`RestoreHold`] protects both the original and the copy meanwhile.
 
 use super::target::IdentifiedCluster;
 use super::{
-    POLL_INTERVAL, RestoreActivity, RestoreCommand, RestoreError, RestoreHost, RestoreOutcome, RestoreStore,
-    RestoreTarget, Verification,
+    ImportMode, POLL_INTERVAL, RestoreActivity, RestoreCommand, RestoreError, RestoreHost, RestoreOutcome,
+    RestoreStore, RestoreTarget, Verification,
 };
 use crate::backup::BackupName;
 use crate::garbage::RestoreHold;
-use crate::restore::{RestoreReceipt, RestoreScope};
+use crate::history::RestoreReceipt;
+use crate::restore::{RestorePlan, schemas};
+use highwater_core::coordinator::schemas::ExportedVersion;
 use highwater_core::ids::TopicId;
-use highwater_core::metadata::restoration::RestoreTargetSummary;
+use highwater_core::metadata::restoration::{DefaultAccess, RestoreTargetSummary};
+use highwater_core::sorted::SortedSet;
 use highwater_core::time::Instant;
 use std::future::poll_fn;
 use std::pin::pin;
@@ -28,8 +31,9 @@ struct HoldParams<'a> {
     home: &'a RestoreStore,
     summary: &'a RestoreTargetSummary,
     generation: u32,
-    topic_id: TopicId,
-    /// The body of each hold.
+    /// The id of the original, if it is in the same store.
+    original_id: Option<TopicId>,
+    /// The body of the copy's holds.
     receipt: RestoreReceipt,
 }
 
@@ -49,34 +53,66 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         }
         self.host.perform(RestoreActivity::AwaitingLease, self.await_lease(target)).await?;
 
-        let id_of = |name: &str| summary.topics.iter().find(|topic| topic.name == name).map(|topic| topic.id);
         let new_name = self.restored_name(name);
-        if let Some(existing) = id_of(new_name) {
-            self.check_earlier_topic_restore(home, name, existing).await?;
-            return Ok(RestoreOutcome::TopicRestoredBefore(new_name.to_owned()));
+        if let Some(existing) = summary.topics.iter().find(|topic| topic.name == new_name) {
+            return Ok(self.find_earlier_topic_restore(home, new_name, existing.id).await?);
         }
-        let is_read_only = self.params.is_read_only;
-        let current = if is_read_only { self.topic_in_newest_backup(name).await? } else { id_of(name) };
-        let (selected, old_id) = self.select_backup_with_topic(name, current).await?;
         let options = self.options(generation, &summary, Verification::Downloads);
-        let mut plan = self.plan(&selected.backup, RestoreScope::Topic(old_id, new_name), options).await?;
+        let selection = self.select(options).await?;
+        let (mut plan, catalog) = self.plan(&selection, options).await?;
         self.check_losses(&plan)?;
-        let is_copy = is_read_only || summary.topics.iter().any(|topic| topic.id == old_id);
-        let topic_id = if is_copy { self.copy_id } else { old_id };
-        plan.rename_topic_id(topic_id);
+        self.check_protection_is_supported(&plan, &summary)?;
+        plan.rename_topic_id(self.copy_id);
         target.validate(&plan.restoration).await?;
+        // Copying may take long, so the schemas that are known without it are checked first.
+        let own_versions = schemas::versions_of_topic(&catalog, name, new_name, &SortedSet::new());
+        import_schemas(target, &own_versions, ImportMode::Preview).await?;
+        let all_versions = schemas::all_versions(&catalog);
+        let may_lack_schemas = !all_versions.is_empty() && !target.has_schemas(&all_versions).await;
 
-        let receipt = self.receipt(Some(selected.backup.name));
-        let hold = HoldParams { home, summary: &summary, generation, topic_id, receipt };
+        let original_id = if self.params.is_read_only { None } else { selection.topic_id };
+        let mut hold = HoldParams {
+            home,
+            summary: &summary,
+            generation,
+            original_id,
+            receipt: self.receipt(&selection, &plan),
+        };
         let writing = async {
-            if is_copy {
-                return self.copy(&mut plan, home, options).await;
+            if original_id.is_some() {
+                self.check_backup_exists(selection.selected.backup.name).await?;
             }
-            self.check_backup_exists(selected.backup.name).await?;
-            self.write_repairs(&plan, self.source).await
+            let used = self.copy(&mut plan, home, options, may_lack_schemas.then_some(&catalog)).await?;
+            let versions = schemas::versions_of_topic(&catalog, name, new_name, &used);
+            plan.subjects.extend(versions.iter().map(|version| version.subject.to_string()));
+            plan.subjects.dedup();
+            if versions != own_versions {
+                import_schemas(target, &versions, ImportMode::Preview).await?;
+            }
+            import_schemas(target, &versions, ImportMode::Write).await
         };
         self.run_under_hold(&hold, writing).await?;
-        self.commit(target, home, selected, plan).await
+        if !plan.damage.is_empty() {
+            // The copy may have found damage that the first receipt does not record.
+            hold.receipt = self.receipt(&selection, &plan);
+            self.write_hold(&hold).await?;
+        }
+        self.commit(target, home, selection, plan).await
+    }
+
+    /// Fails if the topic needs the ACLs of its original, and the controller would ignore them. Under its own name and in
+    /// its own cluster, a topic already has them.
+    fn check_protection_is_supported(
+        &self,
+        plan: &RestorePlan,
+        summary: &RestoreTargetSummary,
+    ) -> Result<(), RestoreError> {
+        let is_protected = plan.restoration.protection.default_access != DefaultAccess::Unchecked;
+        let is_moved = self.params.is_read_only || self.params.new_name.is_some();
+        if is_protected && is_moved && !summary.checks_protection && !self.params.allow_weaker_settings {
+            return Err(RestoreError::ProtectionUnchecked);
+        }
+        Ok(())
     }
 
     /// Waits until the cluster holds the store's lease. A cluster on a copy of the disks also matches the
@@ -93,29 +129,6 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             self.host.sleep(POLL_INTERVAL).await;
         }
         Ok(())
-    }
-
-    /// Fails unless an earlier run with the same parameters created the topic `existing`. Such a run has left a
-    /// hold.
-    async fn check_earlier_topic_restore(
-        &self,
-        home: &RestoreStore,
-        name: &str,
-        existing: TopicId,
-    ) -> Result<(), RestoreError> {
-        let name_taken = || RestoreError::NameTaken { name: self.restored_name(name).to_owned() };
-        let listing = RestoreHold::list(&*home.store, existing);
-        let holds = self.request(home, "looking for an earlier restore", listing).await?;
-        let hold = holds.into_iter().max_by_key(|hold| hold.time).ok_or_else(name_taken)?.name(existing);
-        let earlier =
-            self.request(home, "reading the hold", RestoreReceipt::read(&*home.store, &hold)).await?;
-        // The hold of an earlier release is empty.
-        let earlier = earlier.ok_or_else(name_taken)?;
-        let backup = match self.params.at {
-            Some(_) => Some(self.select_backup_with_topic(name, None).await?.0.backup.name),
-            None => None,
-        };
-        self.check_same_restore(earlier, backup)
     }
 
     /// Garbage collection deletes a backup before the objects that only this backup references. If the backup
@@ -157,12 +170,28 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
 
     /// Writes a hold, and returns the time from which it counts.
     async fn write_hold(&self, params: &HoldParams<'_>) -> Result<Instant, RestoreError> {
-        let HoldParams { home, summary, generation, topic_id, receipt } = params;
+        let HoldParams { home, summary, generation, original_id, receipt } = params;
         let now = self.host.now();
         let hold =
             RestoreHold { generation: *generation, metadata_offset: summary.metadata_offset, time: now.wall };
-        let name = hold.name(*topic_id);
+        if let Some(original_id) = original_id {
+            self.request(home, "writing the hold", home.store.put(&hold.name(*original_id), Vec::new()))
+                .await?;
+        }
+        let name = hold.name(self.copy_id);
         self.request(home, "writing the hold", receipt.write(&*home.store, &name)).await?;
         Ok(now.mono)
     }
+}
+
+async fn import_schemas(
+    target: &impl RestoreTarget,
+    versions: &[ExportedVersion],
+    mode: ImportMode,
+) -> Result<(), RestoreError> {
+    if versions.is_empty() {
+        return Ok(());
+    }
+    let conflicts = target.import_schemas(versions, mode).await;
+    if conflicts.is_empty() { Ok(()) } else { Err(RestoreError::SchemaConflicts(conflicts)) }
 }

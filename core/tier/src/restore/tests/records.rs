@@ -385,17 +385,12 @@ fn newest_readable_matching_backup_is_selected() {
     let names = run_ready(backup::list(&lost.store)).unwrap();
     run_ready(lost.store.put(&names[3].to_string(), vec![Bytes::from_static(b"damaged")])).unwrap();
 
-    let newest = |not_after: Option<i64>| {
-        let chosen = run_ready(newest_backup(&lost.store, &names, not_after.map(Timestamp))).unwrap();
+    let newest = |count: usize| {
+        let chosen = run_ready(crate::history::newest_backup(&lost.store, &names[..count])).unwrap();
         chosen.map(|chosen| (chosen.backup.name.time.0, chosen.unreadable.len()))
     };
-    assert_eq!(
-        [None, Some(299), Some(200), Some(99)].map(newest),
-        [Some((300, 1)), Some((200, 0)), Some((200, 0)), None]
-    );
-    let (chosen, id) =
-        run_ready(newest_backup_with_topic(&lost.store, &names, None, "orders", &|id| id == deleted))
-            .unwrap()
-            .unwrap();
-    assert_eq!((chosen.backup.name.time.0, id), (200, deleted));
+    assert_eq!([4, 2, 0].map(newest), [Some((300, 1)), Some((200, 0)), None]);
+    let topics = run_ready(crate::history::find_topics(&lost.store, &names, "orders")).unwrap();
+    let topics = Vec::from_iter(topics.iter().map(|topic| (topic.backup.time.0, topic.topic_id.unwrap())));
+    assert_eq!(topics, [(200, deleted), (300, TopicId([50; 16]))]);
 }

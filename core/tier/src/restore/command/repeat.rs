@@ -1,0 +1,166 @@
+//! Recognises a restore that an earlier run has completed, so that the operator can repeat an interrupted command.
+
+use super::{
+    ReceiptDifference, RestoreCommand, RestoreError, RestoreHost, RestoreOutcome, RestoreStore, Selection,
+};
+use crate::garbage::RestoreHold;
+use crate::history::{self, ReceiptDetails, RequestedTime, RestoreReceipt};
+use crate::ownership::OwnershipMarker;
+use crate::restore::RestorePlan;
+use highwater_core::ids::TopicId;
+use highwater_core::metadata::restoration::RestoreTargetSummary;
+use highwater_core::sorted::SortedSet;
+use highwater_core::time::Timestamp;
+use std::cmp::Reverse;
+
+impl<H: RestoreHost> RestoreCommand<'_, H> {
+    /// Returns a receipt with only this run's parameters.
+    fn requested(&self) -> RestoreReceipt {
+        let time = self.params.at.map(|at| RequestedTime { at, relative: self.params.relative_time.clone() });
+        RestoreReceipt {
+            backup: None,
+            was_chosen_by_time: time.is_some(),
+            topic: self.params.topic.clone(),
+            copied_from: self.params.is_read_only.then(|| self.source.url.clone()),
+            download_all: self.params.download_all,
+            settings: self.params.settings.iter().cloned().collect(),
+            details: ReceiptDetails { time, ..ReceiptDetails::default() },
+        }
+    }
+
+    /// Returns the receipt that records this run.
+    pub(super) fn receipt(&self, selection: &Selection, plan: &RestorePlan) -> RestoreReceipt {
+        let requested = self.requested();
+        let details = ReceiptDetails {
+            time: requested.details.time,
+            branch: Some(selection.branch),
+            topic_id: selection.topic_id,
+            starts_branch: selection.starts_branch(plan),
+            has_skipped_damage: !plan.damage.is_empty(),
+            has_skipped_schemas: self.params.skip_schemas,
+            schemas_epoch: plan.schemas_epoch(),
+        };
+        RestoreReceipt { backup: Some(selection.selected.backup.name), details, ..requested }
+    }
+
+    /// For a cluster that owns its store and has no pending restore, fails unless an earlier run with the same
+    /// parameters restored it.
+    pub(super) async fn find_earlier_cluster_restore(
+        &self,
+        home: &RestoreStore,
+        marker: &OwnershipMarker,
+        summary: &RestoreTargetSummary,
+    ) -> Result<RestoreOutcome, RestoreError> {
+        let own_backups = RestoreError::OwnBackups { url: home.url.clone() };
+        let name = RestoreReceipt::name(marker.generation);
+        let earlier =
+            self.request(home, "reading the receipt", RestoreReceipt::read(&*home.store, &name)).await?;
+        let has_reclaimed = earlier.as_ref().is_some_and(|earlier| earlier.backup.is_none());
+        if marker.generation == 0 || has_reclaimed {
+            return Err(own_backups);
+        }
+        // An earlier release wrote no receipt, and supported neither copies nor settings.
+        let earlier = earlier.unwrap_or(RestoreReceipt {
+            download_all: self.params.download_all,
+            ..RestoreReceipt::default()
+        });
+        let selects_own_backup =
+            !self.params.is_read_only && self.params.at.is_some_and(|at| at >= marker.created_at);
+        match self.find_difference(&earlier) {
+            Some(_) if selects_own_backup => Err(own_backups),
+            Some(difference) => Err(RestoreError::ClusterRestoredDifferently(difference)),
+            None if self.has_deleted_topic(home, marker.generation, summary).await? => Err(own_backups),
+            None => Ok(restored_before(&earlier, marker.created_at)),
+        }
+    }
+
+    /// Returns whether a backup of the cluster has a user topic that the cluster lacks. The operator then wants that topic
+    /// back, and is not repeating the restore that created the cluster.
+    async fn has_deleted_topic(
+        &self,
+        home: &RestoreStore,
+        generation: u32,
+        summary: &RestoreTargetSummary,
+    ) -> Result<bool, RestoreError> {
+        let present = SortedSet::from_iter(summary.topics.iter().map(|topic| topic.id));
+        let mut backups = self.list_backups(home).await?;
+        backups.retain(|name| name.generation == generation && name.offset <= summary.metadata_offset);
+        for name in backups.into_iter().rev() {
+            let backup = self
+                .request(home, "reading this cluster's backups", history::load_backup(&*home.store, name))
+                .await?;
+            if backup.is_ok_and(|backup| {
+                backup.image.topics().any(|topic| !topic.is_internal() && !present.contains(&topic.id))
+            }) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Fails unless an earlier run with the same parameters created the topic `existing`, which is called `name`. Such a
+    /// run has left its receipt in a hold. The holds of an original, and those of an earlier release, are empty.
+    pub(super) async fn find_earlier_topic_restore(
+        &self,
+        home: &RestoreStore,
+        name: &str,
+        existing: TopicId,
+    ) -> Result<RestoreOutcome, RestoreError> {
+        let mut holds = self
+            .request(home, "looking for an earlier restore", RestoreHold::list(&*home.store, existing))
+            .await?;
+        holds.sort_by_key(|hold| Reverse(hold.time));
+        for hold in holds {
+            let object = hold.name(existing);
+            if let Some(earlier) =
+                self.request(home, "reading the hold", RestoreReceipt::read(&*home.store, &object)).await?
+            {
+                return match self.find_difference(&earlier) {
+                    Some(difference) => Err(RestoreError::TopicRestoredDifferently(difference)),
+                    None => Ok(restored_before(&earlier, hold.time)),
+                };
+            }
+        }
+        Err(RestoreError::NameTaken { name: name.to_owned() })
+    }
+
+    /// Returns the first way in which the run that wrote `earlier` has not done what this run requests.
+    fn find_difference(&self, earlier: &RestoreReceipt) -> Option<ReceiptDifference> {
+        let (requested, details) = (self.requested(), &earlier.details);
+        let is_same_time = match (&details.time, &requested.details.time) {
+            (Some(before), Some(time)) => before.is_repeated_by(time),
+            (None, Some(time)) => earlier.backup.is_some_and(|backup| backup.time == time.at),
+            (_, None) => !earlier.was_chosen_by_time,
+        };
+        Some(if earlier.topic != requested.topic {
+            ReceiptDifference::Topic(earlier.topic.clone())
+        } else if earlier.copied_from != requested.copied_from {
+            ReceiptDifference::Store
+        } else if !is_same_time {
+            details
+                .time
+                .as_ref()
+                .map_or(ReceiptDifference::Backup(earlier.backup), |time| ReceiptDifference::Time(time.at))
+        } else if self.params.branch.is_some() && self.params.branch != details.branch {
+            details.branch.map_or(ReceiptDifference::Backup(earlier.backup), ReceiptDifference::Branch)
+        } else if self.params.topic_id.is_some() && self.params.topic_id != details.topic_id {
+            details.topic_id.map_or(ReceiptDifference::Backup(earlier.backup), ReceiptDifference::TopicId)
+        } else if requested.download_all && !earlier.download_all {
+            ReceiptDifference::Download
+        } else if earlier.settings != requested.settings {
+            ReceiptDifference::Settings
+        } else if details.has_skipped_damage && !self.params.skip_damaged {
+            ReceiptDifference::SkippedDamage
+        } else if details.has_skipped_schemas && !self.params.skip_schemas {
+            ReceiptDifference::SkippedSchemas
+        } else {
+            return None;
+        })
+    }
+}
+
+fn restored_before(earlier: &RestoreReceipt, restored_at: Timestamp) -> RestoreOutcome {
+    let state_time =
+        earlier.details.time.as_ref().map(|time| time.at).or(earlier.backup.map(|backup| backup.time));
+    RestoreOutcome::RestoredBefore { restored_at, state_time }
+}

@@ -1,0 +1,208 @@
+//! Selects the branch, backup and topic that the operator's request refers to. If several fit, the command lists them.
+
+use super::{BackupSearch, Candidate, RestoreCommand, RestoreError, RestoreHost};
+use crate::backup::BackupName;
+use crate::history::{self, BackupSummary, Branch, History, SelectedBackup};
+use crate::restore::{PointInTime, RestoreOptions, RestorePlan, RestoreScope, RestoreState};
+use highwater_core::ids::TopicId;
+use highwater_core::time::Timestamp;
+
+/// The position in a store's history that a restore brings back.
+#[derive(Debug)]
+pub struct Selection {
+    pub selected: SelectedBackup,
+    /// The id of the backup's branch.
+    pub branch: u32,
+    /// Whether the backup is the newest of its branch.
+    pub is_newest: bool,
+    /// The ids of the store's other branches.
+    pub other_branches: Vec<u32>,
+    /// The time up to which the logs are extended. `None` if the backup is restored as it is.
+    pub point: Option<PointInTime>,
+    /// The original's id, for the restore of a topic.
+    pub topic_id: Option<TopicId>,
+}
+
+impl Selection {
+    /// Whether a cluster that is restored by `plan` lacks something that the branch has, and so starts a new branch.
+    pub const fn starts_branch(&self, plan: &RestorePlan) -> bool {
+        !self.is_newest || !plan.damage.is_empty()
+    }
+}
+
+impl<H: RestoreHost> RestoreCommand<'_, H> {
+    /// Returns the only position in the source's history that fits the request.
+    pub(super) async fn select(&self, options: RestoreOptions) -> Result<Selection, RestoreError> {
+        let history =
+            self.request(self.source, "listing the backups", history::load(&*self.source.store)).await?;
+        let mut candidates = Vec::new();
+        let mut newest = Vec::new();
+        for branch in history.fitting_branches(self.params.at, self.params.branch) {
+            let Some(selection) =
+                self.read_newest(&history, branch, &branch.backups_until(self.params.at)).await?
+            else {
+                continue;
+            };
+            match &self.params.topic {
+                Some(name) => {
+                    candidates.extend(self.topic_candidates(branch, &selection, name, options).await?)
+                }
+                None => candidates.push(Candidate {
+                    branch: branch.id,
+                    summary: BackupSummary::of_cluster(&selection.selected.backup),
+                    is_deleted: false,
+                }),
+            }
+            newest.push(selection);
+        }
+        candidates
+            .retain(|candidate| self.params.topic_id.is_none_or(|id| candidate.summary.topic_id == Some(id)));
+        let summary = match &candidates[..] {
+            [] => return Err(self.failed_search(&history, &newest)),
+            [only] => only.summary,
+            _ => return Err(RestoreError::Ambiguous { topic: self.params.topic.clone(), candidates }),
+        };
+        let selection =
+            match newest.into_iter().find(|selection| selection.selected.backup.name == summary.backup) {
+                Some(selection) => selection,
+                None => self.read_last_with_topic(&history, summary.backup).await?,
+            };
+        selection.selected.unreadable.iter().for_each(|reason| self.host.warn_skipped_backup(reason));
+        Ok(Selection { topic_id: summary.topic_id, ..selection })
+    }
+
+    /// Reads the newest readable one of `backups`, which belong to `branch`.
+    async fn read_newest(
+        &self,
+        history: &History,
+        branch: &Branch,
+        backups: &[BackupName],
+    ) -> Result<Option<Selection>, RestoreError> {
+        let reading = history::newest_backup(&*self.source.store, backups);
+        let Some(selected) = self.request(self.source, "reading the newest backup", reading).await? else {
+            return Ok(None);
+        };
+        let name = selected.backup.name;
+        let point = match self.params.at {
+            Some(at) if !branch.has_backup_at(at) => Some(self.point_after(history, name, at).await?),
+            _ => None,
+        };
+        Ok(Some(Selection {
+            selected,
+            branch: branch.id,
+            is_newest: branch.backups.last() == Some(&name),
+            other_branches: history
+                .branches
+                .iter()
+                .map(|other| other.id)
+                .filter(|id| *id != branch.id)
+                .collect(),
+            point,
+            topic_id: None,
+        }))
+    }
+
+    /// Reads `name`, the last readable backup of a deleted topic. If the next one is unreadable, it may have the topic too.
+    async fn read_last_with_topic(
+        &self,
+        history: &History,
+        name: BackupName,
+    ) -> Result<Selection, RestoreError> {
+        let branch = history.branch_of(name).expect("a candidate is in a branch");
+        let mut selection = self
+            .read_newest(history, branch, &[name])
+            .await?
+            .ok_or_else(|| self.failed_search(history, &[]))?;
+        if let Some(next) = history.successors(name).first() {
+            let reading = history::load_backup(&*self.source.store, *next);
+            selection
+                .selected
+                .unreadable
+                .extend(self.request(self.source, "reading the next backup", reading).await?.err());
+        }
+        Ok(selection)
+    }
+
+    async fn point_after(
+        &self,
+        history: &History,
+        backup: BackupName,
+        at: Timestamp,
+    ) -> Result<PointInTime, RestoreError> {
+        let successors = history.successors(backup);
+        let generations = successors.iter().chain([&backup]).map(|name| name.generation).collect();
+        for name in successors {
+            let reading = history::load_backup(&*self.source.store, name);
+            if let Ok(next) = self.request(self.source, "reading the next backup", reading).await? {
+                return Ok(PointInTime { at, generations, next: Some(next.image) });
+            }
+        }
+        Ok(PointInTime { at, generations, next: None })
+    }
+
+    /// Returns the topics of `branch` that `name` may refer to. With a time, these are the topics that had the name
+    /// then. If none had, or without a time, they are all that have had it before.
+    async fn topic_candidates(
+        &self,
+        branch: &Branch,
+        newest: &Selection,
+        name: &str,
+        options: RestoreOptions,
+    ) -> Result<Vec<Candidate>, RestoreError> {
+        let backup = &newest.selected.backup;
+        let current =
+            backup.image.topic(name).map(|topic| BackupSummary::of_topic(backup.name, &backup.image, topic));
+        let created = self.topic_created_after(newest, name, options).await?;
+        let mut found = Vec::from_iter(current.into_iter().chain(created));
+        let is_decided = match self.params.topic_id {
+            Some(id) => found.iter().any(|summary| summary.topic_id == Some(id)),
+            None => self.params.at.is_some() && !found.is_empty(),
+        };
+        if !is_decided {
+            let backups = branch.backups_until(self.params.at);
+            let action = format!("searching {} backups for the topic {name}", backups.len());
+            found = self
+                .request(self.source, &action, history::find_topics(&*self.source.store, &backups, name))
+                .await?;
+        }
+        let is_deleted = |summary: &BackupSummary| {
+            summary.backup < backup.name || created.is_some_and(|created| created != *summary)
+        };
+        Ok(found
+            .iter()
+            .map(|summary| Candidate {
+                branch: branch.id,
+                summary: *summary,
+                is_deleted: is_deleted(summary),
+            })
+            .collect())
+    }
+
+    /// Returns the topic `name` if it is newer than the backup, but has records from before the requested time.
+    async fn topic_created_after(
+        &self,
+        newest: &Selection,
+        name: &str,
+        options: RestoreOptions,
+    ) -> Result<Option<BackupSummary>, RestoreError> {
+        let backup = &newest.selected.backup;
+        let topic = newest.point.as_ref().and_then(|point| point.next.as_ref()?.topic(name));
+        let Some(id) = topic.map(|topic| topic.id).filter(|id| backup.image.topic_by_id(*id).is_none())
+        else {
+            return Ok(None);
+        };
+        let RestoreState { image, .. } =
+            self.read_state(newest, RestoreScope::Topic(id, name), options).await?;
+        Ok(image.topic_by_id(id).map(|topic| BackupSummary::of_topic(backup.name, &image, topic)))
+    }
+
+    fn failed_search(&self, history: &History, newest: &[Selection]) -> RestoreError {
+        let topics = newest.iter().flat_map(|selection| selection.selected.backup.image.topics());
+        RestoreError::NoBackup(Box::new(BackupSearch {
+            url: self.source.url.clone(),
+            params: self.params.clone(),
+            branches: history.branches.clone(),
+            other_topics: topics.map(|topic| topic.name.to_string()).collect(),
+        }))
+    }
+}

@@ -1,0 +1,302 @@
+//! Extends the log of one partition from a backup to a point in time.
+
+use super::cut::{ChunkExcerpt, find_cut, slice_batches};
+use super::{CutReason, PartitionCut, PointInTime};
+use crate::chunk::AbortedRange;
+use crate::manifest::{Manifest, ManifestEntry};
+use crate::names::{ObjectKind, ObjectName, partition_prefix};
+use crate::restore::partition::PAGE_ENTRIES;
+use crate::restore::reader::PartitionObjectReader;
+use crate::restore::{DamagedObject, PlannedObject, RepairObjects, RestoreOptions, VERSION_LEAP};
+use crate::store::{StoreError, list_parsed};
+use bytes::Bytes;
+use highwater_core::batch::{
+    BatchContent, BatchHeader, TimestampType, TransactionMarker, TransactionNumber, complete_batches,
+};
+use highwater_core::ids::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Sequence, TopicPartition};
+use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_core::tier::{ManifestPointer, ObjectId, ProducerSnapshot};
+
+/// Separates the random parts of these object ids from those that the plan's repairs count up.
+const RANDOM_OFFSET: u64 = 1 << 32;
+
+/// Identifies a committed transaction. Its markers have the same values in all of its partitions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct CommitId {
+    producer_id: ProducerId,
+    producer_epoch: ProducerEpoch,
+    coordinator_epoch: LeaderEpoch,
+    number: Sequence,
+}
+
+impl CommitId {
+    fn from_batch(header: &BatchHeader, content: BatchContent) -> Option<Self> {
+        let BatchContent::Marker(TransactionMarker::Commit, coordinator_epoch) = content else { return None };
+        let BatchHeader { producer_id, producer_epoch, base_sequence: number, .. } = *header;
+        (number != TransactionNumber::UNNUMBERED).then_some(Self {
+            producer_id,
+            producer_epoch,
+            coordinator_epoch,
+            number,
+        })
+    }
+}
+
+/// The log of a partition in a backup, and the later records that have been added to it.
+pub(super) struct LogExtension<'a> {
+    reader: PartitionObjectReader<'a>,
+    point: &'a PointInTime,
+    saved: ManifestPointer,
+    /// The log's chunks. Empty until a later manifest has been found.
+    chunks: Vec<ChunkExcerpt>,
+    /// The state at the end of `chunks`.
+    snapshot: ProducerSnapshot,
+    cut: PartitionCut,
+    /// The transactions whose commit markers have been added.
+    pub(super) commits: Vec<CommitId>,
+    /// For each producer, the commit marker that is its first batch after the cut, or `None` for another batch.
+    next_commits: SortedMap<ProducerId, Option<CommitId>>,
+}
+
+/// The result of a [`LogExtension`].
+pub(super) struct ExtendedLog {
+    pub(super) partition: TopicPartition,
+    /// `None` if the backup's pointer still describes the log.
+    pub(super) pointer: Option<ManifestPointer>,
+    pub(super) objects: RepairObjects,
+    pub(super) cut: PartitionCut,
+    pub(super) damage: Vec<DamagedObject>,
+}
+
+impl<'a> LogExtension<'a> {
+    /// Reads the uploads after `saved` up to the first record that is stamped after the point in time. `leader_epoch`
+    /// is the partition's epoch in the backup.
+    pub(super) async fn read(
+        reader: PartitionObjectReader<'a>,
+        point: &'a PointInTime,
+        saved: ManifestPointer,
+        leader_epoch: LeaderEpoch,
+    ) -> Result<Self, StoreError> {
+        let mut log = Self {
+            reader,
+            point,
+            saved,
+            chunks: Vec::new(),
+            snapshot: ProducerSnapshot::empty(saved.end),
+            cut: PartitionCut { backup_end: saved.end, ..PartitionCut::default() },
+            commits: Vec::new(),
+            next_commits: SortedMap::new(),
+        };
+        let later = log.later_manifests(leader_epoch).await?;
+        if later.is_empty() || !log.read_backup().await? {
+            return Ok(log);
+        }
+        for id in later {
+            let known_damage = log.reader.damage.len();
+            let end = log.snapshot.end;
+            let Some(manifest) = log.reader.unreferenced_manifest(id, end).await? else { continue };
+            log.cut.reason = log.append(&manifest).await?;
+            if log.snapshot.end > end || log.cut.reason == CutReason::LaterRecord {
+                // This manifest has the records that an earlier one could not provide.
+                log.reader.damage.drain(..known_damage);
+            }
+            if log.cut.reason != CutReason::EndOfStore {
+                break;
+            }
+        }
+        Ok(log)
+    }
+
+    /// Lists the manifests that the backup's cluster wrote after it, in order.
+    ///
+    /// A manifest need not be in any backup, because leaders upload only committed records. The earliest ones come
+    /// first, because retention and compaction remove records from the later ones.
+    async fn later_manifests(&self, leader_epoch: LeaderEpoch) -> Result<Vec<ObjectId>, StoreError> {
+        let prefix = partition_prefix(self.reader.partition);
+        let parse = |name: &str| {
+            ObjectName::parse(name).filter(|name| name.kind == ObjectKind::Manifest).map(|name| name.id)
+        };
+        let mut ids = list_parsed(self.reader.store, &prefix, parse).await?;
+        // A leap in the version marks a topic that an earlier release has restored under the same id.
+        let versions = self.saved.version + 1..self.saved.version + VERSION_LEAP / 2;
+        ids.retain(|id| {
+            self.point.generations.contains(&id.generation)
+                && versions.contains(&id.version)
+                && id.leader_epoch >= leader_epoch
+        });
+        ids.sort_unstable();
+        Ok(ids)
+    }
+
+    /// Loads the chunks of the backup. Returns `false` if their manifest or one of its pages is unreadable.
+    async fn read_backup(&mut self) -> Result<bool, StoreError> {
+        let Some(id) = self.saved.manifest else { return Ok(true) };
+        let Some(manifest) = self.reader.manifest(id, &self.saved).await? else { return Ok(false) };
+        let entries = self.reader.flatten(&manifest.entries, self.saved.start).await?;
+        self.chunks.extend(entries.iter().copied().map(ChunkExcerpt::entire));
+        self.snapshot = manifest.producer_snapshot;
+        Ok(entries.iter().all(ManifestEntry::is_chunk))
+    }
+
+    /// Adds the records of `manifest` that follow the log, and returns why it has stopped.
+    async fn append(&mut self, manifest: &Manifest) -> Result<CutReason, StoreError> {
+        let start = manifest.entries[0].start;
+        let epochs = &manifest.producer_snapshot.epochs;
+        if self.chunks.is_empty() {
+            self.snapshot.end = self.snapshot.end.max(start);
+        } else if start > self.snapshot.end
+            || epochs.epoch_of(self.snapshot.end.plus(-1)) > Some(self.snapshot.last_epoch())
+        {
+            return Ok(CutReason::Discontinuity);
+        }
+        for entry in self.reader.flatten(&manifest.entries, self.snapshot.end).await? {
+            let from = self.snapshot.end;
+            let batches = if entry.is_chunk() { self.reader.verified_batches(&entry).await? } else { None };
+            let Some(batches) = batches else { break };
+            let cut = find_cut(&batches, from, self.point.at);
+            let until = cut.map_or(entry.end, |(offset, _)| offset);
+            self.observe(&slice_batches(&batches, &(from..until)));
+            if batches.is_empty() {
+                // The cluster had already lost these records. The restore reports the placeholder.
+                let _ =
+                    epochs.epoch_of(entry.end.plus(-1)).map(|epoch| self.snapshot.epochs.assign(epoch, from));
+                self.snapshot.end = entry.end;
+            }
+            if from < self.snapshot.end {
+                self.chunks
+                    .push(ChunkExcerpt { offsets: from..self.snapshot.end, ..ChunkExcerpt::entire(entry) });
+            }
+            if let Some((_, header)) = cut {
+                self.note_batch(&header);
+                self.find_next_commits(&batches, until);
+                return Ok(CutReason::LaterRecord);
+            }
+        }
+        Ok(CutReason::EndOfStore)
+    }
+
+    fn observe(&mut self, batches: &Bytes) {
+        for (header, batch) in complete_batches(batches.clone()) {
+            self.note_batch(&header);
+            let content = BatchContent::from_batch(&header, &batch);
+            self.commits.extend(CommitId::from_batch(&header, content));
+            // The snapshot rejects a batch whose epoch is out of order, which the verification of the plan reports.
+            if !self.snapshot.observe(&header, content) {
+                self.snapshot.end = header.next_offset();
+            }
+        }
+    }
+
+    /// Records what the next batch means for the precision of the cut.
+    fn note_batch(&mut self, header: &BatchHeader) {
+        let attributes = header.attributes;
+        self.cut.uses_producer_clocks |=
+            attributes.timestamp_type() == TimestampType::CreateTime && !attributes.is_control();
+        self.cut.was_compacted |=
+            header.base_offset > self.snapshot.end || header.record_count <= header.last_offset_delta;
+    }
+
+    fn find_next_commits(&mut self, batches: &Bytes, cut: Offset) {
+        for (header, batch) in
+            complete_batches(batches.clone()).filter(|(header, _)| header.next_offset() > cut)
+        {
+            let commit = CommitId::from_batch(&header, BatchContent::from_batch(&header, &batch));
+            self.next_commits.entry(header.producer_id).or_insert(commit);
+        }
+    }
+
+    /// Marks the transactions that are open at the cut as aborted in every chunk that has their records.
+    ///
+    /// A transaction's markers have slightly different timestamps. If only the marker lies beyond the cut, and another
+    /// partition has its marker in `commits`, the transaction was committed in time.
+    fn abort_incomplete_transactions(&mut self, commits: &SortedSet<CommitId>) {
+        for (producer_id, producer) in self.snapshot.producers.iter() {
+            let Some(first_offset) = producer.open_transaction else { continue };
+            if self
+                .next_commits
+                .get(&producer_id)
+                .copied()
+                .flatten()
+                .is_some_and(|commit| commits.contains(&commit))
+            {
+                continue;
+            }
+            self.cut.aborted.push(producer_id);
+            for chunk in self.chunks.iter_mut().filter(|chunk| chunk.offsets.end > first_offset) {
+                chunk.aborted.push(AbortedRange {
+                    producer_id,
+                    first_offset,
+                    last_offset: self.snapshot.end,
+                });
+            }
+        }
+    }
+
+    /// Plans the objects of the extended log. `commits` are the transactions that were committed in time in any partition.
+    pub(super) async fn finish(
+        mut self,
+        commits: &SortedSet<CommitId>,
+        options: RestoreOptions,
+    ) -> Result<ExtendedLog, StoreError> {
+        if self.cut.reason == CutReason::LaterRecord {
+            self.abort_incomplete_transactions(commits);
+        }
+        let has_changed =
+            !self.chunks.is_empty() && (self.snapshot.end > self.saved.end || !self.cut.aborted.is_empty());
+        let mut objects = RepairObjects::new();
+        let pointer = if has_changed { Some(self.plan_objects(&mut objects, options).await?) } else { None };
+        Ok(ExtendedLog {
+            partition: self.reader.partition,
+            pointer,
+            objects,
+            cut: self.cut,
+            damage: self.reader.damage,
+        })
+    }
+
+    async fn plan_objects(
+        &mut self,
+        objects: &mut RepairObjects,
+        options: RestoreOptions,
+    ) -> Result<ManifestPointer, StoreError> {
+        let partition = self.reader.partition;
+        let leader_epoch = self.snapshot.last_epoch().max(LeaderEpoch(0));
+        let mut number = RANDOM_OFFSET;
+        let mut new_id = || {
+            number += 1;
+            options.object_id(self.saved.version + 1, leader_epoch, number)
+        };
+        let mut entries = Vec::new();
+        for excerpt in std::mem::take(&mut self.chunks) {
+            if excerpt == ChunkExcerpt::entire(excerpt.source) {
+                entries.push(excerpt.source);
+                continue;
+            }
+            let built = self.reader.excerpt(&excerpt).await?;
+            let chunk =
+                built.unwrap_or(crate::chunk::Chunk::lost(excerpt.offsets.start, excerpt.offsets.end));
+            let is_lost = chunk.footer.is_lost();
+            let (entry, parts) = chunk.seal(new_id(), excerpt.source.retention_timestamp);
+            let object =
+                if is_lost { PlannedObject::Encoded(parts) } else { PlannedObject::Excerpt(excerpt) };
+            objects.insert(entry.name(partition), object);
+            entries.push(entry);
+        }
+        let (manifest, pages) =
+            Manifest::from_chunks(entries, self.snapshot.clone(), PAGE_ENTRIES, &mut new_id);
+        objects.extend(
+            pages
+                .into_iter()
+                .map(|(page, bytes)| (page.name(partition), PlannedObject::Encoded(vec![bytes]))),
+        );
+        let id = new_id();
+        objects.insert(ObjectName::manifest(partition, id), PlannedObject::Encoded(vec![manifest.encode()]));
+        let mut pointer =
+            manifest.pointer(id, self.saved.kind, self.saved.start, self.point.at.min(options.now));
+        if self.cut.reason != CutReason::LaterRecord {
+            // A manifest does not record when it was uploaded.
+            pointer.uploaded_at = pointer.uploaded_at.min(pointer.max_timestamp.max(self.saved.uploaded_at));
+        }
+        Ok(pointer)
+    }
+}

@@ -1,0 +1,196 @@
+//! Advances a backup to a later point in time.
+//!
+//! ```text
+//!  | the backup's chunks | later chunks ...... x ...... |
+//!  '------------ the restored log ------------'
+//! ```
+//!
+//! `x` is the first later record that is stamped after that time. The result is a [`RestoreState`], from which a restore is
+//! planned as from a backup.
+
+pub(super) mod cut;
+mod log;
+
+use super::reader::PartitionObjectReader;
+use super::{DamagedObject, LEADER_EPOCH_LEAP, RepairObjects, RestoreOptions, RestoreProgress, RestoreScope};
+use crate::backup::MetadataBackup;
+use crate::history::partitions_of;
+use crate::parallel;
+use crate::store::{Store, StoreError};
+use highwater_core::coordinator::internal_topics::SCHEMAS_TOPIC_ID;
+use highwater_core::ids::{LeaderEpoch, Offset, ProducerId, TopicPartition};
+use highwater_core::metadata::{ConfigResource, MetadataImage, Record, Topic};
+use highwater_core::security::{Acl, PatternType, Resource, SecurityRecord};
+use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_core::tier::ManifestPointer;
+use highwater_core::time::Timestamp;
+use log::{ExtendedLog, LogExtension};
+
+/// A time after a backup, and the sources of the records in between.
+#[derive(Debug)]
+pub struct PointInTime {
+    pub at: Timestamp,
+    /// The generations in which the backup's cluster has continued the backup's branch.
+    pub generations: SortedSet<u32>,
+    /// The metadata of that cluster's next backup, which define the topics and partitions that were created in between.
+    pub next: Option<MetadataImage>,
+}
+
+/// The reason why an extended log ends where it does.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum CutReason {
+    /// The next record is stamped after the point in time.
+    LaterRecord,
+    /// The store has no further readable record.
+    #[default]
+    EndOfStore,
+    /// The next upload does not continue the log, because records were deleted before it or the log was truncated.
+    Discontinuity,
+}
+
+/// Describes how a restore to a point in time has determined a partition's end.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PartitionCut {
+    /// The partition's end offset in the backup.
+    pub backup_end: Offset,
+    pub reason: CutReason,
+    /// Whether the cut depends on timestamps that producers have set.
+    pub uses_producer_clocks: bool,
+    /// Whether compaction had removed some records after `backup_end` before they were uploaded.
+    pub was_compacted: bool,
+    /// The producers whose transactions are incomplete at the cut, and are aborted.
+    pub aborted: Vec<ProducerId>,
+}
+
+/// The state of a cluster that a restore brings back: a backup, which may be advanced to a point in time.
+#[derive(Debug, Default)]
+pub struct RestoreState {
+    /// The generation of the backup.
+    pub(super) generation: u32,
+    pub(super) image: MetadataImage,
+    /// The objects that the pointers in `image` need, and that are not in the store yet.
+    pub(super) objects: RepairObjects,
+    pub(super) cuts: SortedMap<TopicPartition, PartitionCut>,
+    pub(super) damage: Vec<DamagedObject>,
+    /// The topics of the next backup that may have existed at the point in time, but are not in `image`.
+    pub(super) omitted_topics: Vec<String>,
+}
+
+impl RestoreState {
+    /// Returns the state that `backup` has recorded.
+    pub fn from_backup(backup: &MetadataBackup) -> Self {
+        Self { generation: backup.name.generation, image: backup.image.clone(), ..Self::default() }
+    }
+
+    /// Extends the logs that `scope` needs up to `point`. Writes nothing.
+    pub async fn advance(
+        &mut self,
+        store: &dyn Store,
+        point: &PointInTime,
+        scope: RestoreScope<'_>,
+        options: RestoreOptions,
+        progress: &RestoreProgress,
+    ) -> Result<(), StoreError> {
+        let saved = self.image.clone();
+        let next = point.next.as_ref().unwrap_or(&saved);
+        let topics = self.select_topics(&saved, next, scope);
+        let no_objects = RepairObjects::new();
+        let mut reads = Vec::new();
+        for topic in &topics {
+            for partition in partitions_of(topic) {
+                let reader = PartitionObjectReader::new(store, &no_objects, progress, &topic.name, partition);
+                let pointer = saved.pointer(partition).copied().unwrap_or(ManifestPointer::NONE);
+                let epoch = saved.partition(partition).map_or(LeaderEpoch(0), |state| state.leader_epoch);
+                reads.push(Box::pin(LogExtension::read(reader, point, pointer, epoch)));
+            }
+        }
+        let logs = parallel::try_join_all(parallel::LARGE_OBJECTS, reads).await?;
+        let commits = SortedSet::from_iter(logs.iter().flat_map(|log| &log.commits).copied());
+        let finishing = Vec::from_iter(logs.into_iter().map(|log| Box::pin(log.finish(&commits, options))));
+        let mut logs = parallel::try_join_all(parallel::LARGE_OBJECTS, finishing).await?.into_iter();
+
+        for topic in topics {
+            let logs = Vec::from_iter(logs.by_ref().take(topic.partitions.len()));
+            if logs.iter().any(|log| log.pointer.is_some() && saved.partition(log.partition).is_none()) {
+                self.add_new_partitions(next, topic, scope);
+            }
+            logs.into_iter().for_each(|log| self.apply(log));
+        }
+        Ok(())
+    }
+
+    /// Returns the topics that `scope` needs, each with all partitions that it has in either backup.
+    fn select_topics<'a>(
+        &mut self,
+        saved: &'a MetadataImage,
+        next: &'a MetadataImage,
+        scope: RestoreScope<'_>,
+    ) -> Vec<&'a Topic> {
+        let mut topics: SortedMap<_, &Topic> =
+            saved.topics().chain(next.topics()).map(|topic| (topic.id, &**topic)).collect();
+        if let RestoreScope::Topic(selected, _) = scope {
+            topics.retain(|id, _| [selected, SCHEMAS_TOPIC_ID].contains(id));
+        }
+        // The records of a restored topic are older than the topic, so they do not show when it was created.
+        let (restored, others): (Vec<&Topic>, _) = topics.values().partition(|topic| {
+            saved.topic_by_id(topic.id).is_none()
+                && topic.partitions.iter().any(|(_, state)| state.leader_epoch.0 >= LEADER_EPOCH_LEAP)
+        });
+        self.omitted_topics.extend(restored.iter().map(|topic| topic.name.to_string()));
+        others
+    }
+
+    /// Adds the partitions of `topic` that only the `next` backup has, and the topic itself if it is new.
+    fn add_new_partitions(&mut self, next: &MetadataImage, topic: &Topic, scope: RestoreScope<'_>) {
+        if self.image.topic_by_id(topic.id).is_none() {
+            match self.image.topic(&topic.name).map(|namesake| namesake.id) {
+                Some(_) if matches!(scope, RestoreScope::Cluster) => {
+                    return self.omitted_topics.push(topic.name.to_string());
+                }
+                Some(id) => self.image.replay(&Record::RemoveTopic { id }),
+                None => {}
+            }
+            self.add_topic(next, topic);
+        }
+        for (partition, (_, state)) in partitions_of(topic).zip(topic.partitions.iter()) {
+            if self.image.partition(partition).is_none() {
+                self.image.replay(&Record::Partition {
+                    partition,
+                    state: highwater_core::metadata::PartitionState::clone(state),
+                });
+            }
+        }
+    }
+
+    /// Adds `topic` with the settings and ACLs that it has in the `next` backup.
+    fn add_topic(&mut self, next: &MetadataImage, topic: &Topic) {
+        self.image.replay(&Record::Topic { id: topic.id, name: topic.name.to_string() });
+        let resource = ConfigResource::Topic(topic.id);
+        for (name, value) in next.config(&resource) {
+            self.image.replay(&Record::Config {
+                resource: resource.clone(),
+                name: name.clone(),
+                value: Some(value.clone()),
+            });
+        }
+        for acl in next.security().acls.for_resource(Resource::topic(&topic.name)) {
+            if !self.image.security().acls.contains(acl) {
+                let literal =
+                    Acl { pattern: PatternType::Literal, name: topic.name.to_string(), ..acl.clone() };
+                self.image.replay(&Record::Security(SecurityRecord::Acl(literal, true)));
+            }
+        }
+    }
+
+    fn apply(&mut self, ExtendedLog { partition, pointer, objects, cut, damage }: ExtendedLog) {
+        self.damage.extend(damage);
+        if self.image.partition(partition).is_none() {
+            return;
+        }
+        if let Some(pointer) = pointer {
+            self.image.replay(&Record::Pointer { partition, pointer });
+        }
+        self.objects.extend(objects);
+        self.cuts.insert(partition, cut);
+    }
+}

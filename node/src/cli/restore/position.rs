@@ -1,0 +1,189 @@
+//! Reports the position in the history that a restore brings back: its branch, and where each log is cut.
+
+use highwater_cli_common::output::{align_right, table, text};
+use highwater_cli_common::waiting::format_name_list;
+use highwater_core::coordinator::internal_topics::{OFFSETS_TOPIC, SCHEMAS_TOPIC};
+use highwater_core::ids::ProducerId;
+use highwater_core::sorted::SortedMap;
+use highwater_core::time::Timestamp;
+use highwater_report::datetime;
+use highwater_tier::restore::command::Selection;
+use highwater_tier::restore::{CutReason, PartitionEnd, RestorePlan};
+use serde::Serialize;
+use std::fmt::Write;
+
+/// The fields that describe the restored position in the JSON of `highwater restore`.
+#[derive(Serialize)]
+pub(super) struct Position {
+    pub(super) branch: u32,
+    /// The time up to which the logs are extended. Null if a backup is restored as it is.
+    at_timestamp: Option<i64>,
+    cuts: Vec<CutRow>,
+    aborted_transactions: Vec<AbortedRow>,
+    omitted_topics: Vec<String>,
+}
+
+#[derive(Serialize)]
+struct CutRow {
+    topic: String,
+    partition: i32,
+    is_internal: bool,
+    backup_end_offset: i64,
+    end_offset: i64,
+    /// `later_record`, `end_of_store` or `discontinuity`.
+    reason: &'static str,
+    uses_producer_clocks: bool,
+    was_compacted: bool,
+}
+
+#[derive(Serialize)]
+struct AbortedRow {
+    transactional_id: Option<String>,
+    producer_id: i64,
+    /// The partitions in which the transaction is aborted, as `topic-partition`.
+    partitions: Vec<String>,
+}
+
+impl Position {
+    pub(super) fn new(selection: &Selection, plan: &RestorePlan) -> Self {
+        let mut cuts = Vec::new();
+        let mut aborted: SortedMap<ProducerId, Vec<String>> = SortedMap::new();
+        for end in &plan.partitions {
+            let Some(cut) = &end.cut else { continue };
+            for producer_id in &cut.aborted {
+                aborted.entry(*producer_id).or_default().push(partition_name(end));
+            }
+            cuts.push(CutRow {
+                topic: end.topic.clone(),
+                partition: end.partition.partition.0,
+                is_internal: end.is_internal,
+                backup_end_offset: cut.backup_end.0,
+                end_offset: end.saved.map_or(0, |pointer| pointer.end.0),
+                reason: match cut.reason {
+                    CutReason::LaterRecord => "later_record",
+                    CutReason::EndOfStore => "end_of_store",
+                    CutReason::Discontinuity => "discontinuity",
+                },
+                // Brokers stamp the records of internal topics.
+                uses_producer_clocks: cut.uses_producer_clocks && !end.is_internal,
+                was_compacted: cut.was_compacted,
+            });
+        }
+        let aborted = aborted.into_iter().map(|(producer_id, partitions)| AbortedRow {
+            transactional_id: plan.transactional_ids.get(&producer_id).cloned(),
+            producer_id: producer_id.0,
+            partitions,
+        });
+        Self {
+            branch: selection.branch,
+            at_timestamp: selection.point.as_ref().map(|point| point.at.0),
+            cuts,
+            aborted_transactions: aborted.collect(),
+            omitted_topics: plan.omitted_topics.clone(),
+        }
+    }
+
+    /// Formats the cuts and the aborted transactions. Returns an empty string if a backup is restored as it is.
+    pub(super) fn text(&self) -> String {
+        let Some(at) = self.at_timestamp else { return String::new() };
+        let mut cuts = table(["LOG", "END IN BACKUP", "CUT AT", "STOPPED BY", "CLOCK"]);
+        for cut in self.cuts.iter().filter(|cut| !cut.is_internal) {
+            cuts.add_row([
+                format!("{}-{}", cut.topic, cut.partition),
+                cut.backup_end_offset.to_string(),
+                cut.end_offset.to_string(),
+                cut.reason.replace('_', " "),
+                if cut.uses_producer_clocks { "producers" } else { "brokers" }.to_owned(),
+            ]);
+        }
+        align_right(&mut cuts, &[1, 2]);
+        let mut out = format!(
+            "\nLater uploads extend the logs up to {}:\n{}",
+            datetime::format(Timestamp(at)),
+            text(&cuts)
+        );
+        if !self.aborted_transactions.is_empty() {
+            let mut rows = table(["TRANSACTIONAL ID", "PRODUCER", "ABORTED IN"]);
+            for AbortedRow { transactional_id, producer_id, partitions } in &self.aborted_transactions {
+                let id = transactional_id.as_deref().unwrap_or("unknown");
+                rows.add_row([id.to_owned(), producer_id.to_string(), format_name_list(partitions)]);
+            }
+            let _ = write!(
+                out,
+                "\nThese transactions are incomplete at the cut, and are aborted:\n{}",
+                text(&rows)
+            );
+        }
+        out
+    }
+}
+
+fn partition_name(end: &PartitionEnd) -> String {
+    format!("{}-{}", end.topic, end.partition.partition)
+}
+
+/// Returns the notes on the precision of the cuts, and on the moments that the other restored data are from.
+pub(super) fn notes_on_time(selection: &Selection, plan: &RestorePlan) -> Vec<String> {
+    let Some(point) = &selection.point else { return Vec::new() };
+    let mut notes = Vec::new();
+    let cuts = || plan.partitions.iter().filter_map(|end| Some((end, end.cut.as_ref()?)));
+    if cuts().any(|(end, cut)| cut.uses_producer_clocks && !end.is_internal) {
+        notes.push(
+            "Cuts by the producers' clocks trust the records' timestamps: a fast clock ends a log too early, and a slow one or \
+             replayed records let later writes in.".to_owned(),
+        );
+    }
+    let compacted = cuts().filter(|(_, cut)| cut.was_compacted).map(|(end, _)| partition_name(end));
+    let interrupted =
+        cuts().filter(|(_, cut)| cut.reason == CutReason::Discontinuity).map(|(end, _)| partition_name(end));
+    for (names, warning) in [
+        (
+            Vec::from_iter(compacted),
+            "compaction removed records before their upload, so keys may be missing or have older values in",
+        ),
+        (
+            Vec::from_iter(interrupted),
+            "records were deleted or truncated before their upload, so later ones are not restored in",
+        ),
+        (
+            plan.omitted_topics.clone(),
+            "the newer topics of these names were created close to that time, and only --topic restores them",
+        ),
+    ] {
+        if !names.is_empty() {
+            notes.push(format!("Warning: {warning}: {}.", format_name_list(&names)));
+        }
+    }
+    let mut moments =
+        format!("Settings and ACLs are from {}.", datetime::format(selection.selected.backup.name.time));
+    for (topic, label) in [(OFFSETS_TOPIC, "Group offsets"), (SCHEMAS_TOPIC, "Schemas")] {
+        let times = cuts().filter(|(end, _)| end.topic == topic).filter_map(|(end, cut)| match cut.reason {
+            CutReason::LaterRecord => Some(point.at),
+            _ => end.saved.filter(|pointer| pointer.has_records()).map(|pointer| pointer.uploaded_at),
+        });
+        if let Some(oldest) = times.min() {
+            let qualifier = if oldest < point.at { " or later, as last uploaded" } else { "" };
+            let _ = write!(moments, " {label} are from {}{qualifier}.", datetime::format(oldest));
+        }
+    }
+    notes.push(moments);
+    notes
+}
+
+/// Returns the note on the branches that a cluster restore leaves behind in its store, if there are any.
+pub(super) fn note_on_branches(selection: &Selection, plan: &RestorePlan) -> Option<String> {
+    let generation = plan.restoration.generation?;
+    let effect = if selection.starts_branch(plan) {
+        format!(
+            "starts branch {generation}, and `--branch {}` still restores what it leaves out",
+            selection.branch
+        )
+    } else if selection.other_branches.is_empty() {
+        return None;
+    } else {
+        format!("continues branch {}", selection.branch)
+    };
+    Some(format!(
+        "This restore {effect}. The other branches are deleted after highwater.tiering.delete.delay.ms."
+    ))
+}
