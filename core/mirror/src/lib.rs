@@ -9,6 +9,7 @@
 //! | [`selection`], [`catalog`], [`settings`] | which topics, groups and settings are copied | the active controller, and `mirror check` |
 //! | [`plan`] | the metadata records for a command, and for changes at the source | the active controller |
 //! | [`offsets`] | which group offsets are copied | the active controller |
+//! | [`rollback`] | which group offsets outlive a deleted copy | the active controller |
 //! | [`finding`] | how a remaining difference affects a migration | the active controller, and each command |
 //! | [`promotion`] | whether a copy is complete | the active controller |
 //! | [`message`] | the messages between commands, controller and leaders | |
@@ -27,6 +28,7 @@ pub mod message;
 pub mod offsets;
 pub mod plan;
 pub mod promotion;
+pub mod rollback;
 pub mod selection;
 pub mod settings;
 pub mod status;

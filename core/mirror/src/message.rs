@@ -10,7 +10,7 @@ use crate::status::{MirrorDetails, MirrorStatus, PartitionReport};
 use bytes::Bytes;
 use highwater_core::config::ConfigMap;
 use highwater_core::coordinator::group::MirroredGroupStatus;
-use highwater_core::ids::{Offset, TopicPartition};
+use highwater_core::ids::{Offset, TopicId, TopicPartition};
 use highwater_core::metadata::{Mirror, MirrorOptions};
 use highwater_core::security::Secret;
 use highwater_protocol::ErrorCode;
@@ -118,6 +118,11 @@ pub enum MirrorControlRequest {
     /// Accepts the loss of the offsets that the source deleted before the mirror copied them, and resets the
     /// topics' count of missed offsets. The reply is [`MirrorControlReply::Done`].
     AcceptMissed(MirrorScope),
+    /// Deletes the history of a source cluster that has no mirror.
+    Forget {
+        /// The source's cluster id.
+        cluster_id: String,
+    },
 }
 
 /// The error code with which the controller rejects a mirror command while it is still reading the source
@@ -228,6 +233,21 @@ pub enum MirrorBrokerRequest {
     /// Queries the offsets that groups have in the named mirror's topics, for all groups in the given
     /// partitions of `__consumer_offsets`.
     GroupStatuses(String, Vec<TopicPartition>),
+    /// Like `GroupStatuses`, for topics that need not have a mirror. This variant and `Restore` need level 8.
+    GroupStatusesIn(Vec<TopicId>, Vec<TopicPartition>),
+    /// Requests that the broker's coordinators commit the offsets from a deleted copy as the groups' own.
+    Restore(Vec<GroupOffsets>),
+}
+
+/// How a coordinator stores the offsets that a mirror sends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OffsetWriteMode {
+    /// See [`MirrorBrokerRequest::Offsets`].
+    Follow,
+    /// See [`MirrorBrokerRequest::Attach`].
+    Attach,
+    /// See [`MirrorBrokerRequest::Restore`].
+    Restore,
 }
 
 /// A broker's reply to a [`MirrorBrokerRequest`].

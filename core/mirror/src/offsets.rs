@@ -45,6 +45,12 @@ pub struct SourceOffset {
 }
 
 impl SourceGroup {
+    /// Whether the change of an offset shows that the group has committed at the source.
+    pub(crate) fn is_new_commit(&self, previous: Offset, current: Offset) -> bool {
+        // The start offset of an idle share group appears to decrease when the group starts to lag.
+        current > previous || (current < previous && !self.is_share)
+    }
+
     /// Returns a note for the operator for each topic in which this share group would receive acknowledged
     /// records again if it moved to the target now. The mirror copies only a share group's start offsets.
     pub fn redelivery_findings(&self) -> impl Iterator<Item = MirrorFinding> {
@@ -60,7 +66,7 @@ impl SourceGroup {
 }
 
 /// The committed offset and commit metadata of one group in each partition of a topic.
-type PartitionOffsets = SortedMap<PartitionIndex, (Offset, String)>;
+pub(crate) type PartitionOffsets = SortedMap<PartitionIndex, (Offset, String)>;
 
 /// Remembers the offsets of each group and topic at the last comparison, to detect in which cluster a group
 /// commits.
@@ -123,11 +129,11 @@ impl GroupOffsetTracker {
             );
             return GroupActivity::default();
         };
-        // The start offset of an idle share group appears to decrease when the group starts to lag.
         let has_committed_at_source = pair.committed.iter().any(|(partition, current)| {
-            before.source.get(partition).is_none_or(|previous| {
-                current.0 > previous.0 || (current.0 < previous.0 && !pair.group.is_share)
-            })
+            before
+                .source
+                .get(partition)
+                .is_none_or(|previous| pair.group.is_new_commit(previous.0, current.0))
         });
         let current = &pair.target.offsets;
         let target_change = match &before.target {

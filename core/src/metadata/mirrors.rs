@@ -6,6 +6,7 @@
 use super::cow_map::CowMap;
 use super::features::{FORMAT_FEATURE, FORMAT_MIRROR_OPTIONS};
 use super::image::MetadataImage;
+use super::mirror_sources::{SourceHistory, SourceRecord};
 use super::mirror_stop::MirrorStop;
 use super::records::QuotaEntity;
 use crate::ids::{LeaderEpoch, Offset, PartitionIndex, TopicId};
@@ -158,8 +159,8 @@ pub enum CopiedRule {
     /// level 7.
     Value(ValueOwner, String, String),
     /// Marks that the mirror [may only add](MirrorsImage::is_add_only) ACLs, quotas and schemas, and never
-    /// remove them. The restriction is inherited from a deleted mirror of the same source cluster. Requires
-    /// metadata format level 7.
+    /// remove them. The restriction is inherited from a deleted mirror of the same source cluster. Written only
+    /// at metadata format level 7, like `Promoted`: from level 8 on, [`SourceHistory`] replaces both.
     #[serde(rename = "OnlyAdds")]
     AddOnly,
     /// Marks a topic that a mirror of the same source cluster made writable for producers before that mirror
@@ -222,6 +223,8 @@ pub enum MirrorRecord {
     /// Replaces the list of a mirror topic's partitions that have stopped copying, with the reasons. The list
     /// is sorted by partition.
     Stopped(TopicId, Vec<(PartitionIndex, MirrorStop)>),
+    /// Changes the history of a source cluster. Requires metadata format level 8.
+    Source(Box<SourceRecord>),
 }
 
 /// Describes the mirror that copies into a topic, for computing the topic's effective settings. A topic has a
@@ -243,6 +246,7 @@ pub struct MirrorsImage {
     by_name: CowMap<String, Arc<Mirror>>,
     topics: CowMap<TopicId, Arc<MirrorTopic>>,
     rules: CowMap<(String, CopiedRule), ()>,
+    history: SourceHistory,
     // The following four maps store no entry whose value equals the default.
     options: CowMap<String, Arc<MirrorOptions>>,
     missed: CowMap<TopicId, Arc<Vec<MissedOffsets>>>,
@@ -342,6 +346,11 @@ impl MirrorsImage {
         self.by_name.is_empty()
     }
 
+    /// Returns what the cluster remembers of deleted mirrors and deleted copies.
+    pub const fn history(&self) -> &SourceHistory {
+        &self.history
+    }
+
     /// Returns the mirror with this name.
     pub fn get(&self, name: &str) -> Option<&Arc<Mirror>> {
         self.by_name.get(name)
@@ -398,10 +407,13 @@ impl MirrorsImage {
     /// applications have moved from its source to this cluster through any mirror, so that dismantling the
     /// source does not remove what they need.
     pub fn is_add_only(&self, name: &str) -> bool {
-        self.siblings(name).chain([name]).any(|mirror| {
-            self.rules.contains_key(&(mirror.to_owned(), CopiedRule::AddOnly))
-                || self.topics_of(mirror).any(|(_, copy)| copy.phase.is_writable())
-        })
+        let has_earlier_stage =
+            self.get(name).is_some_and(|it| self.history.topics_of(&it.cluster_id).next().is_some());
+        has_earlier_stage
+            || self.siblings(name).chain([name]).any(|mirror| {
+                self.rules.contains_key(&(mirror.to_owned(), CopiedRule::AddOnly))
+                    || self.topics_of(mirror).any(|(_, copy)| copy.phase.is_writable())
+            })
     }
 
     /// Returns the groups and topics for which the offsets in the named mirror's target cluster may make the
@@ -437,7 +449,8 @@ impl MirrorsImage {
             MirrorRecord::Topic(id, Some(topic)) => {
                 self.topics.insert(*id, Arc::new((**topic).clone()));
             }
-            MirrorRecord::Topic(id, None) => self.remove_topic(*id),
+            MirrorRecord::Topic(id, None) => self.release_topic(*id),
+            MirrorRecord::Source(record) => self.history.replay(record),
             MirrorRecord::Rule(name, rule, true) => {
                 self.rules.insert((name.clone(), rule.clone()), ());
             }
@@ -454,6 +467,11 @@ impl MirrorsImage {
     }
 
     pub(super) fn remove_topic(&mut self, id: TopicId) {
+        self.release_topic(id);
+        self.history.replay(&SourceRecord::Topic(id, None));
+    }
+
+    fn release_topic(&mut self, id: TopicId) {
         self.topics.remove(&id);
         self.missed.remove(&id);
         self.stopped.remove(&id);
@@ -504,6 +522,8 @@ impl MirrorsImage {
                 records.push(MirrorRecord::Mirror(name.to_owned(), None));
             }
         }
+        let history = self.history.changes_since(&before.history);
+        records.extend(history.into_iter().map(|record| MirrorRecord::Source(Box::new(record))));
         records
     }
 

@@ -23,6 +23,7 @@ mod features;
 mod following;
 mod healing;
 mod image;
+mod mirror_sources;
 mod mirror_stop;
 mod mirrors;
 pub mod peer;
@@ -57,6 +58,9 @@ pub use features::{
 pub use following::{MetadataChanges, ReplicaHost};
 pub use healing::{HealingImage, HealingMark, HealingRecord, MoveReason};
 pub use image::{MetadataImage, Topic};
+pub use mirror_sources::{
+    CommitOrigin, MigratedTopic, SavedOffsets, SavedOffsetsKey, SourceHistory, SourceRecord,
+};
 pub use mirror_stop::MirrorStop;
 pub use mirrors::{
     CopiedRule, Mirror, MirrorOptions, MirrorPhase, MirrorRecord, MirrorRole, MirrorTopic, MirrorTruncation,

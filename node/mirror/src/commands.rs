@@ -96,10 +96,10 @@ impl MirrorService {
             MirrorControlRequest::Failover(scope) => {
                 self.fail_over(&*self.current_run(&scope.mirror)?, &scope).await
             }
-            MirrorControlRequest::Delete { name, delete_topics } => self
-                .commit(|image| plan::delete(image, &name, delete_topics))
-                .await
-                .map(MirrorControlReply::Done),
+            MirrorControlRequest::Delete { name, delete_topics } => self.delete(&name, delete_topics).await,
+            MirrorControlRequest::Forget { cluster_id } => {
+                self.commit(|image| plan::forget(image, &cluster_id)).await.map(MirrorControlReply::Done)
+            }
             MirrorControlRequest::AcceptMissed(scope) => {
                 let reports = self.collect_reports(&scope.mirror).await;
                 self.commit(|image| plan::accept_missed(image, &scope, &reports))

@@ -2,7 +2,7 @@
 //! controller.
 
 use crate::syncing::SyncRoundState;
-use crate::{MirrorRun, MirrorService, commit_error};
+use crate::{MirrorRun, MirrorService, commit_error, rollback};
 use highwater_core::coordinator::group::{MirroredGroupStatus, REMOVED_OFFSET};
 use highwater_core::coordinator::internal_topics::{
     CoordinatorTopic, InternalTopicSettings, OFFSETS, SHARE_STATE,
@@ -53,6 +53,14 @@ pub(crate) async fn read_target_groups(
     mirrors: &Arc<MirrorService>,
     name: &str,
 ) -> Result<TargetGroups, TargetGroupsError> {
+    query_coordinators(mirrors, |ids| MirrorBrokerRequest::GroupStatuses(name.to_owned(), ids)).await
+}
+
+/// Sends each broker the query that `make_request` builds for its partitions of `__consumer_offsets`.
+pub(crate) async fn query_coordinators(
+    mirrors: &Arc<MirrorService>,
+    make_request: impl Fn(Vec<TopicPartition>) -> MirrorBrokerRequest,
+) -> Result<TargetGroups, TargetGroupsError> {
     let image = mirrors.host.image();
     if !image.supports_mirror_options() {
         return Err(TargetGroupsError::FeatureLevelTooLow);
@@ -68,9 +76,7 @@ pub(crate) async fn read_target_groups(
             None => failure = Some(ErrorCode::CoordinatorNotAvailable),
         }
     }
-    let requests = by_broker
-        .into_iter()
-        .map(|(broker, ids)| (broker, MirrorBrokerRequest::GroupStatuses(name.to_owned(), ids)));
+    let requests = by_broker.into_iter().map(|(broker, ids)| (broker, make_request(ids)));
     let mut target_groups = TargetGroups::new();
     for reply in mirrors.send_requests(requests.collect(), COORDINATOR_TIMEOUT).await {
         match reply {
@@ -177,6 +183,8 @@ pub(crate) async fn sync_offsets(
         .extend(deselected_groups(readable_groups, selection).map(|group| group.id.clone()));
 
     commit_changes(mirrors, run, &mut compared, target_groups.is_ok()).await?;
+    let source_groups = (is_all_read && target_groups.is_ok()).then_some(read.groups.as_slice());
+    compared.findings.extend(rollback::sync_saved_offsets(mirrors, target, source_groups).await?);
     Ok(compared)
 }
 
@@ -435,7 +443,7 @@ async fn create_internal_topic(mirrors: &MirrorService, topic: &CoordinatorTopic
 
 /// Sends each group's offsets to its coordinator on the target. Returns one outcome for each group, in the same
 /// order.
-async fn send_to_coordinators(
+pub(crate) async fn send_to_coordinators(
     mirrors: &Arc<MirrorService>,
     groups: &[GroupOffsets],
     make_request: fn(Vec<GroupOffsets>) -> MirrorBrokerRequest,

@@ -9,7 +9,7 @@ use highwater_core::metadata::{MetadataImage, Record};
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Now;
 use highwater_mirror::copy::TargetLogs;
-use highwater_mirror::message::{GroupCommitOutcome, GroupOffsets};
+use highwater_mirror::message::{GroupCommitOutcome, GroupOffsets, OffsetWriteMode};
 use highwater_protocol::ErrorCode;
 use std::sync::Arc;
 use tokio::sync::oneshot;
@@ -47,12 +47,11 @@ pub trait MirrorHost: TargetLogs + Send + Sync {
     fn send(&self, to: BrokerId, message: Bytes) -> bool;
 
     /// Passes a group's offsets from the source to its coordinator on the target, and sends the outcome to
-    /// `done`. Drops `done` or reports a failure if the coordinator is not on this node. With `should_attach`,
-    /// the offsets replace those that the group itself committed on the target.
+    /// `done`. Drops `done` or reports a failure if the coordinator is not on this node.
     fn copy_offsets(
         &self,
         offsets: GroupOffsets,
-        should_attach: bool,
+        mode: OffsetWriteMode,
         done: oneshot::Sender<GroupCommitOutcome>,
     );
 

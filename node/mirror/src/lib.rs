@@ -29,6 +29,7 @@ mod jobs;
 mod late_writes;
 mod peers;
 mod promoting;
+mod rollback;
 pub mod schemas;
 pub mod source;
 mod status;

@@ -2,13 +2,12 @@
 
 use crate::MirrorService;
 use highwater_core::coordinator::group::MirroredGroupStatus;
-use highwater_core::ids::{BrokerId, TopicPartition};
+use highwater_core::ids::{BrokerId, TopicId, TopicPartition};
 use highwater_core::sorted::SortedMap;
 use highwater_mirror::message::{
-    GroupCommitOutcome, GroupOffsets, MirrorBrokerReply, MirrorBrokerRequest, MirrorPeerMessage, decode,
-    encode,
+    GroupCommitOutcome, GroupOffsets, MirrorBrokerReply, MirrorBrokerRequest, MirrorPeerMessage,
+    OffsetWriteMode, decode, encode,
 };
-use highwater_mirror::plan::mirrored_topics;
 use highwater_protocol::ErrorCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -92,28 +91,41 @@ impl MirrorService {
                 None => MirrorBrokerReply::Report(Vec::new()),
             },
             // Reject a deposed controller, whose offsets may be older than those of its successor.
-            MirrorBrokerRequest::Offsets(_) | MirrorBrokerRequest::Attach(_)
+            MirrorBrokerRequest::Offsets(_)
+            | MirrorBrokerRequest::Attach(_)
+            | MirrorBrokerRequest::Restore(_)
                 if self.host.active_controller() != Some(from) =>
             {
                 MirrorBrokerReply::NotFromController
             }
-            MirrorBrokerRequest::Offsets(groups) => self.commit_copied_offsets(groups, false).await,
-            MirrorBrokerRequest::Attach(groups) => self.commit_copied_offsets(groups, true).await,
-            MirrorBrokerRequest::GroupStatuses(name, coordinators) => MirrorBrokerReply::GroupStatuses(
-                self.read_local_groups(&name, coordinators).await.map_err(|code| code.code()),
-            ),
+            MirrorBrokerRequest::Offsets(groups) => {
+                self.commit_copied_offsets(groups, OffsetWriteMode::Follow).await
+            }
+            MirrorBrokerRequest::Attach(groups) => {
+                self.commit_copied_offsets(groups, OffsetWriteMode::Attach).await
+            }
+            MirrorBrokerRequest::Restore(groups) => {
+                self.commit_copied_offsets(groups, OffsetWriteMode::Restore).await
+            }
+            MirrorBrokerRequest::GroupStatuses(name, coordinators) => {
+                let topics = Vec::from_iter(self.host.image().mirrors().topics_of(&name).map(|(id, _)| id));
+                group_statuses_reply(self.read_local_groups(&topics, coordinators).await)
+            }
+            MirrorBrokerRequest::GroupStatusesIn(topics, coordinators) => {
+                group_statuses_reply(self.read_local_groups(&topics, coordinators).await)
+            }
         }
     }
 
     async fn commit_copied_offsets(
         &self,
         groups: Vec<GroupOffsets>,
-        should_attach: bool,
+        mode: OffsetWriteMode,
     ) -> MirrorBrokerReply {
         let mut receivers = Vec::new();
         for group in groups {
             let (done, outcome) = oneshot::channel();
-            self.host.copy_offsets(group, should_attach, done);
+            self.host.copy_offsets(group, mode, done);
             receivers.push(outcome);
         }
         let mut outcomes = Vec::new();
@@ -126,13 +138,13 @@ impl MirrorService {
 
     async fn read_local_groups(
         &self,
-        name: &str,
+        topics: &[TopicId],
         coordinators: Vec<TopicPartition>,
     ) -> Result<Vec<MirroredGroupStatus>, ErrorCode> {
         let image = self.host.image();
-        let topics = mirrored_topics(&image, name).into_iter();
-        let topics =
-            Arc::new(SortedMap::from_iter(topics.map(|(topic, _)| (topic.name.to_string(), topic.id))));
+        let topics = Arc::new(SortedMap::from_iter(
+            topics.iter().filter_map(|id| Some((image.topic_by_id(*id)?.name.to_string(), *id))),
+        ));
         let receivers = Vec::from_iter(
             coordinators.into_iter().map(|id| self.host.query_group_offsets(id, topics.clone())),
         );
@@ -142,6 +154,10 @@ impl MirrorService {
         }
         Ok(groups)
     }
+}
+
+fn group_statuses_reply(groups: Result<Vec<MirroredGroupStatus>, ErrorCode>) -> MirrorBrokerReply {
+    MirrorBrokerReply::GroupStatuses(groups.map_err(|code| code.code()))
 }
 
 /// Returns the time that remains until `deadline`, for use with `timeout`. The simulator's runtime has no

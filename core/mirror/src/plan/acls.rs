@@ -53,6 +53,7 @@ impl TargetTopics {
             match mirrors.topic(id).filter(|mirror_topic| has_same_source(&mirror_topic.mirror)) {
                 Some(mirror_topic) if mirror_topic.phase.is_writable() => TopicOrigin::Promoted,
                 Some(_) => TopicOrigin::Copied,
+                None if mirrors.history().is_migrated_from(id, source_id) => TopicOrigin::Promoted,
                 None => TopicOrigin::Unrelated,
             }
         };
@@ -93,6 +94,21 @@ fn is_for_all_users(acl: &Acl) -> bool {
 /// Whether the ACL denies writes to all users and hosts, like the ACL that `promote --fence` creates.
 fn is_fence(acl: &Acl) -> bool {
     is_write_denial(acl) && is_for_all_users(acl)
+}
+
+fn retained_grant_finding(acl: &Acl, consumers: &MigratedConsumers) -> MirrorFinding {
+    if acl.operation == Operation::Read && !consumers.is_grant_attributed(acl) {
+        let sentence = format!(
+            "The source has removed this ACL, and its user is one of several who may run a moved group: {acl}. \
+             `highwater acl remove` revokes it, and `highwater acl allow` for that group's exact name keeps it."
+        );
+        return MirrorFinding::new(FindingVerdict::Differs, sentence);
+    }
+    let client = if acl.operation == Operation::Read { "consumer" } else { "producer" };
+    let sentence = format!(
+        "The source has removed this ACL, and it stays here so that the {client} can move: {acl}. `highwater acl remove` ends that."
+    );
+    MirrorFinding::new(FindingVerdict::Note, sentence)
 }
 
 impl SyncDraft<'_> {
@@ -155,7 +171,7 @@ impl SyncDraft<'_> {
     }
 
     /// Reports to the operator each ACL that applies to copied topics, but exists only in the target and was
-    /// not copied by this mirror. Such an ACL may remain from a deleted mirror or an earlier `promote --fence`.
+    /// not copied by this mirror. Such an ACL may come from another source or an earlier `promote --fence`.
     fn report_target_only_acls(&mut self, source_acls: &SortedSet<Acl>, topics: &TargetTopics) {
         let image = self.image().clone();
         for acl in image.security().acls.iter().filter(|acl| !source_acls.contains(*acl)) {
@@ -217,14 +233,7 @@ impl SyncDraft<'_> {
                 retained.push(Acl { operation: Operation::Write, ..acl.clone() });
             }
         }
-        let sentence = |acl: &Acl| {
-            let client = if acl.operation == Operation::Read { "consumer" } else { "producer" };
-            format!(
-                "The source has removed this ACL, and it stays here so that the {client} can move: {acl}. `highwater acl remove` ends that."
-            )
-        };
-        self.findings
-            .extend(retained.iter().map(|acl| MirrorFinding::new(FindingVerdict::Note, sentence(acl))));
+        self.findings.extend(retained.iter().map(|acl| retained_grant_finding(acl, consumers)));
         retained
     }
 
@@ -267,7 +276,10 @@ impl SyncDraft<'_> {
         let image = self.image().clone();
         let is_known = |acl: &Acl| image.security().acls.contains(acl) || self.was_copied(acl);
         // If this is the first copy of the allow ACLs, the deny ACLs are assumed to be as old as they are.
-        let is_first_copy = !self.copied_rules.iter().any(|rule| matches!(rule, CopiedRule::Acl(_)))
+        let is_first_copy = !self
+            .copied_rules
+            .difference(&self.inherited_rules)
+            .any(|rule| matches!(rule, CopiedRule::Acl(_)))
             && source_acls.iter().any(|acl| acl.permission == Permission::Allow && !is_known(acl));
         let (mut desired, mut findings) = (SortedSet::new(), Vec::new());
         for acl in source_acls {

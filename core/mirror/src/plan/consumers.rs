@@ -6,7 +6,7 @@
 use super::follow::{RECORDS_MAX, SyncDraft};
 use highwater_core::coordinator::group::MirroredGroupStatus;
 use highwater_core::metadata::{CopiedRule, MetadataImage, MirrorRecord, Record};
-use highwater_core::security::{Acl, Operation, Permission, Resource, ResourceType};
+use highwater_core::security::{Acl, Operation, PatternType, Permission, Resource, ResourceType, WILDCARD};
 use highwater_core::sorted::{SortedMap, SortedSet};
 
 const WILDCARD_PRINCIPAL: &str = "User:*";
@@ -41,8 +41,25 @@ pub fn record_consumers(
 }
 
 /// The (principal, resource type, resource name) triples of the groups and topics that migrated consumers may
-/// need to read in the target. A principal is assumed to be a member of every group that it may read.
-pub(super) struct MigratedConsumers(SortedSet<(String, ResourceType, String)>);
+/// need to read in the target. Coordinators do not store principals, so a group is attributed to the principals
+/// whose ACLs name it most specifically.
+pub(super) struct MigratedConsumers {
+    needs: SortedSet<(String, ResourceType, String)>,
+    /// The part of `needs` whose principal has an ACL for the group's exact name, or is the only candidate.
+    attributed: SortedSet<(String, ResourceType, String)>,
+}
+
+/// The `specificity` of an ACL that names exactly one resource.
+const EXACT_NAME: usize = usize::MAX;
+
+/// Ranks an ACL's pattern: the wildcard, then prefixes by length, then an exact name.
+fn specificity(acl: &Acl) -> usize {
+    match acl.pattern {
+        PatternType::Literal if acl.name == WILDCARD => 0,
+        PatternType::Literal => EXACT_NAME,
+        _ => acl.name.len(),
+    }
+}
 
 fn is_read_grant(acl: &Acl) -> bool {
     acl.permission == Permission::Allow && matches!(acl.operation, Operation::Read | Operation::All)
@@ -55,7 +72,7 @@ fn applies_to(acl: &Acl, (principal, resource_type, name): &(String, ResourceTyp
 
 impl MigratedConsumers {
     pub(super) fn new(draft: &SyncDraft<'_>) -> Self {
-        let mut needs = SortedSet::new();
+        let (mut needs, mut attributed) = (SortedSet::new(), SortedSet::new());
         for rule in draft.copied_rules.iter().chain(draft.copied_by_siblings.iter()) {
             let CopiedRule::Consumer(group, id) = rule else { continue };
             let Some(topic) = draft.image().topic_by_id(*id) else { continue };
@@ -65,18 +82,33 @@ impl MigratedConsumers {
                 .acls
                 .for_resource(Resource::group(group))
                 .filter(|acl| is_read_grant(acl));
-            for principal in grants.map(|acl| acl.principal.as_str()) {
-                needs.insert((principal.to_owned(), ResourceType::Group, group.clone()));
-                needs.insert((principal.to_owned(), ResourceType::Topic, topic.name.to_string()));
+            let grants = Vec::from_iter(grants);
+            let highest = grants.iter().map(|acl| specificity(acl)).max();
+            let closest = grants.iter().filter(|acl| Some(specificity(acl)) == highest);
+            let principals = SortedSet::from_iter(closest.map(|acl| &acl.principal));
+            for &principal in &principals {
+                let resources = [
+                    (principal.clone(), ResourceType::Group, group.clone()),
+                    (principal.clone(), ResourceType::Topic, topic.name.to_string()),
+                ];
+                if highest == Some(EXACT_NAME) || principals.len() == 1 {
+                    attributed.extend(resources.clone());
+                }
+                needs.extend(resources);
             }
         }
-        Self(needs)
+        Self { needs, attributed }
+    }
+
+    /// Whether the ACLs identify the principal of `grant` as a migrated consumer, and not just as a candidate.
+    pub(super) fn is_grant_attributed(&self, grant: &Acl) -> bool {
+        self.attributed.iter().any(|need| applies_to(grant, need))
     }
 
     /// Whether `grant` gives a consumer that has migrated to the target read access that none of the ACLs in
     /// `others` provides.
     pub(super) fn is_grant_needed(&self, grant: &Acl, others: &SortedSet<Acl>) -> bool {
-        let mut needs = self.0.iter().filter(|need| applies_to(grant, need));
+        let mut needs = self.needs.iter().filter(|need| applies_to(grant, need));
         is_read_grant(grant)
             && needs.any(|need| !others.iter().any(|other| is_read_grant(other) && applies_to(other, need)))
     }
@@ -85,6 +117,6 @@ impl MigratedConsumers {
     /// topics.
     pub(super) fn is_any_blocked_by(&self, denial: &Acl) -> bool {
         matches!(denial.operation, Operation::Read | Operation::Describe | Operation::All)
-            && self.0.iter().any(|need| applies_to(denial, need))
+            && self.needs.iter().any(|need| applies_to(denial, need))
     }
 }

@@ -1,13 +1,13 @@
 //! Plans the `mirror create` and `mirror delete` commands.
 
 use super::{
-    MirrorPlanResult, NAME_BYTES_MAX, check_options_supported, find_mirror, format_name_list, mirror_record,
-    mirrored_topics, topic_record,
+    MirrorPlanResult, NAME_BYTES_MAX, check_options_supported, find_mirror, format_name_list, history,
+    mirror_record, mirrored_topics, topic_record,
 };
 use crate::message::MirrorRejection;
 use highwater_core::metadata::{
-    CopiedRule, FORMAT_FEATURE, FORMAT_MIRRORS, MetadataImage, Mirror, MirrorOptions, MirrorRecord,
-    MirrorTopic, PlanContext, Record,
+    FORMAT_FEATURE, FORMAT_MIRRORS, MetadataImage, Mirror, MirrorOptions, MirrorRecord, MirrorTopic,
+    PlanContext, Record,
 };
 use highwater_protocol::ErrorCode;
 use std::ops::RangeInclusive;
@@ -54,6 +54,7 @@ pub fn check_definition(image: &MetadataImage, name: &str, mirror: &Mirror) -> R
 pub fn create(image: &MetadataImage, name: &str, requested: &Mirror) -> MirrorPlanResult {
     check_definition(image, name, requested)?;
     let Some(existing) = image.mirrors().get(name) else {
+        history::check_capacity(image, &requested.cluster_id)?;
         return Ok((vec![mirror_record(name, requested.clone())], Vec::new()));
     };
     if existing.cluster_id != requested.cluster_id {
@@ -116,9 +117,10 @@ pub fn set_options(
 /// copied are deleted if `delete_topics` is set, and otherwise cause a rejection. Deleting an unknown mirror
 /// succeeds, so the command can be retried.
 pub fn delete(image: &MetadataImage, name: &str, delete_topics: bool) -> MirrorPlanResult {
-    if let Err(unknown) = find_mirror(image, name) {
-        return Ok((Vec::new(), vec![unknown.message]));
-    }
+    let mirror = match find_mirror(image, name) {
+        Ok(mirror) => mirror,
+        Err(unknown) => return Ok((Vec::new(), vec![unknown.message])),
+    };
     let (promoted, copied): (Vec<_>, Vec<_>) =
         mirrored_topics(image, name).into_iter().partition(|(_, it)| it.phase.is_writable());
     let names = format_name_list(&Vec::from_iter(copied.iter().map(|(topic, _)| &*topic.name)));
@@ -130,20 +132,7 @@ pub fn delete(image: &MetadataImage, name: &str, delete_topics: bool) -> MirrorP
     }
     let mut records = Vec::from_iter(copied.iter().map(|(topic, _)| Record::RemoveTopic { id: topic.id }));
     records.extend(promoted.iter().map(|(topic, _)| Record::Mirror(MirrorRecord::Topic(topic.id, None))));
-    if image.mirrors().is_add_only(name) && image.supports_mirror_options() {
-        let mut inherited_rules = vec![CopiedRule::AddOnly];
-        inherited_rules.extend(promoted.iter().map(|(topic, _)| CopiedRule::Promoted(topic.id)));
-        inherited_rules.extend(
-            image.mirrors().rules_of(name).filter(|rule| matches!(rule, CopiedRule::Promoted(_))).cloned(),
-        );
-        for sibling in image.mirrors().siblings(name) {
-            records.extend(
-                inherited_rules
-                    .iter()
-                    .map(|rule| Record::Mirror(MirrorRecord::Rule(sibling.to_owned(), rule.clone(), true))),
-            );
-        }
-    }
+    records.extend(history::preserve(image, name, &mirror.cluster_id));
     records.push(Record::Mirror(MirrorRecord::Mirror(name.to_owned(), None)));
     let notes = (!copied.is_empty()).then(|| format!("These topics are deleted: {names}."));
     Ok((records, Vec::from_iter(notes)))

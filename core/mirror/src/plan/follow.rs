@@ -3,7 +3,7 @@
 //!
 //! Each change passes the controller's usual validation, as if an operator had requested it.
 
-use super::{mirrored_topics, topic_record};
+use super::{history, mirrored_topics, source_record, topic_record};
 use crate::catalog::{SourceCatalog, SourceTopic};
 use crate::finding::{DELETED_AT_SOURCE, FindingVerdict, MirrorFinding, merge_findings};
 use crate::settings::TargetTopic;
@@ -11,7 +11,7 @@ use highwater_core::config::ConfigMap;
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::{
     ConfigResource, Controller, CopiedRule, MetadataImage, Mirror, MirrorOptions, MirrorPhase, MirrorRecord,
-    MirrorTopic, PlanContext, Record, Topic, resource_type,
+    MirrorTopic, PlanContext, Record, SourceRecord, Topic, resource_type,
 };
 use highwater_core::replica::is_promoted;
 use highwater_core::sorted::SortedSet;
@@ -54,13 +54,15 @@ pub fn follow(
             vec![MirrorFinding::new(FindingVerdict::Unknown, "The mirror has changed meanwhile.")],
         );
     };
+    let inherited_rules = history::inherited_rules(image, name, mirror, catalog);
     let mut draft = SyncDraft {
         controller: Controller::new(image.clone()),
         context,
         name,
         mirror,
         options: image.mirrors().options(name),
-        copied_rules: image.mirrors().rules_of(name).cloned().collect(),
+        copied_rules: image.mirrors().rules_of(name).chain(&inherited_rules).cloned().collect(),
+        inherited_rules,
         copied_by_siblings: image
             .mirrors()
             .siblings(name)
@@ -102,6 +104,8 @@ pub(super) struct SyncDraft<'a> {
     /// This mirror's entries in the metadata before the current batch: the ACLs, quotas and group settings that
     /// it has copied, and markers such as the groups that consume in the target.
     pub(super) copied_rules: SortedSet<CopiedRule>,
+    /// The part of `copied_rules` that comes from the source's history, because a deleted mirror copied it.
+    pub(super) inherited_rules: SortedSet<CopiedRule>,
     /// The metadata entries of the other mirrors of the same source: the ACLs, quotas and group settings that
     /// they have copied, and other facts such as the groups that consume in the target. If such a copied item
     /// is missing in the target, an operator has removed it.
@@ -130,6 +134,9 @@ impl SyncDraft<'_> {
     }
 
     pub(super) fn rule_record(&self, rule: CopiedRule, is_copied: bool) -> Record {
+        if !is_copied && self.inherited_rules.contains(&rule) {
+            return source_record(SourceRecord::Rule(self.mirror.cluster_id.clone(), rule, false));
+        }
         Record::Mirror(MirrorRecord::Rule(self.name.to_owned(), rule, is_copied))
     }
 
@@ -245,7 +252,10 @@ impl SyncDraft<'_> {
             );
         }
         let promoted = CopiedRule::Promoted(topic.id);
-        if self.copied_rules.contains(&promoted) || self.copied_by_siblings.contains(&promoted) {
+        if self.image().mirrors().history().is_migrated_from(topic.id, &self.mirror.cluster_id)
+            || self.copied_rules.contains(&promoted)
+            || self.copied_by_siblings.contains(&promoted)
+        {
             return self.add_topic_finding(
                 FindingVerdict::Excluded,
                 name,

@@ -7,6 +7,7 @@ mod cutover;
 mod defaults;
 mod definition;
 mod follow;
+mod history;
 mod pausing;
 mod progress;
 mod values;
@@ -16,6 +17,8 @@ pub use cutover::{expire_cutover, fail_over, promote, promotion_scope, start_fai
 pub use defaults::preserve_defaults;
 pub use definition::{check_definition, create, delete, set_options};
 pub use follow::{NEW_TOPICS_MAX, follow};
+pub use history::forget;
+pub(crate) use history::source_record;
 pub use pausing::{TruncationContext, pause, record_truncation_conflicts, resume};
 pub use progress::{accept_missed, apply_persisted_stops, missed_offsets, record_progress};
 

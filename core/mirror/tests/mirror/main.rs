@@ -5,5 +5,6 @@ mod copying;
 mod fixture;
 mod following;
 mod groups;
+mod history;
 mod moving;
 mod source;

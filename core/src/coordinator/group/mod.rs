@@ -385,6 +385,7 @@ impl Coordinator for GroupCoordinator {
             GroupRequest::ShareCreate(group_id) => planner.create_share_group(groups, token, &group_id),
             GroupRequest::CopyOffsets(request) => planner.copy_offsets(groups, token, &request),
             GroupRequest::AttachOffsets(request) => planner.attach_offsets(groups, token, &request),
+            GroupRequest::RestoreOffsets(request) => planner.restore_offsets(groups, token, &request),
             GroupRequest::MirroredOffsets(topics) => planner.report_mirrored_offsets(groups, token, &topics),
             GroupRequest::Skip(time) => planner.skip_time(token, time),
             GroupRequest::Expire(group_id, member_id) => {

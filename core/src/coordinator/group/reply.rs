@@ -22,6 +22,7 @@ impl GroupReply {
             Self::SyncGroup(_) => Self::SyncGroup(SyncGroupResponse { error_code, ..Default::default() }),
             Self::Heartbeat(_) => Self::Heartbeat(HeartbeatResponse { error_code, ..Default::default() }),
             Self::LeaveGroup(_) => Self::LeaveGroup(LeaveGroupResponse { error_code, ..Default::default() }),
+            Self::RestoreOffsets(_) => Self::RestoreOffsets(Err(error_code)),
             Self::CopyOffsets(_) => Self::CopyOffsets(Err(error_code)),
             Self::AttachOffsets(_) => Self::AttachOffsets(Err(error_code)),
             Self::MirroredOffsets(_) => Self::MirroredOffsets(Err(error_code)),
@@ -88,6 +89,7 @@ pub(super) fn rejection(request: GroupRequest, error_code: ErrorCode) -> GroupRe
         GroupRequest::LeaveGroup(..) => {
             GroupReply::LeaveGroup(LeaveGroupResponse::default()).into_error(error_code)
         }
+        GroupRequest::RestoreOffsets(_) => GroupReply::RestoreOffsets(Err(error_code)),
         GroupRequest::CopyOffsets(_) => GroupReply::CopyOffsets(Err(error_code)),
         GroupRequest::AttachOffsets(_) => GroupReply::AttachOffsets(Err(error_code)),
         GroupRequest::MirroredOffsets(_) => GroupReply::MirroredOffsets(Err(error_code)),

@@ -93,6 +93,8 @@ coordinator_requests! {
     /// Stores committed offsets from a mirror's source cluster on an operator's command. Unlike with
     /// [`CopyOffsets`], they also replace the offsets that the group committed in this cluster.
     AttachOffsets(request: OffsetCommitRequest) -> Result<CopyOffsetsOutcome, ErrorCode>;
+    /// Stores the offsets that a group had committed in a deleted copy as its own offsets in the new copy.
+    RestoreOffsets(request: OffsetCommitRequest) -> Result<CopyOffsetsOutcome, ErrorCode>;
     /// Returns the status of each group that has committed offsets in `topics` or consumes them, and the id of
     /// each share group. `topics` holds the names and ids of the topics that a mirror copies from another
     /// cluster. The request also prevents the offsets copied from that cluster from expiring.

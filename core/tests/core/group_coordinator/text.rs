@@ -345,7 +345,9 @@ pub(crate) fn format_reply(reply: &GroupReply) -> String {
         GroupReply::ShareMembers(Ok(members)) | GroupReply::ShareCreate(Ok(members)) => {
             format!("{members} members")
         }
-        GroupReply::CopyOffsets(outcome) | GroupReply::AttachOffsets(outcome) => format!("{outcome:?}"),
+        GroupReply::CopyOffsets(outcome)
+        | GroupReply::AttachOffsets(outcome)
+        | GroupReply::RestoreOffsets(outcome) => format!("{outcome:?}"),
         GroupReply::MirroredOffsets(Err(code)) => code.to_string(),
         GroupReply::MirroredOffsets(Ok(groups)) => {
             let mut parts = Vec::new();

@@ -250,6 +250,11 @@ impl BrokerAccess {
         self.node.spawn(task);
     }
 
+    /// Saves the groups' offsets in mirrored topics whose deletion the caller has authorized.
+    pub(super) async fn save_mirrored_offsets(&self, topics: &[TopicId], time_limit: Option<Duration>) {
+        self.node.mirrors().save_offsets_before_deletion(topics, time_limit).await;
+    }
+
     pub(super) fn pattern_workers(&self) -> &TimeSlicedPool {
         &self.node.shell().pattern_pool
     }

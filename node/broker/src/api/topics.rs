@@ -8,6 +8,7 @@ use highwater_core::ids::TopicId;
 use highwater_core::metadata::{Controller, MetadataImage, PlanContext};
 use highwater_core::security::Resource;
 use highwater_core::time::millis_i32;
+use highwater_mirror::rollback::should_save_offsets;
 use highwater_protocol::messages::{
     CreatableTopicResult, CreatePartitionsRequest, CreatePartitionsResponse, CreatePartitionsTopicResult,
     CreateTopicsRequest, CreateTopicsResponse, DeletableTopicResult, DeleteTopicsRequest,
@@ -117,17 +118,22 @@ pub(super) fn delete(call: RequestCall<'_>, mut request: DeleteTopicsRequest) {
     let backup_timeout =
         u64::try_from(request.timeout_ms).ok().filter(|ms| *ms > 0).map(|ms| Duration::from_millis(ms / 2));
     let backed_up = call.metadata().backups().filter_backed_up(&to_delete);
+    let copies =
+        Vec::from_iter(to_delete.iter().map(|topic| topic.id).filter(|id| should_save_offsets(&image, *id)));
     let plan = move |controller: &Controller, context: PlanContext<'_>| {
         let mut plan = controller.plan_delete_topics(context, &request);
         plan.response.responses.extend(denied);
         plan
     };
-    if backed_up.is_empty() {
+    if backed_up.is_empty() && copies.is_empty() {
         return call.metadata().plan(call.responder, plan);
     }
     let (broker, responder) = (call.broker.clone(), call.responder);
     call.broker.spawn(async move {
-        broker.metadata().backups().back_up_before_deletion(backed_up, backup_timeout).await;
+        if !backed_up.is_empty() {
+            broker.metadata().backups().back_up_before_deletion(backed_up, backup_timeout).await;
+        }
+        broker.save_mirrored_offsets(&copies, backup_timeout.map(|half| half / 2)).await;
         broker.metadata().plan(responder, plan);
     });
 }

@@ -45,6 +45,7 @@ pub(super) fn describe_mirror_request(body: &Bytes) -> Option<Value> {
         }
         Attach { mirror, groups, .. } => json!({ "attach": { "mirror": mirror, "groups": groups } }),
         AcceptMissed(scope) => json!({ "accept_missed": scope }),
+        Forget { cluster_id } => json!({ "forget": { "cluster_id": cluster_id } }),
     })
 }
 

@@ -22,7 +22,9 @@ use crate::view::NodeView;
 use bytes::Bytes;
 use highwater_core::batch::BatchHeader;
 use highwater_core::config::ConfigMap;
-use highwater_core::coordinator::group::requests::{AttachOffsets, CopyOffsets, MirroredOffsets};
+use highwater_core::coordinator::group::requests::{
+    AttachOffsets, CopyOffsets, MirroredOffsets, RestoreOffsets,
+};
 use highwater_core::coordinator::group::{CopyOffsetsOutcome, MirroredGroupStatus};
 use highwater_core::coordinator::internal_topics::OFFSETS;
 use highwater_core::ids::{BrokerId, Offset, ProducerId, TopicId, TopicPartition};
@@ -34,7 +36,7 @@ use highwater_core::sync::Mutex;
 use highwater_core::time::Now;
 use highwater_core::transport::{Frame, FrameKind, PeerIdentity, TrafficClass};
 use highwater_mirror::copy::TargetLogs;
-use highwater_mirror::message::{GroupCommitOutcome, GroupOffsets};
+use highwater_mirror::message::{GroupCommitOutcome, GroupOffsets, OffsetWriteMode};
 use highwater_mirror_link::MirrorHost;
 use highwater_protocol::messages::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -141,6 +143,7 @@ impl BrokerMirrorHost {
         image: Arc<MetadataImage>,
         coordinator: &Arc<Partition>,
         offsets: GroupOffsets,
+        mode: OffsetWriteMode,
         done: oneshot::Sender<GroupCommitOutcome>,
     ) {
         let are_share_groups_enabled = image.feature_level(SHARE_VERSION) > 0;
@@ -151,7 +154,7 @@ impl BrokerMirrorHost {
         };
         tokio::spawn(async move {
             let outcome = if are_share_groups_enabled {
-                copier.copy(offsets).await
+                copier.copy(offsets, mode).await
             } else {
                 Err(ErrorCode::UnsupportedVersion)
             };
@@ -268,7 +271,7 @@ impl MirrorHost for BrokerMirrorHost {
     fn copy_offsets(
         &self,
         offsets: GroupOffsets,
-        should_attach: bool,
+        mode: OffsetWriteMode,
         done: oneshot::Sender<GroupCommitOutcome>,
     ) {
         let image = self.image();
@@ -278,7 +281,7 @@ impl MirrorHost for BrokerMirrorHost {
             return;
         };
         if offsets.is_share {
-            return self.copy_share_offsets(image, &partition, offsets, done);
+            return self.copy_share_offsets(image, &partition, offsets, mode, done);
         }
         let send_outcome = move |result: Result<CopyOffsetsOutcome, ErrorCode>| {
             // The controller may have stopped waiting.
@@ -289,8 +292,11 @@ impl MirrorHost for BrokerMirrorHost {
             });
         };
         match commit_request(&image, offsets) {
-            Ok(request) if should_attach => {
+            Ok(request) if mode == OffsetWriteMode::Attach => {
                 partition.request_coordinator(AttachOffsets(request), send_outcome);
+            }
+            Ok(request) if mode == OffsetWriteMode::Restore => {
+                partition.request_coordinator(RestoreOffsets(request), send_outcome);
             }
             Ok(request) => partition.request_coordinator(CopyOffsets(request), send_outcome),
             Err(code) => send_outcome(Err(code)),

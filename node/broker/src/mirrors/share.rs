@@ -17,7 +17,7 @@ use highwater_core::coordinator::share_state::{ShareKey, ShareStateCoordinator};
 use highwater_core::ids::{BrokerId, Offset, TopicId, TopicPartition};
 use highwater_core::metadata::MetadataImage;
 use highwater_core::sorted::{SortedMap, SortedSet};
-use highwater_mirror::message::{GroupCommitOutcome, GroupOffsets};
+use highwater_mirror::message::{GroupCommitOutcome, GroupOffsets, OffsetWriteMode};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::ShareGroupDescribeRequest;
 use std::sync::{Arc, Weak};
@@ -40,11 +40,15 @@ impl ShareOffsetCopier {
     /// Sets those start offsets of a share group in the mirror's target cluster that differ from `desired`, and
     /// deletes those marked `REMOVED_OFFSET`. Creates the group if it does not exist. Changes no offset and
     /// returns `ActiveInTarget` if the group has had a member in the target cluster or is not a share group.
-    pub(super) async fn copy(self, desired: GroupOffsets) -> Result<GroupCommitOutcome, ErrorCode> {
+    pub(super) async fn copy(
+        self,
+        desired: GroupOffsets,
+        mode: OffsetWriteMode,
+    ) -> Result<GroupCommitOutcome, ErrorCode> {
         let group_id = &desired.group;
         let mut current = self.start_offsets(group_id).await?;
         // Check this last, to minimize the window in which a first member can join before the offsets change.
-        if self.is_used_locally(group_id).await? {
+        if self.is_used_locally(group_id, mode).await? {
             return Ok(GroupCommitOutcome::ActiveInTarget);
         }
         let (removed, retained): (Vec<_>, Vec<_>) =
@@ -125,8 +129,10 @@ impl ShareOffsetCopier {
 
     /// Whether the share group has had a member in this cluster, or its id belongs to a group of another type.
     /// Creates the group if it does not exist.
-    async fn is_used_locally(&self, group_id: &str) -> Result<bool, ErrorCode> {
+    async fn is_used_locally(&self, group_id: &str, mode: OffsetWriteMode) -> Result<bool, ErrorCode> {
         match await_reply(self.request_group_coordinator(ShareCreate(group_id.to_owned()))).await? {
+            // Restored offsets are the group's own, so its members are no obstacle.
+            Ok(_) if mode == OffsetWriteMode::Restore => return Ok(false),
             Ok(0) => {}
             Ok(_) | Err(ErrorCode::GroupIdNotFound) => return Ok(true),
             Err(code) => return Err(code),

@@ -130,7 +130,8 @@ fn losses(status: &MirrorStatus) -> Vec<String> {
     }
     if !status.moved_groups.is_empty() {
         losses.push(format!(
-            "These groups work here, and lose their offsets in the deleted topics: {}.",
+            "These groups work here, and lose their offsets in the deleted topics: {}. From feature level 8 on, \
+             a new copy of the same topics restores them, unless the group commits at the source meanwhile.",
             format_name_list(&status.moved_groups)
         ));
     }

@@ -7,6 +7,7 @@ mod create;
 mod delete;
 mod failover;
 mod findings;
+mod forget;
 mod pause;
 mod promote;
 mod reading;
@@ -52,6 +53,8 @@ pub(super) enum MirrorCommand {
     /// Delete a mirror; its promoted topics stay
     #[command(alias = "rm")]
     Delete(delete::DeleteArgs),
+    /// Forget what deleted mirrors have copied from a source
+    Forget(forget::ForgetArgs),
 }
 
 /// Runs one of them.
@@ -67,6 +70,7 @@ pub(super) fn run(command: &MirrorCommand, output: Output) -> Result<(), CliErro
         MirrorCommand::Promote(args) => promote::run(args, output),
         MirrorCommand::Failover(args) => failover::run(args, output),
         MirrorCommand::Delete(args) => delete::run(args, output),
+        MirrorCommand::Forget(args) => forget::run(args, output),
     }
 }
 

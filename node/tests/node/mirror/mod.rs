@@ -3,6 +3,7 @@
 mod access;
 mod harness;
 mod moving;
+mod second_attempts;
 mod stops;
 mod tiering;
 mod verdicts;

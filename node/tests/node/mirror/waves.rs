@@ -4,16 +4,16 @@ use super::harness::{Operator, eventually, fresh, quick, with_acls};
 use crate::broker::harness::Serve;
 use serde_json::Value;
 
-fn commit(at: &Operator, offset: i64) {
+pub(super) fn commit(at: &Operator, offset: i64) {
     at.done(&format!("group reset-offsets billing --topic orders --to-offset {offset} --execute"));
 }
 
-fn committed(at: &Operator) -> Value {
+pub(super) fn committed(at: &Operator) -> Value {
     at.json("group describe billing")["groups"][0]["partitions"][0]["committed_offset"].clone()
 }
 
 /// Creates `orders` with ten records, and gives `billing` an offset in it.
-fn create_orders(at: &Operator, offset: i64) {
+pub(super) fn create_orders(at: &Operator, offset: i64) {
     at.done("topic create orders");
     at.produce("orders", 0..10);
     commit(at, offset);
@@ -85,7 +85,8 @@ fn nobody_is_told_to_delete_the_topic_of_an_earlier_wave() {
     new.done("mirror delete old");
     new.says("mirror verify later", 0, "orders: an earlier mirror has moved it here");
     new.done("mirror delete later");
-    assert!(!new.says(&create, 0, "records that exist nowhere else").contains("Delete"));
+    assert!(!new.done(&create).contains("Delete"));
+    new.says("mirror verify later", 0, "orders: an earlier mirror has moved it here");
 }
 
 #[test]
@@ -129,7 +130,7 @@ fn a_new_default_here_does_not_reach_the_copies() {
 }
 
 #[test]
-fn the_acls_that_an_earlier_move_has_left_here_are_named() {
+fn the_acls_that_only_the_target_has_are_named() {
     let (source, target) = (with_acls(), with_acls());
     let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
     old.done("topic create orders");
@@ -139,6 +140,8 @@ fn the_acls_that_an_earlier_move_has_left_here_are_named() {
     new.done("mirror delete old --delete-topics --execute");
     old.done("acl remove --user former --operation read --topic orders");
     new.mirror(&old);
+    assert!(!new.done("acl list").contains("former"));
+    new.done("acl allow --user former --operation read --topic orders");
     assert!(new.says("mirror verify old", 0, "does not follow the source").contains("former"));
     new.done("acl deny --user * --operation write --topic orders");
     new.says("mirror promote old", 1, "will shut all producers out here");

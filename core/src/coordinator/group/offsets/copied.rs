@@ -83,7 +83,7 @@ impl GroupPlanner<'_> {
         } else {
             CopyOffsetsOutcome::ActiveInTarget
         };
-        let appended = self.append_copied(groups, &request.group_id, &topics);
+        let appended = self.append_copied(groups, &request.group_id, &topics, COPIED_EPOCH);
         self.plan.reply_after_commit(token, GroupReply::CopyOffsets(appended.map(|()| outcome)));
     }
 
@@ -100,9 +100,26 @@ impl GroupPlanner<'_> {
         let outcome = if topics.iter().any(|topic| self.is_consuming(groups, group_id, &topic.name)) {
             Ok(CopyOffsetsOutcome::ActiveInTarget)
         } else {
-            self.append_copied(groups, group_id, &topics).map(|()| CopyOffsetsOutcome::Accepted)
+            self.append_copied(groups, group_id, &topics, COPIED_EPOCH).map(|()| CopyOffsetsOutcome::Accepted)
         };
         self.plan.reply_after_commit(token, GroupReply::AttachOffsets(outcome));
+    }
+
+    /// Plans to store the offsets from a deleted copy as the group's own, so that the mirror does not overwrite
+    /// them. Writes nothing if a share group has taken the group's id.
+    pub(in super::super) fn restore_offsets(
+        &mut self,
+        groups: &mut GroupTable,
+        token: Token,
+        request: &OffsetCommitRequest,
+    ) {
+        let (group_id, topics) = (&request.group_id, Vec::from_iter(&request.topics));
+        let outcome = if matches!(groups.find(group_id), Some(Group::Share(_))) {
+            Ok(CopyOffsetsOutcome::ActiveInTarget)
+        } else {
+            self.append_copied(groups, group_id, &topics, -1).map(|()| CopyOffsetsOutcome::Accepted)
+        };
+        self.plan.reply_after_commit(token, GroupReply::RestoreOffsets(outcome));
     }
 
     /// Replies with each group's offsets and activity in the mirrored `topics`, and rewrites copied offsets
@@ -211,11 +228,12 @@ impl GroupPlanner<'_> {
         groups: &mut GroupTable,
         group_id: &str,
         topics: &[&OffsetCommitRequestTopic],
+        leader_epoch: i32,
     ) -> Result<(), ErrorCode> {
         if group_id.len() > STRING_BYTES_MAX {
             return Err(ErrorCode::InvalidGroupId);
         }
-        let records = self.copied_records(group_id, topics)?;
+        let records = self.copied_records(group_id, topics, leader_epoch)?;
         if batch_bytes(&records) > self.config.append_bytes_max {
             return Err(ErrorCode::InvalidCommitOffsetSize);
         }
@@ -254,6 +272,7 @@ impl GroupPlanner<'_> {
         &self,
         group_id: &str,
         topics: &[&OffsetCommitRequestTopic],
+        leader_epoch: i32,
     ) -> Result<Vec<CoordinatorRecord>, ErrorCode> {
         let mut records = Vec::new();
         for topic in topics {
@@ -266,7 +285,7 @@ impl GroupPlanner<'_> {
                 }
                 let new = OffsetCommitValue {
                     offset: partition.committed_offset,
-                    leader_epoch: COPIED_EPOCH,
+                    leader_epoch,
                     // The source accepted this metadata, so this cluster's `offset.metadata.max.bytes` does not
                     // apply.
                     metadata: partition.committed_metadata.clone().unwrap_or_default(),

@@ -257,6 +257,10 @@ async fn continue_with_second_mirror(session: &mut OperatorSession) -> Checked {
     session.findings.expect(Excluded, format!("This ACL was deleted here: {}.", deleted[0]));
     session.verify().await?;
     session.command(delete_first_mirror).await?;
+    // The second mirror now reports on the ACLs that the first one copied.
+    let (revoked, denial) = (allow(Describe, FIRST, "erin"), deny(Write, FIRST, "eve"));
+    session.findings.expect(Note, format!("since the first promotion, and it stays here: {revoked}."));
+    session.findings.expect(Note, format!("copied ACL denies writes here, too: {denial}."));
 
     let grant = allow(Read, GROUP, "hal");
     add_copied(session, grant.clone()).await?;

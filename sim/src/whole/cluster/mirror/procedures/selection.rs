@@ -95,7 +95,7 @@ async fn compete_for_promoted_topic(session: &mut OperatorSession) -> Checked {
     session.findings.expect(Excluded, "pick-a: an earlier mirror has moved it here.");
     session.verify().await?;
 
-    // The knowledge passes from mirror to mirror, and ends with the last one.
+    // The source's history outlives its last mirror, and ends with `mirror forget`.
     let delete_second_mirror = session.delete_command();
     define_competitor(session, "pick3").await?;
     session.findings.expect(Excluded, "pick-a: an earlier mirror has moved it here.");
@@ -104,6 +104,11 @@ async fn compete_for_promoted_topic(session: &mut OperatorSession) -> Checked {
     session.verify().await?;
     session.command(session.delete_command()).await?;
     define_competitor(session, "pick4").await?;
+    session.findings.expect(Excluded, "pick-a: an earlier mirror has moved it here.");
+    session.verify().await?;
+    session.command(session.delete_command()).await?;
+    session.forget_source().await?;
+    define_competitor(session, "pick5").await?;
     session.findings.expect(Differs, "pick-a: not copied, because ... It was promoted");
     session.verify().await?;
     check_equal("the number of the mirror's topics", session.mirror_topics().await.len(), 0)?;

@@ -100,11 +100,12 @@ impl OperatorSession {
         self.target.world.record_key_event(&self.last_step);
     }
 
-    /// Deletes the mirrors and ACLs of earlier phases, and makes sure that both clusters have coordinators.
+    /// Deletes the mirrors, history and ACLs of earlier phases, and ensures that both clusters have coordinators.
     pub(super) async fn reset_clusters(&mut self) -> Checked {
         for (name, _) in self.image(ClusterSide::Target).await.mirrors().iter() {
             self.command(MirrorControlRequest::Delete { name: name.to_owned(), delete_topics: true }).await?;
         }
+        self.forget_source().await?;
         for side in [ClusterSide::Source, ClusterSide::Target] {
             let acls = Vec::from_iter(acls_of(&*self.image(side).await));
             if side == ClusterSide::Target && !self.migration.features.has_authorizer(side) {
@@ -118,6 +119,12 @@ impl OperatorSession {
         }
         sleep(SETTLING_TIME).await;
         Ok(())
+    }
+
+    /// Deletes what the target remembers of the source's deleted mirrors.
+    pub(super) async fn forget_source(&mut self) -> Checked {
+        let cluster_id = self.image(ClusterSide::Source).await.cluster_id().unwrap_or_default().to_owned();
+        self.command(MirrorControlRequest::Forget { cluster_id }).await.map(drop)
     }
 
     /// Has the driver perform `action`, and waits until the target has recovered from it.

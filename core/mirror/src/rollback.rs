@@ -1,0 +1,277 @@
+//! Carries the offsets that groups committed in a copy over to the next copy of the same source topic.
+//!
+//! 1. While a group is ahead in the target, [`save_source_offsets`] records where it stopped at the source.
+//! 2. Before a copy is deleted, [`save_target_offsets`] records the groups' own offsets in it.
+//! 3. Once a new copy has those records, [`plan_restore`] returns the offsets to commit.
+//!
+//! An offset that could make a group skip records is discarded, and the group gets the source's offset instead.
+
+use crate::finding::{FindingVerdict, MirrorFinding};
+use crate::message::GroupOffsets;
+use crate::offsets::{PartitionOffsets, SourceGroup, TargetOffsets};
+use crate::plan::{mirrored_topics, source_record};
+use crate::status::{CopyState, MirrorStop};
+use highwater_core::coordinator::group::MirroredGroupStatus;
+use highwater_core::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
+use highwater_core::metadata::{
+    CommitOrigin, MetadataImage, MirrorPhase, Record, SavedOffsets, SavedOffsetsKey, SourceRecord, Topic,
+};
+use highwater_core::sorted::SortedMap;
+use highwater_core::time::Timestamp;
+use std::cmp::Reverse;
+
+/// The maximum encoded size of the saved offsets of all sources together.
+const SAVED_BYTES_MAX: usize = 4 << 20;
+
+/// Whether the groups' offsets in a topic must be saved before the topic is deleted.
+pub fn should_save_offsets(image: &MetadataImage, id: TopicId) -> bool {
+    source_topic(image, id).is_some()
+}
+
+/// Returns the source's cluster id and topic id for a copy. Returns `None` if a recreated source topic would be
+/// undetectable, or if the metadata format level has no history.
+fn source_topic(image: &MetadataImage, id: TopicId) -> Option<(&str, TopicId)> {
+    let mirrors = image.mirrors();
+    let (cluster_id, source_id) = match mirrors.topic(id) {
+        Some(topic) => (&mirrors.get(&topic.mirror)?.cluster_id, topic.source_id),
+        None => mirrors.history().topic(id).map(|topic| (&topic.cluster_id, topic.source_id))?,
+    };
+    (image.supports_redundancy() && source_id != TopicId::ZERO).then_some((cluster_id.as_str(), source_id))
+}
+
+fn key_for(image: &MetadataImage, id: TopicId, group: &str, origin: CommitOrigin) -> Option<SavedOffsetsKey> {
+    let (cluster_id, source_id) = source_topic(image, id)?;
+    Some(SavedOffsetsKey { cluster_id: cluster_id.to_owned(), source_id, group: group.to_owned(), origin })
+}
+
+fn has_conflict(image: &MetadataImage, id: TopicId, group: &str) -> bool {
+    image.mirrors().topic(id).zip(image.topic_by_id(id)).is_some_and(|(copy, topic)| {
+        image
+            .mirrors()
+            .offset_conflicts(&copy.mirror)
+            .contains_key(&(group.to_owned(), topic.name.to_string()))
+    })
+}
+
+/// Plans to record the source's offsets of each group that has read further in the target. `image` must have the
+/// current offset conflicts, so that a group that keeps committing at the source causes no records.
+pub fn save_source_offsets(
+    image: &MetadataImage,
+    source_groups: &[SourceGroup],
+    target_groups: &SortedMap<String, MirroredGroupStatus>,
+    now: Timestamp,
+) -> Vec<Record> {
+    let mut entries = Vec::new();
+    for group in source_groups {
+        let topics = target_groups.get(&group.id).into_iter().flat_map(|it| it.topics.iter());
+        for (&copy_id, target) in topics.filter(|(_, target)| target.is_active_locally) {
+            let key = key_for(image, copy_id, &group.id, CommitOrigin::Source);
+            let Some((key, topic)) = key.zip(image.topic_by_id(copy_id)) else { continue };
+            let offsets = group.offsets.iter().filter(|it| *it.topic == *topic.name);
+            let offsets =
+                PartitionOffsets::from_iter(offsets.map(|it| (it.partition, (it.offset, String::new()))));
+            let is_ahead = shared_offsets(image, copy_id, &target.offsets)
+                .iter()
+                .any(|(index, (offset, _))| *offset > offsets.get(index).map_or(Offset::ZERO, |it| it.0));
+            let is_saved = image.mirrors().history().offsets(&key).is_some_and(|it| it.offsets == offsets);
+            if is_ahead && !is_saved && !offsets.is_empty() && !has_conflict(image, copy_id, &group.id) {
+                entries
+                    .push((key, SavedOffsets { copy_id, is_share: group.is_share, saved_at: now, offsets }));
+            }
+        }
+    }
+    save_within_limit(image, &entries)
+}
+
+/// Plans to record the offsets that `groups` have committed in the target, in `topics` that are about to be deleted.
+pub fn save_target_offsets(
+    image: &MetadataImage,
+    topics: &[TopicId],
+    groups: &SortedMap<String, MirroredGroupStatus>,
+    now: Timestamp,
+) -> Vec<Record> {
+    // An earlier attempt may have saved offsets, and then failed to delete the topic.
+    let outdated = image.mirrors().history().all_offsets().filter(|(key, saved)| {
+        key.origin == CommitOrigin::Target
+            && topics.contains(&saved.copy_id)
+            && image.topic_by_id(saved.copy_id).is_some()
+    });
+    let mut records = Vec::from_iter(outdated.map(|(key, _)| removal_record(key)));
+    let mut entries = Vec::new();
+    for group in groups.values() {
+        for (&copy_id, topic) in group.topics.iter().filter(|(_, topic)| topic.is_active_locally) {
+            let Some(key) = key_for(image, copy_id, &group.id, CommitOrigin::Target) else { continue };
+            let offsets = shared_offsets(image, copy_id, &topic.offsets);
+            if !offsets.is_empty() && !has_conflict(image, copy_id, &group.id) {
+                entries
+                    .push((key, SavedOffsets { copy_id, is_share: group.is_share, saved_at: now, offsets }));
+            }
+        }
+    }
+    records.extend(save_within_limit(image, &entries));
+    records
+}
+
+/// Lowers each offset to the end of the records that the copy shares with the source. Omits partitions for which
+/// that end is unknown, as after a failover.
+fn shared_offsets(image: &MetadataImage, id: TopicId, offsets: &PartitionOffsets) -> PartitionOffsets {
+    let mirrors = image.mirrors();
+    let shared_end = |index: PartitionIndex| {
+        let ends = match mirrors.topic(id).map(|topic| &topic.phase) {
+            None => &mirrors.history().topic(id)?.ends,
+            Some(MirrorPhase::Promoted(ends)) => ends,
+            Some(MirrorPhase::FailingOver | MirrorPhase::FailedOver(_)) => return None,
+            Some(MirrorPhase::Copying | MirrorPhase::Promoting) => {
+                return match mirrors.stopped_partitions(id).iter().find(|it| it.0 == index) {
+                    Some((_, MirrorStop::Diverged(offset))) => Some(*offset),
+                    _ => Some(Offset(i64::MAX)),
+                };
+            }
+        };
+        ends.get(usize::try_from(index.0).ok()?).copied()
+    };
+    offsets
+        .iter()
+        .filter_map(|(&index, (offset, metadata))| {
+            Some((index, (shared_end(index)?.min(*offset), metadata.clone())))
+        })
+        .collect()
+}
+
+/// Plans to save `entries`, and to evict the oldest offsets beyond `SAVED_BYTES_MAX`.
+fn save_within_limit(image: &MetadataImage, entries: &[(SavedOffsetsKey, SavedOffsets)]) -> Vec<Record> {
+    if entries.is_empty() {
+        return Vec::new();
+    }
+    let history = image.mirrors().history();
+    let new = SortedMap::from_iter(entries.iter().map(|(key, saved)| (key, saved)));
+    let mut all = Vec::from_iter(history.all_offsets().filter(|(key, _)| !new.contains_key(key)));
+    all.extend(new.clone());
+    all.sort_by_key(|(_, saved)| Reverse(saved.saved_at));
+    let (mut records, mut bytes) = (Vec::new(), 0);
+    for (key, saved) in all {
+        let record = source_record(SourceRecord::Offsets(key.clone(), Some(saved.clone())));
+        bytes += record.encode().len();
+        if bytes > SAVED_BYTES_MAX {
+            records.extend(history.offsets(key).map(|_| removal_record(key)));
+        } else if new.contains_key(&key) {
+            records.push(record);
+        }
+    }
+    records
+}
+
+fn removal_record(key: &SavedOffsetsKey) -> Record {
+    source_record(SourceRecord::Offsets(key.clone(), None))
+}
+
+/// The saved offsets of one group in a topic that a mirror is copying again.
+#[derive(Debug)]
+pub struct OffsetRestore<'a> {
+    /// Identifies the group and the source's topic.
+    pub key: &'a SavedOffsetsKey,
+    /// The new copy.
+    pub topic: &'a Topic,
+    /// What the controller must do with the offsets.
+    pub action: RestoreAction,
+    saved: &'a SavedOffsets,
+}
+
+/// The decision about a group's saved offsets.
+#[derive(Debug, PartialEq, Eq)]
+pub enum RestoreAction {
+    /// Commit the offsets as the group's own.
+    Commit(GroupOffsets),
+    /// Decide in a later round, because the copy lacks records or a cluster's offsets are unknown.
+    Wait,
+    /// The offsets no longer apply, for this reason.
+    Discard(&'static str),
+}
+
+impl OffsetRestore<'_> {
+    /// Returns the finding that delays a promotion until the offsets are committed or discarded.
+    pub fn pending_finding(&self) -> MirrorFinding {
+        let text = format!(
+            "the group {} gets its offsets from the deleted copy back once this copy has caught up.",
+            self.key.group
+        );
+        MirrorFinding::for_topic(FindingVerdict::Pending, &self.topic.name, text)
+    }
+
+    /// Plans the removal of the saved offsets, unless another deletion has replaced them or still needs them.
+    pub fn complete(&self, image: &MetadataImage) -> Option<Record> {
+        let is_current = image.mirrors().history().offsets(self.key) == Some(self.saved);
+        (is_current && image.topic_by_id(self.topic.id).is_some()).then(|| removal_record(self.key))
+    }
+}
+
+/// Decides about all offsets that were saved from earlier copies of a mirror's topics. `source_groups` is `None`
+/// if the groups of either cluster could not be read completely.
+pub fn plan_restore<'a>(
+    target: TargetOffsets<'a>,
+    source_groups: Option<&[SourceGroup]>,
+) -> Vec<OffsetRestore<'a>> {
+    let image = target.image;
+    let saved = Vec::from_iter(image.mirrors().history().all_offsets().filter(|(key, saved)| {
+        key.origin == CommitOrigin::Target && image.topic_by_id(saved.copy_id).is_none()
+    }));
+    if saved.is_empty() {
+        return Vec::new();
+    }
+    let copies = mirrored_topics(image, target.mirror).into_iter();
+    let copies =
+        SortedMap::from_iter(copies.filter_map(|(topic, _)| Some((source_topic(image, topic.id)?, topic))));
+    let mut restores = Vec::new();
+    for (key, saved) in saved {
+        let Some(&topic) = copies.get(&(key.cluster_id.as_str(), key.source_id)) else { continue };
+        let action = match source_groups {
+            None => RestoreAction::Wait,
+            Some(groups) if has_returned(image, key, &topic.name, groups) => {
+                RestoreAction::Discard("the group may have committed at the source since")
+            }
+            Some(_) => restore_action(target, topic.id, &key.group, saved),
+        };
+        restores.push(OffsetRestore { key, topic, action, saved });
+    }
+    restores
+}
+
+/// Whether the group has an offset at the source other than those that it left there when it migrated.
+fn has_returned(image: &MetadataImage, key: &SavedOffsetsKey, topic: &str, groups: &[SourceGroup]) -> bool {
+    let left =
+        image.mirrors().history().offsets(&SavedOffsetsKey { origin: CommitOrigin::Source, ..key.clone() });
+    let Some(group) = groups.iter().find(|group| group.id == key.group) else { return false };
+    group.offsets.iter().filter(|it| it.topic == topic).any(|current| {
+        left.and_then(|left| left.offsets.get(&current.partition))
+            .is_none_or(|(previous, _)| group.is_new_commit(*previous, current.offset))
+    })
+}
+
+fn restore_action(
+    target: TargetOffsets<'_>,
+    topic_id: TopicId,
+    group: &str,
+    saved: &SavedOffsets,
+) -> RestoreAction {
+    let current = target.groups.get(group).and_then(|group| group.topics.get(&topic_id));
+    if current.is_some_and(|it| it.is_active_locally && !it.offsets.is_empty()) {
+        return RestoreAction::Discard("the group already consumes the new copy");
+    }
+    if target.image.mirrors().role_of(topic_id).is_none() {
+        return RestoreAction::Discard("the new copy is already writable");
+    }
+    let mut offsets = Vec::new();
+    for (&partition, (offset, metadata)) in saved.offsets.iter() {
+        let id = TopicPartition { topic_id, partition };
+        let report = target.reports.get(&id).filter(|report| report.state == CopyState::Copying);
+        let source = report.and_then(|report| report.source);
+        if target.image.partition(id).is_none() || source.is_some_and(|source| source.end < *offset) {
+            return RestoreAction::Discard("the source lacks records that the group has read");
+        }
+        if report.and_then(|report| report.committed).is_none_or(|end| end < *offset) {
+            return RestoreAction::Wait;
+        }
+        offsets.push((id, *offset, metadata.clone()));
+    }
+    RestoreAction::Commit(GroupOffsets { group: group.to_owned(), is_share: saved.is_share, offsets })
+}

@@ -1,0 +1,88 @@
+//! Tests of what outlives a mirror: promotions, and the offsets of migrated groups.
+
+use crate::copying::{caught_up_mirror, source_with_batches};
+use crate::fixture::{MIRROR_NAME, MirrorFixture, all_topics, mirror, time_at};
+use crate::following::commit_records;
+use crate::source::{CLUSTER, TOPIC};
+use highwater_core::coordinator::group::{MirroredGroupStatus, MirroredGroupTopic};
+use highwater_core::ids::{Offset, PartitionIndex};
+use highwater_core::metadata::{FORMAT_FEATURE, FORMAT_REDUNDANCY, Mirror, Record};
+use highwater_core::sorted::SortedMap;
+use highwater_mirror::copy::MirrorCopier;
+use highwater_mirror::offsets::TargetOffsets;
+use highwater_mirror::plan;
+use highwater_mirror::rollback::{self, RestoreAction};
+
+fn replace_mirror(fixture: &mut MirrorFixture, next: &Mirror) {
+    fixture.commit(plan::delete(&fixture.image, MIRROR_NAME, true));
+    fixture.commit(plan::create(&fixture.image, MIRROR_NAME, next));
+}
+
+fn failed_over_mirror() -> MirrorFixture {
+    let mut fixture = MirrorFixture::new(source_with_batches(1, 0));
+    fixture.commit(plan::fail_over(&fixture.image, &all_topics(), &Default::default()));
+    fixture
+}
+
+#[test]
+fn a_migrated_topic_restricts_later_mirrors_of_its_source_while_it_exists() {
+    let mut fixture = failed_over_mirror();
+    replace_mirror(&mut fixture, &Mirror { cluster_id: "other".to_owned(), ..mirror() });
+    assert!(!fixture.image.mirrors().is_add_only(MIRROR_NAME));
+    replace_mirror(&mut fixture, &mirror());
+    assert!(fixture.image.mirrors().is_add_only(MIRROR_NAME));
+    let id = fixture.image.topic(TOPIC).unwrap().id;
+    commit_records(&mut fixture, vec![Record::RemoveTopic { id }]);
+    assert!(!fixture.image.mirrors().is_add_only(MIRROR_NAME));
+}
+
+#[test]
+fn a_history_needs_level_8_and_can_be_forgotten() {
+    for (level, count) in [(FORMAT_REDUNDANCY - 1, 0), (FORMAT_REDUNDANCY, 1)] {
+        let mut fixture = failed_over_mirror();
+        commit_records(&mut fixture, vec![Record::Feature { name: FORMAT_FEATURE.to_owned(), level }]);
+        assert!(plan::forget(&fixture.image, CLUSTER).is_err());
+        fixture.commit(plan::delete(&fixture.image, MIRROR_NAME, false));
+        assert_eq!(fixture.image.mirrors().history().cluster_ids().len(), count);
+        fixture.commit(plan::forget(&fixture.image, CLUSTER));
+        assert!(fixture.image.mirrors().history().cluster_ids().is_empty());
+    }
+}
+
+/// Returns a new, empty copy of 30 records. A share group had reached `offset` in the deleted copy.
+fn rolled_back_at(offset: i64) -> MirrorFixture {
+    let mut fixture = caught_up_mirror(source_with_batches(1, 10));
+    let id = fixture.id(0).topic_id;
+    let offsets = SortedMap::from_iter([(PartitionIndex(0), (Offset(offset), String::new()))]);
+    let topics = SortedMap::from_iter([(id, MirroredGroupTopic { is_active_locally: true, offsets })]);
+    let group = MirroredGroupStatus { id: "workers".to_owned(), is_share: true, has_members: false, topics };
+    let groups = SortedMap::from_iter([(group.id.clone(), group)]);
+    let records = rollback::save_target_offsets(&fixture.image, &[id], &groups, time_at(0).wall);
+    commit_records(&mut fixture, records);
+    replace_mirror(&mut fixture, &mirror());
+    (fixture.replicas, fixture.copier) = (Default::default(), MirrorCopier::new(&mirror()));
+    fixture.follow(&fixture.source.catalog());
+    fixture
+}
+
+fn restore_action(fixture: &mut MirrorFixture) -> RestoreAction {
+    let (reports, groups) = (&fixture.reports(), &SortedMap::new());
+    let target = TargetOffsets { image: &fixture.image, mirror: MIRROR_NAME, reports, groups };
+    rollback::plan_restore(target, Some(&[])).remove(0).action
+}
+
+#[test]
+fn a_saved_offset_waits_for_its_records() {
+    let mut fixture = rolled_back_at(20);
+    assert_eq!(restore_action(&mut fixture), RestoreAction::Wait);
+    fixture.run(500);
+    let RestoreAction::Commit(commit) = restore_action(&mut fixture) else { panic!("nothing to commit") };
+    assert_eq!((commit.is_share, commit.offsets), (true, vec![(fixture.id(0), Offset(20), String::new())]));
+}
+
+#[test]
+fn a_saved_offset_beyond_the_source_is_discarded() {
+    let mut fixture = rolled_back_at(31);
+    fixture.run(500);
+    assert!(matches!(restore_action(&mut fixture), RestoreAction::Discard(_)));
+}

@@ -1,0 +1,153 @@
+//! What the cluster remembers about each source cluster, beyond the lifetime of a mirror or of a copied topic.
+//!
+//! All records of this module require metadata format level [`FORMAT_REDUNDANCY`](super::FORMAT_REDUNDANCY).
+
+use super::cow_map::CowMap;
+use super::mirrors::CopiedRule;
+use crate::ids::{Offset, PartitionIndex, TopicId};
+use crate::sorted::{SortedMap, SortedSet};
+use crate::time::Timestamp;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+
+/// The origin of a topic that a deleted mirror made writable.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MigratedTopic {
+    /// The source's cluster id.
+    pub cluster_id: String,
+    /// The topic's id in the source cluster; zero if unknown.
+    pub source_id: TopicId,
+    /// Each partition's end offset at the promotion. Empty after a failover, or if unknown.
+    pub ends: Vec<Offset>,
+}
+
+/// The cluster in which a group committed offsets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum CommitOrigin {
+    /// The offsets that a migrated group left at the source. If they change, the group has returned there.
+    Source,
+    /// The offsets that a migrated group had in a copy when that copy was deleted.
+    Target,
+}
+
+/// Identifies the saved offsets of one group in one topic of a source cluster.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct SavedOffsetsKey {
+    /// The source's cluster id.
+    pub cluster_id: String,
+    /// The topic's id in the source cluster, so that the offsets never apply to a recreated topic.
+    pub source_id: TopicId,
+    /// The group's id.
+    pub group: String,
+    /// The cluster in which the group committed the offsets.
+    pub origin: CommitOrigin,
+}
+
+/// The saved offsets of one group in one topic.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SavedOffsets {
+    /// The id that the copy had in this cluster when the offsets were saved.
+    pub copy_id: TopicId,
+    /// Whether these are the start offsets of a share group.
+    pub is_share: bool,
+    /// When the offsets were saved. The oldest are evicted first.
+    pub saved_at: Timestamp,
+    /// The offset and commit metadata for each partition.
+    pub offsets: SortedMap<PartitionIndex, (Offset, String)>,
+}
+
+/// A metadata record that changes a [`SourceHistory`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SourceRecord {
+    /// Adds (`true`) or removes (`false`) an entry that a deleted mirror copied from the cluster with this id.
+    Rule(String, CopiedRule, bool),
+    /// Sets or removes the origin of a topic.
+    Topic(TopicId, Option<MigratedTopic>),
+    /// Sets or removes saved offsets.
+    Offsets(SavedOffsetsKey, Option<SavedOffsets>),
+}
+
+/// The part of the metadata image that outlives mirrors, by source cluster.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct SourceHistory {
+    rules: CowMap<(String, CopiedRule), ()>,
+    topics: CowMap<TopicId, Arc<MigratedTopic>>,
+    offsets: CowMap<SavedOffsetsKey, Arc<SavedOffsets>>,
+}
+
+impl SourceHistory {
+    /// Returns the ids of all source clusters that have a history.
+    pub fn cluster_ids(&self) -> SortedSet<&str> {
+        let ids = self.rules.iter().map(|((id, _), ())| id);
+        let ids = ids.chain(self.topics.values().map(|topic| &topic.cluster_id));
+        ids.chain(self.offsets.iter().map(|(key, _)| &key.cluster_id)).map(String::as_str).collect()
+    }
+
+    /// Iterates over the ACLs, quotas and group settings that deleted mirrors copied from a cluster.
+    pub fn rules_of<'a>(&'a self, cluster_id: &'a str) -> impl Iterator<Item = &'a CopiedRule> {
+        self.rules.iter().filter(move |((id, _), ())| id == cluster_id).map(|((_, rule), ())| rule)
+    }
+
+    /// Iterates over the existing topics that deleted mirrors of a cluster made writable.
+    pub fn topics_of<'a>(&'a self, cluster_id: &'a str) -> impl Iterator<Item = TopicId> {
+        self.topics.iter().filter(move |(_, topic)| topic.cluster_id == cluster_id).map(|(id, _)| *id)
+    }
+
+    /// Returns the origin of a topic that a deleted mirror made writable.
+    pub fn topic(&self, id: TopicId) -> Option<&MigratedTopic> {
+        self.topics.get(&id).map(|topic| &**topic)
+    }
+
+    /// Whether a deleted mirror of this cluster made the topic writable.
+    pub fn is_migrated_from(&self, id: TopicId, cluster_id: &str) -> bool {
+        self.topic(id).is_some_and(|topic| topic.cluster_id == cluster_id)
+    }
+
+    /// Returns the offsets that are saved under `key`.
+    pub fn offsets(&self, key: &SavedOffsetsKey) -> Option<&SavedOffsets> {
+        self.offsets.get(key).map(|saved| &**saved)
+    }
+
+    /// Iterates over the saved offsets of all source clusters.
+    pub fn all_offsets(&self) -> impl Iterator<Item = (&SavedOffsetsKey, &SavedOffsets)> {
+        self.offsets.iter().map(|(key, saved)| (key, &**saved))
+    }
+
+    pub(super) fn replay(&mut self, record: &SourceRecord) {
+        match record.clone() {
+            SourceRecord::Rule(id, rule, is_present) => {
+                set(&mut self.rules, (id, rule), is_present.then_some(()))
+            }
+            SourceRecord::Topic(id, topic) => set(&mut self.topics, id, topic.map(Arc::new)),
+            SourceRecord::Offsets(key, saved) => set(&mut self.offsets, key, saved.map(Arc::new)),
+        }
+    }
+
+    /// Returns the records that transform `before` into this history.
+    pub(super) fn changes_since(&self, before: &Self) -> Vec<SourceRecord> {
+        let rules = changes(&before.rules, &self.rules)
+            .map(|((id, rule), value)| SourceRecord::Rule(id, rule, value.is_some()));
+        let topics = changes(&before.topics, &self.topics)
+            .map(|(id, topic)| SourceRecord::Topic(id, topic.map(Arc::unwrap_or_clone)));
+        let offsets = changes(&before.offsets, &self.offsets)
+            .map(|(key, saved)| SourceRecord::Offsets(key, saved.map(Arc::unwrap_or_clone)));
+        rules.chain(topics).chain(offsets).collect()
+    }
+}
+
+fn set<K: Clone + Ord, V: Clone>(map: &mut CowMap<K, V>, key: K, value: Option<V>) {
+    match value {
+        Some(value) => map.insert(key, value),
+        None => map.remove(&key),
+    };
+}
+
+/// Iterates over the keys whose values differ, each with its value in `after`.
+fn changes<'a, K: Clone + Ord, V: Clone + PartialEq>(
+    before: &'a CowMap<K, V>,
+    after: &'a CowMap<K, V>,
+) -> impl Iterator<Item = (K, Option<V>)> {
+    let removed = before.iter().filter(move |(key, _)| !after.contains_key(*key));
+    let changed = after.iter().filter(move |(key, value)| before.get(*key) != Some(*value));
+    removed.chain(changed).map(move |(key, _)| (key.clone(), after.get(key).cloned()))
+}

@@ -1,0 +1,71 @@
+//! Rollbacks and later stages, which rely on the history of a source cluster.
+
+use super::harness::{Operator, fresh, with_acls};
+use super::waves::{commit, committed, create_orders};
+
+/// Moves a group from offset 2 at the source to 6 in the target, calls `roll_back` with the source and the target,
+/// and checks the group's offset in the next copy.
+fn check_rollback(expected: i64, roll_back: impl FnOnce(&Operator, &Operator)) {
+    let (source, target) = (fresh(), fresh());
+    let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
+    create_orders(&old, 2);
+    new.mirror(&old);
+    commit(&new, 6);
+    roll_back(&old, &new);
+    new.mirror(&old);
+    new.done("mirror promote old");
+    new.done("mirror delete old");
+    assert_eq!(committed(&new), expected);
+}
+
+#[test]
+fn a_new_mirror_restores_the_offsets_of_a_deleted_copy() {
+    check_rollback(6, |_, new| drop(new.done("mirror delete old --delete-topics --execute")));
+}
+
+#[test]
+fn a_restored_offset_ends_at_the_promotion() {
+    check_rollback(10, |old, new| {
+        new.done("mirror promote old");
+        new.done("mirror delete old");
+        new.produce("orders", 10..15);
+        commit(new, 15);
+        new.done("topic delete orders");
+        old.produce("orders", 20..30);
+    });
+}
+
+#[test]
+fn a_group_that_returned_to_the_source_follows_it() {
+    check_rollback(3, |old, new| {
+        new.done("mirror delete old --delete-topics --execute");
+        commit(old, 3);
+    });
+}
+
+#[test]
+fn saved_offsets_do_not_apply_to_a_recreated_topic() {
+    check_rollback(2, |old, new| {
+        new.done("mirror delete old --delete-topics --execute");
+        old.done("topic delete orders");
+        create_orders(old, 2);
+    });
+}
+
+#[test]
+fn a_new_mirror_respects_revocations_in_both_clusters() {
+    let (source, target) = (with_acls(), with_acls());
+    let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
+    old.done("topic create orders");
+    let users = ["shop", "intern", "contractor"];
+    for user in users {
+        old.done(&format!("acl allow --user {user} --operation read --group readers"));
+    }
+    new.mirror(&old);
+    new.done("mirror delete old --delete-topics --execute");
+    new.done("acl remove --user intern");
+    old.done("acl remove --user contractor");
+    new.mirror(&old);
+    let acls = new.done("acl list");
+    assert_eq!(users.map(|user| acls.contains(user)), [true, false, false], "{acls}");
+}
