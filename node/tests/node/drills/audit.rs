@@ -86,6 +86,9 @@ fn offsets(drill: &mut Drill, found: &mut Found) -> Checked {
 
 fn schemas(drill: &mut Drill, found: &mut Found) -> Checked {
     for subject in items(&read(drill, "schema list --json")?.json()["subjects"]) {
+        if text(&subject["subject"]).contains(migration::PREFIX) {
+            continue;
+        }
         found.insert(Key::Schema { subject: text(&subject["subject"]) }, text(&subject["id"]));
     }
     Ok(())

@@ -38,7 +38,7 @@ fn new_name(drill: &mut Drill) -> String {
     format!("{PREFIX}{}", drill.fresh_number())
 }
 
-fn new_topic(drill: &mut Drill) -> Checked<String> {
+pub(super) fn new_topic(drill: &mut Drill) -> Checked<String> {
     let topic = new_name(drill);
     fill(drill, &topic).map(|()| topic)
 }

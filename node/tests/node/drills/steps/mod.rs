@@ -10,6 +10,7 @@ mod disks;
 mod healing;
 mod health;
 mod http;
+mod mirror_attempts;
 mod mirrors;
 mod nodes;
 mod restores;
@@ -110,6 +111,8 @@ pub(super) const MIRROR_STEPS: &[Step] = &[
     command("mirror-promote", 2, mirrors::promote),
     command("mirror-move-topic", 2, mirrors::move_topic),
     command("mirror-pause", 3, mirrors::pause_or_resume),
+    event("mirror-after-trial", 1, mirror_attempts::repeat_after_trial),
+    event("mirror-second-stage", 1, mirror_attempts::start_second_stage),
     event("squat", 1, mirrors::squat),
     event("source-produce", 2, mirrors::produce),
     event("source-topic", 4, mirrors::change_topic),
