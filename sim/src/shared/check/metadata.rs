@@ -113,9 +113,6 @@ pub struct KnownTopics {
     /// The metadata offsets of the images that were already checked for reused topic ids. One check per offset
     /// suffices, because images at the same offset are equal (O37).
     checked_offsets: SortedSet<Offset>,
-    /// The topics that a simulated operator restores. They are exempt from the check for reused topic ids,
-    /// because they reappear with their old id.
-    pub restored: SortedSet<TopicId>,
 }
 
 /// O12: checks that a topic id always belongs to one topic name and never reappears after the topic's deletion.
@@ -132,7 +129,7 @@ pub fn check_topic_ids_not_reused(image: &MetadataImage, known: &mut KnownTopics
     if !known.checked_offsets.insert(offset) {
         return Ok(());
     }
-    for topic in image.topics().filter(|topic| !known.restored.contains(&topic.id)) {
+    for topic in image.topics() {
         let first = || KnownTopic { name: topic.name.to_string(), first_seen_at: offset, deleted_at: None };
         let seen = known.by_id.entry(topic.id).or_insert_with(first);
         seen.first_seen_at = seen.first_seen_at.min(offset);

@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 pub enum StoreEnding {
     /// All disks are lost, and an operator restores the cluster from a backup.
     RestoredCluster,
+    /// An operator restores clusters from the backups of restored clusters, to random branches and times.
+    RepeatedRestores,
     /// An operator deletes a topic, and then restores it.
     RestoredTopic,
     /// A chunk is deleted from the object store after its records have left all disks.
@@ -46,7 +48,7 @@ impl StoreEnding {
     pub const DRAWN: &[Self] = &[
         Self::RestoredCluster,
         Self::RestoredCluster,
-        Self::RestoredCluster,
+        Self::RepeatedRestores,
         Self::RestoredTopic,
         Self::RestoredTopic,
         Self::LostChunk,

@@ -186,11 +186,6 @@ impl OracleState {
         self.newest_image.as_deref()
     }
 
-    /// Notifies the oracles that a topic will be deleted and then restored under the same id.
-    pub(crate) fn expect_restore(&mut self, topic: Uuid) {
-        self.topics.restored.insert(TopicId(topic.0));
-    }
-
     /// Notifies the oracles that the disk of `replica`, which has lost its vote, returns to an earlier state.
     pub(crate) fn expect_rollback(&mut self, replica: ReplicaKey) {
         self.quorum.forget_epoch(replica);

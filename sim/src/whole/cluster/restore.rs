@@ -44,9 +44,8 @@ pub(super) enum RestoredTopics<'a> {
 }
 
 impl SimCluster {
-    /// Notifies the oracles that `topic` will be deleted and restored under its id. Returns its committed logs.
+    /// Notifies the oracles that `topic` will be deleted and restored. Returns its committed logs.
     pub(super) fn expect_topic_restore(&mut self, topic: &TopicInfo) -> Option<LostLogs> {
-        self.oracle_state.expect_restore(topic.id);
         let mut lost = LostLogs::new();
         for key in (0..topic.partitions).map(|index| topic.key(index)) {
             lost.extend(self.world.store()?.committed().remove_entry(&key));
@@ -56,6 +55,17 @@ impl SimCluster {
             history.restored.insert(key);
         }
         Some(lost)
+    }
+
+    /// Lets the oracles accept the values that were sent to `original` in the restored topic `name`.
+    pub(super) fn inherit_sent_values(&self, original: &TopicInfo, name: &str) -> Option<()> {
+        let restored = self.current_topic(name)?;
+        let partitions = &mut self.world.history().partitions;
+        for index in 0..original.partitions {
+            let sent = partitions.remove(&original.key(index)).map(retain_sent_values);
+            partitions.extend(sent.map(|sent| (restored.key(index), sent)));
+        }
+        Some(())
     }
 
     /// Gives every machine an empty disk, and resets the oracles' state for the lost cluster.
@@ -95,7 +105,7 @@ impl SimCluster {
         self.compare_logs();
         if let RestoredTopics::One { id, name } = restored {
             let topic = backup.topic_by_id(id)?;
-            self.check_restored_topic_metadata(backup, topic, name)?;
+            self.check_restored_topic_metadata(backup, topic, restored)?;
             return self.check_restored_records(clients, rng, backup, (topic, name), lost).await;
         }
         self.check_restored_metadata(backup)?;
@@ -109,7 +119,7 @@ impl SimCluster {
     /// producer ids again.
     pub(super) fn check_restored_metadata(&self, backup: &MetadataImage) -> Option<()> {
         for topic in backup.topics().filter(|topic| &*topic.name != TRANSACTIONS_TOPIC) {
-            self.check_restored_topic_metadata(backup, topic, &topic.name)?;
+            self.check_restored_topic_metadata(backup, topic, RestoredTopics::All)?;
         }
         let image = self.newest_image()?;
         let records = image.snapshot();
@@ -137,10 +147,20 @@ impl SimCluster {
 
     /// Checks that the topic `name` has the id, partitions and settings of `saved` in `backup`, and has skipped the
     /// leader epochs and pointer versions that the lost cluster may have used.
-    fn check_restored_topic_metadata(&self, backup: &MetadataImage, saved: &Topic, name: &str) -> Option<()> {
+    fn check_restored_topic_metadata(
+        &self,
+        backup: &MetadataImage,
+        saved: &Topic,
+        restored: RestoredTopics<'_>,
+    ) -> Option<()> {
+        let (name, keeps_id) = match restored {
+            RestoredTopics::All => (&*saved.name, true),
+            RestoredTopics::One { name, .. } => (name, false),
+        };
         let image = self.newest_image()?;
-        let is_same =
-            |topic: &Topic| topic.id == saved.id && topic.partition_count() == saved.partition_count();
+        let is_same = |topic: &Topic| {
+            (topic.id == saved.id) == keeps_id && topic.partition_count() == saved.partition_count()
+        };
         if !image.topic(name).is_some_and(|topic| is_same(topic)) {
             return self
                 .report_wrong_restore(format_args!("{saved:?} is restored as {:?}", image.topic(name)));
@@ -150,17 +170,20 @@ impl SimCluster {
             ["min.insync.replicas", "remote.storage.enable"].contains(&setting)
                 || setting.contains("throttled")
         };
-        let resource = ConfigResource::Topic(saved.id);
-        for (setting, value) in backup.config(&resource) {
-            if !is_adapted(setting) && image.config(&resource).get(setting) != Some(value) {
+        let topic_id = image.topic(name)?.id;
+        for (setting, value) in backup.config(&ConfigResource::Topic(saved.id)) {
+            if !is_adapted(setting)
+                && image.config(&ConfigResource::Topic(topic_id)).get(setting) != Some(value)
+            {
                 return self
                     .report_wrong_restore(format_args!("the restored {name} lacks {setting}={value}"));
             }
         }
         for (index, state) in saved.partitions.iter() {
             let partition = TopicPartition { topic_id: saved.id, partition: *index };
-            let epoch = image.partition(partition)?.leader_epoch;
-            let version = image.pointer(partition).map_or(0, |pointer| pointer.version);
+            let restored = TopicPartition { topic_id, ..partition };
+            let epoch = image.partition(restored)?.leader_epoch;
+            let version = image.pointer(restored).map_or(0, |pointer| pointer.version);
             let version_min = backup.pointer(partition).map_or(0, |old| old.version + u64::from(SKIPPED_MIN));
             if epoch.0 < state.leader_epoch.0 + i32::from(SKIPPED_MIN) || version < version_min {
                 let description = format_args!("{name} {index} may reuse epoch {epoch} or version {version}");

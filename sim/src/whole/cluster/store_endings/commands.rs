@@ -297,7 +297,7 @@ impl StoreRun<'_> {
         params: RestoreParams,
     ) -> Option<()> {
         match self.restore_without_effect(source, params).await? {
-            Ok(RestoreOutcome::ClusterRestoredBefore(_) | RestoreOutcome::TopicRestoredBefore(_)) => Some(()),
+            Ok(RestoreOutcome::RestoredBefore { .. }) => Some(()),
             other => self.fail("O87", format_args!("a repeated restore ends in {other:?}")),
         }
     }

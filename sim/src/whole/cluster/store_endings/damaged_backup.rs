@@ -283,9 +283,9 @@ impl StoreRun<'_> {
         let previous = bucket.backups().next()?.name;
         for skip_damaged in [false, true] {
             let dry_run = self.dry_run(&bucket, RestoreParams { skip_damaged, ..Default::default() }).await?;
-            let selected = dry_run.selected.backup.name;
+            let selected = dry_run.selection.selected.backup.name;
             let is_correct = selected == previous
-                && dry_run.selected.unreadable.len() == 1
+                && dry_run.selection.selected.unreadable.len() == 1
                 && dry_run.verdict.is_ok() == skip_damaged;
             self.check("O87", is_correct, format_args!("a dry run takes {selected}: {:?}", dry_run.verdict))?;
         }

@@ -49,7 +49,7 @@ impl StoreRun<'_> {
     }
 
     /// Kills the nodes, and lets their last requests take effect, which could otherwise undo the damage.
-    async fn kill_and_drain(&mut self) {
+    pub(super) async fn kill_and_drain(&mut self) {
         self.kill_all();
         self.cluster.run_for(20).await;
         let bucket = self.bucket();

@@ -18,6 +18,7 @@ mod moved_store;
 mod refused_restore;
 mod repaired_backup;
 mod repaired_segments;
+mod repeated_restores;
 mod restores;
 mod side_cluster;
 mod staging_copy;
@@ -72,6 +73,7 @@ impl SimCluster {
         // Boxing keeps the large futures of the endings out of the run's own future.
         let steps: Pin<Box<dyn Future<Output = Option<()>> + '_>> = match ending {
             StoreEnding::RestoredCluster => Box::pin(run.restore_lost_cluster()),
+            StoreEnding::RepeatedRestores => Box::pin(run.restore_restored_clusters()),
             StoreEnding::RestoredTopic => Box::pin(run.restore_deleted_topic()),
             StoreEnding::LostChunk => Box::pin(async { run.disaster_run().lose_chunk().await }),
             StoreEnding::ForcedTakeover => Box::pin(run.take_store_over_by_force()),

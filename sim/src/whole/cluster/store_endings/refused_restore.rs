@@ -141,12 +141,14 @@ impl StoreRun<'_> {
         self.delete_topic(&first.topic).await?;
         let second = self.create_ledger(DRAFT, &[], 5).await?;
         self.expect_backup(&second).await?;
-        // While the second topic exists, the name refers to the deleted one.
         let params = topic_params(DRAFT, "first-draft");
-        let id = self.dry_run(&bucket, params.clone()).await?.plan.restoration.topics.first()?.id;
+        let is_ambiguous =
+            |error: &RestoreError| matches!(error, Ambiguous { candidates, .. } if candidates.len() == 2);
+        self.expect_refusal(&bucket, params.clone(), &is_ambiguous).await?;
+        let by_id = RestoreParams { topic_id: Some(first.partition().topic_id), ..params.clone() };
+        let id = self.dry_run(&bucket, by_id).await?.plan.restoration.topics.first()?.id;
         self.check("O87", id == first.partition().topic_id, "a dry run selects the topic that still exists")?;
         self.delete_topic(&second.topic).await?;
-        let is_ambiguous = |error: &RestoreError| matches!(error, AmbiguousTopic { last_backups, .. } if last_backups.len() == 2);
         self.expect_refusal(&bucket, params.clone(), &is_ambiguous).await?;
         self.expect_restore(&RestoreJob::new(&bucket, RestoreParams { at: Some(first_time), ..params }))
             .await?;

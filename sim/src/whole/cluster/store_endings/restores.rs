@@ -120,6 +120,7 @@ impl StoreRun<'_> {
             return Some(());
         }
 
+        self.cluster.inherit_sent_values(&topic, &name)?;
         let backup = backup?.image;
         let restored = RestoredTopics::One { id, name: &name };
         self.cluster.check_restored(self.clients, &mut self.rng, &backup, restored, &lost).await?;

@@ -42,7 +42,7 @@ impl StoreRun<'_> {
         let is_other_store = |error: &RestoreError| matches!(error, RestoreError::DifferentStore { .. });
         staging.expect_refusal(&source, in_place, &is_other_store).await?;
 
-        staging.copy_with_interruptions(&source, params.clone()).await?;
+        staging.restore_with_interruptions(&source, params.clone()).await?;
         let earlier_time = RestoreParams { at: Some(earlier.name.time), ..params };
         let is_other_backup = |error: &RestoreError| {
             matches!(error, RestoreError::ClusterRestoredDifferently(ReceiptDifference::Backup(_)))
@@ -69,11 +69,15 @@ impl StoreRun<'_> {
     }
 
     /// Completes a restore that copies objects, and checks that it leaves a read-only source unchanged (O87).
-    async fn copy_with_interruptions(&mut self, source: &SimBucket, params: RestoreParams) -> Option<()> {
+    pub(super) async fn restore_with_interruptions(
+        &mut self,
+        source: &SimBucket,
+        params: RestoreParams,
+    ) -> Option<()> {
         let job = RestoreJob::new(source, params.clone());
         self.interrupt_restore(&job, 1000).await?;
         let failure = self.restore(&job).await?.err();
-        self.check("O87", failure.is_none(), format_args!("a copy ends in {failure:?}"))?;
+        self.check("O87", failure.is_none(), format_args!("a restore ends in {failure:?}"))?;
         let write = job.source_monitor.find_write(|_| params.is_read_only);
         self.check("O87", write.is_none(), format_args!("a read-only restore sent {write:?} to its source"))?;
         self.expect_restored_before(source, params).await
@@ -93,7 +97,7 @@ impl StoreRun<'_> {
             settings: vec![(COPY_SETTING.0.to_owned(), COPY_SETTING.1.to_owned())],
             ..topic_params(LEDGER, COPY)
         };
-        self.copy_with_interruptions(source, params.clone()).await?;
+        self.restore_with_interruptions(source, params.clone()).await?;
         let mut copy =
             self.expect_copy(ledger, COPY, earlier.image.pointer(ledger.partition())?.end.0).await?;
         let image = self.cluster.newest_image()?;
@@ -104,7 +108,7 @@ impl StoreRun<'_> {
         self.expect_backup(&copy).await?;
 
         let other_restores = [
-            (RestoreParams { at: None, ..params.clone() }, ReceiptDifference::Backup(Some(earlier.name))),
+            (RestoreParams { at: None, ..params.clone() }, ReceiptDifference::Time(earlier.name.time)),
             (RestoreParams { download_all: true, ..params.clone() }, ReceiptDifference::Download),
             (RestoreParams { settings: Vec::new(), ..params.clone() }, ReceiptDifference::Settings),
             (

@@ -170,7 +170,12 @@ impl StoreRun<'_> {
         self.write_paced(ledger, 35, 100).await
     }
 
-    async fn write_paced(&mut self, ledger: &mut Ledger, count: usize, pause_ms: u64) -> Option<()> {
+    pub(super) async fn write_paced(
+        &mut self,
+        ledger: &mut Ledger,
+        count: usize,
+        pause_ms: u64,
+    ) -> Option<()> {
         let mut client = self.client();
         let mut updated = ledger.clone();
         let writing = async move { updated.write(&mut client, count, pause_ms).await.map(|()| updated) };

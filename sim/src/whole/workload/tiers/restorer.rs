@@ -6,6 +6,7 @@ use crate::whole::store::SimBucket;
 use crate::whole::store::monitor::{RequestMonitor, StoreWrite};
 use bytes::Bytes;
 use highwater_broker::runtime::clock::Clock;
+use highwater_core::coordinator::schemas::ExportedVersion;
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::restoration::{RestorePayload, RestoreTargetSummary};
 use highwater_core::time::Now;
@@ -13,8 +14,8 @@ use highwater_protocol::Uuid;
 use highwater_protocol::messages::{RestoreRequest, RestoreResponse};
 use highwater_tier::control::{BackupControlReply, BackupControlRequest, BackupOverview};
 use highwater_tier::restore::command::{
-    DryRun, RestoreActivity, RestoreCommand, RestoreError, RestoreHost, RestoreOutcome, RestoreParams,
-    RestoreStore, RestoreTarget,
+    DryRun, ImportMode, RestoreActivity, RestoreCommand, RestoreError, RestoreHost, RestoreOutcome,
+    RestoreParams, RestoreStore, RestoreTarget,
 };
 use std::cell::Cell;
 use std::sync::Arc;
@@ -218,6 +219,15 @@ impl RestoreTarget for RestoreOperator {
             Ok(BackupControlReply::Status(status)) => Some(status),
             _ => None,
         }
+    }
+
+    async fn has_schemas(&self, _: &[ExportedVersion]) -> bool {
+        false
+    }
+
+    /// The simulator cannot link the registry's client, and restores only topics without schemas.
+    async fn import_schemas(&self, versions: &[ExportedVersion], _: ImportMode) -> Vec<String> {
+        versions.iter().map(|version| format!("the topic does not use {}", version.subject)).collect()
     }
 
     fn open_store(&self, url: &str) -> Result<RestoreStore, RestoreFailure> {

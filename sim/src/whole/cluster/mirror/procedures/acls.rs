@@ -258,7 +258,8 @@ async fn continue_with_second_mirror(session: &mut OperatorSession) -> Checked {
     session.verify().await?;
     session.command(delete_first_mirror).await?;
     // The second mirror now reports on the ACLs that the first one copied.
-    let (revoked, denial) = (allow(Describe, FIRST, "erin"), deny(Write, FIRST, "eve"));
+    let revoked = allow(Describe, FIRST, "erin");
+    let denial = deny(Write, FIRST, "eve");
     session.findings.expect(Note, format!("since the first promotion, and it stays here: {revoked}."));
     session.findings.expect(Note, format!("copied ACL denies writes here, too: {denial}."));
 
