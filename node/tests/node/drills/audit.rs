@@ -117,10 +117,28 @@ fn settings(drill: &mut Drill, found: &mut Found) -> Checked {
 fn acls(drill: &mut Drill, found: &mut Found) -> Checked {
     for rule in items(&read(drill, "acl list --json")?.json()["rules"]) {
         let user = text(&rule["principal"]).trim_start_matches("User:").to_owned();
-        if user.starts_with(migration::PREFIX) {
+        // A copy of `orders` retains the rules that the topic had at that time.
+        if user.starts_with(migration::PREFIX) || rule["name"] != "orders" {
             continue;
         }
         found.insert(Key::Acl { user }, text(&rule["operation"]).to_lowercase());
     }
     Ok(())
+}
+
+/// Checks that a topic which was just restored from `original` has the same ACLs.
+pub(super) fn compare_acls(drill: &mut Drill, original: &str, copy: &str) -> Checked {
+    let listed = read(drill, "acl list --json")?.json();
+    let [expected, found] = [original, copy].map(|topic| {
+        let rules = items(&listed["rules"]).iter().filter(|rule| rule["name"] == topic);
+        Vec::from_iter(rules.map(|rule| (text(&rule["principal"]), text(&rule["operation"]))))
+    });
+    if expected == found {
+        return Ok(());
+    }
+    Err(Failure::new(
+        Oracle::SuccessIsTrue,
+        "a copy lacks the ACLs of its original",
+        format!("{found:?}, not {expected:?}"),
+    ))
 }

@@ -16,7 +16,8 @@ type Ends = BTreeMap<(String, i64), i64>;
 
 /// The report of a rehearsal that passes, or what it has found.
 pub(super) fn rehearse(drill: &mut Drill) -> Result<Value, String> {
-    let ran = drill.shell.run(&highwater(&format!("restore {URL} --dry-run --json")));
+    let branch = branch_flag(drill);
+    let ran = drill.shell.run(&highwater(&format!("restore {URL}{branch} --dry-run --json")));
     if ran.is_ok() { Ok(ran.json()) } else { Err(format!("{}{}", ran.stderr, ran.json()["damage"])) }
 }
 
@@ -155,4 +156,20 @@ pub(super) fn insist_on_backup(drill: &mut Drill) -> Checked {
     }
     resume_uploads(drill)?;
     catch_up(drill)
+}
+
+/// Returns the branches of the store, ordered by the time of their newest backups. An earlier release has none.
+pub(super) fn branches(drill: &mut Drill) -> Vec<i64> {
+    let listed = drill.look(&format!("backup list {URL}")).unwrap_or_default();
+    let mut branches = Vec::from_iter(items(&listed["branches"]));
+    branches.sort_by_key(|branch| items(&branch["backup_timestamps"]).last().and_then(Value::as_i64));
+    branches.iter().filter_map(|branch| branch["branch"].as_i64()).collect()
+}
+
+/// Returns the flag that selects the branch of the latest cluster, if a restore needs one.
+pub(super) fn branch_flag(drill: &mut Drill) -> String {
+    match branches(drill)[..] {
+        [_, .., latest] => format!(" --branch {latest}"),
+        _ => String::new(),
+    }
 }

@@ -77,12 +77,23 @@ struct Entry {
     is_forgiven: bool,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Ledger {
     entries: BTreeMap<Key, Entry>,
 }
 
 impl Ledger {
+    /// Continues with the ledger of another branch of the backups, and returns that of the current one. The schemas of
+    /// the current branch become absent, but their ids stay used.
+    pub(super) fn switch_branch(&mut self, branch: Self) -> Self {
+        let left = std::mem::replace(self, branch);
+        for (key, entry) in left.entries.iter().filter(|(key, _)| matches!(key, Key::Schema { .. })) {
+            let earlier = entry.earlier.iter().chain([&entry.acknowledged]).cloned().collect();
+            self.entries.entry(key.clone()).or_insert(Entry { earlier, ..Entry::default() });
+        }
+        left
+    }
+
     /// A command has ended with exit code 0.
     pub(super) fn acknowledge(&mut self, key: Key, value: Value) {
         let entry = self.entries.entry(key).or_default();

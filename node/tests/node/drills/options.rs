@@ -16,7 +16,8 @@ const FIXED_SEEDS: &[u64] = &[
     32,      // A bit flips in the metadata log.
     20,      // A leader's disk is full.
     53,      // The last voter is to be removed.
-    57270,   // A copy of the disks runs beside the cluster, with the same store.
+    57790,   // A cluster and a topic are restored to the wrong time, and then again.
+    58337,   // A copy of the disks runs beside the cluster, with the same store.
     57187,   // A new cluster is restored after a clean stop.
     57354,   // A schema is registered after a restore whose backup lacks one.
     57322,   // The only replica of a partition is lost, and the store has its records.

@@ -14,6 +14,7 @@ mod mirror_attempts;
 mod mirrors;
 mod nodes;
 mod restores;
+mod second_attempts;
 mod second_cluster;
 mod store_faults;
 mod strays;
@@ -99,6 +100,10 @@ pub(super) const STORE_STEPS: &[Step] = &[
     event("shorter-retention", 2, restores::with_shorter_retention),
     event("restore-deleted", 2, restores::deleted_topic),
     event("restore-beside", 2, restores::living_topic),
+    event("restore-cluster-again", 3, second_attempts::cluster),
+    event("restore-topic-again", 3, second_attempts::topic),
+    event("restore-between-uploads", 2, second_attempts::between_uploads),
+    event("repair-busy-topic", 2, second_attempts::busy_repair),
     event("staging", 3, second_cluster::staging),
     event("rival", 2, second_cluster::rival),
     event("read-only", 2, second_cluster::read_only),

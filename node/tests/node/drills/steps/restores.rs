@@ -21,7 +21,8 @@ const SHORT_RETENTION: &str =
 pub(in crate::drills) fn last_restore(drill: &mut Drill) -> Checked {
     backup::catch_up(drill)?;
     replace_cluster(drill)?;
-    drill.insist(&highwater_within(RESTORE_SECONDS, &format!("restore {URL} --force")))?;
+    let branch = backup::branch_flag(drill);
+    drill.insist(&highwater_within(RESTORE_SECONDS, &format!("restore {URL} --force{branch}")))?;
     audit::audit(drill)
 }
 
@@ -79,7 +80,7 @@ fn get_ahead_of_backup(drill: &mut Drill) -> Checked {
 }
 
 /// Kills what is left of the cluster, and starts a new one on empty disks. The ledger forgives nothing for that.
-fn replace_cluster(drill: &mut Drill) -> Checked {
+pub(super) fn replace_cluster(drill: &mut Drill) -> Checked {
     for node in drill.nodes() {
         drill.end(node, true)?;
     }
@@ -124,7 +125,7 @@ fn restore_cluster(drill: &mut Drill, dice: &mut Dice) -> Checked {
 }
 
 /// Writes down what the flags of successful restores have promised.
-fn enter_flags(drill: &mut Drill, flags: &[&str]) {
+pub(super) fn enter_flags(drill: &mut Drill, flags: &[&str]) {
     let topic_of = |key: &Key| if let Key::Topic(name) = key { Some(name.clone()) } else { None };
     if !flags.contains(&" --download") {
         drill.store.tiered.extend(drill.ledger.keys().filter_map(topic_of));
@@ -137,7 +138,8 @@ fn enter_flags(drill: &mut Drill, flags: &[&str]) {
 
 /// Runs a restore that must succeed, perhaps after a run that was interrupted.
 pub(super) fn insist_on_restore(drill: &mut Drill, dice: &mut Dice, flags: &str) -> Checked {
-    let words = format!("restore {URL}{flags}");
+    let branch = if flags.contains("--branch") { String::new() } else { backup::branch_flag(drill) };
+    let words = format!("restore {URL}{flags}{branch}");
     if dice.one_in(3) {
         // The last moments lie around the end of its watch for the old cluster.
         let moment = dice.pick(&["0.05", "0.1", "0.2", "0.4", "3.2", "4"]);
@@ -155,6 +157,7 @@ pub(super) fn deleted_topic(drill: &mut Drill, dice: &mut Dice) -> Checked {
     backup::catch_up(drill)?;
     backup::pause_uploads(drill)?;
     data::insist_on_record(drill, &name, 0, 0)?;
+    let id = super::second_attempts::topic_id(drill, &name)?;
     drill.insist(&highwater(&format!("topic delete {name} --if-exists")))?;
     backup::resume_uploads(drill)?;
     let mut flags = format!(" --topic {name}");
@@ -162,6 +165,10 @@ pub(super) fn deleted_topic(drill: &mut Drill, dice: &mut Dice) -> Checked {
     if dice.one_in(3) {
         restored = format!("back-{}", drill.fresh_number());
         flags.push_str(&format!(" --as {restored}"));
+        // An earlier release lacks both branches and this flag, and selects the deleted topic by itself.
+        if !backup::branches(drill).is_empty() {
+            flags.push_str(&format!(" --topic-id {id}"));
+        }
         drill.ledger.copy_topic(&name, &restored, |_| true);
         let records: Vec<Key> = drill.ledger.keys().filter(|key| key.is_record_of(&name)).cloned().collect();
         for record in records {
@@ -172,7 +179,7 @@ pub(super) fn deleted_topic(drill: &mut Drill, dice: &mut Dice) -> Checked {
     restore_topic(drill, dice, flags, restored)
 }
 
-fn create_with_record(drill: &mut Drill, name: &str) -> Checked {
+pub(super) fn create_with_record(drill: &mut Drill, name: &str) -> Checked {
     let replicas = drill.shape.nodes.min(2);
     drill.insist(&highwater(&format!("topic create {name} -p 1 -r {replicas} --if-not-exists")))?;
     drill.ledger.acknowledge(Key::Topic(name.to_owned()), Value::of(1));
@@ -192,10 +199,16 @@ pub(super) fn living_topic(drill: &mut Drill, dice: &mut Dice) -> Checked {
         backup::catch_up(drill)?;
     }
     drill.ledger.copy_topic(name, &restored, |key| earlier.contains(key));
-    restore_topic(drill, dice, flags, restored)
+    restore_topic(drill, dice, flags, restored.clone())?;
+    audit::compare_acls(drill, name, &restored)
 }
 
-fn restore_topic(drill: &mut Drill, dice: &mut Dice, mut flags: String, restored: String) -> Checked {
+pub(super) fn restore_topic(
+    drill: &mut Drill,
+    dice: &mut Dice,
+    mut flags: String,
+    restored: String,
+) -> Checked {
     if dice.one_in(2) {
         flags.push_str(" --download");
     }

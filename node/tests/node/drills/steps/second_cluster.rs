@@ -77,7 +77,8 @@ pub(super) fn rival(drill: &mut Drill, dice: &mut Dice) -> Checked {
     backup::settle(drill)?;
     prepare_second(drill);
     start_second(drill, "store=main", "");
-    let ran = drill.act(&highwater_within(RESTORE_SECONDS, &format!("restore {URL}")));
+    let branch = backup::branch_flag(drill);
+    let ran = drill.act(&highwater_within(RESTORE_SECONDS, &format!("restore {URL}{branch}")));
     if ran.is_ok() {
         let kind = "a restore takes the store from a cluster that runs";
         return Err(Failure::new(Oracle::SuccessIsTrue, kind, ran.said()));
