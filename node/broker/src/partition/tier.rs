@@ -189,7 +189,8 @@ impl Partition {
     /// if it was fulfilled or the partition has panicked.
     pub(crate) fn poll_upload(&self, request: &UploadRequest) -> Poll<Option<UploadShortfall>> {
         let Ok(state) = self.cell.lock() else { return Poll::Ready(None) };
-        let (replica, repair) = (state.cell.replica(), state.storage.tier.repair_state);
+        let replica = state.cell.replica();
+        let repair = state.storage.tier.repair_state;
         if request.is_satisfied(replica, &state.storage.log, repair) {
             Poll::Ready(request.shortfall(replica, repair))
         } else {

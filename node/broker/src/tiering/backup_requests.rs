@@ -384,9 +384,7 @@ impl BackupRequests {
         };
         upload.add_repairs(&audits, request);
         let shortfalls = self.upload_on_all_brokers(request.id, &upload, deadline).await?;
-        if !backups::write_now(&self.maintenance).await {
-            return None;
-        }
+        backups::await_pointers(&self.maintenance).await?;
         // Only the store shows whether a repair has succeeded, and whether the uploads have found damage.
         self.auditor.audit(&self.maintenance, is_selected, &mut audits).await?;
         let is_unrepaired = |audit: &PartitionAudit| {
@@ -405,6 +403,9 @@ impl BackupRequests {
             self.await_leader(request.id, audit.partition, deadline).await;
             return None;
         }
+        if !backups::write_now(&self.maintenance).await {
+            return None;
+        }
         let image = self.maintenance.view.image();
         let named =
             shortfalls.iter().filter_map(|(id, reason)| Some((partition_name(&image, *id)?, *reason)));
@@ -417,7 +418,8 @@ impl BackupRequests {
 
     /// Delays the repetition of a backup whose repair of `partition` was interrupted, until the partition has a leader.
     async fn await_leader(&self, job_id: u64, partition: TopicPartition, deadline: Instant) {
-        let (view, clock) = (&self.maintenance.view, self.maintenance.clock().steady());
+        let view = &self.maintenance.view;
+        let clock = self.maintenance.clock().steady();
         let name = partition_name(&view.image(), partition).unwrap_or_default();
         let reason = format!("{name} must be uploaded again, and its leader is offline or has changed");
         self.with_job(job_id, |job| job.reply = BackupControlReply::InProgress(reason));

@@ -53,15 +53,19 @@ pub(super) async fn write_backups(maintenance: StoreMaintenance) {
 /// current, reads it back, and replaces it only if it is missing or damaged. Returns whether the last backup is
 /// then up to date.
 pub(super) async fn write_now(maintenance: &StoreMaintenance) -> bool {
-    // Commit an empty plan first: another broker may have seen a manifest pointer that this node has not
-    // applied yet.
-    let (sender, applied) = oneshot::channel();
-    let empty_plan = |_: &_| Plan { records: Vec::new(), response: () };
-    maintenance.controller.submit_for_client(empty_plan, move |outcome| _ = sender.send(outcome.is_ok()));
-    applied.await == Ok(true)
+    await_pointers(maintenance).await.is_some()
         && BackupWriter { maintenance, state: &mut *maintenance.bucket.backup_writer.lock().await }
             .back_up_if_due(true)
             .await
+}
+
+/// Waits until this node has applied every manifest pointer that another broker has seen, by committing an empty plan.
+/// Returns `None` if this node is not the active controller.
+pub(super) async fn await_pointers(maintenance: &StoreMaintenance) -> Option<()> {
+    let (sender, applied) = oneshot::channel();
+    let empty_plan = |_: &_| Plan { records: Vec::new(), response: () };
+    maintenance.controller.submit_for_client(empty_plan, move |outcome| _ = sender.send(outcome.ok()));
+    applied.await.ok().flatten()
 }
 
 /// Writes metadata backups to the object store. It borrows the locked `BackupWriterState`, so that only one

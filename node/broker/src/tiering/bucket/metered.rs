@@ -5,6 +5,7 @@ use bytes::Bytes;
 use highwater_core::sync::Mutex;
 use highwater_core::time::Instant;
 use highwater_tier::names::TOPICS_PREFIX;
+use highwater_tier::probe::PROBE_OBJECT;
 use highwater_tier::store::{ListedObject, Store, StoreError, StoreErrorKind, StoreFuture};
 use std::future::ready;
 use std::ops::Range;
@@ -274,8 +275,9 @@ impl Store for MeteredStore {
     }
 
     fn delete(&self, name: &str) -> StoreFuture<()> {
-        self.write_rejection()
-            .unwrap_or_else(|| self.send(StoreOperation::Delete, 0, self.inner.delete(name), |_, ()| {}))
+        // The controller probes a store before it takes ownership.
+        let rejection = if name == PROBE_OBJECT { None } else { self.write_rejection() };
+        rejection.unwrap_or_else(|| self.send(StoreOperation::Delete, 0, self.inner.delete(name), |_, ()| {}))
     }
 
     fn list(&self, prefix: &str, after: Option<&str>) -> StoreFuture<Vec<ListedObject>> {
