@@ -148,7 +148,8 @@ fn save_within_limit(image: &MetadataImage, entries: &[(SavedOffsetsKey, SavedOf
     let mut all = Vec::from_iter(history.all_offsets().filter(|(key, _)| !new.contains_key(key)));
     all.extend(new.clone());
     all.sort_by_key(|(_, saved)| Reverse(saved.saved_at));
-    let (mut records, mut bytes) = (Vec::new(), 0);
+    let mut records = Vec::new();
+    let mut bytes = 0;
     for (key, saved) in all {
         let record = source_record(SourceRecord::Offsets(key.clone(), Some(saved.clone())));
         bytes += record.encode().len();

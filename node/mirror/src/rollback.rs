@@ -109,7 +109,8 @@ pub(crate) async fn sync_saved_offsets(
     }
     let mut outcomes =
         send_to_coordinators(mirrors, &commits, MirrorBrokerRequest::Restore).await?.into_iter();
-    let (mut findings, mut completed) = (Vec::new(), Vec::new());
+    let mut findings = Vec::new();
+    let mut completed = Vec::new();
     for restore in &restores {
         let outcome = if let RestoreAction::Commit(_) = restore.action { outcomes.next() } else { None };
         let discard_reason = match (&restore.action, outcome) {
@@ -122,12 +123,14 @@ pub(crate) async fn sync_saved_offsets(
             }
         };
         if let Some(reason) = discard_reason {
-            let (group, topic) = (&*restore.key.group, &*restore.topic.name);
+            let group = &*restore.key.group;
+            let topic = &*restore.topic.name;
             tracing::warn!(group, topic, "discarding the offsets of a deleted copy: {reason}");
         }
         completed.push(restore);
     }
-    let (source_groups, now) = (source_groups.unwrap_or_default(), mirrors.host.now().wall);
+    let source_groups = source_groups.unwrap_or_default();
+    let now = mirrors.host.now().wall;
     // Planning inside a commit blocks the controller, so first check outside it whether anything has changed.
     if completed.is_empty()
         && rollback::save_source_offsets(target.image, source_groups, target.groups, now).is_empty()

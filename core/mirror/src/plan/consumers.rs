@@ -72,7 +72,8 @@ fn applies_to(acl: &Acl, (principal, resource_type, name): &(String, ResourceTyp
 
 impl MigratedConsumers {
     pub(super) fn new(draft: &SyncDraft<'_>) -> Self {
-        let (mut needs, mut attributed) = (SortedSet::new(), SortedSet::new());
+        let mut needs = SortedSet::new();
+        let mut attributed = SortedSet::new();
         for rule in draft.copied_rules.iter().chain(draft.copied_by_siblings.iter()) {
             let CopiedRule::Consumer(group, id) = rule else { continue };
             let Some(topic) = draft.image().topic_by_id(*id) else { continue };

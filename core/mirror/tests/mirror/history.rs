@@ -66,7 +66,8 @@ fn rolled_back_at(offset: i64) -> MirrorFixture {
 }
 
 fn restore_action(fixture: &mut MirrorFixture) -> RestoreAction {
-    let (reports, groups) = (&fixture.reports(), &SortedMap::new());
+    let reports = &fixture.reports();
+    let groups = &SortedMap::new();
     let target = TargetOffsets { image: &fixture.image, mirror: MIRROR_NAME, reports, groups };
     rollback::plan_restore(target, Some(&[])).remove(0).action
 }

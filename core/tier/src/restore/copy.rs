@@ -200,7 +200,8 @@ impl PartitionCopyJob<'_> {
         {
             return false;
         }
-        let (store, target) = (self.params.target, copy.name(self.target).to_string());
+        let store = self.params.target;
+        let target = copy.name(self.target).to_string();
         let Some(copying) = store.copy(&source.to_string(), &target) else { return false };
         let is_copied = copying.await.is_ok()
             && store

@@ -182,7 +182,8 @@ impl PlannedObject {
         let parts = match self {
             Self::Encoded(parts) => parts.clone(),
             Self::Excerpt(excerpt) => {
-                let (no_objects, progress) = (RepairObjects::new(), RestoreProgress::default());
+                let no_objects = RepairObjects::new();
+                let progress = RestoreProgress::default();
                 let chunk = PartitionObjectReader::new(store, &no_objects, &progress, "", name.partition)
                     .excerpt(excerpt)
                     .await?;

@@ -2,10 +2,11 @@
 //! of a new cluster.
 
 mod cluster;
+mod point_in_time;
 mod records;
 
 use super::*;
-use crate::backup::BackupName;
+use crate::backup::{BackupName, MetadataBackup};
 use crate::chunk::{Chunk, ChunkFooter};
 use crate::manifest::{Manifest, ManifestEntry, ManifestPage};
 use crate::memory::{MemoryStore, run_ready};
@@ -14,10 +15,9 @@ use highwater_core::batch::{
 };
 use highwater_core::coordinator::hosted::decode_log_entries;
 use highwater_core::coordinator::{CoordinatorLogEntry, ProducerIdAndEpoch};
-use highwater_core::ids::{BrokerId, ProducerEpoch, Sequence};
+use highwater_core::ids::{BrokerId, PartitionIndex, ProducerEpoch, Sequence};
 use highwater_core::metadata::{PartitionState, Record};
 use highwater_core::replica::Producers;
-use highwater_core::tier::ObjectId;
 
 const OPTIONS: RestoreOptions = RestoreOptions {
     generation: 1,
@@ -83,11 +83,12 @@ impl LostCluster {
         }
         let mut manifest = Manifest::empty(Offset::ZERO);
         let mut entries = Vec::new();
+        let version = self.image.pointer(partition).map_or(5, |pointer| pointer.version + 1);
         let mut new_id = || {
             self.last_id += 1;
             ObjectId {
                 generation: 0,
-                version: 5,
+                version,
                 leader_epoch: LeaderEpoch(4),
                 metadata_offset: Offset(1),
                 random: self.last_id,

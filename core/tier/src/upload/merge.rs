@@ -18,6 +18,9 @@ const TINY_BYTES: u64 = 64 << 10;
 /// Retention deletes entire chunks, so a merged chunk spans at most this fraction of a retention limit.
 const RETENTION_DIVISOR: u32 = 8;
 
+/// The longest time that a merged chunk spans. Consumer lag in seconds is only as precise as a chunk.
+const WINDOW_MS_MAX: i64 = 24 * 3_600_000;
+
 /// The bounds within which [`plan_merge`] selects chunks.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct MergeLimits {
@@ -45,7 +48,7 @@ impl MergeLimits {
                 .min(settings.chunk_bytes as u64)
                 .min(retained_bytes / u64::from(RETENTION_DIVISOR)),
             window_ms: (settings.retention.age_ms_max.unwrap_or(i64::MAX) / i64::from(RETENTION_DIVISOR))
-                .max(1),
+                .clamp(1, WINDOW_MS_MAX),
         }
     }
 }

@@ -65,7 +65,7 @@ impl Store for FaultyStore {
 
     fn put_new(&self, name: &str, body: Bytes) -> StoreFuture<()> {
         let outcome = run_ready(self.objects.put_new(name, body));
-        if self.faults.lock().drop_put_responses {
+        if self.faults.lock().drop_put_responses && name != highwater_tier::probe::PROBE_OBJECT {
             return Box::pin(ready(Err(StoreError::new(StoreErrorKind::Unavailable, "no answer"))));
         }
         Box::pin(ready(outcome))

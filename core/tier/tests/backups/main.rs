@@ -3,5 +3,6 @@
 mod fixtures;
 mod gaps;
 mod garbage;
+mod history;
 mod metadata;
 mod ownership;

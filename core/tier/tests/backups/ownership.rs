@@ -110,3 +110,18 @@ fn a_corrupt_marker_is_reported_and_can_be_superseded() {
     cluster.take_ownership(1);
     assert_eq!(ownership_status(&cluster, Some(0)).generation(), Some(1));
 }
+
+#[test]
+fn backups_and_chunks_identify_the_owner_without_a_marker() {
+    let mut owner = ModelCluster::owning_new_store();
+    owner.create_topic(1);
+    owner.upload(1, false);
+    let marker = ownership_status(&owner, None).marker().cloned().unwrap();
+    owner.store.remove(&ownership::marker_name(0));
+    let other = ModelCluster::with_store(&owner.store, 2);
+    assert!(matches!(establish(&other), Err(OwnershipError::ForeignRecords(_))));
+
+    owner.back_up();
+    let identified = run_ready(ownership::identify_owner(&*owner.store)).unwrap().unwrap();
+    assert_eq!((identified.marker.owner, identified.is_derived), (marker.owner, true));
+}

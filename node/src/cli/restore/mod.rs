@@ -126,17 +126,17 @@ impl RestoreArgs {
     }
 }
 
-fn parse_time(text: &str) -> Result<RequestedTime, String> {
+fn parse_time(text: &str) -> Result<RequestedTime, CliError> {
     Ok(RequestedTime {
-        at: datetime::parse(text)?,
+        at: datetime::parse(text).map_err(CliError::usage)?,
         relative: datetime::is_relative(text).then(|| text.trim().to_owned()),
     })
 }
 
-fn parse_topic_id(text: &str) -> Result<TopicId, String> {
+fn parse_topic_id(text: &str) -> Result<TopicId, CliError> {
     let id = text.trim().parse::<highwater_protocol::Uuid>();
     id.map(|id| TopicId(id.0))
-        .map_err(|_| "this is no topic id; without --topic-id, the command lists the ids".to_owned())
+        .map_err(|_| CliError::usage("this is no topic id; without --topic-id, the command lists the ids"))
 }
 
 /// Runs the command.

@@ -6,8 +6,10 @@ use super::waves::{commit, committed, create_orders};
 /// Moves a group from offset 2 at the source to 6 in the target, calls `roll_back` with the source and the target,
 /// and checks the group's offset in the next copy.
 fn check_rollback(expected: i64, roll_back: impl FnOnce(&Operator, &Operator)) {
-    let (source, target) = (fresh(), fresh());
-    let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
+    let source = fresh();
+    let target = fresh();
+    let old = Operator::at(source.address());
+    let new = Operator::at(target.address());
     create_orders(&old, 2);
     new.mirror(&old);
     commit(&new, 6);
@@ -54,8 +56,10 @@ fn saved_offsets_do_not_apply_to_a_recreated_topic() {
 
 #[test]
 fn a_new_mirror_respects_revocations_in_both_clusters() {
-    let (source, target) = (with_acls(), with_acls());
-    let (old, new) = (Operator::at(source.address()), Operator::at(target.address()));
+    let source = with_acls();
+    let target = with_acls();
+    let old = Operator::at(source.address());
+    let new = Operator::at(target.address());
     old.done("topic create orders");
     let users = ["shop", "intern", "contractor"];
     for user in users {

@@ -139,7 +139,7 @@ fn a_restore_that_only_reads_leaves_the_running_owner_alone() {
 }
 
 #[test]
-fn a_name_of_several_topics_needs_a_time_and_a_second_run_must_ask_for_the_same() {
+fn a_name_of_several_topics_needs_a_choice_and_a_second_run_must_ask_for_the_same() {
     let site = Site::new();
     let broker = site.broker("data").start();
     let at = address(&broker);
@@ -154,12 +154,10 @@ fn a_name_of_several_topics_needs_a_time_and_a_second_run_must_ask_for_the_same(
     site.done(&at, "topic delete orders");
     site.fill(&at, "orders");
     site.done(&at, "topic delete orders");
-    let (code, _, errors) = site.run(&at, "restore URL --topic orders");
-    assert!(code == 1 && errors.contains("2 deleted topics had the name"), "{errors}");
-    let older = errors.lines().last().unwrap().trim();
+    let older = site.first_choice(&at, "restore URL --topic orders");
     site.done(&at, &format!("restore URL --topic orders {older}"));
     assert_eq!(site.done(&at, "consume orders"), numbers(0..10).repeat(2));
-    site.refused(&at, "restore URL --topic orders", "an earlier restore has been here");
+    site.refused(&at, "restore URL --topic orders --at now", "an earlier restore has been here");
 }
 
 #[test]
@@ -284,5 +282,6 @@ fn disks_that_have_gone_back_in_time_leave_the_newer_backup_alone() {
     site.done(&at, "backup reclaim --execute --force");
     site.done(&at, "produce orders --file ten.txt");
     site.done(&at, "backup now");
-    site.saved(&[("orders", 20)]);
+    site.refused("", "restore URL --dry-run", "110 records in 11 topics");
+    site.refused("", "restore URL --dry-run", "20 records in 1 topic");
 }

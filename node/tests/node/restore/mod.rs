@@ -1,6 +1,7 @@
 //! `highwater restore` with real processes and a directory for a store.
 
 mod backups;
+mod topics;
 
 use crate::broker::harness::{Broker, PATIENCE, Serve};
 use crate::cluster::harness::{DevCluster, plain};
@@ -22,6 +23,16 @@ impl Site {
         std::fs::write(dir.path().join("order.avsc"), r#"{"type":"record","name":"Order","fields":[]}"#)
             .unwrap();
         Self { dir }
+    }
+
+    /// Runs a restore that must ask for a choice between two, and returns the flags of the older one.
+    #[track_caller]
+    fn first_choice(&self, bootstrap: &str, words: &str) -> String {
+        let (code, _, errors) = self.run(bootstrap, words);
+        let choices =
+            Vec::from_iter(errors.lines().filter_map(|line| line.trim().split_once("  backup of ")));
+        assert!(code == 1 && choices.len() == 2, "{errors}");
+        choices[0].0.to_owned()
     }
 
     fn url(&self) -> String {
@@ -204,7 +215,9 @@ fn a_deleted_topic_comes_back_and_overwrites_nothing() {
 
     site.done(&at, "topic create orders");
     site.refused(&at, "restore URL --topic orders", "--as NEW");
-    site.done(&at, "restore URL --topic orders --as orders-old --download");
+    site.done(&at, "backup now");
+    let deleted = site.first_choice(&at, "restore URL --topic orders --as orders-old");
+    site.done(&at, &format!("restore URL --topic orders --as orders-old --download {deleted}"));
     assert_eq!(site.done(&at, "consume orders-old"), numbers(0..10));
     assert_eq!(site.done(&at, "consume orders"), "");
 }

@@ -96,7 +96,8 @@ impl GroupPlanner<'_> {
         token: Token,
         request: &OffsetCommitRequest,
     ) {
-        let (group_id, topics) = (&request.group_id, Vec::from_iter(&request.topics));
+        let group_id = &request.group_id;
+        let topics = Vec::from_iter(&request.topics);
         let outcome = if topics.iter().any(|topic| self.is_consuming(groups, group_id, &topic.name)) {
             Ok(CopyOffsetsOutcome::ActiveInTarget)
         } else {
@@ -113,7 +114,8 @@ impl GroupPlanner<'_> {
         token: Token,
         request: &OffsetCommitRequest,
     ) {
-        let (group_id, topics) = (&request.group_id, Vec::from_iter(&request.topics));
+        let group_id = &request.group_id;
+        let topics = Vec::from_iter(&request.topics);
         let outcome = if matches!(groups.find(group_id), Some(Group::Share(_))) {
             Ok(CopyOffsetsOutcome::ActiveInTarget)
         } else {

@@ -126,7 +126,8 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
 
     /// Returns the first way in which the run that wrote `earlier` has not done what this run requests.
     fn find_difference(&self, earlier: &RestoreReceipt) -> Option<ReceiptDifference> {
-        let (requested, details) = (self.requested(), &earlier.details);
+        let requested = self.requested();
+        let details = &earlier.details;
         let is_same_time = match (&details.time, &requested.details.time) {
             (Some(before), Some(time)) => before.is_repeated_by(time),
             (None, Some(time)) => earlier.backup.is_some_and(|backup| backup.time == time.at),

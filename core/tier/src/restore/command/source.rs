@@ -90,7 +90,8 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         selection: &Selection,
         options: RestoreOptions,
     ) -> Result<(RestorePlan, Catalog), RestoreError> {
-        let (store, progress) = (&*self.source.store, &self.source.progress);
+        let store = &*self.source.store;
+        let progress = &self.source.progress;
         let scope = match selection.topic_id.zip(self.params.topic.as_deref()) {
             Some((id, name)) => RestoreScope::Topic(id, self.restored_name(name)),
             None => RestoreScope::Cluster,

@@ -301,3 +301,37 @@ fn mirror_topic_is_restored_as_promoted_and_the_backup_omits_credentials() {
     let is_promoted = |partition| is_promoted(new.image.partition(partition).unwrap().leader_epoch);
     assert!(is_promoted(copied) && !is_promoted(regular) && new.image.mirrors().is_empty());
 }
+
+/// Builds a rule on reading. A name that ends with a hyphen is a prefix.
+fn read_rule(permission: Permission, user: &str, name: &str) -> Acl {
+    Acl {
+        resource_type: ResourceType::Topic,
+        pattern: if name.ends_with('-') { PatternType::Prefixed } else { PatternType::Literal },
+        name: name.to_owned(),
+        principal: format!("User:{user}"),
+        host: "*".to_owned(),
+        operation: Operation::Read,
+        permission,
+    }
+}
+
+#[test]
+fn a_copy_of_a_topic_receives_its_denials_and_no_wider_or_revoked_grant() {
+    use Permission::{Allow, Deny};
+    let record = |acl| Record::Security(SecurityRecord::Acl(acl, true));
+    let mut lost = LostCluster::default();
+    let id = lost.topic("salaries", 1, &[])[0].topic_id;
+    for (permission, user) in [(Allow, "payroll"), (Allow, "intern"), (Deny, "analyst")] {
+        lost.replay(&record(read_rule(permission, user, "salaries")));
+    }
+    let mut new = NewCluster::with_brokers(1);
+    for (user, name) in [("payroll", "salaries"), ("analyst", "*"), ("guest", "public-")] {
+        new.image.replay(&record(read_rule(Allow, user, name)));
+    }
+    let mut restore_as =
+        |name| new.restore(&lost.plan_with_scope(RestoreScope::Topic(id, name), OPTIONS).restoration);
+    assert!(restore_as("public-salaries").error_message.unwrap().contains("User:guest"));
+    assert!(restore_as("copy").notes.concat().contains("User:intern"));
+    let rules = Vec::from_iter(new.image.security().acls.iter().filter(|acl| acl.name == "copy").cloned());
+    assert_eq!(rules, [read_rule(Deny, "analyst", "copy"), read_rule(Allow, "payroll", "copy")]);
+}

@@ -141,11 +141,19 @@ fn copy_contains_records_and_repairs_and_does_not_modify_the_source() {
     };
     let (before, target, progress) =
         (lost.store.objects(), LostCluster::default(), RestoreProgress::default());
-    let mut copied =
-        run_ready(plan(&lost.store, &backup, RestoreScope::Cluster, OPTIONS, &progress)).unwrap();
+    let mut copied = run_ready(plan(
+        &lost.store,
+        &RestoreState::from_backup(&backup),
+        RestoreScope::Cluster,
+        OPTIONS,
+        &progress,
+    ))
+    .unwrap();
     run_ready(copied.copy(CopyParams {
         source: &lost.store,
         target: &target.store,
+        is_same_store: false,
+        catalog: None,
         options: OPTIONS,
         progress: &progress,
     }))
@@ -186,12 +194,12 @@ fn group_offsets_are_lowered_to_the_saved_ends_and_members_are_removed() {
         ("ahead", 0, (5, -1)),
         ("ahead", 1, (0, -1)),
         ("at the end", 0, (5, 4)),
-        ("of a deleted topic", 0, (70, 4)),
         ("transactional", 0, (5, -1)),
     ] {
         let committed = groups.offset(group, "orders", PartitionIndex(partition)).unwrap();
         assert_eq!((committed.offset, committed.leader_epoch), expected, "{group}");
     }
+    assert!(groups.offset("of a deleted topic", "orders", PartitionIndex(0)).is_none());
     assert_eq!(plan.lowered.len(), 3);
     assert_eq!((groups.groups["ahead"].members.len(), groups.groups["ahead"].generation), (0, 4));
 }

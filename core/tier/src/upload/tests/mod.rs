@@ -3,6 +3,7 @@
 mod backfill;
 mod damage;
 mod harness;
+mod rewrite;
 
 use super::{UploaderError, UploaderSettings};
 use crate::memory::run_ready;

@@ -1,0 +1,207 @@
+//! Compares restores to a point in time with a model, for random logs with transactions and skewed clocks.
+
+use super::*;
+use highwater_core::batch::{BatchHeader, complete_batches, records};
+use highwater_core::metadata::restoration::RETIRED_PRODUCER_BIT;
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
+
+/// One batch of a generated log.
+#[derive(Clone, Debug)]
+enum Write {
+    Records { producer: Option<i64>, times: Vec<i64> },
+    Marker { producer: i64, marker: TransactionMarker, time: i64 },
+}
+
+impl Write {
+    fn times(&self) -> Vec<i64> {
+        match self {
+            Self::Records { times, .. } => times.clone(),
+            Self::Marker { time, .. } => vec![*time],
+        }
+    }
+
+    fn to_batch(&self, number: i32) -> ValidBatch {
+        match *self {
+            Self::Records { producer, ref times } => {
+                let mut builder =
+                    BatchBuilder::new(if times.len() % 2 == 0 { Codec::Lz4 } else { Codec::None });
+                if let Some(id) = producer {
+                    builder =
+                        builder.idempotent(ProducerId(id), ProducerEpoch(0), Sequence(0)).transactional();
+                }
+                times.iter().for_each(|time| builder.push(Timestamp(*time), None, Some(b"value"), &[]));
+                builder.build()
+            }
+            Self::Marker { producer, marker, time } => {
+                let number =
+                    TransactionNumber { coordinator_epoch: LeaderEpoch(3), number: Sequence(number) };
+                marker.batch((ProducerId(producer), ProducerEpoch(0)), number, Timestamp(time))
+            }
+        }
+    }
+}
+
+/// Generates a log whose timestamps rise with some skew, and which ends all of its transactions.
+fn logs() -> impl Strategy<Value = Vec<Write>> {
+    let step = (0..5, 1..3i64, prop::collection::vec(0..25i64, 1..4));
+    prop::collection::vec(step, 1..16).prop_map(|steps| {
+        let writes = steps.into_iter().zip(0..).map(|((kind, producer, skews), index)| {
+            let times = Vec::from_iter(skews.iter().map(|skew| index * 10 + skew));
+            match kind {
+                0 => Write::Marker { producer, marker: TransactionMarker::Commit, time: times[0] },
+                1 => Write::Marker { producer, marker: TransactionMarker::Abort, time: times[0] },
+                _ => Write::Records { producer: (kind > 2).then_some(producer), times },
+            }
+        });
+        writes
+            .chain([1, 2].map(|producer| Write::Marker {
+                producer,
+                marker: TransactionMarker::Commit,
+                time: 190,
+            }))
+            .collect()
+    })
+}
+
+/// Returns the offsets that a `read_committed` consumer must get, if the backup has the first `saved` writes.
+fn model(log: &[Write], saved: usize, at: i64) -> Vec<i64> {
+    let all = log
+        .iter()
+        .enumerate()
+        .flat_map(|(index, write)| write.times().into_iter().map(move |time| (index, time)));
+    let mut open: SortedMap<Option<i64>, Vec<i64>> = SortedMap::new();
+    let mut visible = Vec::new();
+    for ((index, _), offset) in all.take_while(|(index, time)| *index < saved || *time <= at).zip(0..) {
+        match log[index] {
+            Write::Records { producer, .. } => open.entry(producer).or_default().push(offset),
+            Write::Marker { producer, marker, .. } => {
+                let ended = open.remove(&Some(producer)).unwrap_or_default();
+                if marker == TransactionMarker::Commit {
+                    visible.extend(ended);
+                }
+            }
+        }
+    }
+    visible.extend(open.remove(&None).unwrap_or_default());
+    visible.sort_unstable();
+    visible
+}
+
+impl LostCluster {
+    /// Plans a restore to `at` of a topic with one partition for each log. The backup has `saved` writes of each.
+    fn plan_at(
+        &mut self,
+        logs: &[Vec<Write>],
+        saved: usize,
+        at: i64,
+        options: RestoreOptions,
+    ) -> RestorePlan {
+        let partitions = self.topic("orders", logs.len() as i32, &[]);
+        let mut state = RestoreState { image: self.image.clone(), ..RestoreState::default() };
+        for (&partition, log) in partitions.iter().zip(logs) {
+            let batches = Vec::from_iter(log.iter().zip(0..).map(|(write, number)| write.to_batch(number)));
+            if saved > 0 {
+                self.save(partition, &batches, saved);
+                state
+                    .image
+                    .replay(&Record::Pointer { partition, pointer: *self.image.pointer(partition).unwrap() });
+            }
+            for uploaded in [saved.midpoint(log.len()).max(1), log.len()] {
+                self.save(partition, &batches, uploaded);
+            }
+        }
+        let point = PointInTime { at: Timestamp(at), generations: [0].into_iter().collect(), next: None };
+        let (scope, progress) =
+            (RestoreScope::Topic(partitions[0].topic_id, "copy"), RestoreProgress::default());
+        run_ready(state.advance(&self.store, &point, scope, options, &progress)).unwrap();
+        let plan = run_ready(plan(&self.store, &state, scope, options, &progress)).unwrap();
+        assert_eq!(plan.damage, []);
+        run_ready(plan.write_repairs(&self.store)).unwrap();
+        plan
+    }
+
+    /// Returns the visible offsets of a restored partition, and the producers that a leader would know. Asserts that
+    /// the footers, which cold reads use, agree with the markers, which a downloaded log uses.
+    fn read_committed(&self, plan: &RestorePlan, index: usize) -> (Vec<i64>, Vec<ProducerId>) {
+        let topic = &plan.restoration.topics[0];
+        let partition = TopicPartition { topic_id: topic.id, partition: PartitionIndex(index as i32) };
+        let Some(pointer) = topic.partitions[index].pointer else { return Default::default() };
+        let no_objects = RepairObjects::new();
+        let progress = RestoreProgress::default();
+        let mut reader = PartitionObjectReader::new(&self.store, &no_objects, &progress, "copy", partition);
+        let manifest = run_ready(reader.manifest(pointer.manifest.unwrap(), &pointer)).unwrap().unwrap();
+        let is_aborted = |aborted: Vec<highwater_core::replica::AbortedTxn>, batch: &BatchHeader| {
+            aborted.iter().any(|range| range.producer_id == batch.producer_id)
+        };
+        let mut replayed = Producers::new();
+        let mut batches = Vec::new();
+        for entry in run_ready(reader.flatten(&manifest.entries, pointer.start)).unwrap() {
+            let footer = run_ready(reader.chunk(&entry)).unwrap().unwrap().footer;
+            for (header, batch) in
+                complete_batches(run_ready(reader.verified_batches(&entry)).unwrap().unwrap())
+            {
+                replayed.observe(&header, BatchContent::from_batch(&header, &batch));
+                batches.push((
+                    header,
+                    batch,
+                    is_aborted(footer.aborted_within(header.base_offset, header.next_offset()), &header),
+                ));
+            }
+        }
+        assert_eq!(replayed.first_unstable_offset(), None);
+        let mut visible = Vec::new();
+        for (header, batch, is_hidden) in
+            batches.iter().filter(|(header, ..)| !header.attributes.is_control())
+        {
+            assert_eq!(
+                *is_hidden,
+                is_aborted(replayed.aborted().overlapping(header.base_offset, header.next_offset()), header)
+            );
+            if !is_hidden {
+                visible.extend(records(batch).unwrap().map(|record| record.unwrap().offset.0));
+            }
+        }
+        let producers = if pointer.is_tiered() { manifest.producer_snapshot.producers } else { replayed };
+        (visible, producers.iter().map(|(id, _)| id).collect())
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 400, rng_seed: RngSeed::Fixed(76), failure_persistence: None, ..ProptestConfig::default() })]
+
+    #[test]
+    fn a_restore_and_its_copy_have_the_records_that_were_committed_at_the_time(
+        log in logs(), saved in 0..8usize, at in 0..200i64, download_all: bool,
+    ) {
+        let saved = saved.min(log.len());
+        let options = RestoreOptions { download_all, ..OPTIONS };
+        let expected = model(&log, saved, at);
+        let mut lost = LostCluster::default();
+        let mut plan = lost.plan_at(&[log], saved, at, options);
+        prop_assert_eq!(&lost.read_committed(&plan, 0).0, &expected);
+
+        plan.rename_topic_id(TopicId([77; 16]));
+        let store = &lost.store;
+        let progress = &RestoreProgress::default();
+        run_ready(plan.copy(CopyParams { source: store, target: store, options, progress, is_same_store: true, catalog: None })).unwrap();
+        let (visible, producers) = lost.read_committed(&plan, 0);
+        prop_assert_eq!(visible, expected);
+        prop_assert!(producers.iter().all(|id| id.0 >= RETIRED_PRODUCER_BIT), "{producers:?}");
+    }
+}
+
+#[test]
+fn a_time_between_the_markers_of_a_transaction_does_not_tear_it() {
+    let logs = [20, 22].map(|time| {
+        vec![
+            Write::Records { producer: Some(1), times: vec![10] },
+            Write::Marker { producer: 1, marker: TransactionMarker::Commit, time },
+        ]
+    });
+    for (at, expected) in [(19, &[][..]), (21, &[0]), (22, &[0])] {
+        let mut lost = LostCluster::default();
+        let plan = lost.plan_at(&logs, 0, at, OPTIONS);
+        assert_eq!([0, 1].map(|index| lost.read_committed(&plan, index).0), [expected; 2], "at {at}");
+    }
+}

@@ -1,0 +1,36 @@
+//! A topic that is restored into another cluster brings the schemas that its records use.
+
+use super::{Site, address};
+
+#[test]
+fn a_topic_brings_its_schemas_unless_their_ids_are_taken() {
+    let site = Site::new();
+    let staging_site = Site::new();
+    let brokers =
+        [&site, &staging_site].map(|site| site.broker("data").args(["--schemas", "127.0.0.1:0"]).start());
+    let [production, staging] = brokers.each_ref().map(address);
+    for field in ["age", "cents", "seats"] {
+        let schema =
+            format!(r#"{{"type":"record","name":"R","fields":[{{"name":"{field}","type":"long"}}]}}"#);
+        std::fs::write(site.dir.path().join(format!("{field}.avsc")), schema).unwrap();
+        std::fs::write(site.dir.path().join(format!("{field}.json")), format!(r#"{{"{field}":7}}"#)).unwrap();
+    }
+    // Only the records of `orders` show which subject they need.
+    for (topic, subject, field) in [("riders", "riders-value", "age"), ("orders", "shop.Order", "cents")] {
+        site.done(&production, &format!("topic create {topic} --partitions 1"));
+        site.done(&production, &format!("schema register {subject} {field}.avsc"));
+        site.done(&production, &format!("produce {topic} --schema {subject} --file {field}.json"));
+    }
+    site.done(&production, "backup now");
+    site.done(&staging, "schema register cars-value seats.avsc");
+    site.done(&staging, "backup now");
+
+    site.refused(&staging, "restore URL --read-only --topic riders", "its id means another schema here");
+    site.done(&staging, "restore URL --read-only --topic orders");
+    assert!(site.done(&staging, "schema show shop.Order").contains("cents"));
+    assert!(!site.done(&staging, "schema list").contains("riders"));
+
+    site.done(&production, "restore URL --topic riders --as old");
+    assert!(site.done(&production, "consume old --decode").contains("age"));
+    assert!(site.done(&production, "schema show old-value").contains("age"));
+}
