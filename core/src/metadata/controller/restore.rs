@@ -407,7 +407,8 @@ impl RestorePlanner<'_> {
         }
         if !expiring.is_empty() {
             self.notes.push(format!(
-                "These topics have records beyond their retention, which are deleted as in the old cluster: {}.",
+                "These topics have records beyond their retention, which are deleted as in the old cluster: {}. To keep them, \
+                 restore with --set retention.ms=-1 --set retention.bytes=-1.",
                 format_names(&expiring)
             ));
         }

@@ -41,11 +41,17 @@ impl Controller {
 
         if let Some((original, topic)) = restoration.protection.topic.as_ref().zip(restoration.topics.first())
         {
-            let rules = self.rules_of_original(original, &mut plan);
-            let existing = self.topic_acls(&topic.name);
             has_acls = !original.acls.is_empty() && before != DefaultAccess::Unchecked;
             let was_protected =
-                has_acls || before == DefaultAccess::Denied || (original.is_foreign && may_have_denied);
+                has_acls || before == DefaultAccess::Denied || (may_have_denied && original.is_foreign);
+            let rules = if original.is_foreign {
+                original.acls.clone()
+            } else if was_protected && self.latest.topic_by_id(original.id).is_none() {
+                plan.reconcile(&original.acls, &self.topic_acls(&original.name))
+            } else {
+                self.topic_acls(&original.name)
+            };
+            let existing = self.topic_acls(&topic.name);
             relies_on_default = was_protected && rules.is_empty() && existing.is_empty();
             let is_protected_here = !original.is_foreign && (!rules.is_empty() || !is_open);
             if was_protected || is_protected_here {
@@ -72,34 +78,25 @@ impl Controller {
     fn topic_acls(&self, name: &str) -> Vec<Acl> {
         self.latest.security().acls.for_resource(Resource::topic(name)).cloned().collect()
     }
-
-    /// Returns the rules that define who may use the original topic.
-    ///
-    /// This cluster's ACLs outlive a topic and are newer than its backup. A grant that only the backup has may have been
-    /// revoked on purpose, so it does not return. The denials of a deleted topic do.
-    fn rules_of_original(&self, original: &OriginalTopic, plan: &mut AccessPlan) -> Vec<Acl> {
-        if original.is_foreign {
-            return original.acls.clone();
-        }
-        let mut rules = self.topic_acls(&original.name);
-        if self.latest.topic_by_id(original.id).is_some() {
-            return rules;
-        }
-        let removed = original.acls.iter().filter(|acl| !is_implied(acl, &rules)).cloned();
-        let (denials, grants): (Vec<Acl>, Vec<Acl>) =
-            removed.partition(|acl| acl.permission == Permission::Deny);
-        if !grants.is_empty() {
-            plan.notes.push(format!(
-                "These ACLs were removed after the backup and do not return; `highwater acl allow` grants them again: {}.",
-                format_acls(&grants)
-            ));
-        }
-        rules.extend(denials);
-        rules
-    }
 }
 
 impl AccessPlan {
+    /// Returns the rules of a deleted topic: the denials of both its `saved` and the `current` ACLs for its name, and the
+    /// grants that both have. Any other grant may have been revoked on purpose, or be meant for a later topic.
+    fn reconcile(&mut self, saved: &[Acl], current: &[Acl]) -> Vec<Acl> {
+        let is_kept = |acl: &Acl| {
+            acl.permission == Permission::Deny || (is_implied(acl, saved) && is_implied(acl, current))
+        };
+        let revoked = Vec::from_iter(saved.iter().filter(|acl| !is_kept(acl)).cloned());
+        if !revoked.is_empty() {
+            self.notes.push(format!(
+                "These ACLs were removed after the backup and do not return; `highwater acl allow` grants them again: {}.",
+                format_acls(&revoked)
+            ));
+        }
+        saved.iter().chain(current).filter(|acl| is_kept(acl)).cloned().collect()
+    }
+
     /// Reports the `existing` grants for the new name that the original's `rules` neither contain nor deny.
     fn find_wider_grants(&mut self, rules: &[Acl], existing: &[Acl], original: &OriginalTopic, name: &str) {
         let is_denied = |grant: &Acl| {
@@ -113,7 +110,7 @@ impl AccessPlan {
             Vec::from_iter(grants.filter(|grant| !is_implied(grant, rules) && !is_denied(grant)).cloned());
         if !wider.is_empty() {
             self.weaknesses.push(format!(
-                "These ACLs apply to {name}, but not to the original {}: {}. Choose another name with --as, or deny that access.",
+                "These ACLs apply to {name}, but not to the original {}: {}. Choose another name with --as, deny that access, or run `highwater acl remove`.",
                 original.name,
                 format_acls(&wider)
             ));

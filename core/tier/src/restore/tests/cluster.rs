@@ -325,11 +325,16 @@ fn a_copy_of_a_topic_receives_its_denials_and_no_wider_or_revoked_grant() {
         lost.replay(&record(read_rule(permission, user, "salaries")));
     }
     let mut new = NewCluster::with_brokers(1);
-    for (user, name) in [("payroll", "salaries"), ("analyst", "*"), ("guest", "public-")] {
+    for (user, name) in
+        [("payroll", "salaries"), ("analyst", "*"), ("guest", "public-"), ("successor", "salaries")]
+    {
         new.image.replay(&record(read_rule(Allow, user, name)));
     }
-    let mut restore_as =
-        |name| new.restore(&lost.plan_with_scope(RestoreScope::Topic(id, name), OPTIONS).restoration);
+    let mut restore_as = |name| {
+        let mut restoration = lost.plan_with_scope(RestoreScope::Topic(id, name), OPTIONS).restoration;
+        restoration.protection.default_access = highwater_core::metadata::restoration::DefaultAccess::Denied;
+        new.restore(&restoration)
+    };
     assert!(restore_as("public-salaries").error_message.unwrap().contains("User:guest"));
     assert!(restore_as("copy").notes.concat().contains("User:intern"));
     let rules = Vec::from_iter(new.image.security().acls.iter().filter(|acl| acl.name == "copy").cloned());
