@@ -264,6 +264,16 @@ impl Catalog {
         self.subjects.get(subject)?.get(number)
     }
 
+    /// Whether `id` belongs to a schema, or belonged to one that was permanently deleted.
+    pub fn is_assigned(&self, id: &SchemaId) -> bool {
+        self.bindings.contains_key(id)
+    }
+
+    /// Whether any schema was permanently deleted.
+    pub fn has_retired_ids(&self) -> bool {
+        self.bindings.values().any(|binding| matches!(binding, IdBinding::Retired(_)))
+    }
+
     /// Returns a live or soft-deleted version together with its schema.
     pub fn export(&self, subject: &Subject, number: i32) -> Option<ExportedVersion> {
         let SubjectVersion { id, is_deleted, .. } = self.version(subject, number)?;

@@ -114,6 +114,12 @@ pub(super) fn replay(catalog: &mut Catalog, record: &CoordinatorRecord) -> Resul
     Ok(())
 }
 
+/// Whether `record` permanently deletes a version or a schema.
+pub fn is_permanent_deletion(record: &CoordinatorRecord) -> bool {
+    let kind = record.key.first_chunk().copied().map(i16::from_be_bytes);
+    matches!((kind, record.value.as_deref()), (Some(VERSION), None) | (Some(SCHEMA), Some([RETIRED, ..])))
+}
+
 fn names(subject: &Subject) -> (&str, &str) {
     (&subject.context, &subject.name)
 }

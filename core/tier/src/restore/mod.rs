@@ -220,6 +220,8 @@ pub struct RestorePlan {
     pub omitted_topics: Vec<String>,
     /// The subjects of the schemas that a restored topic has in the registry.
     pub subjects: Vec<String>,
+    /// The ids of permanently deleted schemas that a restored topic's records use, and that the backup no longer has.
+    pub missing_schemas: Vec<i32>,
     /// Whether no new range of schema ids is left, so that the restored registry may assign lost ids again.
     pub are_schema_ids_exhausted: bool,
     /// The stored objects that are missing or damaged. The restore proceeds without their records. A partition

@@ -12,7 +12,7 @@ use highwater_core::coordinator::ReplayError;
 use highwater_core::coordinator::hosted::{decode_log_entries, replay_if_owned};
 use highwater_core::coordinator::internal_topics::{SCHEMAS, SCHEMAS_TOPIC, SCHEMAS_TOPIC_ID};
 use highwater_core::coordinator::schemas::{
-    Catalog, ExportedVersion, SchemaCoordinator, SchemaId, Subject, epoch_after_loss,
+    Catalog, ExportedVersion, SchemaCoordinator, SchemaId, Subject, epoch_after_loss, is_permanent_deletion,
 };
 use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex, TopicPartition};
 use highwater_core::metadata::restoration::{RestoredPartition, RestoredTopic};
@@ -22,13 +22,22 @@ use highwater_schema::frame::{self, RecordPart};
 const SCHEMAS_PARTITION: TopicPartition =
     TopicPartition { topic_id: SCHEMAS_TOPIC_ID, partition: PartitionIndex(0) };
 
+/// The schema registry of a backup.
+#[derive(Default)]
+pub(super) struct BackupSchemas {
+    pub(super) current: Catalog,
+    /// Also has the permanently deleted versions that compaction has not removed yet, as soft-deleted ones. Operators
+    /// often delete a topic's subjects just before the topic.
+    with_purged: Catalog,
+}
+
 /// Replays the schema registry of `state`. Also returns the objects that could not be read.
-pub(super) async fn read_catalog(
+pub(super) async fn read_schemas(
     store: &dyn Store,
     state: &RestoreState,
     progress: &RestoreProgress,
-) -> Result<(Catalog, Vec<DamagedObject>), StoreError> {
-    let mut catalog = Catalog::default();
+) -> Result<(BackupSchemas, Vec<DamagedObject>), StoreError> {
+    let mut schemas = BackupSchemas::default();
     let mut reader =
         PartitionObjectReader::new(store, &state.objects, progress, SCHEMAS_TOPIC, SCHEMAS_PARTITION);
     if let Some(pointer) = state.image.pointer(SCHEMAS_PARTITION)
@@ -38,7 +47,7 @@ pub(super) async fn read_catalog(
         for entry in reader.flatten(&manifest.entries, pointer.start).await? {
             if entry.is_chunk()
                 && let Some(batches) = reader.verified_batches(&entry).await?
-                && !replay(&mut catalog, &batches)
+                && !schemas.replay(&batches)
             {
                 reader.record_damage(
                     entry.name(SCHEMAS_PARTITION),
@@ -48,16 +57,7 @@ pub(super) async fn read_catalog(
             }
         }
     }
-    Ok((catalog, reader.damage))
-}
-
-/// Applies `batches` to `catalog`. Returns `false` if a record is malformed.
-fn replay(catalog: &mut Catalog, batches: &Bytes) -> bool {
-    decode_log_entries(batches, Offset::ZERO).is_ok_and(|(entries, _)| {
-        entries.iter().all(|entry| {
-            !matches!(replay_if_owned::<SchemaCoordinator>(catalog, entry), Err(ReplayError::Malformed(_)))
-        })
-    })
+    Ok((schemas, reader.damage))
 }
 
 /// Returns the schemas of `catalog` that the keys, values and headers of `batches` refer to.
@@ -77,57 +77,80 @@ pub(super) fn find_used_schemas(catalog: &Catalog, batches: &Bytes) -> SortedSet
         frame::SchemaId::Id(number) => Some(SchemaId { context: Subject::DEFAULT_CONTEXT.into(), number }),
         frame::SchemaId::Guid(guid) => catalog.ids_of_guid(guid).next().cloned(),
     };
-    references.iter().filter_map(resolve).filter(|id| catalog.schema(id).is_some()).collect()
+    references.iter().filter_map(resolve).filter(|id| catalog.is_assigned(id)).collect()
 }
 
-/// Returns every version of every subject in `catalog`.
-pub(super) fn all_versions(catalog: &Catalog) -> Vec<ExportedVersion> {
-    let subjects = catalog.subjects_from(&Subject::new("", ""));
-    subjects
-        .flat_map(|(subject, versions)| {
-            versions.list(true).into_iter().filter_map(|(number, _)| catalog.export(subject, number))
+impl BackupSchemas {
+    /// Applies batches of the schemas topic. Returns `false` if a record is malformed.
+    fn replay(&mut self, batches: &Bytes) -> bool {
+        let Ok((entries, _)) = decode_log_entries(batches, Offset::ZERO) else { return false };
+        entries.iter().all(|entry| {
+            if !entry.record().is_some_and(is_permanent_deletion) {
+                // The other catalog reports the same errors.
+                let _ = replay_if_owned::<SchemaCoordinator>(&mut self.with_purged, entry);
+            }
+            !matches!(
+                replay_if_owned::<SchemaCoordinator>(&mut self.current, entry),
+                Err(ReplayError::Malformed(_))
+            )
         })
-        .collect()
-}
+    }
 
-/// Returns the versions that a topic needs if it is restored as `new_name`:
-///
-/// - those of its own subjects, which are renamed with it,
-/// - one for each other schema that its records have `used`, and
-/// - those that any of them references.
-pub(super) fn versions_of_topic(
-    catalog: &Catalog,
-    name: &str,
-    new_name: &str,
-    used: &SortedSet<SchemaId>,
-) -> Vec<ExportedVersion> {
-    let mut pending = all_versions(catalog);
-    pending.retain(|version| {
-        [true, false].into_iter().any(|is_key| frame::is_subject_of(&version.subject.name, name, is_key))
-    });
-    for ExportedVersion { subject, .. } in &mut pending {
-        subject.name = format!("{new_name}{}", &subject.name[name.len()..]).into();
+    /// Returns every version of every subject.
+    pub(super) fn all_versions(&self) -> Vec<ExportedVersion> {
+        let subjects = self.current.subjects_from(&Subject::new("", ""));
+        subjects
+            .flat_map(|(subject, versions)| {
+                versions.list(true).into_iter().filter_map(|(number, _)| self.current.export(subject, number))
+            })
+            .collect()
     }
-    // A deserializer searches the contexts of the topic's own subjects first.
-    let own_ids = SortedSet::from_iter(pending.iter().map(|version| version.id));
-    for id in used.iter().filter(|id| !own_ids.contains(&id.number)) {
-        let schema_use = catalog.uses(id).min_by_key(|schema_use| schema_use.is_deleted);
+
+    /// Returns a version that has the schema `id`, preferably a live one.
+    pub(super) fn version_with(&self, id: &SchemaId) -> Option<ExportedVersion> {
+        [&self.current, &self.with_purged].into_iter().find_map(|catalog| {
+            let schema_use = catalog.uses(id).min_by_key(|schema_use| schema_use.is_deleted)?;
+            catalog.export(&schema_use.subject, schema_use.version)
+        })
+    }
+
+    /// Returns the versions that a topic needs if it is restored as `new_name`:
+    ///
+    /// - those of its own subjects, which are renamed with it,
+    /// - one for each other schema that its records have `used`, and
+    /// - those that any of them references.
+    pub(super) fn versions_of_topic(
+        &self,
+        name: &str,
+        new_name: &str,
+        used: &SortedSet<SchemaId>,
+    ) -> Vec<ExportedVersion> {
+        let is_own = |version: &ExportedVersion| {
+            [true, false].into_iter().any(|is_key| frame::is_subject_of(&version.subject.name, name, is_key))
+        };
+        let mut pending = self.all_versions();
+        pending.retain(is_own);
+        // A deserializer searches the contexts of the topic's own subjects first.
+        let own_ids = SortedSet::from_iter(pending.iter().map(|version| version.id));
         pending.extend(
-            schema_use.and_then(|schema_use| catalog.export(&schema_use.subject, schema_use.version)),
+            used.iter().filter(|id| !own_ids.contains(&id.number)).filter_map(|id| self.version_with(id)),
         );
-    }
-    let mut needed = SortedMap::new();
-    while let Some(version) = pending.pop() {
-        if needed.insert((version.subject.clone(), version.number), version.clone()).is_none() {
-            pending.extend(version.schema.references.iter().filter_map(|reference| {
-                catalog.export(
-                    &Subject::parse_in(&version.subject.context, &reference.subject),
-                    reference.version,
-                )
-            }));
+        for ExportedVersion { subject, .. } in pending.iter_mut().filter(|version| is_own(version)) {
+            subject.name = format!("{new_name}{}", &subject.name[name.len()..]).into();
         }
+        let mut needed = SortedMap::new();
+        while let Some(version) = pending.pop() {
+            if needed.insert((version.subject.clone(), version.number), version.clone()).is_none() {
+                pending.extend(version.schema.references.iter().filter_map(|reference| {
+                    self.with_purged.export(
+                        &Subject::parse_in(&version.subject.context, &reference.subject),
+                        reference.version,
+                    )
+                }));
+            }
+        }
+        needed.values().cloned().collect()
     }
-    needed.values().cloned().collect()
 }
 
 /// Returns the highest leader epoch that the schemas topic has had in any branch before `generation`. The epoch determines

@@ -398,6 +398,13 @@ fn notes_of(plan: &RestorePlan, outcome: Outcome) -> Vec<String> {
             format_name_list(&plan.subjects)
         ));
     }
+    if !plan.missing_schemas.is_empty() {
+        notes.push(format!(
+            "Warning: records use schemas that were permanently deleted before this backup, with the ids {}. An earlier --at may \
+             restore them.",
+            format_name_list(&Vec::from_iter(plan.missing_schemas.iter().map(i32::to_string)))
+        ));
+    }
     if plan.are_schema_ids_exhausted {
         notes.push(
             "Warning: earlier restores have used all ranges of schema ids, so new schemas may receive ids that the backup lacks. \

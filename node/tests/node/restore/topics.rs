@@ -33,4 +33,19 @@ fn a_topic_brings_its_schemas_unless_their_ids_are_taken() {
     site.done(&production, "restore URL --topic riders --as old");
     assert!(site.done(&production, "consume old --decode").contains("age"));
     assert!(site.done(&production, "schema show old-value").contains("age"));
+
+    // The subject of a first attempt returns, and so does a schema that was purged before its topic was deleted.
+    for words in ["topic delete old", "schema delete old-value", "restore URL --topic riders --as old"] {
+        site.done(&production, words);
+    }
+    assert!(site.done(&production, "schema show old-value").contains("age"));
+    for words in [
+        "schema delete shop.Order --permanent",
+        "backup now",
+        "topic delete orders",
+        "restore URL --topic orders",
+    ] {
+        site.done(&production, words);
+    }
+    assert!(site.done(&production, "consume orders --decode").contains("cents"));
 }

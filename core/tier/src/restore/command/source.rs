@@ -3,6 +3,7 @@
 use super::{RestoreActivity, RestoreCommand, RestoreError, RestoreHost, RestoreStore, Selection};
 use crate::backup::{self, BackupName};
 use crate::ownership::{self, IdentifiedOwner, OwnershipMarker};
+use crate::restore::schemas::BackupSchemas;
 use crate::restore::{self, CopyParams, RestoreOptions, RestorePlan, RestoreScope, RestoreState, schemas};
 use crate::store::StoreError;
 use highwater_core::coordinator::schemas::{Catalog, SchemaId};
@@ -89,7 +90,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         &self,
         selection: &Selection,
         options: RestoreOptions,
-    ) -> Result<(RestorePlan, Catalog), RestoreError> {
+    ) -> Result<(RestorePlan, BackupSchemas), RestoreError> {
         let store = &*self.source.store;
         let progress = &self.source.progress;
         let scope = match selection.topic_id.zip(self.params.topic.as_deref()) {
@@ -98,7 +99,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         };
         let state = self.read_state(selection, scope, options).await?;
         let mut plan = self.read_source(restore::plan(store, &state, scope, options, progress)).await?;
-        let mut catalog = Catalog::default();
+        let mut registry = BackupSchemas::default();
         if matches!(scope, RestoreScope::Cluster) {
             // The receipt of an interrupted run has not used its range. Another store's generations are unrelated.
             let generation = if self.params.is_read_only { u32::MAX } else { options.generation };
@@ -106,8 +107,8 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
                 self.read_source(schemas::highest_schemas_epoch(store, generation)).await?,
             );
         } else if !self.params.skip_schemas {
-            let (schemas, damage) = self.read_source(schemas::read_catalog(store, &state, progress)).await?;
-            catalog = schemas;
+            let (schemas, damage) = self.read_source(schemas::read_schemas(store, &state, progress)).await?;
+            registry = schemas;
             plan.add_damage(damage);
         }
         if let Some(original) = &mut plan.restoration.protection.topic {
@@ -117,7 +118,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         for topic in plan.restoration.topics.iter_mut().filter(|topic| !is_internal(&topic.name)) {
             topic.settings.extend(self.params.settings.iter().cloned());
         }
-        Ok((plan, catalog))
+        Ok((plan, registry))
     }
 
     /// Copies the objects of `plan` into `target`. Fails if that finds a loss which the operator has not allowed.

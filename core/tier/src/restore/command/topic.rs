@@ -12,7 +12,8 @@ use super::{
 use crate::backup::BackupName;
 use crate::garbage::RestoreHold;
 use crate::history::RestoreReceipt;
-use crate::restore::{RestorePlan, schemas};
+use crate::restore::schemas::BackupSchemas;
+use crate::restore::{RestoreOptions, RestorePlan};
 use highwater_core::coordinator::schemas::ExportedVersion;
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::restoration::{DefaultAccess, RestoreTargetSummary};
@@ -59,16 +60,18 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         }
         let options = self.options(generation, &summary, Verification::Downloads);
         let selection = self.select(options).await?;
-        let (mut plan, catalog) = self.plan(&selection, options).await?;
+        let (mut plan, schemas) = self.plan(&selection, options).await?;
         self.check_losses(&plan)?;
         self.check_protection_is_supported(&plan, &summary)?;
         plan.rename_topic_id(self.copy_id);
         target.validate(&plan.restoration).await?;
         // Copying may take long, so the schemas that are known without it are checked first.
-        let own_versions = schemas::versions_of_topic(&catalog, name, new_name, &SortedSet::new());
-        import_schemas(target, &own_versions, ImportMode::Preview).await?;
-        let all_versions = schemas::all_versions(&catalog);
-        let may_lack_schemas = !all_versions.is_empty() && !target.has_schemas(&all_versions).await;
+        import_schemas(
+            target,
+            &schemas.versions_of_topic(name, new_name, &SortedSet::new()),
+            ImportMode::Preview,
+        )
+        .await?;
 
         let original_id = if self.params.is_read_only { None } else { selection.topic_id };
         let mut hold = HoldParams {
@@ -82,14 +85,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             if original_id.is_some() {
                 self.check_backup_exists(selection.selected.backup.name).await?;
             }
-            let used = self.copy(&mut plan, home, options, may_lack_schemas.then_some(&catalog)).await?;
-            let versions = schemas::versions_of_topic(&catalog, name, new_name, &used);
-            plan.subjects.extend(versions.iter().map(|version| version.subject.to_string()));
-            plan.subjects.dedup();
-            if versions != own_versions {
-                import_schemas(target, &versions, ImportMode::Preview).await?;
-            }
-            import_schemas(target, &versions, ImportMode::Write).await
+            self.copy_with_schemas(target, home, &mut plan, &schemas, options).await
         };
         self.run_under_hold(&hold, writing).await?;
         if !plan.damage.is_empty() {
@@ -98,6 +94,34 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             self.write_hold(&hold).await?;
         }
         self.commit(target, home, selection, plan).await
+    }
+
+    /// Copies the topic's objects, and imports the schemas that it needs. Inspects the records only if the cluster's
+    /// registry lacks a schema that they could use.
+    async fn copy_with_schemas(
+        &self,
+        target: &impl RestoreTarget,
+        home: &RestoreStore,
+        plan: &mut RestorePlan,
+        schemas: &BackupSchemas,
+        options: RestoreOptions,
+    ) -> Result<(), RestoreError> {
+        let name = self.params.topic.as_deref().expect("a topic is being restored");
+        let all_versions = schemas.all_versions();
+        let may_lack_schemas = schemas.current.has_retired_ids()
+            || !(all_versions.is_empty() || target.has_schemas(&all_versions).await);
+        let used = self.copy(plan, home, options, may_lack_schemas.then_some(&schemas.current)).await?;
+        let versions = schemas.versions_of_topic(name, self.restored_name(name), &used);
+        plan.missing_schemas
+            .extend(used.iter().filter(|id| schemas.version_with(id).is_none()).map(|id| id.number));
+        plan.subjects.extend(
+            versions.iter().filter(|version| !version.is_deleted).map(|version| version.subject.to_string()),
+        );
+        plan.subjects.dedup();
+        if !used.is_empty() {
+            import_schemas(target, &versions, ImportMode::Preview).await?;
+        }
+        import_schemas(target, &versions, ImportMode::Write).await
     }
 
     /// Fails if the topic needs the ACLs of its original, and the controller would ignore them. Under its own name and in
