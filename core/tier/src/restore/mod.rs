@@ -218,6 +218,8 @@ pub struct RestorePlan {
     pub transactional_ids: SortedMap<ProducerId, String>,
     /// The topics that were restored or created again so close to the point in time that the restore leaves them out.
     pub omitted_topics: Vec<String>,
+    /// Whether the original of a restored topic has records that its cluster could not upload.
+    pub may_lack_latest_records: bool,
     /// The subjects of the schemas that a restored topic has in the registry.
     pub subjects: Vec<String>,
     /// The ids of permanently deleted schemas that a restored topic's records use, and that the backup no longer has.
@@ -267,6 +269,7 @@ pub async fn plan(
     let jobs: Vec<PartitionRestoreJob<'_>> =
         topics.iter().flat_map(|topic| partition_jobs(image, topic, options, leaps)).collect();
     progress.partitions.store(jobs.len() as u64, Relaxed);
+    progress.partitions_done.store(0, Relaxed);
     let mut examinations = Vec::new();
     for job in &jobs {
         examinations.push(Box::pin(job.examine(store, &state.objects, progress)));

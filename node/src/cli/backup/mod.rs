@@ -6,6 +6,7 @@ mod reclaim;
 mod rescue;
 mod status;
 
+pub(super) use now::try_back_up;
 pub(super) use rescue::what_the_store_has;
 pub(super) use status::status;
 

@@ -25,6 +25,9 @@ const ORDERS_MAX: usize = 3;
 /// How long the command waits before it repeats a backup that open transactions or damaged records have blocked.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
+/// How long another command waits for [`try_back_up`].
+const SINGLE_BACKUP_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// Flags of `highwater backup now`.
 #[derive(Debug, Args)]
 pub(in crate::cli) struct NowArgs {
@@ -110,6 +113,19 @@ async fn back_up(
             )));
         }
     }
+}
+
+/// Runs one backup of `topic` without checking the store. Returns whether it has saved all committed records in time.
+pub(in crate::cli) async fn try_back_up(client: &Client, topic: &str) -> bool {
+    let Ok(id) = random() else { return false };
+    let request = BackupRequest {
+        id: u64::from_le_bytes(id),
+        topics: vec![topic.to_owned()],
+        ..BackupRequest::default()
+    };
+    let reason = RefCell::new(format!("the cluster uploads the latest records of {topic}"));
+    let backup = telling(|| reason.borrow().clone(), carry_out(client, request, &reason));
+    matches!(tokio::time::timeout(SINGLE_BACKUP_TIMEOUT, backup).await, Ok(Ok(gaps)) if gaps.shortfalls.is_empty())
 }
 
 /// Describes what has blocked the uploads, if waiting can resolve it.

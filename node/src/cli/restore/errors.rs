@@ -35,7 +35,7 @@ pub(super) fn describe(error: RestoreError) -> CliError {
         ),
         DamagedObjects(damage) => refusal(format!(
             "{} damaged or missing:{}\n  \
-             put them back, try an older backup with --at, or go on without their records with --skip-damaged",
+             put them back, try another backup with --at, or go on without their records with --skip-damaged",
             count(damage.len() as u64, "object is", "objects are"),
             indented(damage.iter())
         )),
@@ -45,7 +45,7 @@ pub(super) fn describe(error: RestoreError) -> CliError {
             indented(gaps.iter())
         )),
         LossDuringCopy(loss) => describe(*loss).context(
-            "the owner's retention may have deleted objects during the copy, and a new run takes a newer backup",
+            "the copy has stopped; if the owner's retention has deleted objects meanwhile, run the command again",
         ),
         VerificationFailed { objects } => {
             CliError::new(format!("{} damaged or missing", count(objects as u64, "object is", "objects are")))

@@ -216,9 +216,11 @@ async fn finish(
                 None => format!("This cluster was restored from {} at {time}.", source.url),
             };
             text.extend(
-                state_time
-                    .map(|time| format!(" That restore brought the state of {}.", datetime::format(time))),
+                state_time.map(|time| format!(" That restore selected the time {}.", datetime::format(time))),
             );
+            if topic.is_some() {
+                text.push_str(" For a newer state, delete the topic first or use --as.");
+            }
             print_done_before(output, source, &text)?;
             leaders::wait_for_topics(client, topic.map(String::as_str)).await
         }

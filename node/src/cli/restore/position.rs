@@ -133,6 +133,15 @@ pub(super) fn notes_on_time(selection: &Selection, plan: &RestorePlan) -> Vec<St
              replayed records let later writes in.".to_owned(),
         );
     }
+    if cuts().any(|(end, cut)| cut.reason == CutReason::EndOfStore && !end.is_internal) {
+        notes.push(
+            "A log that stops at the end of the store lacks any records that were not uploaded. On a cluster that still has them, \
+             `highwater backup now` uploads them.".to_owned(),
+        );
+    }
+    if point.at > super::now() {
+        notes.push("Warning: the time is in the future. A time without an offset is in UTC.".to_owned());
+    }
     let compacted = cuts().filter(|(_, cut)| cut.was_compacted).map(|(end, _)| partition_name(end));
     let interrupted =
         cuts().filter(|(_, cut)| cut.reason == CutReason::Discontinuity).map(|(end, _)| partition_name(end));

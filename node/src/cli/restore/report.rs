@@ -392,6 +392,12 @@ fn notes_of(plan: &RestorePlan, outcome: Outcome) -> Vec<String> {
                 .to_owned(),
         );
     }
+    if plan.may_lack_latest_records {
+        notes.push(
+            "Warning: the original's latest records could not be uploaded, so the copy may lack them. `highwater backup now` names \
+             the cause; afterwards, delete the copy and restore it again.".to_owned(),
+        );
+    }
     if !plan.subjects.is_empty() {
         notes.push(format!(
             "The registry has the topic's schemas, with their old ids: {}.",

@@ -59,6 +59,10 @@ impl RestoreTarget for ConnectedCluster<'_> {
         backup::status(self.client, &[]).await.ok()
     }
 
+    async fn back_up(&self, topic: &str) -> bool {
+        backup::try_back_up(self.client, topic).await
+    }
+
     async fn has_schemas(&self, versions: &[ExportedVersion]) -> bool {
         import::has_schemas(&Registry::of_cluster(self.client.clone()), versions).await.unwrap_or(false)
     }

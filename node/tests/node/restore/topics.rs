@@ -1,6 +1,6 @@
-//! A topic that is restored into another cluster brings the schemas that its records use.
+//! A restored topic has its schemas, and all of its records up to the requested time.
 
-use super::{Site, address};
+use super::{Site, address, numbers};
 
 #[test]
 fn a_topic_brings_its_schemas_unless_their_ids_are_taken() {
@@ -48,4 +48,31 @@ fn a_topic_brings_its_schemas_unless_their_ids_are_taken() {
         site.done(&production, words);
     }
     assert!(site.done(&production, "consume orders --decode").contains("cents"));
+}
+
+#[test]
+fn a_copy_has_the_records_that_awaited_their_upload_or_were_uploaded_again() {
+    let site = Site::new();
+    let broker = site.broker("data").start();
+    let at = address(&broker);
+    for words in [
+        "config set highwater.tiering.interval.ms=900000",
+        "topic create orders --partitions 1",
+        "produce orders --file ten.txt",
+        "backup now",
+    ] {
+        site.done(&at, words);
+    }
+    let mut first_chunks = site.objects();
+    first_chunks.retain(|path| path.extension().is_some_and(|extension| extension == "piece"));
+    site.done(&at, "produce orders --file ten.txt");
+    let moment = jiff::Timestamp::now().as_millisecond();
+    site.done(&at, "produce orders --file ten.txt");
+    site.done(&at, &format!("restore URL --topic orders --as first --at @{moment}"));
+    assert_eq!(site.done(&at, "consume first"), numbers(0..10).repeat(2));
+
+    first_chunks.iter().for_each(|chunk| std::fs::remove_file(chunk).unwrap());
+    site.done(&at, "backup now orders");
+    site.done(&at, &format!("restore URL --topic orders --as second --at @{moment}"));
+    assert_eq!(site.done(&at, "consume second"), numbers(0..10).repeat(2));
 }

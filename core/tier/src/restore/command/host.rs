@@ -71,6 +71,9 @@ pub trait RestoreTarget {
     /// Queries the state of the cluster's backups. Returns `None` if the query fails.
     fn backup_status(&self) -> impl Future<Output = Option<BackupOverview>>;
 
+    /// Has the cluster upload the committed records of `topic` and write a backup. Returns whether it has saved all.
+    fn back_up(&self, topic: &str) -> impl Future<Output = bool>;
+
     /// Returns whether the cluster's registry is known to have each of these schemas under the same id.
     fn has_schemas(&self, versions: &[ExportedVersion]) -> impl Future<Output = bool>;
 

@@ -5,6 +5,7 @@ use crate::backup::BackupName;
 use crate::history::{self, BackupSummary, Branch, History, SelectedBackup};
 use crate::restore::{PointInTime, RestoreOptions, RestorePlan, RestoreScope, RestoreState};
 use highwater_core::ids::TopicId;
+use highwater_core::sorted::SortedSet;
 use highwater_core::time::Timestamp;
 
 /// The position in a store's history that a restore brings back.
@@ -45,7 +46,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             };
             match &self.params.topic {
                 Some(name) => {
-                    candidates.extend(self.topic_candidates(branch, &selection, name, options).await?)
+                    candidates.extend(self.topic_candidates(branch, &selection, name, options).await?);
                 }
                 None => candidates.push(Candidate {
                     branch: branch.id,
@@ -134,10 +135,15 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         for name in successors {
             let reading = history::load_backup(&*self.source.store, name);
             if let Ok(next) = self.request(self.source, "reading the next backup", reading).await? {
-                return Ok(PointInTime { at, generations, next: Some(next.image) });
+                return Ok(PointInTime {
+                    at,
+                    generations,
+                    next: Some(next.image),
+                    damaged: SortedSet::new(),
+                });
             }
         }
-        Ok(PointInTime { at, generations, next: None })
+        Ok(PointInTime { at, generations, next: None, damaged: SortedSet::new() })
     }
 
     /// Returns the topics of `branch` that `name` may refer to. With a time, these are the topics that had the name
@@ -192,7 +198,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             return Ok(None);
         };
         let RestoreState { image, .. } =
-            self.read_state(newest, RestoreScope::Topic(id, name), options).await?;
+            self.read_state(backup, newest.point.as_ref(), RestoreScope::Topic(id, name), options).await?;
         Ok(image.topic_by_id(id).map(|topic| BackupSummary::of_topic(backup.name, &image, topic)))
     }
 

@@ -1,10 +1,12 @@
 //! The steps of a restore that need only the stores: identifying the owner, planning, and copying.
 
 use super::{RestoreActivity, RestoreCommand, RestoreError, RestoreHost, RestoreStore, Selection};
-use crate::backup::{self, BackupName};
+use crate::backup::{self, BackupName, MetadataBackup};
 use crate::ownership::{self, IdentifiedOwner, OwnershipMarker};
 use crate::restore::schemas::BackupSchemas;
-use crate::restore::{self, CopyParams, RestoreOptions, RestorePlan, RestoreScope, RestoreState, schemas};
+use crate::restore::{
+    self, CopyParams, PointInTime, RestoreOptions, RestorePlan, RestoreScope, RestoreState, schemas,
+};
 use crate::store::StoreError;
 use highwater_core::coordinator::schemas::{Catalog, SchemaId};
 use highwater_core::metadata::is_internal;
@@ -63,15 +65,16 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         result.map_err(|error| RestoreError::PlanningFailed { url: self.source.url.clone(), error })
     }
 
-    /// Returns the state of the topics in `scope` at the selected position.
+    /// Returns the state of the topics in `scope` in `backup`, advanced to `point`.
     pub(super) async fn read_state(
         &self,
-        selection: &Selection,
+        backup: &MetadataBackup,
+        point: Option<&PointInTime>,
         scope: RestoreScope<'_>,
         options: RestoreOptions,
     ) -> Result<RestoreState, RestoreError> {
-        let mut state = RestoreState::from_backup(&selection.selected.backup);
-        if let Some(point) = &selection.point {
+        let mut state = RestoreState::from_backup(backup);
+        if let Some(point) = point {
             self.read_source(state.advance(
                 &*self.source.store,
                 point,
@@ -97,8 +100,19 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             Some((id, name)) => RestoreScope::Topic(id, self.restored_name(name)),
             None => RestoreScope::Cluster,
         };
-        let state = self.read_state(selection, scope, options).await?;
+        let backup = &selection.selected.backup;
+        let mut state = self.read_state(backup, selection.point.as_ref(), scope, options).await?;
         let mut plan = self.read_source(restore::plan(store, &state, scope, options, progress)).await?;
+        if let Some(point) = &selection.point
+            && !plan.damage.is_empty()
+        {
+            let point = PointInTime {
+                damaged: plan.damage.iter().map(|damage| damage.object).collect(),
+                ..point.clone()
+            };
+            state = self.read_state(backup, Some(&point), scope, options).await?;
+            plan = self.read_source(restore::plan(store, &state, scope, options, progress)).await?;
+        }
         let mut registry = BackupSchemas::default();
         if matches!(scope, RestoreScope::Cluster) {
             // The receipt of an interrupted run has not used its range. Another store's generations are unrelated.

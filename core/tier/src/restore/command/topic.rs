@@ -58,9 +58,13 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         if let Some(existing) = summary.topics.iter().find(|topic| topic.name == new_name) {
             return Ok(self.find_earlier_topic_restore(home, new_name, existing.id).await?);
         }
+        // The latest records of a topic that still exists may be waiting for their upload.
+        let live = summary.topics.iter().find(|topic| !self.params.is_read_only && topic.name == name);
+        let is_saved = live.is_none() || target.back_up(name).await;
         let options = self.options(generation, &summary, Verification::Downloads);
         let selection = self.select(options).await?;
         let (mut plan, schemas) = self.plan(&selection, options).await?;
+        plan.may_lack_latest_records = !is_saved && selection.topic_id == live.map(|topic| topic.id);
         self.check_losses(&plan)?;
         self.check_protection_is_supported(&plan, &summary)?;
         plan.rename_topic_id(self.copy_id);

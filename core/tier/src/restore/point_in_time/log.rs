@@ -52,6 +52,7 @@ pub(super) struct LogExtension<'a> {
     /// The state at the end of `chunks`.
     snapshot: ProducerSnapshot,
     cut: PartitionCut,
+    has_replaced_chunks: bool,
     /// The transactions whose commit markers have been added.
     pub(super) commits: Vec<CommitId>,
     /// For each producer, the commit marker that is its first batch after the cut, or `None` for another batch.
@@ -84,6 +85,7 @@ impl<'a> LogExtension<'a> {
             chunks: Vec::new(),
             snapshot: ProducerSnapshot::empty(saved.end),
             cut: PartitionCut { backup_end: saved.end, ..PartitionCut::default() },
+            has_replaced_chunks: false,
             commits: Vec::new(),
             next_commits: SortedMap::new(),
         };
@@ -91,6 +93,7 @@ impl<'a> LogExtension<'a> {
         if later.is_empty() || !log.read_backup().await? {
             return Ok(log);
         }
+        log.replace_damaged_chunks(later[later.len() - 1]).await?;
         for id in later {
             let known_damage = log.reader.damage.len();
             let end = log.snapshot.end;
@@ -136,6 +139,52 @@ impl<'a> LogExtension<'a> {
         self.chunks.extend(entries.iter().copied().map(ChunkExcerpt::entire));
         self.snapshot = manifest.producer_snapshot;
         Ok(entries.iter().all(ManifestEntry::is_chunk))
+    }
+
+    /// Replaces the backup's damaged chunks with the same records from the manifest `newest`, where it has them.
+    async fn replace_damaged_chunks(&mut self, newest: ObjectId) -> Result<(), StoreError> {
+        // The plan reports each chunk that stays, so the failures of this attempt add nothing.
+        let known_damage = self.reader.damage.len();
+        for chunk in std::mem::take(&mut self.chunks) {
+            let is_damaged = self.point.damaged.contains(&chunk.source.name(self.reader.partition));
+            let replacement =
+                if is_damaged { self.find_replacement(&chunk.source, newest).await? } else { None };
+            self.has_replaced_chunks |= replacement.is_some();
+            self.chunks.extend(replacement.unwrap_or(vec![chunk]));
+        }
+        self.reader.damage.truncate(known_damage);
+        Ok(())
+    }
+
+    async fn find_replacement(
+        &mut self,
+        damaged: &ManifestEntry,
+        newest: ObjectId,
+    ) -> Result<Option<Vec<ChunkExcerpt>>, StoreError> {
+        let Some(manifest) = self.reader.unreferenced_manifest(newest, damaged.start).await? else {
+            return Ok(None);
+        };
+        let mut excerpts = Vec::new();
+        let mut bytes = 0;
+        for entry in self.reader.flatten(&manifest.entries, damaged.start).await? {
+            let offsets = entry.start.max(damaged.start)..entry.end.min(damaged.end);
+            if offsets.is_empty() || !entry.is_chunk() {
+                break;
+            }
+            let batches =
+                slice_batches(&self.reader.verified_batches(&entry).await?.unwrap_or_default(), &offsets);
+            bytes += batches.len() as u64;
+            let last = complete_batches(batches)
+                .last()
+                .map(|(header, _)| (header.next_offset(), Some(header.leader_epoch)));
+            if last != Some((offsets.end, self.snapshot.epochs.epoch_of(offsets.end.plus(-1)))) {
+                return Ok(None);
+            }
+            excerpts.push(ChunkExcerpt { offsets, ..ChunkExcerpt::entire(entry) });
+        }
+        let covered =
+            excerpts.first().zip(excerpts.last()).map(|(first, last)| first.offsets.start..last.offsets.end);
+        Ok((covered == Some(damaged.start..damaged.end) && bytes == damaged.bytes).then_some(excerpts))
     }
 
     /// Adds the records of `manifest` that follow the log, and returns why it has stopped.
@@ -241,8 +290,10 @@ impl<'a> LogExtension<'a> {
         if self.cut.reason == CutReason::LaterRecord {
             self.abort_incomplete_transactions(commits);
         }
-        let has_changed =
-            !self.chunks.is_empty() && (self.snapshot.end > self.saved.end || !self.cut.aborted.is_empty());
+        let has_changed = !self.chunks.is_empty()
+            && (self.snapshot.end > self.saved.end
+                || !self.cut.aborted.is_empty()
+                || self.has_replaced_chunks);
         let mut objects = RepairObjects::new();
         let pointer = if has_changed { Some(self.plan_objects(&mut objects, options).await?) } else { None };
         Ok(ExtendedLog {

@@ -15,6 +15,7 @@ use super::reader::PartitionObjectReader;
 use super::{DamagedObject, LEADER_EPOCH_LEAP, RepairObjects, RestoreOptions, RestoreProgress, RestoreScope};
 use crate::backup::MetadataBackup;
 use crate::history::partitions_of;
+use crate::names::ObjectName;
 use crate::parallel;
 use crate::store::{Store, StoreError};
 use highwater_core::coordinator::internal_topics::SCHEMAS_TOPIC_ID;
@@ -27,13 +28,15 @@ use highwater_core::time::Timestamp;
 use log::{ExtendedLog, LogExtension};
 
 /// A time after a backup, and the sources of the records in between.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct PointInTime {
     pub at: Timestamp,
     /// The generations in which the backup's cluster has continued the backup's branch.
     pub generations: SortedSet<u32>,
     /// The metadata of that cluster's next backup, which define the topics and partitions that were created in between.
     pub next: Option<MetadataImage>,
+    /// The backup's unreadable objects, whose records a later repair may have uploaded again.
+    pub damaged: SortedSet<ObjectName>,
 }
 
 /// The reason why an extended log ends where it does.

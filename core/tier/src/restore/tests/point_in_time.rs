@@ -111,7 +111,12 @@ impl LostCluster {
                 self.save(partition, &batches, uploaded);
             }
         }
-        let point = PointInTime { at: Timestamp(at), generations: [0].into_iter().collect(), next: None };
+        let point = PointInTime {
+            at: Timestamp(at),
+            generations: [0].into_iter().collect(),
+            next: None,
+            damaged: Default::default(),
+        };
         let (scope, progress) =
             (RestoreScope::Topic(partitions[0].topic_id, "copy"), RestoreProgress::default());
         run_ready(state.advance(&self.store, &point, scope, options, &progress)).unwrap();

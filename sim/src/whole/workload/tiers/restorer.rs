@@ -12,7 +12,7 @@ use highwater_core::metadata::restoration::{RestorePayload, RestoreTargetSummary
 use highwater_core::time::Now;
 use highwater_protocol::Uuid;
 use highwater_protocol::messages::{RestoreRequest, RestoreResponse};
-use highwater_tier::control::{BackupControlReply, BackupControlRequest, BackupOverview};
+use highwater_tier::control::{BackupControlReply, BackupControlRequest, BackupOverview, BackupRequest};
 use highwater_tier::restore::command::{
     DryRun, ImportMode, RestoreActivity, RestoreCommand, RestoreError, RestoreHost, RestoreOutcome,
     RestoreParams, RestoreStore, RestoreTarget,
@@ -219,6 +219,15 @@ impl RestoreTarget for RestoreOperator {
             Ok(BackupControlReply::Status(status)) => Some(status),
             _ => None,
         }
+    }
+
+    async fn back_up(&self, topic: &str) -> bool {
+        let request =
+            BackupRequest { id: self.random, topics: vec![topic.to_owned()], ..BackupRequest::default() };
+        let mut client = self.client.lock().await;
+        let reply =
+            Box::pin(backup_commands::run_command(&mut client, &BackupControlRequest::BackUp(request))).await;
+        matches!(reply, Some(Ok(BackupControlReply::BackedUp(gaps))) if gaps.shortfalls.is_empty())
     }
 
     async fn has_schemas(&self, _: &[ExportedVersion]) -> bool {
