@@ -181,7 +181,7 @@ pub struct OwnershipReport {
     /// case if another cluster wrote the newest backup, and the ownership markers do not show that this cluster
     /// has owned the store.
     pub is_unrelated: bool,
-    /// The user topics for which the newest backup has records beyond the end of this cluster's own uploads.
+    /// The user topics for which the newest backup may have records that this cluster lacks.
     /// Empty unless `newest_backup_at` is set.
     pub topics_ahead: Vec<String>,
     /// The time of the store's newest backup, if another cluster or a copy of this cluster wrote it. Always

@@ -116,14 +116,16 @@ fn uploaded_ends(topic: &Topic, image: Option<&MetadataImage>) -> Vec<Option<(Of
     topic.partitions.iter().map(|(index, _)| end(*index)).collect()
 }
 
-/// Returns the names of the user topics for which the backup metadata `saved` refers to uploaded records beyond
-/// the end that the `current` metadata knows.
+/// Returns the names of the user topics for which the backup metadata `saved` may refer to records that the `current`
+/// metadata lack. End offsets alone cannot show that, because both clusters may have written to the same offsets.
 fn topics_ahead(saved: &MetadataImage, current: &MetadataImage) -> Vec<String> {
-    let ahead = saved.pointers().filter(|(partition, saved_pointer)| {
-        saved_pointer.has_records()
-            && current
-                .pointer(*partition)
-                .is_none_or(|current_pointer| current_pointer.end < saved_pointer.end)
+    let ahead = saved.pointers().filter(|(partition, saved)| {
+        let has_unknown_epoch =
+            current.partition(*partition).is_none_or(|state| state.leader_epoch < saved.last_epoch);
+        let is_later = current
+            .pointer(*partition)
+            .is_none_or(|own| own.end < saved.end || own.uploaded_at < saved.uploaded_at);
+        saved.has_records() && (has_unknown_epoch || is_later)
     });
     let topics = ahead.filter_map(|(partition, _)| saved.topic_by_id(partition.topic_id));
     let mut names =

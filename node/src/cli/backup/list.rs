@@ -37,6 +37,8 @@ struct Listing {
 #[derive(Serialize)]
 struct BranchRow {
     branch: u32,
+    /// The cluster that wrote the newest readable backup.
+    cluster_id: Option<String>,
     /// Null if the parent backup has expired or is unknown.
     parent_branch: Option<u32>,
     parent_timestamp: Option<i64>,
@@ -83,11 +85,11 @@ async fn read_branches(store: &dyn Store) -> Result<Vec<BranchRow>, StoreError> 
     let history = history::load(store).await?;
     let mut rows = Vec::new();
     for branch in &history.branches {
-        let summary = history::newest_backup(store, &branch.backups)
-            .await?
-            .map(|newest| BackupSummary::of_cluster(&newest.backup));
+        let newest = history::newest_backup(store, &branch.backups).await?;
+        let summary = newest.as_ref().map(|newest| BackupSummary::of_cluster(&newest.backup));
         rows.push(BranchRow {
             branch: branch.id,
+            cluster_id: newest.and_then(|newest| newest.backup.image.cluster_id().map(str::to_owned)),
             parent_branch: branch.parent.and_then(|parent| Some(history.branch_of(parent)?.id)),
             parent_timestamp: branch.parent.map(|parent| parent.time.0),
             backup_timestamps: branch.backups.iter().map(|name| name.time.0).collect(),
@@ -104,7 +106,16 @@ fn format_time(ms: i64) -> String {
 
 impl Listing {
     fn branch_table(&self) -> String {
-        let mut rows = table(["BRANCH", "BACKUPS", "OLDEST", "NEWEST", "TOPICS", "RECORDS", "RESTORED FROM"]);
+        let mut rows = table([
+            "BRANCH",
+            "BACKUPS",
+            "OLDEST",
+            "NEWEST",
+            "TOPICS",
+            "RECORDS",
+            "LAST CLUSTER",
+            "RESTORED FROM",
+        ]);
         for row in &self.branches {
             let times = &row.backup_timestamps;
             rows.add_row([
@@ -114,6 +125,7 @@ impl Listing {
                 format_time(times[times.len() - 1]),
                 row.topics.map_or("unknown".to_owned(), |topics| topics.to_string()),
                 row.records.map_or("unknown".to_owned(), |records| records.to_string()),
+                row.cluster_id.as_deref().unwrap_or("unknown").to_owned(),
                 match (row.parent_branch, row.parent_timestamp) {
                     (Some(branch), Some(time)) => format!("branch {branch}, {}", format_time(time)),
                     (None, Some(time)) => format_time(time),
