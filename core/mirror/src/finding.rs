@@ -15,6 +15,10 @@ const FINDINGS_MAX: usize = 100;
 pub(crate) const DELETED_AT_SOURCE: &str = "the source no longer has it. `highwater mirror failover` keeps the copy as an \
     ordinary topic, and `highwater topic delete` drops it.";
 
+/// The part of a finding that follows the name of a group whose saved offsets wait for a new copy.
+pub(crate) const RESTORE_PENDING: &str =
+    "gets its offsets from the deleted copy back once this copy has caught up";
+
 /// How a difference between a mirror's source and target clusters affects a migration. The variants are ordered
 /// by increasing severity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -76,8 +80,15 @@ impl MirrorFinding {
 
     /// Returns this finding as it applies after its topics have failed over. The report that a topic was
     /// deleted at the source is downgraded to `FindingVerdict::Note`, because the copy no longer depends on the
-    /// source. Other findings are unchanged.
+    /// source. So is a pending restore of offsets, which the failover cancels. Other findings are unchanged.
     pub fn after_failover(self) -> Self {
+        if let Some((group, _)) = self.text.rsplit_once(RESTORE_PENDING) {
+            let text = format!(
+                "{group}was still waiting for its offsets from the deleted copy, and a failover discards them. \
+                 `highwater group reset-offsets` sets its position."
+            );
+            return Self { verdict: FindingVerdict::Note, text, ..self };
+        }
         if self.text != DELETED_AT_SOURCE {
             return self;
         }

@@ -8,8 +8,9 @@
 //! | [`copy`] | what to fetch, whether the logs have diverged, when a partition stops | each leader |
 //! | [`selection`], [`catalog`], [`settings`] | which topics, groups and settings are copied | the active controller, and `mirror check` |
 //! | [`plan`] | the metadata records for a command, and for changes at the source | the active controller |
+//! | [`ownership`] | which cluster controls an ACL or a subject | the active controller |
 //! | [`offsets`] | which group offsets are copied | the active controller |
-//! | [`rollback`] | which group offsets outlive a deleted copy | the active controller |
+//! | [`rollback`], [`saved_offsets`] | which group offsets outlive a deleted copy | the active controller |
 //! | [`finding`] | how a remaining difference affects a migration | the active controller, and each command |
 //! | [`promotion`] | whether a copy is complete | the active controller |
 //! | [`message`] | the messages between commands, controller and leaders | |
@@ -26,9 +27,11 @@ pub mod error;
 pub mod finding;
 pub mod message;
 pub mod offsets;
+pub mod ownership;
 pub mod plan;
 pub mod promotion;
 pub mod rollback;
+pub mod saved_offsets;
 pub mod selection;
 pub mod settings;
 pub mod status;

@@ -122,7 +122,11 @@ pub enum MirrorControlRequest {
     Forget {
         /// The source's cluster id.
         cluster_id: String,
+        /// Whether to delete the history. If `false`, the request is a dry run.
+        execute: bool,
     },
+    /// Queries what would outlive the named mirror and its copies. The reply is [`MirrorControlReply::Done`].
+    PreviewDeletion(String),
 }
 
 /// The error code with which the controller rejects a mirror command while it is still reading the source
@@ -217,7 +221,7 @@ pub enum MirrorPeerMessage {
     Reply(u64, MirrorBrokerReply),
 }
 
-/// A mirror-related request from the active controller to a broker.
+/// A mirror-related request from the active controller to a broker, unless a variant says otherwise.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MirrorBrokerRequest {
     /// Requests the copying state and offsets of each partition that the broker leads in the named mirror.
@@ -237,6 +241,9 @@ pub enum MirrorBrokerRequest {
     GroupStatusesIn(Vec<TopicId>, Vec<TopicPartition>),
     /// Requests that the broker's coordinators commit the offsets from a deleted copy as the groups' own.
     Restore(Vec<GroupOffsets>),
+    /// A coordinator's request that the active controller discard the saved offsets of these deleted groups. Needs
+    /// level 8.
+    DiscardSavedOffsets(Vec<String>),
 }
 
 /// How a coordinator stores the offsets that a mirror sends.
@@ -263,6 +270,8 @@ pub enum MirrorBrokerReply {
     NotFromController,
     /// The offsets and activity of the queried groups in the mirror's topics, or a Kafka error code.
     GroupStatuses(Result<Vec<MirroredGroupStatus>, i16>),
+    /// Whether the controller has committed a `DiscardSavedOffsets` request.
+    Discarded(bool),
 }
 
 /// The offsets of one group to commit in the target, keyed by the target's partition ids.

@@ -1,12 +1,11 @@
 //! Carries the offsets that groups committed in a copy over to the next copy of the same source topic.
 //!
-//! 1. While a group is ahead in the target, [`save_source_offsets`] records where it stopped at the source.
+//! 1. [`save_source_offsets`] records where a migrated group stopped at the source.
 //! 2. Before a copy is deleted, [`save_target_offsets`] records the groups' own offsets in it.
 //! 3. Once a new copy has those records, [`plan_restore`] returns the offsets to commit.
 //!
 //! An offset that could make a group skip records is discarded, and the group gets the source's offset instead.
 
-use crate::finding::{FindingVerdict, MirrorFinding};
 use crate::message::GroupOffsets;
 use crate::offsets::{PartitionOffsets, SourceGroup, TargetOffsets};
 use crate::plan::{mirrored_topics, source_record};
@@ -14,7 +13,8 @@ use crate::status::{CopyState, MirrorStop};
 use highwater_core::coordinator::group::MirroredGroupStatus;
 use highwater_core::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
 use highwater_core::metadata::{
-    CommitOrigin, MetadataImage, MirrorPhase, Record, SavedOffsets, SavedOffsetsKey, SourceRecord, Topic,
+    CommitOrigin, CopiedRule, MetadataImage, MirrorPhase, Record, SavedOffsets, SavedOffsetsKey,
+    SavedOffsetsState, SourceRecord, Topic,
 };
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
@@ -30,7 +30,7 @@ pub fn should_save_offsets(image: &MetadataImage, id: TopicId) -> bool {
 
 /// Returns the source's cluster id and topic id for a copy. Returns `None` if a recreated source topic would be
 /// undetectable, or if the metadata format level has no history.
-fn source_topic(image: &MetadataImage, id: TopicId) -> Option<(&str, TopicId)> {
+pub(crate) fn source_topic(image: &MetadataImage, id: TopicId) -> Option<(&str, TopicId)> {
     let mirrors = image.mirrors();
     let (cluster_id, source_id) = match mirrors.topic(id) {
         Some(topic) => (&mirrors.get(&topic.mirror)?.cluster_id, topic.source_id),
@@ -53,8 +53,28 @@ fn has_conflict(image: &MetadataImage, id: TopicId, group: &str) -> bool {
     })
 }
 
-/// Plans to record the source's offsets of each group that has read further in the target. `image` must have the
-/// current offset conflicts, so that a group that keeps committing at the source causes no records.
+/// Returns a pending entry without offsets, for a consumer group.
+fn empty_entry(topic: &Topic, now: Timestamp) -> SavedOffsets {
+    SavedOffsets {
+        copy_id: topic.id,
+        topic: topic.name.to_string(),
+        state: SavedOffsetsState::Pending,
+        is_share: false,
+        saved_at: now,
+        offsets: PartitionOffsets::new(),
+    }
+}
+
+/// Whether the group's offsets were saved from the existing copy `id`, whose deletion has therefore begun.
+fn is_deletion_prepared(image: &MetadataImage, id: TopicId, group: &str) -> bool {
+    key_for(image, id, group, CommitOrigin::Target)
+        .and_then(|key| image.mirrors().history().offsets(&key))
+        .is_some_and(|saved| saved.copy_id == id && saved.state == SavedOffsetsState::Pending)
+}
+
+/// Plans to record the source's offsets of each group that has read further in the target, or is active in a copy
+/// that is being deleted. `image` must have the current offset conflicts, so that a group that keeps committing at
+/// the source causes no records.
 pub fn save_source_offsets(
     image: &MetadataImage,
     source_groups: &[SourceGroup],
@@ -74,9 +94,12 @@ pub fn save_source_offsets(
                 .iter()
                 .any(|(index, (offset, _))| *offset > offsets.get(index).map_or(Offset::ZERO, |it| it.0));
             let is_saved = image.mirrors().history().offsets(&key).is_some_and(|it| it.offsets == offsets);
-            if is_ahead && !is_saved && !offsets.is_empty() && !has_conflict(image, copy_id, &group.id) {
-                entries
-                    .push((key, SavedOffsets { copy_id, is_share: group.is_share, saved_at: now, offsets }));
+            let is_needed = is_ahead || is_deletion_prepared(image, copy_id, &group.id);
+            if is_needed && !is_saved && !offsets.is_empty() && !has_conflict(image, copy_id, &group.id) {
+                entries.push((
+                    key,
+                    SavedOffsets { is_share: group.is_share, offsets, ..empty_entry(topic, now) },
+                ));
             }
         }
     }
@@ -99,17 +122,51 @@ pub fn save_target_offsets(
     let mut records = Vec::from_iter(outdated.map(|(key, _)| removal_record(key)));
     let mut entries = Vec::new();
     for group in groups.values() {
-        for (&copy_id, topic) in group.topics.iter().filter(|(_, topic)| topic.is_active_locally) {
-            let Some(key) = key_for(image, copy_id, &group.id, CommitOrigin::Target) else { continue };
-            let offsets = shared_offsets(image, copy_id, &topic.offsets);
-            if !offsets.is_empty() && !has_conflict(image, copy_id, &group.id) {
-                entries
-                    .push((key, SavedOffsets { copy_id, is_share: group.is_share, saved_at: now, offsets }));
+        for (&copy_id, target) in group.topics.iter().filter(|(_, target)| target.is_active_locally) {
+            let key = key_for(image, copy_id, &group.id, CommitOrigin::Target);
+            let Some((key, topic)) = key.zip(image.topic_by_id(copy_id)) else { continue };
+            // Even without offsets, the entry identifies a migrated consumer and lets the next copy report the loss.
+            let mut saved = SavedOffsets { is_share: group.is_share, ..empty_entry(topic, now) };
+            if !has_conflict(image, copy_id, &group.id) {
+                saved.offsets = shared_offsets(image, copy_id, &target.offsets);
             }
+            entries.push((key, saved));
         }
     }
     records.extend(save_within_limit(image, &entries));
+    for (cluster_id, name) in topics.iter().filter_map(|id| source_and_name(image, *id)) {
+        if image.mirrors().history().has_unsaved_offsets(&cluster_id, &name) {
+            records.push(source_record(SourceRecord::Rule(
+                cluster_id,
+                CopiedRule::UnsavedOffsets(name),
+                false,
+            )));
+        }
+    }
     records
+}
+
+/// Plans to record that `topics` are about to be deleted although their groups' offsets cannot be read.
+pub fn record_unsaved_offsets(image: &MetadataImage, topics: &[TopicId], now: Timestamp) -> Vec<Record> {
+    let mirrors = image.mirrors();
+    let mut entries = Vec::new();
+    for rule in mirrors.iter().flat_map(|(name, _)| mirrors.rules_of(name)) {
+        if let CopiedRule::Consumer(group, id) = rule
+            && topics.contains(id)
+        {
+            let entry = image.topic_by_id(*id).map(|topic| empty_entry(topic, now));
+            entries.extend(key_for(image, *id, group, CommitOrigin::Target).zip(entry));
+        }
+    }
+    let mut records = save_within_limit(image, &entries);
+    for (cluster_id, name) in topics.iter().filter_map(|id| source_and_name(image, *id)) {
+        records.push(source_record(SourceRecord::Rule(cluster_id, CopiedRule::UnsavedOffsets(name), true)));
+    }
+    records
+}
+
+fn source_and_name(image: &MetadataImage, id: TopicId) -> Option<(String, String)> {
+    Some((source_topic(image, id)?.0.to_owned(), image.topic_by_id(id)?.name.to_string()))
 }
 
 /// Lowers each offset to the end of the records that the copy shares with the source. Omits partitions for which
@@ -162,7 +219,7 @@ fn save_within_limit(image: &MetadataImage, entries: &[(SavedOffsetsKey, SavedOf
     records
 }
 
-fn removal_record(key: &SavedOffsetsKey) -> Record {
+pub(crate) fn removal_record(key: &SavedOffsetsKey) -> Record {
     source_record(SourceRecord::Offsets(key.clone(), None))
 }
 
@@ -186,24 +243,47 @@ pub enum RestoreAction {
     /// Decide in a later round, because the copy lacks records or a cluster's offsets are unknown.
     Wait,
     /// The offsets no longer apply, for this reason.
-    Discard(&'static str),
+    Discard(SavedOffsetsState),
 }
 
 impl OffsetRestore<'_> {
-    /// Returns the finding that delays a promotion until the offsets are committed or discarded.
-    pub fn pending_finding(&self) -> MirrorFinding {
-        let text = format!(
-            "the group {} gets its offsets from the deleted copy back once this copy has caught up.",
-            self.key.group
-        );
-        MirrorFinding::for_topic(FindingVerdict::Pending, &self.topic.name, text)
-    }
-
-    /// Plans the removal of the saved offsets, unless another deletion has replaced them or still needs them.
-    pub fn complete(&self, image: &MetadataImage) -> Option<Record> {
+    /// Plans to record the final `state`, unless another deletion has replaced the offsets or still needs them.
+    pub fn complete(&self, image: &MetadataImage, state: SavedOffsetsState) -> Option<Record> {
         let is_current = image.mirrors().history().offsets(self.key) == Some(self.saved);
-        (is_current && image.topic_by_id(self.topic.id).is_some()).then(|| removal_record(self.key))
+        let entry = SavedOffsets {
+            state,
+            is_share: self.saved.is_share,
+            ..empty_entry(self.topic, self.saved.saved_at)
+        };
+        let record = source_record(SourceRecord::Offsets(self.key.clone(), Some(entry)));
+        (is_current && image.topic_by_id(self.topic.id).is_some()).then_some(record)
     }
+}
+
+/// Returns the history's entries of both origins for a mirror's topics, each with the current copy.
+pub(crate) fn entries_of<'a>(
+    image: &'a MetadataImage,
+    mirror: &'a str,
+) -> Vec<(&'a SavedOffsetsKey, &'a SavedOffsets, &'a Topic)> {
+    let mut entries = image.mirrors().history().all_offsets().peekable();
+    if entries.peek().is_none() {
+        return Vec::new();
+    }
+    let copies = mirrored_topics(image, mirror).into_iter();
+    let copies =
+        SortedMap::from_iter(copies.filter_map(|(topic, _)| Some((source_topic(image, topic.id)?, topic))));
+    entries
+        .filter_map(|(key, saved)| {
+            Some((key, saved, *copies.get(&(key.cluster_id.as_str(), key.source_id))?))
+        })
+        .collect()
+}
+
+/// Whether an entry comes from an earlier copy than `topic`, and is neither restored nor discarded yet.
+pub(crate) fn is_awaiting_restore(key: &SavedOffsetsKey, saved: &SavedOffsets, topic: &Topic) -> bool {
+    key.origin == CommitOrigin::Target
+        && saved.state == SavedOffsetsState::Pending
+        && saved.copy_id != topic.id
 }
 
 /// Decides about all offsets that were saved from earlier copies of a mirror's topics. `source_groups` is `None`
@@ -213,22 +293,15 @@ pub fn plan_restore<'a>(
     source_groups: Option<&[SourceGroup]>,
 ) -> Vec<OffsetRestore<'a>> {
     let image = target.image;
-    let saved = Vec::from_iter(image.mirrors().history().all_offsets().filter(|(key, saved)| {
-        key.origin == CommitOrigin::Target && image.topic_by_id(saved.copy_id).is_none()
-    }));
-    if saved.is_empty() {
-        return Vec::new();
-    }
-    let copies = mirrored_topics(image, target.mirror).into_iter();
-    let copies =
-        SortedMap::from_iter(copies.filter_map(|(topic, _)| Some((source_topic(image, topic.id)?, topic))));
     let mut restores = Vec::new();
-    for (key, saved) in saved {
-        let Some(&topic) = copies.get(&(key.cluster_id.as_str(), key.source_id)) else { continue };
+    for (key, saved, topic) in entries_of(image, target.mirror) {
+        if !is_awaiting_restore(key, saved, topic) {
+            continue;
+        }
         let action = match source_groups {
             None => RestoreAction::Wait,
-            Some(groups) if has_returned(image, key, &topic.name, groups) => {
-                RestoreAction::Discard("the group may have committed at the source since")
+            Some(groups) if has_returned(image, key, saved, groups) => {
+                RestoreAction::Discard(SavedOffsetsState::GroupReturned)
             }
             Some(_) => restore_action(target, topic.id, &key.group, saved),
         };
@@ -237,14 +310,23 @@ pub fn plan_restore<'a>(
     restores
 }
 
-/// Whether the group has an offset at the source other than those that it left there when it migrated.
-fn has_returned(image: &MetadataImage, key: &SavedOffsetsKey, topic: &str, groups: &[SourceGroup]) -> bool {
+/// Whether the group has an offset at the source other than those that it left there when it migrated. If
+/// those are unknown, only a saved offset beyond the source's counts, because a lower one cannot skip records.
+fn has_returned(
+    image: &MetadataImage,
+    key: &SavedOffsetsKey,
+    saved: &SavedOffsets,
+    groups: &[SourceGroup],
+) -> bool {
     let left =
         image.mirrors().history().offsets(&SavedOffsetsKey { origin: CommitOrigin::Source, ..key.clone() });
     let Some(group) = groups.iter().find(|group| group.id == key.group) else { return false };
-    group.offsets.iter().filter(|it| it.topic == topic).any(|current| {
-        left.and_then(|left| left.offsets.get(&current.partition))
-            .is_none_or(|(previous, _)| group.is_new_commit(*previous, current.offset))
+    group.offsets.iter().filter(|it| it.topic == saved.topic).any(|current| match left {
+        Some(left) => left
+            .offsets
+            .get(&current.partition)
+            .is_none_or(|(previous, _)| group.is_new_commit(*previous, current.offset)),
+        None => saved.offsets.get(&current.partition).is_some_and(|(offset, _)| *offset > current.offset),
     })
 }
 
@@ -256,10 +338,13 @@ fn restore_action(
 ) -> RestoreAction {
     let current = target.groups.get(group).and_then(|group| group.topics.get(&topic_id));
     if current.is_some_and(|it| it.is_active_locally && !it.offsets.is_empty()) {
-        return RestoreAction::Discard("the group already consumes the new copy");
+        return RestoreAction::Discard(SavedOffsetsState::GroupActive);
     }
     if target.image.mirrors().role_of(topic_id).is_none() {
-        return RestoreAction::Discard("the new copy is already writable");
+        return RestoreAction::Discard(SavedOffsetsState::TopicWritable);
+    }
+    if saved.offsets.is_empty() {
+        return RestoreAction::Discard(SavedOffsetsState::Unusable);
     }
     let mut offsets = Vec::new();
     for (&partition, (offset, metadata)) in saved.offsets.iter() {
@@ -267,7 +352,7 @@ fn restore_action(
         let report = target.reports.get(&id).filter(|report| report.state == CopyState::Copying);
         let source = report.and_then(|report| report.source);
         if target.image.partition(id).is_none() || source.is_some_and(|source| source.end < *offset) {
-            return RestoreAction::Discard("the source lacks records that the group has read");
+            return RestoreAction::Discard(SavedOffsetsState::RecordsMissing);
         }
         if report.and_then(|report| report.committed).is_none_or(|end| end < *offset) {
             return RestoreAction::Wait;

@@ -144,9 +144,14 @@ impl MirrorSelection {
 
     /// Whether the mirror copies an ACL: `--exclude-acls` matches neither its principal nor its resource name.
     pub fn is_acl_selected(&self, acl: &Acl) -> bool {
-        let user = acl.principal.strip_prefix("User:").unwrap_or(&acl.principal);
-        [&*acl.principal, user, &*acl.name].iter().all(|text| !matches(self.excluded_acls.as_ref(), text))
+        !self.excluded_acls.as_ref().is_some_and(|pattern| matches_acl(pattern, acl))
     }
+}
+
+/// Whether an `--exclude-acls` pattern matches the ACL's principal or resource name.
+pub(crate) fn matches_acl(pattern: &Pattern, acl: &Acl) -> bool {
+    let user = acl.principal.strip_prefix("User:").unwrap_or(&acl.principal);
+    [&*acl.principal, user, &*acl.name].iter().any(|text| pattern.matches(text))
 }
 
 impl TopicDecision {

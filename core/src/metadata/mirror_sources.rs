@@ -43,11 +43,34 @@ pub struct SavedOffsetsKey {
     pub origin: CommitOrigin,
 }
 
+/// What has become of saved offsets. Every state but `Pending` is final.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SavedOffsetsState {
+    /// The offsets wait for a new copy that has their records.
+    Pending,
+    /// The group has the offsets in the new copy.
+    Restored,
+    /// Discarded, because the group may have committed at the source since.
+    GroupReturned,
+    /// Discarded, because the group was already active in the new copy.
+    GroupActive,
+    /// Discarded, because the new copy became writable first.
+    TopicWritable,
+    /// Discarded, because the source ends before an offset.
+    RecordsMissing,
+    /// The group consumed the deleted copy, but had no offsets that were safe to keep.
+    Unusable,
+}
+
 /// The saved offsets of one group in one topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedOffsets {
-    /// The id that the copy had in this cluster when the offsets were saved.
+    /// The id of the copy from which the offsets were saved or, in a final state, of the new copy.
     pub copy_id: TopicId,
+    /// The topic's name.
+    pub topic: String,
+    /// Whether the offsets are still to be restored. An entry in a final state has no offsets, and serves reports.
+    pub state: SavedOffsetsState,
     /// Whether these are the start offsets of a share group.
     pub is_share: bool,
     /// When the offsets were saved. The oldest are evicted first.
@@ -83,9 +106,35 @@ impl SourceHistory {
         ids.chain(self.offsets.iter().map(|(key, _)| &key.cluster_id)).map(String::as_str).collect()
     }
 
-    /// Iterates over the ACLs, quotas and group settings that deleted mirrors copied from a cluster.
+    /// Iterates over the entries of a cluster, such as the ACLs that its deleted mirrors copied.
     pub fn rules_of<'a>(&'a self, cluster_id: &'a str) -> impl Iterator<Item = &'a CopiedRule> {
         self.rules.iter().filter(move |((id, _), ())| id == cluster_id).map(|((_, rule), ())| rule)
+    }
+
+    /// Iterates over a cluster's [`CopiedRule::MigratedName`] entries.
+    pub fn migrated_names<'a>(&'a self, cluster_id: &'a str) -> impl Iterator<Item = &'a str> {
+        self.rules_of(cluster_id).filter_map(|rule| match rule {
+            CopiedRule::MigratedName(name) => Some(name.as_str()),
+            _ => None,
+        })
+    }
+
+    /// Iterates over a cluster's [`CopiedRule::ExcludedAcls`] patterns.
+    pub fn acl_exclusions<'a>(&'a self, cluster_id: &'a str) -> impl Iterator<Item = &'a str> {
+        self.rules_of(cluster_id).filter_map(|rule| match rule {
+            CopiedRule::ExcludedAcls(pattern) => Some(pattern.as_str()),
+            _ => None,
+        })
+    }
+
+    /// Whether the last deletion of a copy of `topic` failed to save the groups' offsets.
+    pub fn has_unsaved_offsets(&self, cluster_id: &str, topic: &str) -> bool {
+        self.rules.contains_key(&(cluster_id.to_owned(), CopiedRule::UnsavedOffsets(topic.to_owned())))
+    }
+
+    /// Iterates over the offsets that groups had in deleted copies, for all source clusters.
+    pub fn target_offsets(&self) -> impl Iterator<Item = (&SavedOffsetsKey, &SavedOffsets)> {
+        self.all_offsets().filter(|(key, _)| key.origin == CommitOrigin::Target)
     }
 
     /// Iterates over the existing topics that deleted mirrors of a cluster made writable.
@@ -116,7 +165,7 @@ impl SourceHistory {
     pub(super) fn replay(&mut self, record: &SourceRecord) {
         match record.clone() {
             SourceRecord::Rule(id, rule, is_present) => {
-                set(&mut self.rules, (id, rule), is_present.then_some(()))
+                set(&mut self.rules, (id, rule), is_present.then_some(()));
             }
             SourceRecord::Topic(id, topic) => set(&mut self.topics, id, topic.map(Arc::new)),
             SourceRecord::Offsets(key, saved) => set(&mut self.offsets, key, saved.map(Arc::new)),

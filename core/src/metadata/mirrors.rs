@@ -173,6 +173,13 @@ pub enum CopiedRule {
     /// records, such as `retention.ms`. The mirror uses it to detect a changed default, so that its topics can
     /// keep the old value. Requires metadata format level 7.
     Default(String, String),
+    /// The name of a topic that a mirror made writable. The entry outlives the topic, which an operator may recreate,
+    /// and ends when a mirror copies it again. This and all later variants occur only in a [`SourceHistory`].
+    MigratedName(String),
+    /// The `--exclude-acls` pattern of a deleted mirror.
+    ExcludedAcls(String),
+    /// The name of a copy that was deleted while its groups' offsets could not be read.
+    UnsavedOffsets(String),
 }
 
 /// The entity to which a quota or setting that a mirror copied belongs.
@@ -403,16 +410,18 @@ impl MirrorsImage {
             .map(|(other, _)| other)
     }
 
-    /// Whether the named mirror may only add ACLs, quotas and schemas, and never remove them. This applies once
-    /// applications have moved from its source to this cluster through any mirror, so that dismantling the
-    /// source does not remove what they need.
+    /// Whether the named mirror may only add, and never remove, what belongs to no single topic, such as quotas.
+    /// Dismantling the source must not remove what migrated applications need.
     pub fn is_add_only(&self, name: &str) -> bool {
-        let has_earlier_stage =
-            self.get(name).is_some_and(|it| self.history.topics_of(&it.cluster_id).next().is_some());
-        has_earlier_stage
-            || self.siblings(name).chain([name]).any(|mirror| {
-                self.rules.contains_key(&(mirror.to_owned(), CopiedRule::AddOnly))
-                    || self.topics_of(mirror).any(|(_, copy)| copy.phase.is_writable())
+        self.get(name).is_some_and(|mirror| self.has_migrated_from(&mirror.cluster_id))
+    }
+
+    /// Whether any mirror of this source cluster is known to have made a topic writable.
+    pub fn has_migrated_from(&self, cluster_id: &str) -> bool {
+        self.history.migrated_names(cluster_id).next().is_some()
+            || self.iter().filter(|(_, mirror)| mirror.cluster_id == cluster_id).any(|(name, _)| {
+                self.rules.contains_key(&(name.to_owned(), CopiedRule::AddOnly))
+                    || self.topics_of(name).any(|(_, copy)| copy.phase.is_writable())
             })
     }
 

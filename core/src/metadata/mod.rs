@@ -59,7 +59,8 @@ pub use following::{MetadataChanges, ReplicaHost};
 pub use healing::{HealingImage, HealingMark, HealingRecord, MoveReason};
 pub use image::{MetadataImage, Topic};
 pub use mirror_sources::{
-    CommitOrigin, MigratedTopic, SavedOffsets, SavedOffsetsKey, SourceHistory, SourceRecord,
+    CommitOrigin, MigratedTopic, SavedOffsets, SavedOffsetsKey, SavedOffsetsState, SourceHistory,
+    SourceRecord,
 };
 pub use mirror_stop::MirrorStop;
 pub use mirrors::{

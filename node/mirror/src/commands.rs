@@ -42,6 +42,7 @@ impl MirrorService {
                     MirrorControlRequest::Status { .. }
                         | MirrorControlRequest::Describe { .. }
                         | MirrorControlRequest::Compare { .. }
+                        | MirrorControlRequest::PreviewDeletion(_)
                 )
             )
     }
@@ -97,8 +98,13 @@ impl MirrorService {
                 self.fail_over(&*self.current_run(&scope.mirror)?, &scope).await
             }
             MirrorControlRequest::Delete { name, delete_topics } => self.delete(&name, delete_topics).await,
-            MirrorControlRequest::Forget { cluster_id } => {
-                self.commit(|image| plan::forget(image, &cluster_id)).await.map(MirrorControlReply::Done)
+            MirrorControlRequest::PreviewDeletion(name) => Ok(self.preview_deletion(&name).await),
+            MirrorControlRequest::Forget { cluster_id, execute } => {
+                let notes = self.commit(|image| {
+                    let (records, notes) = plan::forget(image, &cluster_id)?;
+                    Ok((if execute { records } else { Vec::new() }, notes))
+                });
+                notes.await.map(MirrorControlReply::Done)
             }
             MirrorControlRequest::AcceptMissed(scope) => {
                 let reports = self.collect_reports(&scope.mirror).await;

@@ -7,9 +7,10 @@ use crate::{MirrorService, not_controller_error, syncing};
 use highwater_core::metadata::{MetadataImage, Mirror, MirrorOptions};
 use highwater_mirror::catalog::SourceCatalog;
 use highwater_mirror::error::SourceError;
-use highwater_mirror::finding::{FindingVerdict, format_findings};
+use highwater_mirror::finding::{FindingVerdict, format_findings, merge_findings};
 use highwater_mirror::message::{MirrorControlReply, MirrorRejection, decode_client_settings};
 use highwater_mirror::plan;
+use highwater_mirror::saved_offsets;
 use highwater_mirror::selection::{MirrorSelection, TopicDecision};
 use std::sync::Arc;
 
@@ -59,6 +60,8 @@ impl MirrorService {
         // the command returns.
         let findings =
             syncing::apply_catalog(&self, name, &catalog).await.map_err(|_| not_controller_error())?;
+        let saved = saved_offsets::findings(&self.host.image(), name, FindingVerdict::Note);
+        let findings = [findings, merge_findings(saved)].concat();
         notes.extend(format_findings(&findings, |verdict| verdict > FindingVerdict::Excluded));
         Ok(MirrorControlReply::Done(notes))
     }
@@ -158,7 +161,8 @@ impl MirrorService {
             let findings;
             (records, findings) = self.plan_catalog_changes(&image, PREVIEW_NAME, &catalog);
             if records.is_empty() {
-                return Ok(MirrorControlReply::Findings(findings));
+                let saved = saved_offsets::findings(&image, PREVIEW_NAME, FindingVerdict::Note);
+                return Ok(MirrorControlReply::Findings([findings, merge_findings(saved)].concat()));
             }
             tokio::task::yield_now().await;
         }

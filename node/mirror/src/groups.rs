@@ -18,6 +18,7 @@ use highwater_mirror::message::{
 };
 use highwater_mirror::offsets::{GroupOffsetTracker, OffsetComparison, SourceGroup, TargetOffsets};
 use highwater_mirror::plan;
+use highwater_mirror::saved_offsets;
 use highwater_mirror::selection::MirrorSelection;
 use highwater_mirror::status::PartitionReports;
 use highwater_protocol::ErrorCode;
@@ -184,7 +185,12 @@ pub(crate) async fn sync_offsets(
 
     commit_changes(mirrors, run, &mut compared, target_groups.is_ok()).await?;
     let source_groups = (is_all_read && target_groups.is_ok()).then_some(read.groups.as_slice());
-    compared.findings.extend(rollback::sync_saved_offsets(mirrors, target, source_groups).await?);
+    rollback::sync_saved_offsets(mirrors, target, source_groups).await?;
+    compared.findings.extend(saved_offsets::findings(
+        &mirrors.host.image(),
+        &run.name,
+        FindingVerdict::Pending,
+    ));
     Ok(compared)
 }
 
@@ -331,6 +337,7 @@ impl MirrorService {
         let target =
             TargetOffsets { image: &image, mirror: &run.name, reports: &reports, groups: &target_groups };
         let mut changes = Vec::new();
+        let mut attached = Vec::new();
         for id in SortedSet::from_iter(ids) {
             let has_conflict =
                 image.mirrors().offset_conflicts(&run.name).keys().any(|(group, _)| group == id);
@@ -341,6 +348,7 @@ impl MirrorService {
             let Some(group) = group else {
                 return Err(no_such_group_error(id, selection.is_group_selected(id), &read.findings));
             };
+            attached.extend(saved_offsets::pending_replacements(&image, &run.name, group));
             changes.push(target.offsets_to_attach(group)?);
         }
         changes.retain(|change| !change.offsets.is_empty());
@@ -351,22 +359,7 @@ impl MirrorService {
                 "{lost} `highwater group reset-offsets` changes them."
             )));
         }
-        let attached = changes.iter().flat_map(|change| {
-            change.offsets.iter().filter_map(|(partition, to, _)| {
-                let target_topic =
-                    target_groups.get(&change.group).and_then(|group| group.topics.get(&partition.topic_id));
-                Some(AttachedOffset {
-                    group: change.group.clone(),
-                    topic: image.topic_by_id(partition.topic_id)?.name.to_string(),
-                    partition: partition.partition.0,
-                    from: target_topic
-                        .and_then(|topic| topic.offsets.get(&partition.partition))
-                        .map(|(offset, _)| offset.0),
-                    to: (*to != REMOVED_OFFSET).then_some(to.0),
-                })
-            })
-        });
-        let attached = attached.collect();
+        attached.extend(changes.iter().flat_map(|change| describe_replacements(target, change)));
         if should_execute {
             let outcomes = send_to_coordinators(self, &changes, MirrorBrokerRequest::Attach)
                 .await
@@ -387,12 +380,29 @@ impl MirrorService {
                 plan::find_mirror(image, &run.name)?;
                 let mut conflicts = (*image.mirrors().offset_conflicts(&run.name)).clone();
                 conflicts.retain(|(group, _), _| !is_attached(group));
-                Ok((vec![Record::Mirror(MirrorRecord::OffsetConflicts(run.name.clone(), conflicts))], ()))
+                let mut records = saved_offsets::discard_attached(image, &run.name, ids);
+                records.push(Record::Mirror(MirrorRecord::OffsetConflicts(run.name.clone(), conflicts)));
+                Ok((records, ()))
             })
             .await?;
         }
         Ok(MirrorControlReply::Attached(attached))
     }
+}
+
+fn describe_replacements(target: TargetOffsets<'_>, change: &GroupOffsets) -> Vec<AttachedOffset> {
+    let group = target.groups.get(&change.group);
+    let replaced = change.offsets.iter().filter_map(|(partition, to, _)| {
+        let topic = group.and_then(|group| group.topics.get(&partition.topic_id));
+        Some(AttachedOffset {
+            group: change.group.clone(),
+            topic: target.image.topic_by_id(partition.topic_id)?.name.to_string(),
+            partition: partition.partition.0,
+            from: topic.and_then(|topic| topic.offsets.get(&partition.partition)).map(|(offset, _)| offset.0),
+            to: (*to != REMOVED_OFFSET).then_some(to.0),
+        })
+    });
+    replaced.collect()
 }
 
 /// Commits the lowered offsets that must precede a truncation. Fails unless all coordinators confirm them.

@@ -8,6 +8,7 @@ use highwater_mirror::message::{
     GroupCommitOutcome, GroupOffsets, MirrorBrokerReply, MirrorBrokerRequest, MirrorPeerMessage,
     OffsetWriteMode, decode, encode,
 };
+use highwater_mirror::saved_offsets;
 use highwater_protocol::ErrorCode;
 use std::sync::Arc;
 use std::time::Duration;
@@ -106,6 +107,10 @@ impl MirrorService {
             }
             MirrorBrokerRequest::Restore(groups) => {
                 self.commit_copied_offsets(groups, OffsetWriteMode::Restore).await
+            }
+            MirrorBrokerRequest::DiscardSavedOffsets(groups) => {
+                let committed = self.commit(|image| Ok((saved_offsets::discard_deleted(image, &groups), ())));
+                MirrorBrokerReply::Discarded(committed.await.is_ok())
             }
             MirrorBrokerRequest::GroupStatuses(name, coordinators) => {
                 let topics = Vec::from_iter(self.host.image().mirrors().topics_of(&name).map(|(id, _)| id));

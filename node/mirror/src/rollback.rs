@@ -1,28 +1,33 @@
 //! Saves the groups' offsets before a copy is deleted, and commits them in the next copy. Runs on the active
 //! controller, and executes the decisions of [`highwater_mirror::rollback`].
 
-use crate::groups::{query_coordinators, send_to_coordinators};
+use crate::groups::{TargetGroups, query_coordinators, send_to_coordinators};
 use crate::syncing::{SyncRoundKind, run_round};
 use crate::{MirrorService, commit_error};
 use highwater_core::ids::TopicId;
+use highwater_core::metadata::{MetadataImage, Record, SavedOffsetsState};
 use highwater_core::sorted::SortedSet;
 use highwater_mirror::error::SourceError;
-use highwater_mirror::finding::MirrorFinding;
 use highwater_mirror::message::{
-    GroupCommitOutcome, MirrorBrokerRequest, MirrorControlReply, MirrorRejection,
+    GroupCommitOutcome, MirrorBrokerReply, MirrorBrokerRequest, MirrorControlReply, MirrorRejection,
 };
 use highwater_mirror::offsets::{SourceGroup, TargetOffsets};
 use highwater_mirror::plan;
 use highwater_mirror::rollback::{self, RestoreAction};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 /// The longest that saving offsets delays a deletion. A topic must remain deletable without a group coordinator.
 const SAVE_TIMEOUT: Duration = Duration::from_secs(5);
 const SAVE_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The longest that a deletion waits for a mirror to read the source's offsets.
 const SOURCE_TIMEOUT: Duration = Duration::from_secs(2);
+
+fn copies_to_save(image: &MetadataImage, name: &str) -> Vec<TopicId> {
+    let copies = image.mirrors().topics_of(name).filter(|(_, copy)| !copy.phase.is_writable());
+    copies.map(|(id, _)| id).filter(|id| rollback::should_save_offsets(image, *id)).collect()
+}
 
 impl MirrorService {
     pub(crate) async fn delete(
@@ -31,18 +36,31 @@ impl MirrorService {
         delete_topics: bool,
     ) -> Result<MirrorControlReply, MirrorRejection> {
         if delete_topics {
-            let image = self.host.image();
-            let mut topics = Vec::from_iter(image.mirrors().topics_of(name).map(|(id, _)| id));
-            topics.retain(|id| {
-                image.mirrors().role_of(*id).is_some() && rollback::should_save_offsets(&image, *id)
-            });
+            let topics = copies_to_save(&self.host.image(), name);
             self.save_offsets_before_deletion(&topics, None).await;
         }
         self.commit(|image| plan::delete(image, name, delete_topics)).await.map(MirrorControlReply::Done)
     }
 
-    /// Saves the offsets that groups have committed in the copies `topics`. Logs a warning if that fails, or takes
-    /// longer than `time_limit` or `SAVE_TIMEOUT`.
+    pub(crate) async fn preview_deletion(self: &Arc<Self>, name: &str) -> MirrorControlReply {
+        let mut image = (*self.host.image()).clone();
+        let topics = copies_to_save(&image, name);
+        if !topics.is_empty() {
+            let groups = timeout(SAVE_TIMEOUT, self.read_groups_in(&topics)).await.ok();
+            image = image.replayed(&self.plan_save(&image, &topics, groups.as_ref()));
+        }
+        MirrorControlReply::Done(plan::history_notes(&image, name))
+    }
+
+    /// Has the active controller discard the saved offsets of deleted groups. Returns whether it has confirmed that.
+    pub async fn discard_saved_offsets(self: &Arc<Self>, groups: Vec<String>) -> bool {
+        let Some(controller) = self.host.active_controller() else { return false };
+        let requests = vec![(controller, MirrorBrokerRequest::DiscardSavedOffsets(groups))];
+        self.send_requests(requests, SAVE_TIMEOUT).await == [Some(MirrorBrokerReply::Discarded(true))]
+    }
+
+    /// Saves the offsets that groups have committed in the copies `topics`. If the coordinators take longer than
+    /// `time_limit` or `SAVE_TIMEOUT`, records the loss instead, so that the next copy reports it.
     pub async fn save_offsets_before_deletion(
         self: &Arc<Self>,
         topics: &[TopicId],
@@ -52,28 +70,49 @@ impl MirrorService {
             return;
         }
         let time_limit = time_limit.unwrap_or(SAVE_TIMEOUT).min(SAVE_TIMEOUT);
-        if !matches!(timeout(time_limit, self.save_offsets(topics)).await, Ok(Ok(()))) {
+        let started_at = Instant::now();
+        let groups = timeout(time_limit, self.read_groups_in(topics)).await.ok();
+        let save = || self.commit(|image| Ok((self.plan_save(image, topics, groups.as_ref()), ())));
+        let mut is_saved = save().await.is_ok() && groups.is_some();
+        if is_saved && let Some(groups) = &groups {
+            let remaining = time_limit.saturating_sub(started_at.elapsed());
+            // The offsets are saved even if the source is too slow.
+            let _ = timeout(remaining, self.sync_consumed_mirrors(groups)).await;
+            // The rounds may have found a divergence or an offset conflict.
+            is_saved = save().await.is_ok();
+        }
+        if !is_saved {
             tracing::warn!(
                 "failed to save the group offsets of a deleted copy; a new copy may get the source's"
             );
         }
     }
 
-    async fn save_offsets(self: &Arc<Self>, topics: &[TopicId]) -> Result<(), MirrorRejection> {
+    fn plan_save(
+        &self,
+        image: &MetadataImage,
+        topics: &[TopicId],
+        groups: Option<&TargetGroups>,
+    ) -> Vec<Record> {
+        let now = self.host.now().wall;
+        match groups {
+            Some(groups) => rollback::save_target_offsets(image, topics, groups, now),
+            None => rollback::record_unsaved_offsets(image, topics, now),
+        }
+    }
+
+    /// Retries until all coordinators have reported their groups' offsets in `topics`.
+    async fn read_groups_in(self: &Arc<Self>, topics: &[TopicId]) -> TargetGroups {
         let request = |coordinators| MirrorBrokerRequest::GroupStatusesIn(topics.to_vec(), coordinators);
-        let groups = loop {
+        loop {
             if let Ok(groups) = query_coordinators(self, &request).await {
-                break groups;
+                return groups;
             }
             sleep(SAVE_RETRY_DELAY).await;
-        };
-        let save = || {
-            self.commit(|image| {
-                Ok((rollback::save_target_offsets(image, topics, &groups, self.host.now().wall), ()))
-            })
-        };
-        save().await?;
+        }
+    }
 
+    async fn sync_consumed_mirrors(self: &Arc<Self>, groups: &TargetGroups) {
         // A group may have migrated since the last round, which then has not recorded its offsets at the source.
         let image = self.host.image();
         let mut names = SortedSet::new();
@@ -88,18 +127,16 @@ impl MirrorService {
             let round = tokio::spawn(async move { run_round(&this, &run, SyncRoundKind::Complete).await });
             drop(timeout(SOURCE_TIMEOUT, round).await);
         }
-        // The rounds may have found a divergence or an offset conflict.
-        save().await
     }
 }
 
-/// Records where migrated groups stopped at the source, and restores the offsets of deleted copies. Returns a finding
-/// for each restore that is still pending. `source_groups` is `None` if either cluster's groups are incomplete.
+/// Records where migrated groups stopped at the source, and restores the offsets of deleted copies.
+/// `source_groups` is `None` if either cluster's groups are incomplete.
 pub(crate) async fn sync_saved_offsets(
     mirrors: &Arc<MirrorService>,
     target: TargetOffsets<'_>,
     source_groups: Option<&[SourceGroup]>,
-) -> Result<Vec<MirrorFinding>, SourceError> {
+) -> Result<(), SourceError> {
     let restores = rollback::plan_restore(target, source_groups);
     let mut commits = Vec::new();
     for restore in &restores {
@@ -109,25 +146,16 @@ pub(crate) async fn sync_saved_offsets(
     }
     let mut outcomes =
         send_to_coordinators(mirrors, &commits, MirrorBrokerRequest::Restore).await?.into_iter();
-    let mut findings = Vec::new();
     let mut completed = Vec::new();
     for restore in &restores {
         let outcome = if let RestoreAction::Commit(_) = restore.action { outcomes.next() } else { None };
-        let discard_reason = match (&restore.action, outcome) {
-            (RestoreAction::Discard(reason), _) => Some(*reason),
-            (_, Some(GroupCommitOutcome::ActiveInTarget)) => Some("the group is in use"),
-            (_, Some(GroupCommitOutcome::Committed)) => None,
-            _ => {
-                findings.push(restore.pending_finding());
-                continue;
-            }
+        let state = match (&restore.action, outcome) {
+            (RestoreAction::Discard(state), _) => *state,
+            (_, Some(GroupCommitOutcome::ActiveInTarget)) => SavedOffsetsState::GroupActive,
+            (_, Some(GroupCommitOutcome::Committed)) => SavedOffsetsState::Restored,
+            _ => continue,
         };
-        if let Some(reason) = discard_reason {
-            let group = &*restore.key.group;
-            let topic = &*restore.topic.name;
-            tracing::warn!(group, topic, "discarding the offsets of a deleted copy: {reason}");
-        }
-        completed.push(restore);
+        completed.push((restore, state));
     }
     let source_groups = source_groups.unwrap_or_default();
     let now = mirrors.host.now().wall;
@@ -135,12 +163,12 @@ pub(crate) async fn sync_saved_offsets(
     if completed.is_empty()
         && rollback::save_source_offsets(target.image, source_groups, target.groups, now).is_empty()
     {
-        return Ok(findings);
+        return Ok(());
     }
     let committed = mirrors.commit(|image| {
         let mut records = rollback::save_source_offsets(image, source_groups, target.groups, now);
-        records.extend(completed.iter().filter_map(|restore| restore.complete(image)));
-        Ok((records, findings))
+        records.extend(completed.iter().filter_map(|(restore, state)| restore.complete(image, *state)));
+        Ok((records, ()))
     });
     committed.await.map_err(commit_error)
 }

@@ -13,6 +13,7 @@ use highwater_core::metadata::Mirror;
 use highwater_core::sync::Mutex;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
 use highwater_mirror::message::decode_client_settings;
+pub use highwater_mirror::ownership::TargetTopics;
 use highwater_mirror::plan::format_name_list;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -43,16 +44,6 @@ pub type LocalRegistry =
 /// certificates from Kafka client settings. The copier connects on first use.
 pub type OpenRegistry = fn(&str, &ConfigMap, LocalRegistry) -> Result<Box<dyn SchemaCopier>, String>;
 
-/// The kinds of change that a schema copy may make in the target cluster's registry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SchemaChanges {
-    /// Copy new schema versions, deletions and settings from the source registry.
-    All,
-    /// Add only the schemas that the target lacks. Applications have moved to the target, so their settings and
-    /// deletions there are preserved.
-    Additions,
-}
-
 /// The differences that remain between the source and target registries after a copy.
 #[derive(Debug)]
 pub struct SchemaReport {
@@ -72,8 +63,8 @@ pub trait SchemaCopier: Send {
     /// Whether the source registry is known to be this cluster's own registry.
     fn is_local(&self) -> RegistryFuture<'_, bool>;
 
-    /// Reads the entire source registry, and updates the target registry to match, as far as `changes` allows.
-    fn copy(&mut self, changes: SchemaChanges) -> RegistryFuture<'_, Result<SchemaReport, String>>;
+    /// Reads the entire source registry, and updates the target registry to match, as far as `topics` allows.
+    fn copy(&mut self, topics: TargetTopics) -> RegistryFuture<'_, Result<SchemaReport, String>>;
 }
 
 /// The state that a mirror's task for copying schemas shares with mirror commands, and the notifier that wakes
@@ -259,7 +250,9 @@ async fn run_round(
     url: &str,
     copier: &mut Option<Box<dyn SchemaCopier>>,
 ) -> Result<(), String> {
-    let Some(changes) = allowed_changes(mirrors, run) else { return Ok(()) };
+    if !can_copy_now(mirrors, run) {
+        return Ok(());
+    }
     // Settings that are rejected for the source's brokers, such as a file name, are also rejected for its
     // registry.
     run.source().map_err(|error| error.to_string())?;
@@ -273,7 +266,8 @@ async fn run_round(
     if !has_updates && !run.schemas.state.lock().is_due(Instant::now(), interval) {
         return Ok(());
     }
-    let SchemaReport { mut conflicts, deviations } = copier.copy(changes).await?;
+    let topics = TargetTopics::new(&mirrors.host.image(), &run.mirror.cluster_id);
+    let SchemaReport { mut conflicts, deviations } = copier.copy(topics).await?;
     if conflicts.len() > CONFLICTS_LISTED_MAX {
         let more = conflicts.split_off(CONFLICTS_LISTED_MAX).len();
         conflicts.push(format!("{more} more subjects are not copied."));
@@ -288,18 +282,11 @@ async fn run_round(
     Ok(())
 }
 
-/// Returns the kinds of change that a mirror's next schema copy may make in the target registry. Returns `None`
-/// if nothing may be copied: the mirror is paused and no command has requested a copy, or the mirror was
-/// deleted, or all topics that need its schemas are writable on the target.
-fn allowed_changes(mirrors: &MirrorService, run: &MirrorRun) -> Option<SchemaChanges> {
+/// Whether the mirror exists and still needs schemas. A paused mirror copies them only at a command's request.
+fn can_copy_now(mirrors: &MirrorService, run: &MirrorRun) -> bool {
     let image = mirrors.host.image();
-    let is_paused = image.mirrors().get(&run.name)?.is_paused;
-    if is_paused && !run.schemas.state.lock().is_requested() {
-        return None;
-    }
-    let changes =
-        if image.mirrors().is_add_only(&run.name) { SchemaChanges::Additions } else { SchemaChanges::All };
-    should_copy_schemas(mirrors, run).then_some(changes)
+    image.mirrors().get(&run.name).is_some_and(|it| !it.is_paused || run.schemas.state.lock().is_requested())
+        && should_copy_schemas(mirrors, run)
 }
 
 #[cfg(test)]

@@ -10,11 +10,12 @@ use super::consumers::MigratedConsumers;
 use super::follow::SyncDraft;
 use super::format_name_list;
 use crate::finding::{FindingVerdict, MirrorFinding};
-use highwater_core::metadata::{CopiedRule, MetadataImage, Record};
+use crate::ownership::{AclOwner, TargetTopics, TopicOrigin};
+use highwater_core::metadata::{CopiedRule, Record};
 use highwater_core::security::{
     Acl, Authorizer, Operation, PatternType, Permission, Resource, ResourceType, SecurityRecord, WILDCARD,
 };
-use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_core::sorted::SortedSet;
 
 /// The operations into which `evaluate_denial` splits a source ACL that denies all operations on a topic, so
 /// that producers can still write in the target.
@@ -30,48 +31,6 @@ const NON_WRITE_OPERATIONS: [Operation; 6] = [
     Operation::DescribeConfigs,
     Operation::AlterConfigs,
 ];
-
-/// How a topic in the target relates to the mirror's source cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum TopicOrigin {
-    Copied,
-    Promoted,
-    /// The topic does not belong to any mirror of this source cluster.
-    Unrelated,
-}
-
-/// The target cluster's non-internal topics by name, each with whether it is being copied from the mirror's
-/// source, was promoted from it, or is unrelated to it.
-struct TargetTopics(SortedMap<String, TopicOrigin>);
-
-impl TargetTopics {
-    fn new(image: &MetadataImage, source_id: &str) -> Self {
-        let mirrors = image.mirrors();
-        let origin = |id| {
-            let has_same_source =
-                |name: &str| mirrors.get(name).is_some_and(|mirror| mirror.cluster_id == source_id);
-            match mirrors.topic(id).filter(|mirror_topic| has_same_source(&mirror_topic.mirror)) {
-                Some(mirror_topic) if mirror_topic.phase.is_writable() => TopicOrigin::Promoted,
-                Some(_) => TopicOrigin::Copied,
-                None if mirrors.history().is_migrated_from(id, source_id) => TopicOrigin::Promoted,
-                None => TopicOrigin::Unrelated,
-            }
-        };
-        let topics = image.topics().filter(|topic| !topic.is_internal());
-        Self(topics.map(|topic| (topic.name.to_string(), origin(topic.id))).collect())
-    }
-
-    /// Returns the names of the target's topics that `acl` applies to and that have the given relation to the
-    /// source (copied, promoted or unrelated).
-    fn covered_by(&self, acl: &Acl, origin: TopicOrigin) -> Vec<&str> {
-        if acl.resource_type != ResourceType::Topic {
-            return Vec::new();
-        }
-        let first = if acl.pattern == PatternType::Literal && acl.name == WILDCARD { "" } else { &acl.name };
-        let covered = self.0.range(first.to_owned()..).take_while(|(name, _)| acl.covers_name(name));
-        covered.filter(|(_, topic_origin)| **topic_origin == origin).map(|(name, _)| name.as_str()).collect()
-    }
-}
 
 fn is_write_denial(acl: &Acl) -> bool {
     let affects_producers = match acl.resource_type {
@@ -96,6 +55,15 @@ fn is_fence(acl: &Acl) -> bool {
     is_write_denial(acl) && is_for_all_users(acl)
 }
 
+/// Whether a revoked grant can be limited to reading or writing copies without affecting a promoted topic.
+fn can_narrow(acl: &Acl, topics: &TargetTopics) -> bool {
+    match topics.owner(acl) {
+        AclOwner::Source => true,
+        AclOwner::Shared => acl.resource_type == ResourceType::Topic && acl.operation != Operation::All,
+        AclOwner::Target => false,
+    }
+}
+
 fn retained_grant_finding(acl: &Acl, consumers: &MigratedConsumers) -> MirrorFinding {
     if acl.operation == Operation::Read && !consumers.is_grant_attributed(acl) {
         let sentence = format!(
@@ -116,16 +84,19 @@ impl SyncDraft<'_> {
     /// differences that remain. `excluded` holds the source's ACLs that the operator has excluded.
     ///
     /// An ACL that was created in the target stays, and a copied ACL that was deleted in the target is not
-    /// recreated. Changes that would block migrating applications are not copied, and no ACL is removed after
-    /// the first promotion.
-    pub(super) fn follow_acls(&mut self, source_acls: &SortedSet<Acl>, excluded: &SortedSet<Acl>) {
+    /// recreated. Changes that would block migrating applications are not copied, nor are those that belong to
+    /// another stage.
+    pub(super) fn follow_acls(
+        &mut self,
+        source_acls: &SortedSet<Acl>,
+        excluded: &SortedSet<Acl>,
+        topics: &TargetTopics,
+    ) {
         let image = self.image().clone();
-        let topics = TargetTopics::new(&image, &self.mirror.cluster_id);
+        let source_acls = &self.withhold_grants(source_acls, topics);
         let consumers = MigratedConsumers::new(self);
-        let mut desired = self.desired_acls(source_acls, &topics, &consumers);
-        if !self.is_add_only {
-            desired.extend(self.retained_grants(source_acls, excluded, &topics, &consumers));
-        }
+        let mut desired = self.desired_acls(source_acls, topics, &consumers);
+        desired.extend(self.retained_grants(source_acls, excluded, topics, &consumers));
         let exists_in_target = |acl: &Acl| image.security().acls.contains(acl);
         // Excluding a deny ACL must not silently widen any user's permissions.
         for acl in excluded.iter().filter(|acl| acl.permission == Permission::Deny && exists_in_target(acl)) {
@@ -154,20 +125,11 @@ impl SyncDraft<'_> {
             ));
         }
         let mut changes = Vec::from_iter(new.into_iter().map(|acl| (acl.clone(), true)));
-        if self.is_add_only {
-            let retained = removed.iter().filter(|acl| exists_in_target(acl));
-            let sentence = |acl| {
-                format!(
-                    "The source has removed this ACL since the first promotion, and it stays here: {acl}."
-                )
-            };
-            self.findings.extend(retained.map(|acl| MirrorFinding::new(FindingVerdict::Note, sentence(acl))));
-        } else {
-            changes.extend(removed.into_iter().map(|acl| (acl, false)));
-        }
+        changes.extend(self.withhold_removals(removed, topics).into_iter().map(|acl| (acl, false)));
         self.change_acls(changes);
-        self.report_acl_effects(&desired, &topics);
-        self.report_target_only_acls(source_acls, &topics);
+        self.report_acl_effects(&desired, topics);
+        self.report_untracked_grants(source_acls, excluded);
+        self.report_target_only_acls(source_acls, topics);
     }
 
     /// Reports to the operator each ACL that applies to copied topics, but exists only in the target and was
@@ -208,10 +170,13 @@ impl SyncDraft<'_> {
             let is_removed = !source_acls.contains(acl)
                 && !excluded.contains(acl)
                 && self.image().security().acls.contains(acl);
-            if is_removed && consumers.is_grant_needed(acl, source_acls) {
+            if !is_removed || !can_narrow(acl, topics) {
+                continue;
+            }
+            if consumers.is_grant_needed(acl, source_acls) {
                 retained.push(Acl { operation: Operation::Read, ..acl.clone() });
             }
-            if !is_removed || !is_write_grant(acl) {
+            if !is_write_grant(acl) {
                 continue;
             }
             let is_for_writer = |other: &&Acl| other.principal == acl.principal || is_for_all_users(other);
@@ -237,7 +202,7 @@ impl SyncDraft<'_> {
         retained
     }
 
-    fn was_copied(&self, acl: &Acl) -> bool {
+    pub(super) fn was_copied(&self, acl: &Acl) -> bool {
         self.copied_rules.contains(&CopiedRule::Acl(acl.clone()))
     }
 
@@ -314,7 +279,8 @@ impl SyncDraft<'_> {
         let blocks_consumers = consumers.is_any_blocked_by(acl);
         let blocks_applications = blocks_consumers
             || if is_topic_acl { !promoted.is_empty() || !unrelated.is_empty() } else { self.is_add_only };
-        let is_late = !is_first_copy && if is_topic_acl { !copied.is_empty() } else { !topics.0.is_empty() };
+        let is_late =
+            !is_first_copy && if is_topic_acl { !copied.is_empty() } else { !topics.has_only_planned() };
         let may_be_fence = is_fence(acl) || (is_write_denial(acl) && is_late && unrelated.is_empty());
         if !blocks_applications && !may_be_fence {
             return (vec![acl.clone()], None);

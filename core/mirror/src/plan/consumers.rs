@@ -5,7 +5,7 @@
 
 use super::follow::{RECORDS_MAX, SyncDraft};
 use highwater_core::coordinator::group::MirroredGroupStatus;
-use highwater_core::metadata::{CopiedRule, MetadataImage, MirrorRecord, Record};
+use highwater_core::metadata::{CopiedRule, MetadataImage, MirrorRecord, Record, SavedOffsetsState};
 use highwater_core::security::{Acl, Operation, PatternType, Permission, Resource, ResourceType, WILDCARD};
 use highwater_core::sorted::{SortedMap, SortedSet};
 
@@ -70,13 +70,26 @@ fn applies_to(acl: &Acl, (principal, resource_type, name): &(String, ResourceTyp
     is_for_principal && acl.resource_type == *resource_type && acl.covers_name(name)
 }
 
+/// Returns the (group, topic name) pairs of the migrated consumers, including those whose copy was deleted.
+fn consumed_topics<'a>(draft: &'a SyncDraft<'_>) -> SortedSet<(&'a str, &'a str)> {
+    let mut consumed = SortedSet::new();
+    for rule in draft.copied_rules.iter().chain(draft.copied_by_siblings.iter()) {
+        let CopiedRule::Consumer(group, id) = rule else { continue };
+        consumed.extend(draft.image().topic_by_id(*id).map(|topic| (group.as_str(), &*topic.name)));
+    }
+    for (key, saved) in draft.image().mirrors().history().target_offsets() {
+        if key.cluster_id == draft.mirror.cluster_id && saved.state != SavedOffsetsState::GroupReturned {
+            consumed.insert((key.group.as_str(), saved.topic.as_str()));
+        }
+    }
+    consumed
+}
+
 impl MigratedConsumers {
     pub(super) fn new(draft: &SyncDraft<'_>) -> Self {
         let mut needs = SortedSet::new();
         let mut attributed = SortedSet::new();
-        for rule in draft.copied_rules.iter().chain(draft.copied_by_siblings.iter()) {
-            let CopiedRule::Consumer(group, id) = rule else { continue };
-            let Some(topic) = draft.image().topic_by_id(*id) else { continue };
+        for (group, topic) in consumed_topics(draft) {
             let grants = draft
                 .image()
                 .security()
@@ -89,8 +102,8 @@ impl MigratedConsumers {
             let principals = SortedSet::from_iter(closest.map(|acl| &acl.principal));
             for &principal in &principals {
                 let resources = [
-                    (principal.clone(), ResourceType::Group, group.clone()),
-                    (principal.clone(), ResourceType::Topic, topic.name.to_string()),
+                    (principal.clone(), ResourceType::Group, group.to_owned()),
+                    (principal.clone(), ResourceType::Topic, topic.to_owned()),
                 ];
                 if highest == Some(EXACT_NAME) || principals.len() == 1 {
                     attributed.extend(resources.clone());

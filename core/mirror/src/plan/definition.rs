@@ -18,6 +18,9 @@ const DEFINITION_BYTES_MAX: usize = 1 << 20;
 const INTERVALS_MS: RangeInclusive<u32> = 100..=3_600_000;
 const RATE_MIN: u64 = 1024;
 
+/// The start of the note in which `delete` names the deleted topics.
+pub const DELETED_TOPICS_PREFIX: &str = "These topics are deleted: ";
+
 /// Validates the name and definition of a `mirror create` request before the controller contacts the source.
 /// Also rejects the request if the cluster's feature level is too low, or the cluster already has `MIRRORS_MAX`
 /// other mirrors.
@@ -134,6 +137,6 @@ pub fn delete(image: &MetadataImage, name: &str, delete_topics: bool) -> MirrorP
     records.extend(promoted.iter().map(|(topic, _)| Record::Mirror(MirrorRecord::Topic(topic.id, None))));
     records.extend(history::preserve(image, name, &mirror.cluster_id));
     records.push(Record::Mirror(MirrorRecord::Mirror(name.to_owned(), None)));
-    let notes = (!copied.is_empty()).then(|| format!("These topics are deleted: {names}."));
-    Ok((records, Vec::from_iter(notes)))
+    let notes = (!copied.is_empty()).then(|| format!("{DELETED_TOPICS_PREFIX}{names}."));
+    Ok((records, notes.into_iter().chain(history::history_notes(image, name)).collect()))
 }

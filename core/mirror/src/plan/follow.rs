@@ -6,6 +6,7 @@
 use super::{history, mirrored_topics, source_record, topic_record};
 use crate::catalog::{SourceCatalog, SourceTopic};
 use crate::finding::{DELETED_AT_SOURCE, FindingVerdict, MirrorFinding, merge_findings};
+use crate::ownership::TargetTopics;
 use crate::settings::TargetTopic;
 use highwater_core::config::ConfigMap;
 use highwater_core::ids::TopicId;
@@ -55,6 +56,7 @@ pub fn follow(
         );
     };
     let inherited_rules = history::inherited_rules(image, name, mirror, catalog);
+    let topics = TargetTopics::with_catalog(image, catalog);
     let mut draft = SyncDraft {
         controller: Controller::new(image.clone()),
         context,
@@ -70,13 +72,13 @@ pub fn follow(
             .cloned()
             .collect(),
         is_add_only: image.mirrors().is_add_only(name),
-        records: Vec::new(),
+        records: history::record_migrated_names(image, &mirror.cluster_id, &topics),
         findings: Vec::new(),
     };
     // ACLs are created before the topics that they protect, and their plan depends on the topics that existed
     // before this batch.
     if let Some(acls) = &catalog.acls {
-        draft.follow_acls(acls, &catalog.excluded_acls);
+        draft.follow_acls(acls, &catalog.excluded_acls, &topics);
     }
     draft.follow_values(catalog);
     for source in &catalog.topics {
@@ -110,7 +112,7 @@ pub(super) struct SyncDraft<'a> {
     /// they have copied, and other facts such as the groups that consume in the target. If such a copied item
     /// is missing in the target, an operator has removed it.
     pub(super) copied_by_siblings: SortedSet<CopiedRule>,
-    /// Whether the mirror only adds ACLs, quotas and group settings, and no longer changes or removes any. Set
+    /// Whether the mirror only adds quotas and group settings, and no longer changes or removes any. Set
     /// once any mirror of the same source has made a topic writable. Decommissioning the source must not revoke
     /// the permissions of applications that run in the target.
     pub(super) is_add_only: bool,

@@ -1,16 +1,19 @@
 //! Plans how a source cluster's history receives what a deleted mirror has copied, and how later mirrors of that
 //! cluster inherit it.
 
+use super::follow::RECORDS_MAX;
 use super::{MirrorPlanResult, format_name_list};
 use crate::catalog::SourceCatalog;
 use crate::message::MirrorRejection;
+use crate::ownership::{TargetTopics, TopicOrigin};
+use crate::saved_offsets;
 use crate::selection::MirrorSelection;
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::{
-    CopiedRule, MetadataImage, MigratedTopic, Mirror, MirrorPhase, MirrorRecord, Record, SourceRecord,
-    ValueOwner,
+    CopiedRule, MetadataImage, MigratedTopic, Mirror, MirrorPhase, MirrorRecord, Record, SavedOffsetsState,
+    SourceRecord, ValueOwner,
 };
-use highwater_core::sorted::SortedSet;
+use highwater_core::sorted::{SortedMap, SortedSet};
 
 /// The maximum number of source clusters that have a mirror or a history.
 const SOURCES_MAX: usize = 256;
@@ -32,30 +35,107 @@ pub(super) fn check_capacity(image: &MetadataImage, cluster_id: &str) -> Result<
     )))
 }
 
-/// Plans `mirror forget`, which removes the history of a source that has no mirror. The command is idempotent.
+/// Plans `mirror forget`, which removes the history of a source that has no mirror. The notes list the effects.
+///
+/// An ACL that exists and still follows the source keeps its entry, because no mirror could revoke it otherwise.
 pub fn forget(image: &MetadataImage, cluster_id: &str) -> MirrorPlanResult {
-    if let Some((name, _)) = image.mirrors().iter().find(|(_, mirror)| mirror.cluster_id == cluster_id) {
-        return Err(MirrorRejection::invalid(format!(
-            "The mirror {name} copies this cluster. Run `highwater mirror delete {name}` first."
-        )));
-    }
+    check_forgettable(image, cluster_id)?;
     let history = image.mirrors().history();
-    let rules = history
-        .rules_of(cluster_id)
-        .map(|rule| SourceRecord::Rule(cluster_id.to_owned(), rule.clone(), false));
-    let topics = history.topics_of(cluster_id).map(|id| SourceRecord::Topic(id, None));
-    let offsets = history.all_offsets().filter(|(key, _)| key.cluster_id == cluster_id);
-    let offsets = offsets.map(|(key, _)| SourceRecord::Offsets(key.clone(), None));
-    let records = Vec::from_iter(rules.chain(topics).chain(offsets).map(source_record));
-    let known = Vec::from_iter(history.cluster_ids());
-    let note = if !records.is_empty() {
-        format!("The history of the source {cluster_id} is deleted.")
-    } else if known.is_empty() {
-        "No source has a history.".to_owned()
-    } else {
-        format!("That source has no history. These have one: {}.", format_name_list(&known))
+    let topics = TargetTopics::new(image, cluster_id);
+    let mut records = Vec::new();
+    let mut effects: SortedMap<&str, SortedSet<String>> = SortedMap::new();
+    let mut report = |title, item: String| {
+        effects.entry(title).or_default().insert(item);
     };
-    Ok((records, vec![note]))
+    for rule in history.rules_of(cluster_id) {
+        match rule {
+            CopiedRule::Acl(acl) if !image.security().acls.contains(acl) => {
+                report("ACLs that were deleted here, and that a mirror may copy again", acl.to_string());
+            }
+            CopiedRule::Acl(acl) if topics.is_used_after_migration(acl) => {
+                report("ACLs that become this cluster's own", acl.to_string());
+            }
+            CopiedRule::Acl(acl) => {
+                report("ACLs that stay in the history, so that a mirror can revoke them", acl.to_string());
+                continue;
+            }
+            CopiedRule::Value(_, name, _) | CopiedRule::Quota(_, name) => {
+                report("Quotas and group settings that become this cluster's own", name.clone());
+            }
+            CopiedRule::MigratedName(name) => report("Topics that no longer count as migrated", name.clone()),
+            CopiedRule::ExcludedAcls(pattern) => report("Exclusions of ACLs that end", pattern.clone()),
+            _ => {}
+        }
+        records.push(SourceRecord::Rule(cluster_id.to_owned(), rule.clone(), false));
+    }
+    for (key, saved) in history.target_offsets() {
+        if key.cluster_id == cluster_id && saved.state == SavedOffsetsState::Pending {
+            report("Groups that lose their saved offsets", key.group.clone());
+        }
+    }
+    records.extend(history.topics_of(cluster_id).map(|id| SourceRecord::Topic(id, None)));
+    let offsets = history.all_offsets().filter(|(key, _)| key.cluster_id == cluster_id);
+    records.extend(offsets.map(|(key, _)| SourceRecord::Offsets(key.clone(), None)));
+    let notes = effects
+        .into_iter()
+        .map(|(title, items)| format!("{title}: {}.", format_name_list(&Vec::from_iter(items))));
+    Ok((records.into_iter().map(source_record).collect(), notes.collect()))
+}
+
+fn check_forgettable(image: &MetadataImage, cluster_id: &str) -> Result<(), MirrorRejection> {
+    let known = Vec::from_iter(image.mirrors().history().cluster_ids());
+    let mirror = image.mirrors().iter().find(|(_, mirror)| mirror.cluster_id == cluster_id);
+    let reason = if let Some((name, _)) = mirror {
+        format!("The mirror {name} copies this cluster. Run `highwater mirror delete {name}` first.")
+    } else if known.contains(&cluster_id) {
+        return Ok(());
+    } else if let Some(mirror) = image.mirrors().get(cluster_id) {
+        format!(
+            "That is a mirror's name. Delete the mirror, and give its source's cluster id: {}.",
+            mirror.cluster_id
+        )
+    } else if known.is_empty() {
+        "This cluster has no history of any source, so there is nothing to forget.".to_owned()
+    } else {
+        format!("That source has no history. Give one of these cluster ids: {}.", format_name_list(&known))
+    };
+    Err(MirrorRejection::invalid(reason))
+}
+
+/// Returns the notes that say what outlives the named mirror if it is deleted now.
+pub fn history_notes(image: &MetadataImage, name: &str) -> Vec<String> {
+    let Some(mirror) = image.mirrors().get(name) else { return Vec::new() };
+    if !image.supports_redundancy() {
+        let note = "This cluster's feature level saves no history: a later mirror restores no offsets, repeats no \
+                    exclusions, and does not revoke the ACLs copied so far. After `highwater cluster features upgrade`, \
+                    deletions save it.";
+        return vec![note.to_owned()];
+    }
+    let mut notes = vec![format!(
+        "This cluster saves the history of the source {} for later mirrors.",
+        mirror.cluster_id
+    )];
+    notes.extend(saved_offsets::deletion_notes(image, name));
+    notes
+}
+
+/// Plans to remember the names of promoted topics, and to drop those of topics that are being copied again.
+pub(super) fn record_migrated_names(
+    image: &MetadataImage,
+    cluster_id: &str,
+    topics: &TargetTopics,
+) -> Vec<Record> {
+    if !image.supports_redundancy() {
+        return Vec::new();
+    }
+    let known = SortedSet::from_iter(image.mirrors().history().migrated_names(cluster_id));
+    let added = topics.names(TopicOrigin::Promoted).filter(|name| !known.contains(name));
+    let removed = topics.names(TopicOrigin::Copied).filter(|name| known.contains(name));
+    let record = |name: &str| {
+        let rule = CopiedRule::MigratedName(name.to_owned());
+        source_record(SourceRecord::Rule(cluster_id.to_owned(), rule, !known.contains(&name)))
+    };
+    added.chain(removed).take(RECORDS_MAX).map(record).collect()
 }
 
 /// Plans the records that preserve what a mirror has copied, for the batch that deletes the mirror.
@@ -72,7 +152,13 @@ pub(super) fn preserve(image: &MetadataImage, name: &str, cluster_id: &str) -> V
         .filter(|rule| value_key(rule).is_some_and(|key| keys.contains(&key)));
     let copied =
         mirrors.rules_of(name).filter(|rule| matches!(rule, CopiedRule::Acl(_)) || value_key(rule).is_some());
-    let rules = outdated.map(|rule| (rule, false)).chain(copied.map(|rule| (rule, true)));
+    let names = topics.iter().filter_map(|(id, _)| image.topic_by_id(*id));
+    let mut markers = Vec::from_iter(names.map(|topic| CopiedRule::MigratedName(topic.name.to_string())));
+    let exclusion = mirrors.options(name).excluded_acls.clone();
+    if !exclusion.is_empty() {
+        markers.push(CopiedRule::ExcludedAcls(exclusion));
+    }
+    let rules = outdated.map(|rule| (rule, false)).chain(copied.chain(&markers).map(|rule| (rule, true)));
     rules
         .map(|(rule, is_present)| SourceRecord::Rule(cluster_id.to_owned(), rule.clone(), is_present))
         .chain(topics.into_iter().map(|(id, topic)| SourceRecord::Topic(id, Some(topic))))

@@ -1,6 +1,7 @@
 //! Plans the metadata records for the operator's mirror commands and for changes at the source. The functions
 //! only read the metadata image; the active controller appends the records that they return.
 
+mod acl_stages;
 mod acls;
 mod consumers;
 mod cutover;
@@ -15,10 +16,10 @@ mod values;
 pub use consumers::record_consumers;
 pub use cutover::{expire_cutover, fail_over, promote, promotion_scope, start_failover, start_promotion};
 pub use defaults::preserve_defaults;
-pub use definition::{check_definition, create, delete, set_options};
+pub use definition::{DELETED_TOPICS_PREFIX, check_definition, create, delete, set_options};
 pub use follow::{NEW_TOPICS_MAX, follow};
-pub use history::forget;
 pub(crate) use history::source_record;
+pub use history::{forget, history_notes};
 pub use pausing::{TruncationContext, pause, record_truncation_conflicts, resume};
 pub use progress::{accept_missed, apply_persisted_stops, missed_offsets, record_progress};
 

@@ -78,6 +78,9 @@ impl SyncDraft<'_> {
                 | CopiedRule::AddOnly
                 | CopiedRule::Promoted(_)
                 | CopiedRule::Consumer(..)
+                | CopiedRule::MigratedName(_)
+                | CopiedRule::ExcludedAcls(_)
+                | CopiedRule::UnsavedOffsets(_)
                 | CopiedRule::Default(..) => continue,
                 CopiedRule::Value(owner, name, value) => ((owner.clone(), name.clone()), value.clone()),
                 // Feature level 6 does not record the value, so any value in the target counts as copied.

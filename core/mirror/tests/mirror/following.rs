@@ -110,7 +110,7 @@ fn many_topics_are_created_in_several_batches_and_an_existing_topic_is_unchanged
 }
 
 #[test]
-fn acls_and_quotas_follow_until_the_first_promotion_and_target_acls_stay() {
+fn copied_acls_follow_and_quotas_do_until_the_first_promotion() {
     let allow = |topic: &str| Acl { permission: Permission::Allow, ..fence_acl(topic) };
     let user = QuotaEntity(vec![("user".to_owned(), Some("ada".to_owned()))]);
     let mut fixture = caught_up_mirror(source_with_batches(1, 0));
@@ -138,7 +138,7 @@ fn acls_and_quotas_follow_until_the_first_promotion_and_target_acls_stay() {
         ("b ours".to_owned(), Some(30.0))
     );
     fixture.commit(plan::fail_over(&fixture.image, &all_topics(), &Default::default()));
-    assert_eq!(follow(&mut fixture, &[allow("c")], None), ("b c ours".to_owned(), Some(30.0)));
+    assert_eq!(follow(&mut fixture, &[allow("c")], None), ("c ours".to_owned(), Some(30.0)));
 }
 
 #[test]

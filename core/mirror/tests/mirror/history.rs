@@ -9,11 +9,13 @@ use highwater_core::ids::{Offset, PartitionIndex};
 use highwater_core::metadata::{FORMAT_FEATURE, FORMAT_REDUNDANCY, Mirror, Record};
 use highwater_core::sorted::SortedMap;
 use highwater_mirror::copy::MirrorCopier;
-use highwater_mirror::offsets::TargetOffsets;
+use highwater_mirror::finding::FindingVerdict;
+use highwater_mirror::offsets::{SourceGroup, TargetOffsets};
 use highwater_mirror::plan;
 use highwater_mirror::rollback::{self, RestoreAction};
+use highwater_mirror::saved_offsets;
 
-fn replace_mirror(fixture: &mut MirrorFixture, next: &Mirror) {
+pub(crate) fn replace_mirror(fixture: &mut MirrorFixture, next: &Mirror) {
     fixture.commit(plan::delete(&fixture.image, MIRROR_NAME, true));
     fixture.commit(plan::create(&fixture.image, MIRROR_NAME, next));
 }
@@ -25,7 +27,7 @@ fn failed_over_mirror() -> MirrorFixture {
 }
 
 #[test]
-fn a_migrated_topic_restricts_later_mirrors_of_its_source_while_it_exists() {
+fn a_migrated_topic_restricts_later_mirrors_of_its_source_until_it_is_copied_again() {
     let mut fixture = failed_over_mirror();
     replace_mirror(&mut fixture, &Mirror { cluster_id: "other".to_owned(), ..mirror() });
     assert!(!fixture.image.mirrors().is_add_only(MIRROR_NAME));
@@ -33,6 +35,9 @@ fn a_migrated_topic_restricts_later_mirrors_of_its_source_while_it_exists() {
     assert!(fixture.image.mirrors().is_add_only(MIRROR_NAME));
     let id = fixture.image.topic(TOPIC).unwrap().id;
     commit_records(&mut fixture, vec![Record::RemoveTopic { id }]);
+    assert!(fixture.image.mirrors().is_add_only(MIRROR_NAME));
+    fixture.replicas = Default::default();
+    fixture.follow(&fixture.source.catalog());
     assert!(!fixture.image.mirrors().is_add_only(MIRROR_NAME));
 }
 
@@ -42,9 +47,12 @@ fn a_history_needs_level_8_and_can_be_forgotten() {
         let mut fixture = failed_over_mirror();
         commit_records(&mut fixture, vec![Record::Feature { name: FORMAT_FEATURE.to_owned(), level }]);
         assert!(plan::forget(&fixture.image, CLUSTER).is_err());
-        fixture.commit(plan::delete(&fixture.image, MIRROR_NAME, false));
+        let notes = fixture.commit(plan::delete(&fixture.image, MIRROR_NAME, false));
+        assert_eq!(notes[0].contains("saves no history"), count == 0);
         assert_eq!(fixture.image.mirrors().history().cluster_ids().len(), count);
-        fixture.commit(plan::forget(&fixture.image, CLUSTER));
+        assert!(plan::forget(&fixture.image, MIRROR_NAME).is_err());
+        let notes = fixture.commit(Ok(plan::forget(&fixture.image, CLUSTER).unwrap_or_default()));
+        assert_eq!(notes.len(), count);
         assert!(fixture.image.mirrors().history().cluster_ids().is_empty());
     }
 }
@@ -86,4 +94,29 @@ fn a_saved_offset_beyond_the_source_is_discarded() {
     let mut fixture = rolled_back_at(31);
     fixture.run(500);
     assert!(matches!(restore_action(&mut fixture), RestoreAction::Discard(_)));
+}
+
+#[test]
+fn attach_and_failover_cancel_a_pending_restore() {
+    let image = rolled_back_at(20).image;
+    let pending = saved_offsets::findings(&image, MIRROR_NAME, FindingVerdict::Pending).remove(0);
+    assert!(pending.after_failover().to_string().contains("a failover discards them"));
+    let group = SourceGroup { id: "workers".to_owned(), ..SourceGroup::default() };
+    assert_eq!(saved_offsets::pending_replacements(&image, MIRROR_NAME, &group)[0].from, Some(20));
+    let image = image.replayed(&saved_offsets::discard_attached(&image, MIRROR_NAME, &[group.id]));
+    assert_eq!(image.mirrors().history().all_offsets().count(), 0);
+}
+
+#[test]
+fn the_deletion_and_the_next_copy_report_unsaved_offsets() {
+    let mut fixture = MirrorFixture::new(source_with_batches(1, 0));
+    let records =
+        rollback::record_unsaved_offsets(&fixture.image, &[fixture.id(0).topic_id], time_at(0).wall);
+    commit_records(&mut fixture, records);
+    assert!(plan::history_notes(&fixture.image, MIRROR_NAME)[1].contains("no offsets are saved"));
+    replace_mirror(&mut fixture, &mirror());
+    fixture.replicas = Default::default();
+    fixture.follow(&fixture.source.catalog());
+    let findings = saved_offsets::findings(&fixture.image, MIRROR_NAME, FindingVerdict::Pending);
+    assert!(findings[0].to_string().contains("are lost"));
 }

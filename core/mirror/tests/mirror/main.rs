@@ -8,3 +8,4 @@ mod groups;
 mod history;
 mod moving;
 mod source;
+mod stages;

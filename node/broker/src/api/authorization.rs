@@ -255,6 +255,11 @@ impl BrokerAccess {
         self.node.mirrors().save_offsets_before_deletion(topics, time_limit).await;
     }
 
+    /// Discards the saved offsets of groups whose deletion the caller has authorized. Returns whether it succeeded.
+    pub(super) async fn discard_mirrored_offsets(&self, groups: Vec<String>) -> bool {
+        self.node.mirrors().discard_saved_offsets(groups).await
+    }
+
     pub(super) fn pattern_workers(&self) -> &TimeSlicedPool {
         &self.node.shell().pattern_pool
     }

@@ -29,7 +29,13 @@ pub(super) fn describe_mirror_request(body: &Bytes) -> Option<Value> {
     let command = if body.len() <= COMMAND_BYTES_MAX { mirror::decode(&request.command) } else { None };
     let Some(command) = command else { return Some(describe_undecoded(body)) };
     Some(match command {
-        Status { .. } | Describe { .. } | Compare { .. } | Preview { .. } | Attach { execute: false, .. } => {
+        Status { .. }
+        | Describe { .. }
+        | Compare { .. }
+        | Preview { .. }
+        | Attach { execute: false, .. }
+        | Forget { execute: false, .. }
+        | PreviewDeletion(_) => {
             return None;
         }
         Create { name, mirror } => json!({ "create": definition(&name, &mirror) }),
@@ -45,7 +51,7 @@ pub(super) fn describe_mirror_request(body: &Bytes) -> Option<Value> {
         }
         Attach { mirror, groups, .. } => json!({ "attach": { "mirror": mirror, "groups": groups } }),
         AcceptMissed(scope) => json!({ "accept_missed": scope }),
-        Forget { cluster_id } => json!({ "forget": { "cluster_id": cluster_id } }),
+        Forget { cluster_id, .. } => json!({ "forget": { "cluster_id": cluster_id } }),
     })
 }
 

@@ -3,9 +3,7 @@
 
 mod share;
 
-pub use highwater_mirror_link::schemas::{
-    LocalRegistry, OpenRegistry, RegistryFuture, SchemaChanges, SchemaCopier,
-};
+pub use highwater_mirror_link::schemas::{LocalRegistry, OpenRegistry, RegistryFuture, SchemaCopier};
 pub use highwater_mirror_link::{MirrorService, OpenSource, SourceDial};
 
 use crate::controller::ControllerCell;

@@ -6,7 +6,7 @@ use super::{Contents, Import};
 use crate::{Deleted, Registry, RegistryError, Remote};
 use highwater_core::config::ConfigMap;
 use highwater_mirror_link::schemas::{
-    LocalRegistry, RegistryFuture, SchemaChanges, SchemaCopier, SchemaReport,
+    LocalRegistry, RegistryFuture, SchemaCopier, SchemaReport, TargetTopics,
 };
 use highwater_schema::frame::SchemaId;
 
@@ -68,12 +68,12 @@ impl Copier {
         }))
     }
 
-    async fn read_and_import(&mut self, changes: SchemaChanges) -> Result<SchemaReport, RegistryError> {
+    async fn read_and_import(&mut self, topics: TargetTopics) -> Result<SchemaReport, RegistryError> {
         self.contents = Contents::read(&self.source, &self.contents, &|_, _| {}).await?;
         // The source may be making a gap for a mirror of its own.
         self.contents.subjects.retain(|name, _| !name.ends_with(GAP_SUBJECT));
         self.import.gaps.keep(&self.source, &self.contents, &self.import.target).await?;
-        self.import.only_adds = changes == SchemaChanges::Additions;
+        self.import.topics = topics;
         // People close the old registry for the move. That must not close the new one.
         let wanted = self.contents.clone().without_shared_modes();
         // Somebody may have changed our registry, although the source is as before.
@@ -89,16 +89,17 @@ impl Copier {
 
     /// What the last import has left as it was here, although the source has it otherwise.
     fn deviations(&self) -> Vec<String> {
-        let Import { wanted, present, only_adds, .. } = &self.import;
+        let Import { wanted, present, topics, .. } = &self.import;
         let mut names = Vec::new();
         let level = |it: &Contents| it.global.as_ref()?.config.as_ref()?.get("compatibilityLevel").cloned();
-        if *only_adds && level(wanted) != level(present) {
+        if !topics.is_registry_following() && level(wanted) != level(present) {
             names.push("the global level".to_owned());
         }
         for (name, ours) in &present.subjects {
             let Some(theirs) = wanted.subjects.get(name) else { continue };
+            let is_retained = !self.import.is_following(name);
             let has_other_version = ours.versions.iter().any(|our| match theirs.version(our.version) {
-                Some(their) => *only_adds && their.deleted != our.deleted,
+                Some(their) => is_retained && their.deleted != our.deleted,
                 None => !our.deleted,
             });
             // What the source has deleted permanently stays here, because copied records may use it.
@@ -109,7 +110,7 @@ impl Copier {
             });
             if has_other_version
                 || has_vanished
-                || (*only_adds && ours.settings.config != theirs.settings.config)
+                || (is_retained && ours.settings.config != theirs.settings.config)
             {
                 names.push(name.clone());
             }
@@ -127,7 +128,7 @@ impl SchemaCopier for Copier {
         Box::pin(async move { self.shows_our_change().await.unwrap_or(false) })
     }
 
-    fn copy(&mut self, changes: SchemaChanges) -> RegistryFuture<'_, Result<SchemaReport, String>> {
-        Box::pin(async move { self.read_and_import(changes).await.map_err(|error| error.to_string()) })
+    fn copy(&mut self, topics: TargetTopics) -> RegistryFuture<'_, Result<SchemaReport, String>> {
+        Box::pin(async move { self.read_and_import(topics).await.map_err(|error| error.to_string()) })
     }
 }

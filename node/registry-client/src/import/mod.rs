@@ -15,8 +15,9 @@ pub use contents::Contents;
 pub use mirror::open_registry;
 pub use restored::has_schemas;
 
-use crate::{Registry, RegistryError};
+use crate::{Registry, RegistryError, subject};
 use gap::Gaps;
+use highwater_mirror_link::schemas::TargetTopics;
 use pass::{Effect, Pass};
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -31,8 +32,8 @@ pub struct Import {
     wanted: Contents,
     /// Whether the last run has left nothing to do.
     is_complete: bool,
-    /// Whether the target keeps its settings, and what it has or has deleted.
-    only_adds: bool,
+    /// For a mirror, the topics that decide where the target keeps its settings and deletions.
+    topics: TargetTopics,
     gaps: Gaps,
 }
 
@@ -63,7 +64,7 @@ impl Import {
             present: Contents::default(),
             wanted: Contents::default(),
             is_complete: false,
-            only_adds: false,
+            topics: TargetTopics::default(),
             gaps: Gaps::default(),
         }
     }
@@ -89,12 +90,27 @@ impl Import {
         self.is_complete = false;
         self.wanted = source;
         self.present = Contents::read_target(&self.target, &self.wanted, &self.present).await?;
-        let additions = self.only_adds.then(|| self.wanted.clone().yielding_to(&self.present));
-        let wanted = additions.as_ref().unwrap_or(&self.wanted);
+        let wanted = &self.permitted_contents();
         let changes = Pass::new(&self.target, wanted, &self.present, Effect::Write)
             .run(&mut self.gaps, progress)
             .await?;
         self.is_complete = changes.failed.is_empty();
         Ok(changes)
+    }
+
+    fn is_following(&self, name: &str) -> bool {
+        self.topics.is_subject_following(subject::split(name).1)
+    }
+
+    /// Returns the source's contents, with the target's settings and deletions wherever the target controls them.
+    fn permitted_contents(&self) -> Contents {
+        let mut retained = self.present.clone();
+        retained.subjects.retain(|name, _| !self.is_following(name));
+        let mut permitted = self.wanted.clone().yielding_to(&retained);
+        if self.topics.is_registry_following() {
+            permitted.global.clone_from(&self.wanted.global);
+            permitted.contexts.clone_from(&self.wanted.contexts);
+        }
+        permitted
     }
 }

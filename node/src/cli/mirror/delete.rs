@@ -9,11 +9,14 @@ use highwater_cli_common::output::note;
 use highwater_core::metadata::MirrorPhase;
 use highwater_mirror::finding::{FindingVerdict, format_findings};
 use highwater_mirror::message::{MirrorControlRequest, MirrorScope};
-use highwater_mirror::plan::format_name_list;
+use highwater_mirror::plan::{DELETED_TOPICS_PREFIX, format_name_list};
 use highwater_mirror::selection::MirrorSelection;
 use highwater_mirror::status::{CopyState, MirrorDetails, MirrorStatus, PartitionReport};
 use highwater_report::CliError;
 use serde::Serialize;
+
+const UNKNOWN_HISTORY: &str = "The controller does not say whether it saves the source's history. That needs level 8 \
+    in `highwater cluster features`.";
 
 /// Flags of `highwater mirror delete`.
 #[derive(Debug, Args)]
@@ -97,10 +100,16 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
                 if dry_run { &controller::compared(&client, "delete", &scope).await? } else { status };
             found.notes.extend(losses(status));
         }
-        if known.is_some() && !dry_run {
+        if dry_run {
+            // A controller of an earlier release rejects this request.
+            let command = MirrorControlRequest::PreviewDeletion(args.name.clone());
+            let notes = controller::ask(&client, &command).await.and_then(controller::notes);
+            found.notes.extend(notes.unwrap_or_else(|_| vec![UNKNOWN_HISTORY.to_owned()]));
+        } else if known.is_some() {
             let command =
                 MirrorControlRequest::Delete { name: args.name.clone(), delete_topics: args.execute };
-            controller::ask(&client, &command).await?;
+            let notes = controller::notes(controller::ask(&client, &command).await?)?;
+            found.notes.extend(notes.into_iter().filter(|note| !note.starts_with(DELETED_TOPICS_PREFIX)));
         }
         let existed = known.is_some();
         Ok(Deleted { mirror: scope.mirror, existed, dry_run, deleted_topics, kept_topics, found })
@@ -130,8 +139,7 @@ fn losses(status: &MirrorStatus) -> Vec<String> {
     }
     if !status.moved_groups.is_empty() {
         losses.push(format!(
-            "These groups work here, and lose their offsets in the deleted topics: {}. From feature level 8 on, \
-             a new copy of the same topics restores them, unless the group commits at the source meanwhile.",
+            "These groups work here, and lose their offsets in the deleted topics: {}.",
             format_name_list(&status.moved_groups)
         ));
     }

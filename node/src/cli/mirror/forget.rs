@@ -12,11 +12,17 @@ use serde::Serialize;
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   highwater mirror forget MkU3OEVBNTcwNTJENDM2Qk
+      shows what would be forgotten
+  highwater mirror forget MkU3OEVBNTcwNTJENDM2Qk --execute
 
-The next mirror of that source starts like the first one: it also copies ACLs that you have deleted here.")]
+The next mirror of that source restores no offsets, and may copy ACLs that you have deleted or excluded.")]
 pub(in crate::cli) struct ForgetArgs {
     /// Cluster id of the source
+    #[arg(allow_hyphen_values = true)]
     cluster_id: String,
+    /// Forget it; without it the command only shows the effects
+    #[arg(long)]
+    execute: bool,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -24,14 +30,24 @@ pub(in crate::cli) struct ForgetArgs {
 #[derive(Serialize)]
 struct ForgottenSource {
     cluster_id: String,
+    dry_run: bool,
     notes: Vec<String>,
 }
 
 /// Deletes the history of a source cluster.
 pub(super) fn run(args: &ForgetArgs, output: Output) -> Result<(), CliError> {
     args.connect.run(|client| async move {
-        let command = MirrorControlRequest::Forget { cluster_id: args.cluster_id.clone() };
+        let command =
+            MirrorControlRequest::Forget { cluster_id: args.cluster_id.clone(), execute: args.execute };
         let notes = controller::notes(controller::ask(&client, &command).await?)?;
-        output.print(&ForgottenSource { cluster_id: args.cluster_id.clone(), notes }, |it| lines(&it.notes))
+        output.print(
+            &ForgottenSource { cluster_id: args.cluster_id.clone(), dry_run: !args.execute, notes },
+            human,
+        )
     })
+}
+
+fn human(source: &ForgottenSource) -> String {
+    let outcome = if source.dry_run { "would be forgotten; --execute does it" } else { "forgotten" };
+    format!("source {} {outcome}\n{}", source.cluster_id, lines(&source.notes))
 }

@@ -42,6 +42,8 @@ fn a_group_that_returned_to_the_source_follows_it() {
     check_rollback(3, |old, new| {
         new.done("mirror delete old --delete-topics --execute");
         commit(old, 3);
+        new.mirror(old);
+        new.says("mirror verify old", 0, "billing has lost its offsets");
     });
 }
 
@@ -72,4 +74,39 @@ fn a_new_mirror_respects_revocations_in_both_clusters() {
     new.mirror(&old);
     let acls = new.done("acl list");
     assert_eq!(users.map(|user| acls.contains(user)), [true, false, false], "{acls}");
+}
+
+#[test]
+fn deleting_a_group_discards_its_saved_offsets() {
+    check_rollback(2, |old, new| {
+        for flag in ["", " --execute"] {
+            new.says(
+                &format!("mirror delete old --delete-topics{flag}"),
+                0,
+                "saved for the next copy: billing",
+            );
+        }
+        new.says(&format!("mirror check --from {}", old.address), 0, "billing gets its offsets");
+        new.done("group delete billing");
+    });
+}
+
+#[test]
+fn a_rewound_group_keeps_its_offset_and_its_permissions() {
+    let source = with_acls();
+    let target = with_acls();
+    let old = Operator::at(source.address());
+    let new = Operator::at(target.address());
+    create_orders(&old, 8);
+    old.done("acl allow --user ANONYMOUS --operation all --topic orders --group billing");
+    old.done("acl allow --user moved --operation read --topic orders --group billing");
+    new.mirror(&old);
+    commit(&new, 3);
+    new.done("mirror delete old --delete-topics --execute");
+    old.done("acl remove --user moved");
+    old.done("acl deny --user moved --operation read --group billing");
+    new.done(&format!("mirror create old --from {} --interval 100ms", old.address));
+    new.until("mirror status", "billing got its offsets");
+    assert_eq!(committed(&new), 3);
+    assert_eq!(new.done("acl list").matches("moved").count(), 2);
 }

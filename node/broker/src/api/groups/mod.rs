@@ -33,7 +33,8 @@ use highwater_core::coordinator::group::{GroupCoordinator, JoinContext};
 use highwater_core::coordinator::internal_topics::{CoordinatorTopic, OFFSETS, TRANSACTIONS, key_type};
 use highwater_core::ids::TopicPartition;
 use highwater_core::security::Resource;
-use highwater_core::sorted::SortedMap;
+use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_mirror::saved_offsets;
 use highwater_protocol::messages::{
     Coordinator, DeletableGroupResult, DeleteGroupsRequest, DeleteGroupsResponse, DescribeGroupsRequest,
     DescribeGroupsResponse, DescribedGroup, FindCoordinatorRequest, FindCoordinatorResponse,
@@ -388,6 +389,8 @@ fn delete_groups(
     mut rejected: Vec<(String, ErrorCode)>,
     responder: Responder,
 ) {
+    let saved = saved_offsets::filter_saved(&broker.metadata().image(), &groups);
+    let access = broker.clone();
     let (routed, unrouted) = route_by_partition(broker, Delete, groups);
     rejected.extend(unrouted);
     let rejected: Vec<_> = rejected
@@ -395,12 +398,37 @@ fn delete_groups(
         .map(|(group_id, error_code)| DeletableGroupResult { group_id, error_code })
         .collect();
     let collector = collect(routed.len(), rejected, move |results| {
-        responder.send(&DeleteGroupsResponse { results, ..Default::default() });
+        if saved.is_empty() {
+            return responder.send(&DeleteGroupsResponse { results, ..Default::default() });
+        }
+        access.clone().spawn(async move {
+            let results = discard_saved_offsets(&access, &saved, results).await;
+            responder.send(&DeleteGroupsResponse { results, ..Default::default() });
+        });
     });
     for (partition, groups) in routed {
         let part = collector.clone();
         partition.request_coordinator(DeleteGroups(groups), move |response| part.complete(response.results));
     }
+}
+
+/// Completes the deletion of the `saved` groups, whose offsets a mirror would otherwise restore. Such a group counts
+/// as existing even if its coordinator has dropped it, so a client can retry after a failure.
+async fn discard_saved_offsets(
+    broker: &BrokerAccess,
+    saved: &SortedSet<String>,
+    mut results: Vec<DeletableGroupResult>,
+) -> Vec<DeletableGroupResult> {
+    let deleted = Vec::from_iter(results.iter_mut().filter(|result| {
+        matches!(result.error_code, ErrorCode::None | ErrorCode::GroupIdNotFound)
+            && saved.contains(&result.group_id)
+    }));
+    let groups = Vec::from_iter(deleted.iter().map(|result| result.group_id.clone()));
+    let is_discarded = groups.is_empty() || broker.discard_mirrored_offsets(groups).await;
+    for result in deleted {
+        result.error_code = if is_discarded { ErrorCode::None } else { ErrorCode::CoordinatorNotAvailable };
+    }
+    results
 }
 
 /// Handles ListGroups: lists the groups of all `__consumer_offsets` partitions that this broker leads. As in

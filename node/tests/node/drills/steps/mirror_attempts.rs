@@ -3,7 +3,7 @@
 use super::mirrors::new_topic;
 use crate::drills::drill::{Drill, highwater, highwater_within};
 use crate::drills::failure::{Checked, Failure, Oracle};
-use crate::drills::migration::{self, PREFIX, VERDICT_SECONDS, there};
+use crate::drills::migration::{self, VERDICT_SECONDS, there};
 use crate::drills::plan::Dice;
 use crate::drills::views::{items, text};
 
@@ -77,14 +77,7 @@ pub(super) fn repeat_after_trial(drill: &mut Drill, dice: &mut Dice) -> Checked 
         Ok(json["groups"][0]["partitions"][0]["committed_offset"] == if has_returned { 2 } else { 4 })
     })?;
     drill.insist(&there(&format!("acl remove --user {name}")))?;
-    // After a promotion, mirrors only add ACLs.
-    let topics = list(drill, "topic", "topics", "name")?;
-    if !topics
-        .iter()
-        .any(|it| it.starts_with(PREFIX) && it != name && !drill.migration.squatters.contains(it))
-    {
-        check(drill, "a revoked ACL outlives a trial", name, |drill| Ok(!has_acl(drill, name)?))?;
-    }
+    check(drill, "a revoked ACL outlives a trial", name, |drill| Ok(!has_acl(drill, name)?))?;
     // Later steps know only the groups of `GROUPS`.
     let delete = format!("group delete {name} --if-exists");
     drill.insist(&there(&delete))?;

@@ -33,7 +33,7 @@ pub(super) async fn run(session: &mut OperatorSession) -> Checked {
     retain_producer_grants(session).await?;
     pause_and_exclude(session).await?;
     protect_moved_consumer(session).await?;
-    only_add_after_promotion(session).await?;
+    protect_promoted_topic(session).await?;
     continue_with_second_mirror(session).await
 }
 
@@ -231,21 +231,23 @@ async fn protect_moved_consumer(session: &mut OperatorSession) -> Checked {
     session.verify().await.map(drop)
 }
 
-async fn only_add_after_promotion(session: &mut OperatorSession) -> Checked {
+async fn protect_promoted_topic(session: &mut OperatorSession) -> Checked {
+    add_copied(session, allow(Read, FIRST, "hal")).await?;
     session.promote(&[FIRST.1]).await?;
     let grant = [allow(Describe, FIRST, "erin")];
     session.remove_acls(Source, &grant).await?;
-    session.findings.expect(Note, format!("since the first promotion, and it stays here: {}.", grant[0]));
+    session.findings.expect(Note, format!("stays for the applications here: {}.", grant[0]));
     session.verify().await?;
     for denial in [deny(Read, FIRST, "gina"), deny(Read, GROUP, "gina")] {
         let pattern = format!("{WOULD_SHUT_OUT}: {denial}.");
         try_withheld(session, denial, Note, &pattern).await?;
     }
     add_copied(session, deny(Read, SECOND, "gina")).await?;
-    add_copied(session, allow(Read, FIRST, "hal")).await
+    remove_copied(session, deny(Read, SECOND, "gina")).await?;
+    try_withheld(session, allow(Read, FIRST, "ivy"), Note, "its topics belong to this cluster").await
 }
 
-/// A second mirror of the same source does not recreate a deleted ACL, and inherits that ACLs are only added.
+/// A second mirror of the same source does not recreate a deleted ACL, and inherits the promotion.
 async fn continue_with_second_mirror(session: &mut OperatorSession) -> Checked {
     let deleted = [allow(Read, FIRST, "hal")];
     session.remove_acls(Target, &deleted).await?;
@@ -260,12 +262,12 @@ async fn continue_with_second_mirror(session: &mut OperatorSession) -> Checked {
     // The second mirror now reports on the ACLs that the first one copied.
     let revoked = allow(Describe, FIRST, "erin");
     let denial = deny(Write, FIRST, "eve");
-    session.findings.expect(Note, format!("since the first promotion, and it stays here: {revoked}."));
+    session.findings.expect(Note, format!("stays for the applications here: {revoked}."));
     session.findings.expect(Note, format!("copied ACL denies writes here, too: {denial}."));
 
     let grant = allow(Read, GROUP, "hal");
     add_copied(session, grant.clone()).await?;
-    session.findings.expect(Note, format!("since the first promotion, and it stays here: {grant}."));
+    session.findings.expect(Note, format!("stays for the applications here: {grant}."));
     session.remove_acls(Source, &[grant]).await?;
     session.verify().await.map(drop)
 }

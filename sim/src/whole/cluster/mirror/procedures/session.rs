@@ -105,18 +105,19 @@ impl OperatorSession {
         for (name, _) in self.image(ClusterSide::Target).await.mirrors().iter() {
             self.command(MirrorControlRequest::Delete { name: name.to_owned(), delete_topics: true }).await?;
         }
-        self.forget_source().await?;
         for side in [ClusterSide::Source, ClusterSide::Target] {
             let acls = Vec::from_iter(acls_of(&*self.image(side).await));
             if side == ClusterSide::Target && !self.migration.features.has_authorizer(side) {
                 // Only an authorizer can delete the ACLs that the migration has copied, so they must stay.
                 self.acls.extend(acls);
                 self.findings.tolerate("This ACL applies to copied topics");
+                self.findings.tolerate("Only this cluster has these ACLs");
             } else if !acls.is_empty() {
                 self.remove_acls(side, &acls).await?;
             }
             admin::find_coordinator(self.client(side), "any").await;
         }
+        self.forget_source().await?;
         sleep(SETTLING_TIME).await;
         Ok(())
     }
@@ -124,7 +125,13 @@ impl OperatorSession {
     /// Deletes what the target remembers of the source's deleted mirrors.
     pub(super) async fn forget_source(&mut self) -> Checked {
         let cluster_id = self.image(ClusterSide::Source).await.cluster_id().unwrap_or_default().to_owned();
-        self.command(MirrorControlRequest::Forget { cluster_id }).await.map(drop)
+        match self.send(&MirrorControlRequest::Forget { cluster_id, execute: true }).await? {
+            CommandOutcome::Refused(message) if !message.contains("has no history") => Err(Mismatch(message)),
+            _ => {
+                self.image(ClusterSide::Target).await;
+                Ok(())
+            }
+        }
     }
 
     /// Has the driver perform `action`, and waits until the target has recovered from it.

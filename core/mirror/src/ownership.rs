@@ -1,0 +1,133 @@
+//! Decides which cluster controls an ACL or a schema subject, from the topics that it concerns.
+
+use crate::catalog::SourceCatalog;
+use highwater_core::metadata::MetadataImage;
+use highwater_core::replica::is_promoted;
+use highwater_core::security::{Acl, PatternType, ResourceType, WILDCARD};
+use highwater_core::sorted::SortedMap;
+
+/// How a topic name in the target relates to a source cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum TopicOrigin {
+    /// The mirror is about to create the topic.
+    Planned,
+    Copied,
+    /// A mirror made the topic writable. An operator may have deleted or recreated it since.
+    Promoted,
+    /// The topic is not known to come from this source cluster.
+    Unrelated,
+}
+
+/// The cluster that controls an ACL.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AclOwner {
+    /// The mirror copies the ACL and its removal.
+    Source,
+    /// The ACL covers only the target's own topics. The mirror neither creates nor removes it.
+    Target,
+    /// Applications in both clusters may depend on the ACL. The mirror copies it, and reports its removal.
+    Shared,
+}
+
+/// The target's non-internal topics by name, each with its relation to one source cluster. By default there are
+/// none, and everything follows the source.
+#[derive(Debug, Default)]
+pub struct TargetTopics {
+    origins: SortedMap<String, TopicOrigin>,
+    has_migrated: bool,
+    /// Whether a topic was promoted from a source that the metadata no longer names.
+    has_unattributed_promotion: bool,
+}
+
+impl TargetTopics {
+    /// Classifies the topics of `image` for the source cluster `cluster_id`.
+    pub fn new(image: &MetadataImage, cluster_id: &str) -> Self {
+        let mirrors = image.mirrors();
+        let migrated = mirrors.history().migrated_names(cluster_id);
+        let mut origins = SortedMap::from_iter(migrated.map(|name| (name.to_owned(), TopicOrigin::Promoted)));
+        let has_same_source = |name: &str| mirrors.get(name).is_some_and(|it| it.cluster_id == cluster_id);
+        let mut has_unattributed_promotion = false;
+        for topic in image.topics().filter(|topic| !topic.is_internal()) {
+            let origin = origins.entry(topic.name.to_string()).or_insert(TopicOrigin::Unrelated);
+            match mirrors.topic(topic.id) {
+                Some(copy) if has_same_source(&copy.mirror) => {
+                    *origin =
+                        if copy.phase.is_writable() { TopicOrigin::Promoted } else { TopicOrigin::Copied };
+                }
+                None if mirrors.history().topic(topic.id).is_none() => {
+                    has_unattributed_promotion |=
+                        topic.partitions.values().any(|it| is_promoted(it.leader_epoch));
+                }
+                _ => {}
+            }
+        }
+        Self { origins, has_migrated: mirrors.has_migrated_from(cluster_id), has_unattributed_promotion }
+    }
+
+    /// Like `new`, and includes the topics of `catalog` that the target still lacks.
+    pub(crate) fn with_catalog(image: &MetadataImage, catalog: &SourceCatalog) -> Self {
+        let mut topics = Self::new(image, &catalog.cluster_id);
+        for topic in catalog.topics.iter().filter(|topic| image.topic(&topic.name).is_none()) {
+            topics.origins.insert(topic.name.clone(), TopicOrigin::Planned);
+        }
+        topics
+    }
+
+    /// Whether the registry's own settings, and the subjects that name no topic, follow the source.
+    pub const fn is_registry_following(&self) -> bool {
+        !self.has_migrated && !self.has_unattributed_promotion
+    }
+
+    /// Whether a subject's deletions and settings follow the source. `subject` has no context prefix. It belongs to
+    /// a topic if its name is `TOPIC-key`, `TOPIC-value` or `TOPIC-RECORD`.
+    pub fn is_subject_following(&self, subject: &str) -> bool {
+        match subject.rsplit_once('-').and_then(|(topic, _)| self.origins.get(topic)) {
+            Some(TopicOrigin::Planned | TopicOrigin::Copied) => true,
+            Some(TopicOrigin::Promoted | TopicOrigin::Unrelated) => false,
+            None => self.is_registry_following(),
+        }
+    }
+
+    pub(crate) fn owner(&self, acl: &Acl) -> AclOwner {
+        let is_used_at_source = acl.resource_type != ResourceType::Topic
+            || self.is_covered(acl, TopicOrigin::Copied)
+            || self.is_covered(acl, TopicOrigin::Planned);
+        match (is_used_at_source, self.is_used_after_migration(acl)) {
+            (true, true) => AclOwner::Shared,
+            (false, true) => AclOwner::Target,
+            // One local topic must not keep a standby from following the revocation of a wildcard.
+            (false, false) if self.is_covered(acl, TopicOrigin::Unrelated) => AclOwner::Target,
+            (_, false) => AclOwner::Source,
+        }
+    }
+
+    /// Whether the applications of a promoted topic may depend on `acl`.
+    pub(crate) fn is_used_after_migration(&self, acl: &Acl) -> bool {
+        match acl.resource_type {
+            ResourceType::Topic => self.is_covered(acl, TopicOrigin::Promoted),
+            _ => self.has_migrated,
+        }
+    }
+
+    pub(crate) fn has_only_planned(&self) -> bool {
+        self.origins.values().all(|origin| *origin == TopicOrigin::Planned)
+    }
+
+    pub(crate) fn names(&self, origin: TopicOrigin) -> impl Iterator<Item = &str> {
+        self.origins.iter().filter(move |(_, other)| **other == origin).map(|(name, _)| name.as_str())
+    }
+
+    fn is_covered(&self, acl: &Acl, origin: TopicOrigin) -> bool {
+        !self.covered_by(acl, origin).is_empty()
+    }
+
+    /// Returns the names of the topics of this origin to which `acl` applies.
+    pub(crate) fn covered_by(&self, acl: &Acl, origin: TopicOrigin) -> Vec<&str> {
+        if acl.resource_type != ResourceType::Topic {
+            return Vec::new();
+        }
+        let first = if acl.pattern == PatternType::Literal && acl.name == WILDCARD { "" } else { &acl.name };
+        let covered = self.origins.range(first.to_owned()..).take_while(|(name, _)| acl.covers_name(name));
+        covered.filter(|(_, other)| **other == origin).map(|(name, _)| name.as_str()).collect()
+    }
+}

@@ -1,0 +1,133 @@
+//! Keeps one stage of a migration from changing the ACLs of another, and reports each change that it withholds.
+
+use super::follow::SyncDraft;
+use super::format_name_list;
+use crate::finding::{FindingVerdict, MirrorFinding};
+use crate::ownership::{AclOwner, TargetTopics, TopicOrigin};
+use crate::selection::matches_acl;
+use highwater_core::metadata::CopiedRule;
+use highwater_core::pattern::{Pattern, PatternLimits};
+use highwater_core::security::{Acl, Permission, ResourceType};
+use highwater_core::sorted::{SortedMap, SortedSet};
+
+/// Compiles an `--exclude-acls` pattern, which `mirror create` has validated. Returns `None` if it is empty.
+fn compile_exclusion(text: &str) -> Option<Pattern> {
+    if text.is_empty() { None } else { Pattern::compile(text, PatternLimits::FILTER).ok() }
+}
+
+impl SyncDraft<'_> {
+    /// Returns `source_acls` without the new grants that the target controls or that another stage excludes.
+    pub(super) fn withhold_grants(
+        &mut self,
+        source_acls: &SortedSet<Acl>,
+        topics: &TargetTopics,
+    ) -> SortedSet<Acl> {
+        let exclusions = self.exclusions_of_other_stages();
+        let mut admitted = SortedSet::new();
+        let mut excluded = Vec::new();
+        for acl in source_acls {
+            let is_new_grant = acl.permission == Permission::Allow
+                && !self.image().security().acls.contains(acl)
+                && !self.was_copied(acl)
+                && !self.copied_by_siblings.contains(&CopiedRule::Acl(acl.clone()));
+            if is_new_grant && exclusions.iter().any(|pattern| matches_acl(pattern, acl)) {
+                excluded.push(acl.to_string());
+            } else if is_new_grant && topics.owner(acl) == AclOwner::Target {
+                let sentence = format!(
+                    "This ACL is not copied, because its topics belong to this cluster: {acl}. \
+                     `highwater acl allow` sets it here."
+                );
+                self.findings.push(MirrorFinding::new(FindingVerdict::Note, sentence));
+            } else {
+                admitted.insert(acl.clone());
+            }
+        }
+        if !excluded.is_empty() {
+            let sentence = format!(
+                "These ACLs are not copied, because another mirror of this source has excluded them: {}. \
+                 `highwater acl allow` sets them here.",
+                format_name_list(&excluded)
+            );
+            self.findings.push(MirrorFinding::new(FindingVerdict::Note, sentence));
+        }
+        admitted
+    }
+
+    fn exclusions_of_other_stages(&self) -> Vec<Pattern> {
+        let mirrors = self.image().mirrors();
+        let deleted = mirrors.history().acl_exclusions(&self.mirror.cluster_id).map(compile_exclusion);
+        let existing =
+            mirrors.siblings(self.name).map(|it| compile_exclusion(&mirrors.options(it).excluded_acls));
+        deleted.chain(existing).flatten().collect()
+    }
+
+    /// Returns `removed` without the ACLs on which applications in the target may depend.
+    pub(super) fn withhold_removals(&mut self, mut removed: Vec<Acl>, topics: &TargetTopics) -> Vec<Acl> {
+        let exclusion = compile_exclusion(&self.options.excluded_acls);
+        removed.retain(|acl| {
+            let is_excluded = exclusion.as_ref().is_some_and(|pattern| matches_acl(pattern, acl));
+            let should_stay = if is_excluded {
+                topics.is_used_after_migration(acl)
+            } else {
+                topics.owner(acl) != AclOwner::Source
+            };
+            if !should_stay || !self.image().security().acls.contains(acl) {
+                return true;
+            }
+            let finding = if is_excluded {
+                let sentence = format!("This excluded ACL stays until `highwater acl remove`: {acl}.");
+                MirrorFinding::new(FindingVerdict::Note, sentence)
+            } else {
+                self.withheld_removal_finding(acl, topics)
+            };
+            self.findings.push(finding);
+            false
+        });
+        removed
+    }
+
+    /// A revoked grant that still gives access to copied topics blocks their promotion.
+    fn withheld_removal_finding(&self, acl: &Acl, topics: &TargetTopics) -> MirrorFinding {
+        let exposed = match acl.resource_type {
+            ResourceType::Cluster => topics.names(TopicOrigin::Copied).collect(),
+            _ => topics.covered_by(acl, TopicOrigin::Copied),
+        };
+        let sentence = format!(
+            "The source has removed this ACL, and it stays for the applications here: {acl}. \
+             `highwater acl remove` ends it."
+        );
+        if acl.permission != Permission::Allow || exposed.is_empty() {
+            return MirrorFinding::new(FindingVerdict::Note, sentence);
+        }
+        let sentence = format!(
+            "{sentence} It also affects topics that are still copied. To keep it, name its user or resource in \
+             `highwater mirror create {} --exclude-acls`.",
+            self.name
+        );
+        MirrorFinding::new(FindingVerdict::Differs, sentence).with_topics(exposed)
+    }
+
+    /// Reports the grants on resources other than topics that only the target has. Without a history, those that an
+    /// earlier mirror left behind look like the operator's own.
+    pub(super) fn report_untracked_grants(
+        &mut self,
+        source_acls: &SortedSet<Acl>,
+        excluded: &SortedSet<Acl>,
+    ) {
+        let mut by_type: SortedMap<ResourceType, Vec<String>> = SortedMap::new();
+        for acl in self.image().security().acls.iter() {
+            let is_tracked = source_acls.contains(acl) || excluded.contains(acl) || self.was_copied(acl);
+            if acl.permission == Permission::Allow && acl.resource_type != ResourceType::Topic && !is_tracked
+            {
+                by_type.entry(acl.resource_type).or_default().push(acl.to_string());
+            }
+        }
+        for acls in by_type.into_values() {
+            let sentence = format!(
+                "Only this cluster has these ACLs: {}. If the source has revoked one, `highwater acl remove` ends it.",
+                format_name_list(&acls)
+            );
+            self.findings.push(MirrorFinding::new(FindingVerdict::Note, sentence));
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! The operator's view of the offsets that [`rollback`](crate::rollback) saves: the reports that name their groups,
+//! and the commands that discard them.
+
+use crate::finding::{FindingVerdict, MirrorFinding, RESTORE_PENDING};
+use crate::message::AttachedOffset;
+use crate::offsets::SourceGroup;
+use crate::plan::{format_name_list, mirrored_topics};
+use crate::rollback::{entries_of, is_awaiting_restore, removal_record, source_topic};
+use highwater_core::metadata::{CommitOrigin, MetadataImage, Record, SavedOffsetsState, Topic};
+use highwater_core::sorted::SortedSet;
+
+const RESET_REMEDY: &str =
+    "Check the offsets before you start consumers. `highwater group reset-offsets` sets them.";
+
+/// Reports what becomes of the offsets from earlier copies of a mirror's topics. A restore that still waits gets
+/// `pending_verdict`.
+pub fn findings(image: &MetadataImage, mirror: &str, pending_verdict: FindingVerdict) -> Vec<MirrorFinding> {
+    let mut findings = Vec::new();
+    for (key, saved, topic) in entries_of(image, mirror) {
+        let state = match saved.state {
+            SavedOffsetsState::Pending if !is_awaiting_restore(key, saved, topic) => continue,
+            SavedOffsetsState::Pending if !is_copying(image, topic) => SavedOffsetsState::TopicWritable,
+            SavedOffsetsState::Pending if saved.offsets.is_empty() => SavedOffsetsState::Unusable,
+            state if state == SavedOffsetsState::Pending || saved.copy_id == topic.id => state,
+            _ => continue,
+        };
+        let verdict =
+            if state == SavedOffsetsState::Pending { pending_verdict } else { FindingVerdict::Note };
+        findings.push(MirrorFinding::for_topic(verdict, &topic.name, describe(&key.group, state)));
+    }
+    for topic in unsaved_topics(image, mirror) {
+        let text = format!(
+            "the offsets in the deleted copy are lost, because a coordinator did not answer. {RESET_REMEDY}"
+        );
+        findings.push(MirrorFinding::for_topic(FindingVerdict::Note, &topic.name, text));
+    }
+    findings
+}
+
+fn describe(group: &str, state: SavedOffsetsState) -> String {
+    let remedy = "After a trial, `highwater mirror attach` or `highwater group delete` discards them.";
+    let reason = match state {
+        SavedOffsetsState::Pending => {
+            return format!(
+                "the group {group} {RESTORE_PENDING}, unless it has returned to the source. {remedy}"
+            );
+        }
+        SavedOffsetsState::Restored => {
+            return format!("the group {group} got its offsets from the deleted copy back. {remedy}");
+        }
+        SavedOffsetsState::GroupReturned => "it may have committed at the source since",
+        SavedOffsetsState::GroupActive => "it was already in use here",
+        SavedOffsetsState::TopicWritable => "this copy became writable first",
+        SavedOffsetsState::RecordsMissing => "the source lacks records that it has read",
+        SavedOffsetsState::Unusable => "none were known to be valid at the source",
+    };
+    format!("the group {group} has lost its offsets from the deleted copy, because {reason}. {RESET_REMEDY}")
+}
+
+fn is_copying(image: &MetadataImage, topic: &Topic) -> bool {
+    image.mirrors().role_of(topic.id).is_some()
+}
+
+fn unsaved_topics<'a>(image: &'a MetadataImage, mirror: &'a str) -> impl Iterator<Item = &'a Topic> {
+    mirrored_topics(image, mirror).into_iter().map(|(topic, _)| topic).filter(move |topic| {
+        source_topic(image, topic.id).is_some_and(|(cluster_id, _)| {
+            image.mirrors().history().has_unsaved_offsets(cluster_id, &topic.name)
+        })
+    })
+}
+
+/// Returns the notes that say which offsets outlive the deletion of a mirror's copies.
+pub(crate) fn deletion_notes(image: &MetadataImage, mirror: &str) -> Vec<String> {
+    let mut groups = SortedSet::new();
+    for (key, saved, topic) in entries_of(image, mirror) {
+        if key.origin == CommitOrigin::Target && !saved.offsets.is_empty() && is_copying(image, topic) {
+            groups.insert(key.group.as_str());
+        }
+    }
+    let mut notes = Vec::new();
+    if !groups.is_empty() {
+        notes.push(format!(
+            "The offsets of these groups are saved for the next copy: {}. After a trial, `highwater group delete` \
+             discards them.",
+            format_name_list(&Vec::from_iter(groups))
+        ));
+    }
+    let unsaved = unsaved_topics(image, mirror).filter(|topic| is_copying(image, topic));
+    let unsaved = Vec::from_iter(unsaved.map(|topic| &*topic.name));
+    if !unsaved.is_empty() {
+        let topics = format_name_list(&unsaved);
+        notes.push(format!(
+            "A coordinator did not answer, so no offsets are saved in {topics}. {RESET_REMEDY}"
+        ));
+    }
+    notes
+}
+
+/// Returns those of `groups` that have an entry from a deleted copy.
+pub fn filter_saved(image: &MetadataImage, groups: &[String]) -> SortedSet<String> {
+    let saved = SortedSet::from_iter(image.mirrors().history().target_offsets().map(|(key, _)| &key.group));
+    groups.iter().filter(|group| saved.contains(group)).cloned().collect()
+}
+
+/// Plans to discard all saved offsets of groups that a client has deleted.
+pub fn discard_deleted(image: &MetadataImage, groups: &[String]) -> Vec<Record> {
+    let keys = image.mirrors().history().all_offsets().map(|(key, _)| key);
+    keys.filter(|key| groups.contains(&key.group)).map(removal_record).collect()
+}
+
+/// Plans to discard the saved offsets of `groups` in a mirror's topics, for `mirror attach`.
+pub fn discard_attached(image: &MetadataImage, mirror: &str, groups: &[String]) -> Vec<Record> {
+    let keys = entries_of(image, mirror).into_iter().map(|(key, ..)| key);
+    keys.filter(|key| groups.contains(&key.group)).map(removal_record).collect()
+}
+
+/// Returns the pending offsets that `mirror attach` discards, each with the source's offset.
+pub fn pending_replacements(image: &MetadataImage, mirror: &str, group: &SourceGroup) -> Vec<AttachedOffset> {
+    let mut replaced = Vec::new();
+    for (key, saved, topic) in entries_of(image, mirror) {
+        if key.group != group.id || !is_awaiting_restore(key, saved, topic) {
+            continue;
+        }
+        for (&partition, (offset, _)) in saved.offsets.iter() {
+            let source = group.offsets.iter().find(|it| it.topic == saved.topic && it.partition == partition);
+            replaced.push(AttachedOffset {
+                group: group.id.clone(),
+                topic: saved.topic.clone(),
+                partition: partition.0,
+                from: Some(offset.0),
+                to: source.map(|it| it.offset.0),
+            });
+        }
+    }
+    replaced
+}

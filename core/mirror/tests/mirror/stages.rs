@@ -1,0 +1,98 @@
+//! Tests of which ACLs and subjects a later stage of a migration may change.
+
+use crate::copying::source_with_batches;
+use crate::fixture::{MIRROR_NAME, MirrorFixture, all_topics, mirror};
+use crate::following::commit_records;
+use crate::history::replace_mirror;
+use crate::source::{CLUSTER, TOPIC};
+use highwater_core::metadata::{MirrorOptions, MirrorRecord, Record};
+use highwater_core::security::{Acl, Operation, Permission, ResourceType, SecurityRecord};
+use highwater_mirror::catalog::{SourceCatalog, SourceTopic, fence_acl};
+use highwater_mirror::ownership::TargetTopics;
+use highwater_mirror::plan;
+
+const LATER: &str = "clicks";
+
+fn grant(topic: &str) -> Acl {
+    Acl { permission: Permission::Allow, operation: Operation::Read, ..fence_acl(topic) }
+}
+
+fn first_stage(acls: &[Acl]) -> MirrorFixture {
+    let mut fixture = MirrorFixture::new(source_with_batches(1, 0));
+    fixture.follow(&SourceCatalog { acls: Some(acls.iter().cloned().collect()), ..fixture.source.catalog() });
+    fixture
+}
+
+fn completed_stage(acls: &[Acl]) -> MirrorFixture {
+    let mut fixture = first_stage(acls);
+    fixture.commit(plan::fail_over(&fixture.image, &all_topics(), &Default::default()));
+    replace_mirror(&mut fixture, &mirror());
+    fixture
+}
+
+fn forget(fixture: &mut MirrorFixture) {
+    fixture.commit(plan::delete(&fixture.image, MIRROR_NAME, true));
+    fixture.commit(plan::forget(&fixture.image, CLUSTER));
+    fixture.commit(plan::create(&fixture.image, MIRROR_NAME, &mirror()));
+}
+
+/// Copies `LATER` from a source with `acls`, checks the target's ACLs, and returns the findings.
+#[track_caller]
+fn check_later_stage(fixture: &mut MirrorFixture, acls: &[Acl], expected: &[Acl]) -> String {
+    let topics = vec![SourceTopic { name: LATER.to_owned(), partitions: 1, ..SourceTopic::default() }];
+    let acls = Some(acls.iter().cloned().collect());
+    let findings = fixture.follow(&SourceCatalog { topics, acls, ..fixture.source.catalog() });
+    assert_eq!(Vec::from_iter(fixture.image.security().acls.iter().cloned()), expected);
+    findings.join("\n")
+}
+
+#[track_caller]
+fn check_only_later_subject_follows(fixture: &MirrorFixture) {
+    let topics = TargetTopics::new(&fixture.image, CLUSTER);
+    let following = [LATER, TOPIC, "other"].map(|name| topics.is_subject_following(&format!("{name}-value")));
+    assert_eq!(following, [true, false, false]);
+}
+
+#[test]
+fn revocations_spare_only_the_promoted_topic_even_while_it_is_recreated() {
+    let mut fixture = completed_stage(&[grant(TOPIC), grant(LATER)]);
+    for records in [Vec::new(), vec![Record::RemoveTopic { id: fixture.id(0).topic_id }]] {
+        commit_records(&mut fixture, records);
+        check_later_stage(&mut fixture, &[], &[grant(TOPIC)]);
+        check_only_later_subject_follows(&fixture);
+    }
+}
+
+#[test]
+fn a_revoked_grant_for_both_stages_is_a_difference() {
+    let findings = check_later_stage(&mut completed_stage(&[grant("*")]), &[], &[grant("*")]);
+    assert!(findings.contains("Differs The source has removed"), "{findings}");
+}
+
+#[test]
+fn a_promoted_topic_is_protected_without_a_history() {
+    let mut fixture = completed_stage(&[]);
+    forget(&mut fixture);
+    check_later_stage(&mut fixture, &[grant(TOPIC), grant(LATER)], &[grant(LATER)]);
+    check_only_later_subject_follows(&fixture);
+}
+
+#[test]
+fn a_leftover_grant_is_revoked_or_reported() {
+    let untracked = Acl { resource_type: ResourceType::Group, ..grant("readers") };
+    let mut fixture = first_stage(&[grant(LATER)]);
+    commit_records(&mut fixture, vec![Record::Security(SecurityRecord::Acl(untracked.clone(), true))]);
+    forget(&mut fixture);
+    assert!(check_later_stage(&mut fixture, &[], &[untracked]).contains("Only this cluster has"));
+}
+
+#[test]
+fn an_exclusion_binds_concurrent_and_later_mirrors() {
+    let mut fixture = completed_stage(&[]);
+    fixture.commit(plan::create(&fixture.image, "other", &mirror()));
+    let options = Box::new(MirrorOptions { excluded_acls: LATER.to_owned(), ..MirrorOptions::default() });
+    commit_records(&mut fixture, vec![Record::Mirror(MirrorRecord::Options("other".to_owned(), options))]);
+    check_later_stage(&mut fixture, &[grant(LATER)], &[]);
+    fixture.commit(plan::delete(&fixture.image, "other", false));
+    assert!(check_later_stage(&mut fixture, &[grant(LATER)], &[]).contains("has excluded them"));
+}
