@@ -5,7 +5,6 @@ use crate::{Config, Definition, Reference, Registry, RegistryError, Version, in_
 use highwater_core::coordinator::schemas::ExportedVersion;
 use highwater_schema::format_guid;
 use highwater_schema::frame::SchemaId;
-use std::collections::BTreeSet;
 
 /// Returns whether `registry` has the schema of each of `versions` under the same id.
 pub async fn has_schemas(registry: &Registry, versions: &[ExportedVersion]) -> Result<bool, RegistryError> {
@@ -22,40 +21,16 @@ async fn has_schema(registry: &Registry, version: &ExportedVersion) -> Result<bo
 impl Import {
     /// Returns the contents that add `versions` to the target. The versions must be ordered by subject and number.
     ///
-    /// A subject that the target has keeps its settings and deletions, unless it is deleted entirely. If it has other
-    /// schemas under the same version numbers, it receives only the versions that records need to decode.
+    /// A subject that the target has keeps its settings and deletions, unless it is deleted entirely.
     pub async fn additions(&self, versions: &[ExportedVersion]) -> Result<Contents, RegistryError> {
-        let all = to_contents(versions.iter());
+        let all = to_contents(versions);
         let mut present = Contents::read_target(&self.target, &all, &self.present).await?;
-        let referenced: BTreeSet<(String, i32)> = all
-            .subjects
-            .iter()
-            .flat_map(|(name, subject)| {
-                subject.versions.iter().flat_map(|version| version.definition.uses(name))
-            })
-            .collect();
-        let has_diverged = |name: &String| {
-            let present = present.subjects.get(name).into_iter().flat_map(|subject| &subject.versions);
-            present
-                .filter_map(|own| Some((own.id, all.subjects[name].version(own.version)?.id)))
-                .any(|(own, saved)| own != saved)
-        };
-        let mut needed = Vec::new();
-        for version in versions {
-            let name = version.subject.to_string();
-            if !has_diverged(&name)
-                || referenced.contains(&(name, version.number))
-                || !has_schema(&self.target, version).await?
-            {
-                needed.push(version);
-            }
-        }
         present.subjects.retain(|_, subject| subject.versions.iter().any(|version| !version.deleted));
-        Ok(to_contents(needed.into_iter()).yielding_to(&present))
+        Ok(all.yielding_to(&present))
     }
 }
 
-fn to_contents<'a>(versions: impl Iterator<Item = &'a ExportedVersion>) -> Contents {
+fn to_contents(versions: &[ExportedVersion]) -> Contents {
     let mut contents = Contents::default();
     for ExportedVersion { subject, number, id, is_deleted, schema, level } in versions {
         let parse = |json: &Option<String>| serde_json::from_str(json.as_ref()?).ok();

@@ -25,8 +25,10 @@ pub(super) fn describe(error: RestoreError) -> CliError {
         Ambiguous { topic, candidates } => describe_choice(topic.as_deref(), &candidates),
         SchemaConflicts(conflicts) => refusal(format!(
             "the topic's schemas cannot be added to this cluster's registry:{}\n  \
-             if a version is taken, --as NEW uses other subjects; if an id is taken, restore into a cluster whose registry does \
-             not use it. --skip-schemas restores only the records, which consumers must then decode with the original's registry",
+             if a version is taken, choose other subjects with --as NEW, or remove a subject of an earlier attempt with \
+             `highwater schema delete SUBJECT --permanent`\n  \
+             if an id is taken, restore into a cluster whose registry does not use it\n  \
+             --skip-schemas restores only the records; those with a taken id then need the original's registry",
             indented(conflicts.iter())
         )),
         ProtectionUnchecked => refusal(

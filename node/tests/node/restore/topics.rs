@@ -34,6 +34,9 @@ fn a_topic_brings_its_schemas_unless_their_ids_are_taken() {
     assert!(site.done(&production, "consume old --decode").contains("age"));
     assert!(site.done(&production, "schema show old-value").contains("age"));
 
+    site.done(&production, "schema register other-value seats.avsc");
+    site.refused(&production, "restore URL --topic riders --as other", "other-value");
+
     // The subject of a first attempt returns, and so does a schema that was purged before its topic was deleted.
     for words in ["topic delete old", "schema delete old-value", "restore URL --topic riders --as old"] {
         site.done(&production, words);
