@@ -15,8 +15,7 @@ use crate::ids::{PartitionIndex, TopicId};
 use crate::metadata::placement::{ReplicaPlacer, placement_brokers};
 use crate::metadata::records::{ConfigResource, PartitionState, Record, topic_partition};
 use crate::metadata::restoration::{
-    ExistingTopic, RESTORATION_BYTES_MAX, RestoreConditions, RestorePayload, RestoreTargetSummary,
-    RestoredTopic, is_restorable,
+    ExistingTopic, RESTORATION_BYTES_MAX, RestorePayload, RestoreTargetSummary, RestoredTopic, is_restorable,
 };
 use crate::metadata::topic_name::{self, METADATA_TOPIC};
 use crate::metadata::{FORMAT_FEATURE, FORMAT_TIERING};
@@ -32,6 +31,9 @@ use highwater_protocol::messages::{
 };
 
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
+
+const ALL_RECORDS_EXPIRED: &str = "All records of the topic are older than its retention, and would be deleted at once. Keep \
+    them with --set retention.ms=-1, or accept that with --allow-weaker-settings.";
 
 /// The maximum number of notes for the operator in one restore response. Further notes are only counted.
 const NOTES_MAX: usize = 100;
@@ -153,7 +155,7 @@ impl RestorePlanner<'_> {
         self.add_acls(access.acls.iter())?;
         self.notes.extend(access.notes);
         self.notes.append(&mut comparison.notes);
-        let topics = self.preserve_retention(&restoration.topics, &comparison, &restoration.conditions)?;
+        let topics = self.preserve_retention(restoration, &comparison)?;
         self.add_topics(&topics)?;
         if restoration.generation.is_some() && self.controller.latest.supports_redundancy() {
             self.add([Record::Healing(crate::metadata::HealingRecord::AdviseByDefault)]);
@@ -354,15 +356,15 @@ impl RestorePlanner<'_> {
         Ok(())
     }
 
-    /// Returns `topics` with the settings added that make this cluster retain the same records as the old
+    /// Returns the topics with the settings added that make this cluster retain the same records as the old
     /// cluster. Fails if a default of this cluster would delete restored records and the old default is
-    /// unknown.
+    /// unknown, or if retention would empty the only restored topic.
     fn preserve_retention(
         &mut self,
-        topics: &[RestoredTopic],
+        restoration: &RestorePayload,
         comparison: &SettingsComparison,
-        conditions: &RestoreConditions,
     ) -> Result<Vec<RestoredTopic>, ApiError> {
+        let RestorePayload { topics, conditions, .. } = restoration;
         let image = self.controller.latest.clone();
         let static_config = self.controller.agreed_static_config(self.context);
         let layers = image.layers(self.context.node, &static_config);
@@ -385,7 +387,14 @@ impl RestorePlanner<'_> {
                     conditions,
                 ) {
                     RetentionOutcome::NothingExpires => {}
-                    RetentionOutcome::ExpiresAsBefore => expiring.push(topic.name.as_str()),
+                    RetentionOutcome::ExpiresEntirely
+                        if restoration.generation.is_none() && !conditions.allow_weaker_settings =>
+                    {
+                        return Err(ApiError::new(ErrorCode::PolicyViolation, ALL_RECORDS_EXPIRED));
+                    }
+                    RetentionOutcome::ExpiresAsBefore | RetentionOutcome::ExpiresEntirely => {
+                        expiring.push(topic.name.as_str());
+                    }
                     RetentionOutcome::ExpiresByNewDefault => unknown_retention.push(topic.name.as_str()),
                 }
             }
@@ -407,7 +416,7 @@ impl RestorePlanner<'_> {
         }
         if !expiring.is_empty() {
             self.notes.push(format!(
-                "These topics have records beyond their retention, which are deleted as in the old cluster: {}. To keep them, \
+                "Warning: these topics have records beyond their retention, which are deleted as in the old cluster: {}. To keep them, \
                  restore with --set retention.ms=-1 --set retention.bytes=-1.",
                 format_names(&expiring)
             ));

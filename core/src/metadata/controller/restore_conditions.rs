@@ -97,6 +97,8 @@ pub(super) enum RetentionOutcome {
     NothingExpires,
     /// Some restored records expire immediately, as they would have in the old cluster.
     ExpiresAsBefore,
+    /// Like `ExpiresAsBefore`, but no record remains.
+    ExpiresEntirely,
     /// Some restored records expire immediately because of a default of this cluster, and the old cluster's
     /// default is unknown.
     ExpiresByNewDefault,
@@ -153,11 +155,17 @@ pub(super) fn retention_outcome(
             i64::try_from(pointer.bytes.saturating_sub(pointer.oldest.bytes)).unwrap_or(i64::MAX);
         config.retention_bytes.is_some_and(|bytes| remaining_bytes >= bytes)
     });
+    let has_recent_record = |pointer: &ManifestPointer| {
+        let newest = if pointer.max_timestamp.0 < 0 { pointer.uploaded_at } else { pointer.max_timestamp };
+        config.retention_ms.is_none_or(|ms| now.ms_since(newest) <= ms)
+    };
     let is_known = |(broker_setting, topic_setting): (&str, &str)| {
         settings.contains_key(topic_setting) || conditions.old_defaults.contains_key(broker_setting)
     };
     if (by_age && !is_known(RETENTION_SETTINGS[0])) || (by_size && !is_known(RETENTION_SETTINGS[1])) {
         RetentionOutcome::ExpiresByNewDefault
+    } else if by_age && !any_partition(&has_recent_record) {
+        RetentionOutcome::ExpiresEntirely
     } else if by_age || by_size {
         RetentionOutcome::ExpiresAsBefore
     } else {

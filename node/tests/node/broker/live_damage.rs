@@ -266,7 +266,8 @@ async fn a_backup_does_not_store_a_damaged_batch() {
         });
     };
     let client = Client::connect(broker.address()).await;
-    client.create_topic("orders", 1, &[]).await;
+    // The records have old timestamps, and a restore rejects a topic whose records have all expired.
+    client.create_topic("orders", 1, &[("retention.ms", "-1")]).await;
     client.append("orders", 0, &[b"first"]).await.unwrap();
     // A partition's first upload does not wait for the interval, so it must be over before the damage.
     back_up("first");

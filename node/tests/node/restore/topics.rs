@@ -74,6 +74,12 @@ fn a_copy_has_the_records_that_awaited_their_upload_or_were_uploaded_again() {
     site.done(&at, &format!("restore URL --topic orders --as first --at @{moment}"));
     assert_eq!(site.done(&at, "consume first"), numbers(0..10).repeat(2));
 
+    site.refused(
+        &at,
+        "restore URL --topic orders --as expired --set retention.ms=1",
+        "would be deleted at once",
+    );
+
     first_chunks.iter().for_each(|chunk| std::fs::remove_file(chunk).unwrap());
     site.done(&at, "backup now orders");
     site.done(&at, &format!("restore URL --topic orders --as second --at @{moment}"));

@@ -108,7 +108,12 @@ impl StoreRun<'_> {
         let backup = bucket.backups().find(|backup| backup.image.topic_by_id(id).is_some());
         let pause_ms_max = if self.rng.happens(200) { delay_ms + 1000 } else { 300 };
         self.cluster.run_for(self.rng.within(0, pause_ms_max)).await;
-        let params = RestoreParams { download_all: self.rng.happens(250), ..topic_params(old_name, &name) };
+        let params = RestoreParams {
+            download_all: self.rng.happens(250),
+            // All records of a topic with a short retention may have expired.
+            allow_weaker_settings: true,
+            ..topic_params(old_name, &name)
+        };
         let job = RestoreJob::new(&bucket, params);
         self.interrupt_restore(&job, 0).await?;
         let result = self.restore(&job).await?;
