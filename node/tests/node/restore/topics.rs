@@ -84,4 +84,13 @@ fn a_copy_has_the_records_that_awaited_their_upload_or_were_uploaded_again() {
     site.done(&at, "backup now orders");
     site.done(&at, &format!("restore URL --topic orders --as second --at @{moment}"));
     assert_eq!(site.done(&at, "consume second"), numbers(0..10).repeat(2));
+
+    let manifests = site
+        .objects()
+        .into_iter()
+        .filter(|path| path.extension().is_some_and(|extension| extension == "list"));
+    manifests.for_each(|manifest| std::fs::remove_file(manifest).unwrap());
+    site.done(&at, "backup now orders");
+    site.done(&at, &format!("restore URL --topic orders --as third --at @{moment}"));
+    assert_eq!(site.done(&at, "consume third"), numbers(0..10).repeat(2));
 }

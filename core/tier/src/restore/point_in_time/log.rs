@@ -90,10 +90,15 @@ impl<'a> LogExtension<'a> {
             next_commits: SortedMap::new(),
         };
         let later = log.later_manifests(leader_epoch).await?;
-        if later.is_empty() || !log.read_backup().await? {
-            return Ok(log);
+        let Some(&newest) = later.last() else { return Ok(log) };
+        let is_rebuilt = !log.read_backup().await?;
+        if is_rebuilt {
+            // A later repair may have uploaded the backup's records again.
+            log.chunks.clear();
+            log.snapshot = ProducerSnapshot::empty(saved.start);
+            log.has_replaced_chunks = true;
         }
-        log.replace_damaged_chunks(later[later.len() - 1]).await?;
+        log.replace_damaged_chunks(newest).await?;
         for id in later {
             let known_damage = log.reader.damage.len();
             let end = log.snapshot.end;
@@ -107,7 +112,19 @@ impl<'a> LogExtension<'a> {
                 break;
             }
         }
+        if is_rebuilt && !log.covers_backup() {
+            // The plan reports the damage of the backup's own manifest.
+            log.chunks.clear();
+        }
         Ok(log)
+    }
+
+    fn covers_backup(&self) -> bool {
+        let ManifestPointer { start, end, last_epoch, .. } = self.saved;
+        self.chunks.first().is_some_and(|first| first.offsets.start <= start)
+            && self.snapshot.end >= end
+            && self.snapshot.epochs.epoch_of(end.plus(-1)) == Some(last_epoch)
+            && !self.cut.was_compacted
     }
 
     /// Lists the manifests that the backup's cluster wrote after it, in order.
@@ -202,7 +219,7 @@ impl<'a> LogExtension<'a> {
             let from = self.snapshot.end;
             let batches = if entry.is_chunk() { self.reader.verified_batches(&entry).await? } else { None };
             let Some(batches) = batches else { break };
-            let cut = find_cut(&batches, from, self.point.at);
+            let cut = find_cut(&batches, from.max(self.saved.end), self.point.at);
             let until = cut.map_or(entry.end, |(offset, _)| offset);
             self.observe(&slice_batches(&batches, &(from..until)));
             if batches.is_empty() {
