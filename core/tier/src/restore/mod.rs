@@ -216,8 +216,6 @@ pub struct RestorePlan {
     pub had_transactions: bool,
     /// The transactional id of each producer, as far as `__transaction_state` was read.
     pub transactional_ids: SortedMap<ProducerId, String>,
-    /// The topics that were restored or created again so close to the point in time that the restore leaves them out.
-    pub omitted_topics: Vec<String>,
     /// Whether the original of a restored topic has records that its cluster could not upload.
     pub may_lack_latest_records: bool,
     /// The subjects of the schemas that a restored topic has in the registry.
@@ -276,11 +274,7 @@ pub async fn plan(
     }
     let examined = parallel::try_join_all(parallel::LARGE_OBJECTS, examinations).await?;
 
-    let mut plan = RestorePlan {
-        omitted_topics: state.omitted_topics.clone(),
-        repairs: state.objects.clone(),
-        ..RestorePlan::default()
-    };
+    let mut plan = RestorePlan { repairs: state.objects.clone(), ..RestorePlan::default() };
     let mut torn_detector = torn::TornTransactionDetector::default();
     let mut partitions: SortedMap<TopicId, Vec<RestoredPartition>> = SortedMap::new();
     for (job, examined) in jobs.iter().zip(examined) {

@@ -4,11 +4,12 @@ use highwater_cli_common::output::{align_right, table, text};
 use highwater_cli_common::waiting::format_name_list;
 use highwater_core::coordinator::internal_topics::{OFFSETS_TOPIC, SCHEMAS_TOPIC};
 use highwater_core::ids::ProducerId;
+use highwater_core::metadata::{MetadataImage, is_internal};
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
 use highwater_report::datetime;
 use highwater_tier::restore::command::Selection;
-use highwater_tier::restore::{CutReason, PartitionEnd, RestorePlan};
+use highwater_tier::restore::{CutReason, PartitionCut, PartitionEnd, RestorePlan};
 use serde::Serialize;
 use std::fmt::Write;
 
@@ -20,7 +21,6 @@ pub(super) struct Position {
     at_timestamp: Option<i64>,
     cuts: Vec<CutRow>,
     aborted_transactions: Vec<AbortedRow>,
-    omitted_topics: Vec<String>,
 }
 
 #[derive(Serialize)]
@@ -34,6 +34,7 @@ struct CutRow {
     reason: &'static str,
     uses_producer_clocks: bool,
     was_compacted: bool,
+    omits_earlier_records: bool,
 }
 
 #[derive(Serialize)]
@@ -67,6 +68,7 @@ impl Position {
                 // Brokers stamp the records of internal topics.
                 uses_producer_clocks: cut.uses_producer_clocks && !end.is_internal,
                 was_compacted: cut.was_compacted,
+                omits_earlier_records: cut.omits_earlier_records,
             });
         }
         let aborted = aborted.into_iter().map(|(producer_id, partitions)| AbortedRow {
@@ -79,7 +81,6 @@ impl Position {
             at_timestamp: selection.point.as_ref().map(|point| point.at.0),
             cuts,
             aborted_transactions: aborted.collect(),
-            omitted_topics: plan.omitted_topics.clone(),
         }
     }
 
@@ -142,29 +143,14 @@ pub(super) fn notes_on_time(selection: &Selection, plan: &RestorePlan) -> Vec<St
     if point.at > super::now() {
         notes.push("Warning: the time is in the future. A time without an offset is in UTC.".to_owned());
     }
-    let compacted = cuts().filter(|(_, cut)| cut.was_compacted).map(|(end, _)| partition_name(end));
-    let interrupted =
-        cuts().filter(|(_, cut)| cut.reason == CutReason::Discontinuity).map(|(end, _)| partition_name(end));
-    for (names, warning) in [
-        (
-            Vec::from_iter(compacted),
-            "compaction removed records before their upload, so keys may be missing or have older values in",
-        ),
-        (
-            Vec::from_iter(interrupted),
-            "records were deleted or truncated before their upload, so later ones are not restored in",
-        ),
-        (
-            plan.omitted_topics.clone(),
-            "the newer topics of these names were created close to that time, and only --topic restores them",
-        ),
-    ] {
-        if !names.is_empty() {
-            notes.push(format!("Warning: {warning}: {}.", format_name_list(&names)));
-        }
+    notes.extend(warnings_on_cuts(plan));
+    let is_cluster = plan.restoration.generation.is_some();
+    if is_cluster && let Some(next) = &point.next {
+        notes.extend(warning_on_topics(plan, next));
     }
+    let settings = if is_cluster { "Settings and ACLs" } else { "The topic's settings" };
     let mut moments =
-        format!("Settings and ACLs are from {}.", datetime::format(selection.selected.backup.name.time));
+        format!("{settings} are from {}.", datetime::format(selection.selected.backup.name.time));
     for (topic, label) in [(OFFSETS_TOPIC, "Group offsets"), (SCHEMAS_TOPIC, "Schemas")] {
         let times = cuts().filter(|(end, _)| end.topic == topic).filter_map(|(end, cut)| match cut.reason {
             CutReason::LaterRecord => Some(point.at),
@@ -177,6 +163,45 @@ pub(super) fn notes_on_time(selection: &Selection, plan: &RestorePlan) -> Vec<St
     }
     notes.push(moments);
     notes
+}
+
+fn warnings_on_cuts(plan: &RestorePlan) -> Vec<String> {
+    let warn = |is_affected: fn(&PartitionCut) -> bool, warning: &str| {
+        let affected = plan.partitions.iter().filter(|end| end.cut.as_ref().is_some_and(is_affected));
+        let names = Vec::from_iter(affected.map(partition_name));
+        (!names.is_empty()).then(|| format!("Warning: in {}, {warning}.", format_name_list(&names)))
+    };
+    let warnings = [
+        warn(
+            |cut| cut.was_compacted,
+            "compaction removed records before their upload, so keys may be missing or have older values",
+        ),
+        warn(
+            |cut| cut.reason == CutReason::Discontinuity,
+            "records were deleted or truncated before their upload, so later ones are not restored",
+        ),
+        warn(
+            |cut| cut.omits_earlier_records,
+            "records stamped before that time follow the cut and are not restored; a later --at includes them",
+        ),
+    ];
+    warnings.into_iter().flatten().collect()
+}
+
+/// Names the topics in which the restored cluster differs from the `next` backup. No object records when exactly a topic
+/// was created or deleted.
+fn warning_on_topics(plan: &RestorePlan, next: &MetadataImage) -> Option<String> {
+    let restored = SortedMap::from_iter(plan.restoration.topics.iter().map(|topic| (topic.id, &topic.name)));
+    let deleted = restored.iter().filter(|(id, name)| next.topic_by_id(**id).is_none() && !is_internal(name));
+    let created = next.topics().filter(|topic| !topic.is_internal() && !restored.contains_key(&topic.id));
+    let mut changes = Vec::from_iter(deleted.map(|(_, name)| format!("{name} (deleted, but restored)")));
+    changes.extend(created.map(|topic| format!("{} (created, but not restored)", topic.name)));
+    (!changes.is_empty()).then(|| {
+        format!(
+            "Warning: these topics changed before the next backup, perhaps before that time: {}.",
+            format_name_list(&changes)
+        )
+    })
 }
 
 /// Returns the note on the branches that a cluster restore leaves behind in its store, if there are any.

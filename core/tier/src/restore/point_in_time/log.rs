@@ -234,7 +234,7 @@ impl<'a> LogExtension<'a> {
             }
             if let Some((_, header)) = cut {
                 self.note_batch(&header);
-                self.find_next_commits(&batches, until);
+                self.inspect_omitted(&batches, until);
                 return Ok(CutReason::LaterRecord);
             }
         }
@@ -262,10 +262,12 @@ impl<'a> LogExtension<'a> {
             header.base_offset > self.snapshot.end || header.record_count <= header.last_offset_delta;
     }
 
-    fn find_next_commits(&mut self, batches: &Bytes, cut: Offset) {
+    /// Inspects the `batches` that follow the cut in its chunk.
+    fn inspect_omitted(&mut self, batches: &Bytes, cut: Offset) {
         for (header, batch) in
             complete_batches(batches.clone()).filter(|(header, _)| header.next_offset() > cut)
         {
+            self.cut.omits_earlier_records |= header.max_timestamp <= self.point.at;
             let commit = CommitId::from_batch(&header, BatchContent::from_batch(&header, &batch));
             self.next_commits.entry(header.producer_id).or_insert(commit);
         }

@@ -61,6 +61,8 @@ pub struct PartitionCut {
     pub uses_producer_clocks: bool,
     /// Whether compaction had removed some records after `backup_end` before they were uploaded.
     pub was_compacted: bool,
+    /// Whether batches that are stamped before the point in time are known to follow the cut.
+    pub omits_earlier_records: bool,
     /// The producers whose transactions are incomplete at the cut, and are aborted.
     pub aborted: Vec<ProducerId>,
 }
@@ -75,8 +77,6 @@ pub struct RestoreState {
     pub(super) objects: RepairObjects,
     pub(super) cuts: SortedMap<TopicPartition, PartitionCut>,
     pub(super) damage: Vec<DamagedObject>,
-    /// The topics of the next backup that may have existed at the point in time, but are not in `image`.
-    pub(super) omitted_topics: Vec<String>,
 }
 
 impl RestoreState {
@@ -96,7 +96,7 @@ impl RestoreState {
     ) -> Result<(), StoreError> {
         let saved = self.image.clone();
         let next = point.next.as_ref().unwrap_or(&saved);
-        let topics = self.select_topics(&saved, next, scope);
+        let topics = Self::select_topics(&saved, next, scope);
         let no_objects = RepairObjects::new();
         let mut reads = Vec::new();
         for topic in &topics {
@@ -124,7 +124,6 @@ impl RestoreState {
 
     /// Returns the topics that `scope` needs, each with all partitions that it has in either backup.
     fn select_topics<'a>(
-        &mut self,
         saved: &'a MetadataImage,
         next: &'a MetadataImage,
         scope: RestoreScope<'_>,
@@ -135,21 +134,20 @@ impl RestoreState {
             topics.retain(|id, _| [selected, SCHEMAS_TOPIC_ID].contains(id));
         }
         // The records of a restored topic are older than the topic, so they do not show when it was created.
-        let (restored, others): (Vec<&Topic>, _) = topics.values().partition(|topic| {
-            saved.topic_by_id(topic.id).is_none()
-                && topic.partitions.iter().any(|(_, state)| state.leader_epoch.0 >= LEADER_EPOCH_LEAP)
-        });
-        self.omitted_topics.extend(restored.iter().map(|topic| topic.name.to_string()));
-        others
+        let is_restored =
+            |topic: &Topic| topic.partitions.values().any(|state| state.leader_epoch.0 >= LEADER_EPOCH_LEAP);
+        topics
+            .values()
+            .copied()
+            .filter(|topic| saved.topic_by_id(topic.id).is_some() || !is_restored(topic))
+            .collect()
     }
 
     /// Adds the partitions of `topic` that only the `next` backup has, and the topic itself if it is new.
     fn add_new_partitions(&mut self, next: &MetadataImage, topic: &Topic, scope: RestoreScope<'_>) {
         if self.image.topic_by_id(topic.id).is_none() {
             match self.image.topic(&topic.name).map(|namesake| namesake.id) {
-                Some(_) if matches!(scope, RestoreScope::Cluster) => {
-                    return self.omitted_topics.push(topic.name.to_string());
-                }
+                Some(_) if matches!(scope, RestoreScope::Cluster) => return,
                 Some(id) => self.image.replay(&Record::RemoveTopic { id }),
                 None => {}
             }
