@@ -104,6 +104,11 @@ impl History {
         fitting
     }
 
+    /// Returns the id of the branch that was written last, which is normally that of the store's owner.
+    pub fn current_branch(&self) -> Option<u32> {
+        self.branches.iter().max_by_key(|branch| branch.backups.last()).map(|branch| branch.id)
+    }
+
     /// Returns the branch that contains `backup`.
     pub fn branch_of(&self, backup: BackupName) -> Option<&Branch> {
         self.branches.iter().find(|branch| branch.backups.contains(&backup))

@@ -37,6 +37,8 @@ struct Listing {
 #[derive(Serialize)]
 struct BranchRow {
     branch: u32,
+    /// Whether the branch was written last.
+    is_current: bool,
     /// The cluster that wrote the newest readable backup.
     cluster_id: Option<String>,
     /// Null if the parent backup has expired or is unknown.
@@ -89,6 +91,7 @@ async fn read_branches(store: &dyn Store) -> Result<Vec<BranchRow>, StoreError> 
         let summary = newest.as_ref().map(|newest| BackupSummary::of_cluster(&newest.backup));
         rows.push(BranchRow {
             branch: branch.id,
+            is_current: history.current_branch() == Some(branch.id),
             cluster_id: newest.and_then(|newest| newest.backup.image.cluster_id().map(str::to_owned)),
             parent_branch: branch.parent.and_then(|parent| Some(history.branch_of(parent)?.id)),
             parent_timestamp: branch.parent.map(|parent| parent.time.0),
@@ -106,20 +109,12 @@ fn format_time(ms: i64) -> String {
 
 impl Listing {
     fn branch_table(&self) -> String {
-        let mut rows = table([
-            "BRANCH",
-            "BACKUPS",
-            "OLDEST",
-            "NEWEST",
-            "TOPICS",
-            "RECORDS",
-            "LAST CLUSTER",
-            "RESTORED FROM",
-        ]);
+        let mut rows =
+            table(["BRANCH", "BACKUPS", "OLDEST", "NEWEST", "TOPICS", "RECORDS", "LAST CLUSTER", "PARENT"]);
         for row in &self.branches {
             let times = &row.backup_timestamps;
             rows.add_row([
-                row.branch.to_string(),
+                format!("{}{}", row.branch, if row.is_current { " (current)" } else { "" }),
                 times.len().to_string(),
                 format_time(times[0]),
                 format_time(times[times.len() - 1]),

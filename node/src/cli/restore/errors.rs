@@ -22,7 +22,7 @@ pub(super) fn describe(error: RestoreError) -> CliError {
             "no cluster has ever written to {url}, or its backups (metadata/) are missing\n  the URL has to be the old cluster's highwater.tiering.url, with its prefix"
         )),
         NoBackup(search) => describe_search(&search),
-        Ambiguous { topic, candidates } => describe_choice(topic.as_deref(), &candidates),
+        Ambiguous { topic, candidates, current_branch } => describe_choice(topic.as_deref(), &candidates, current_branch),
         SchemaConflicts(conflicts) => refusal(format!(
             "the topic's schemas cannot be added to this cluster's registry:{}\n  \
              if a version is taken, choose other subjects with --as NEW, or remove a subject of an earlier attempt with \
@@ -63,8 +63,9 @@ pub(super) fn describe(error: RestoreError) -> CliError {
              start every node with a highwater.tiering.url of its own, such as file:///mnt/staging",
         ),
         NoSeparateStore { url } => refusal(format!(
-            "--read-only copies into a second store that belongs to this cluster, and it has {url}\n  \
-             start the nodes with empty data directories and a highwater.tiering.url that no other cluster has used"
+            "--read-only copies into a second store that belongs to this cluster, and {url} is the source or has another owner\n  \
+             start the nodes with empty data directories and a highwater.tiering.url that no other cluster has used; to \
+             refresh a staging cluster, empty its old store too"
         )),
         MarkerUnread { url } => CliError::new(format!(
             "this cluster cannot read an ownership marker in its store {url}\n  the log of its active controller says why"
@@ -118,7 +119,7 @@ fn indented(items: impl Iterator<Item = impl Display>) -> String {
 }
 
 /// Lists the branches or topics that fit the request, each with the flags that select it.
-fn describe_choice(topic: Option<&str>, candidates: &[Candidate]) -> CliError {
+fn describe_choice(topic: Option<&str>, candidates: &[Candidate], current_branch: Option<u32>) -> CliError {
     let has_several_branches = candidates.iter().any(|candidate| candidate.branch != candidates[0].branch);
     let lines = candidates.iter().map(|Candidate { branch, summary, is_deleted }| {
         let time = datetime::format(summary.backup.time);
@@ -130,13 +131,15 @@ fn describe_choice(topic: Option<&str>, candidates: &[Candidate]) -> CliError {
         } else if in_branch().count() > 1 {
             flags.extend(summary.topic_id.map(|id| format!("--topic-id {id}")));
         }
+        let current =
+            if has_several_branches && current_branch == Some(*branch) { " (current branch)" } else { "" };
         let state = match topic {
             None => format!(" in {}", count(summary.topics as u64, "topic", "topics")),
             Some(_) if *is_deleted => ", deleted since".to_owned(),
             Some(_) => ", not deleted".to_owned(),
         };
         format!(
-            "{}  backup of {time}: {}{state}",
+            "{}  backup of {time}: {}{state}{current}",
             flags.join(" "),
             count(summary.records, "record", "records")
         )

@@ -22,7 +22,7 @@ pub enum RestoreError {
     /// No readable backup matches the request.
     NoBackup(Box<BackupSearch>),
     /// More than one branch, or more than one topic with this name, fits the request.
-    Ambiguous { topic: Option<String>, candidates: Vec<Candidate> },
+    Ambiguous { topic: Option<String>, candidates: Vec<Candidate>, current_branch: Option<u32> },
     /// The topic's schemas cannot be added to the cluster's registry, for these reasons.
     SchemaConflicts(Vec<String>),
     /// The original is protected by ACLs, and the controller's release cannot give them to a restored topic.

@@ -61,7 +61,13 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         let summary = match &candidates[..] {
             [] => return Err(self.failed_search(&history, &newest)),
             [only] => only.summary,
-            _ => return Err(RestoreError::Ambiguous { topic: self.params.topic.clone(), candidates }),
+            _ => {
+                return Err(RestoreError::Ambiguous {
+                    topic: self.params.topic.clone(),
+                    candidates,
+                    current_branch: history.current_branch(),
+                });
+            }
         };
         let selection =
             match newest.into_iter().find(|selection| selection.selected.backup.name == summary.backup) {
