@@ -2,6 +2,7 @@
 //! writable.
 
 use crate::finding::{FindingVerdict, MirrorFinding};
+use crate::selection::{MirrorSelection, TopicDecision};
 use crate::status::{CopyState, MirrorStop, PartitionReport, PartitionReports};
 use highwater_core::guard;
 use highwater_core::ids::{LeaderEpoch, Offset, TopicId, TopicPartition};
@@ -76,6 +77,40 @@ pub fn stop_findings(image: &MetadataImage, id: TopicId, reports: &PartitionRepo
     let finding =
         |(_, stop)| MirrorFinding::for_topic(FindingVerdict::Differs, &topic.name, format!("{stop}."));
     stopped_partitions(topic, reports).into_iter().map(finding).collect()
+}
+
+/// Returns the names of the topics that a mirror selects, but that a deleted mirror of its source has promoted.
+pub fn earlier_promotions(image: &MetadataImage, mirror: &str, selection: &MirrorSelection) -> Vec<String> {
+    let Some(mirror) = image.mirrors().get(mirror) else { return Vec::new() };
+    let history = image.mirrors().history();
+    history
+        .topics_of(&mirror.cluster_id)
+        .filter(|id| history.topic(*id).is_some_and(|origin| !origin.ends.is_empty()))
+        .filter_map(|id| Some(image.topic_by_id(id)?.name.to_string()))
+        .filter(|name| selection.decide_topic(name, false) == TopicDecision::Copied)
+        .collect()
+}
+
+/// Reports the records that the source has received in one of the [`earlier_promotions`] since its promotion.
+pub fn late_write_finding(
+    image: &MetadataImage,
+    mirror: &str,
+    topic: &str,
+    source: &SourceEnds,
+) -> Option<MirrorFinding> {
+    let origin = image.mirrors().history().topic(image.topic(topic)?.id)?;
+    let is_recreated = source.id != origin.source_id && origin.source_id != TopicId::ZERO;
+    let ends: &[Offset] = if is_recreated { &[] } else { &origin.ends };
+    let (partition, end) = source.partitions.iter().enumerate().find_map(|(index, current)| {
+        let end = ends.get(index).copied().unwrap_or(Offset::ZERO);
+        (current.high_watermark > end).then_some((index, end))
+    })?;
+    let text = format!(
+        "the source has received records since an earlier mirror promoted it, for example in partition {partition} \
+         from offset {end} on. If nobody needs what was written here, `highwater topic delete {topic}` has it copied \
+         again. Otherwise save the source's records, and run `highwater mirror create {mirror} --exclude-topics {topic}`."
+    );
+    Some(MirrorFinding::for_topic(FindingVerdict::Differs, topic, text))
 }
 
 /// Returns the report and the stop reason of each partition of `topic` whose current leader has stopped

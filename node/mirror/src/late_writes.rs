@@ -8,6 +8,7 @@ use highwater_core::sorted::SortedMap;
 use highwater_mirror::error::SourceError;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
 use highwater_mirror::plan;
+use highwater_mirror::promotion::{earlier_promotions, late_write_finding};
 use highwater_mirror::selection::MirrorSelection;
 
 /// The records that a mirror's source received after their topics became writable on the target. These records
@@ -21,6 +22,8 @@ pub(crate) struct LateWrites {
     /// source, so that records written there after a promotion or failover may go unnoticed. Omits topics that
     /// are deleted at the source or that the mirror excludes.
     unreadable: Vec<MirrorFinding>,
+    /// The findings for the topics that deleted mirrors have promoted.
+    pub(crate) earlier_stages: Vec<MirrorFinding>,
 }
 
 impl LateWrites {
@@ -32,10 +35,11 @@ impl LateWrites {
         name: &str,
         previous: &Self,
     ) -> Result<Self, SourceError> {
+        let earlier_stages = check_earlier_stages(source, selection, image, name).await?;
         let mut writable = plan::mirrored_topics(image, name);
         writable.retain(|(_, copy)| copy.phase.is_writable());
         if writable.is_empty() {
-            return Ok(Self::default());
+            return Ok(Self { earlier_stages, ..Self::default() });
         }
         let source_ends = source
             .end_offsets(&Vec::from_iter(writable.iter().map(|(topic, _)| topic.name.to_string())))
@@ -79,7 +83,7 @@ impl LateWrites {
                 late_offsets.insert(topic.id, offsets);
             }
         }
-        Ok(Self { late_offsets, unreadable })
+        Ok(Self { late_offsets, unreadable, earlier_stages })
     }
 
     pub(crate) fn late_offset_count(&self, id: TopicId) -> i64 {
@@ -97,8 +101,31 @@ impl LateWrites {
             );
             Some(MirrorFinding::new(FindingVerdict::Differs, sentence).with_topics([topic]))
         };
-        self.late_offsets.iter().filter_map(finding).chain(self.unreadable.iter().cloned()).collect()
+        self.late_offsets
+            .iter()
+            .filter_map(finding)
+            .chain(self.unreadable.iter().chain(&self.earlier_stages).cloned())
+            .collect()
     }
+}
+
+async fn check_earlier_stages(
+    source: &SourceClient,
+    selection: &MirrorSelection,
+    image: &MetadataImage,
+    mirror: &str,
+) -> Result<Vec<MirrorFinding>, SourceError> {
+    let topics = earlier_promotions(image, mirror, selection);
+    if topics.is_empty() {
+        return Ok(Vec::new());
+    }
+    let source_ends = source.end_offsets(&topics).await?;
+    let findings = topics.iter().filter_map(|topic| match source_ends.get(topic)? {
+        Ok(ends) => late_write_finding(image, mirror, topic, ends),
+        Err(EndOffsetsError::Deleted) => None,
+        Err(error) => Some(unreadable_topic_finding(mirror, topic, *error)),
+    });
+    Ok(findings.collect())
 }
 
 fn unreadable_topic_finding(mirror: &str, topic: &str, error: EndOffsetsError) -> MirrorFinding {

@@ -196,6 +196,7 @@ impl MirrorService {
     ) -> Result<Vec<MirrorFinding>, SourceError> {
         let mut findings = syncing::run_round(self, run, round).await?;
         findings.extend(self.schema_findings(run));
+        findings.extend_from_slice(&run.syncing.last_round.lock().late_writes.earlier_stages);
         let image = self.host.image();
         let mirrored_names = SortedSet::from_iter(
             plan::mirrored_topics(&image, &run.name).into_iter().map(|(topic, _)| &*topic.name),

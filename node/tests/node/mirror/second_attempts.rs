@@ -110,3 +110,18 @@ fn a_rewound_group_keeps_its_offset_and_its_permissions() {
     assert_eq!(committed(&new), 3);
     assert_eq!(new.done("acl list").matches("moved").count(), 2);
 }
+
+#[test]
+fn a_later_mirror_reports_writes_at_the_source_after_a_promotion() {
+    check_rollback(6, |old, new| {
+        new.done("mirror promote old");
+        new.done("mirror delete old");
+        old.produce("orders", 10..15);
+        old.done("topic create clicks");
+        new.done(&format!("mirror create old --from {} --interval 100ms", old.address));
+        new.says("mirror verify old", 1, "from offset 10 on");
+        new.says("mirror promote old", 1, "from offset 10 on");
+        new.done("topic delete orders");
+        new.until("mirror status", "billing got its offsets");
+    });
+}
