@@ -325,7 +325,7 @@ impl<'a> TargetOffsets<'a> {
                 Some(format!("The group {id} has members here. Stop them first."))
             }
             (Some(target_group), _) if target_group.is_share => {
-                Some(format!("{id} is a share group. It follows again after `highwater group delete {id}`."))
+                Some(format!("{id} is a share group. {}", self.share_remedy(id, "TOPIC")))
             }
             (_, Some(_)) => Some(format!(
                 "Not all partitions of the group {id} are being copied. `highwater mirror status` says why."
@@ -361,9 +361,10 @@ impl<'a> TargetOffsets<'a> {
                 .mirrors()
                 .topic(topic_id)
                 .filter(|mirror_topic| mirror_topic.mirror == self.mirror)?;
-            // A share group that is active on any topic in the target counts as active on all topics.
-            let is_active_share_group = target_group
-                .is_some_and(|it| it.is_share && it.topics.values().any(|topic| topic.is_active_locally));
+            // Below level 8, a share group that is active on any topic in the target counts as active on all topics.
+            let is_active_share_group = !self.image.supports_redundancy()
+                && target_group
+                    .is_some_and(|it| it.is_share && it.topics.values().any(|topic| topic.is_active_locally));
             let fallback =
                 if is_active_share_group { ACTIVE_WITHOUT_OFFSETS } else { FOLLOWING_WITHOUT_OFFSETS };
             let target =
@@ -491,7 +492,7 @@ impl<'a> TargetOffsets<'a> {
             }
             None => None,
         };
-        let remedy = self.remedy_text(group);
+        let remedy = self.remedy_text(pair);
         let finding = if let Some((partition, risk)) = ahead.zip(risk) {
             pair.finding(
                 FindingVerdict::Differs,
@@ -529,13 +530,20 @@ impl<'a> TargetOffsets<'a> {
         comparison.findings.push(finding);
     }
 
-    fn remedy_text(&self, group: &SourceGroup) -> String {
-        let attach =
-            if group.is_share { "group delete".to_owned() } else { format!("mirror attach {}", self.mirror) };
+    fn remedy_text(&self, pair: &GroupTopicOffsets<'_>) -> String {
+        let id = &pair.group.id;
+        let keep = format!("`highwater mirror create {} --exclude-groups {id}` keeps these.", self.mirror);
+        if pair.group.is_share {
+            return format!("{} {keep}", self.share_remedy(id, pair.topic_name));
+        }
+        format!("`highwater mirror attach {} {id}` gives it the source's offsets, and {keep}", self.mirror)
+    }
+
+    fn share_remedy(&self, id: &str, topic: &str) -> String {
+        let condition =
+            if self.image.supports_redundancy() { "" } else { " after `highwater cluster features upgrade`" };
         format!(
-            "`highwater {attach} {0}` gives it the source's offsets, and `highwater mirror create {1} --exclude-groups {0}` \
-             keeps these.",
-            group.id, self.mirror
+            "`highwater group delete-offsets {id} --topic {topic}` gives it the source's offsets{condition}."
         )
     }
 

@@ -222,7 +222,10 @@ async fn commit_changes(
                 compared.moved_groups.insert(group.clone());
                 continue;
             }
-            GroupCommitOutcome::ActiveInTarget => "it is in use here".to_owned(),
+            GroupCommitOutcome::ActiveInTarget if offsets.is_share && !image.supports_redundancy() => {
+"it has had a member here. After `highwater cluster features upgrade`, its unused topics follow".to_owned()
+}
+GroupCommitOutcome::ActiveInTarget => "it is in use here. Stop its members, or leave it out with --exclude-groups".to_owned(),
             GroupCommitOutcome::Failed(code) => error_code(code).to_string(),
         };
         compared.unsettled_groups.insert(group.clone());

@@ -27,6 +27,10 @@ use crate::sorted::SortedMap;
 use crate::time::Now;
 use crate::{guard, planted};
 
+/// The revision of a start offset that a mirror has copied. Counting from zero never reaches it, and any write or
+/// reset advances beyond it.
+const MIRRORED_REVISION: StateRevision = StateRevision(1 << 48);
+
 /// Identifies a share partition: one topic partition as consumed by one share group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ShareKey {
@@ -76,6 +80,11 @@ impl PersistedShareState {
     /// start offset, or `is_initial_partition` is set. A deletion of the state clears both.
     const fn is_started(&self) -> bool {
         self.revision_and_start.is_some() || self.is_initial_partition
+    }
+
+    /// Whether anything but [`ShareStateRequest::Follow`] has last changed the state.
+    pub fn has_local_progress(&self) -> bool {
+        ![StateRevision::default(), MIRRORED_REVISION].contains(&self.revision())
     }
 
     fn revision(&self) -> StateRevision {
@@ -189,6 +198,13 @@ pub enum ShareStateRequest {
         /// that exist when a group starts to consume the topic from those added later.
         partitions: i32,
     },
+    /// Like `Reset`, for a start offset that a mirror copies. Requires metadata format level 8.
+    Follow {
+        /// The share partition to reset.
+        key: ShareKey,
+        /// The start offset in the source cluster.
+        start: Offset,
+    },
     /// A request for the state of all share partitions of a group ([`ShareStateRequest::ReadGroup`]), after
     /// [`ShareStateRequest::resolve`] has added the metadata image, which reveals newly added partitions. It is
     /// never sent between brokers.
@@ -204,6 +220,7 @@ impl ShareStateRequest {
             Self::Claim { key, .. }
             | Self::ClaimResolved { key, .. }
             | Self::Write { key, .. }
+            | Self::Follow { key, .. }
             | Self::Reset { key, .. } => Some(&key.group_id),
             Self::Read(keys) => keys.first().map(|key| key.group_id.as_str()),
             Self::Delete { group_id, .. }
@@ -349,11 +366,12 @@ impl ShareStateCoordinator {
     fn reset(
         durable: &SortedMap<ShareKey, PersistedShareState>,
         (key, start): (ShareKey, Offset),
+        revision: Option<StateRevision>,
         plan: &mut CoordinatorPlan<Self>,
     ) {
         let existing = durable.get(&key).cloned().unwrap_or_default();
         records::window_tombstones(&key, &existing).for_each(|record| plan.append(record));
-        let revision_and_start = Some((existing.revision().next(), start));
+        let revision_and_start = Some((revision.unwrap_or_else(|| existing.revision().next()), start));
         let state = PersistedShareState {
             owner_epoch: OwnerEpoch(existing.owner_epoch.0 + 1),
             revision_and_start,
@@ -435,7 +453,10 @@ impl Coordinator for ShareStateCoordinator {
                 let group_progress = collect_progress(group_states, &image);
                 return plan.reply_after_commit(token, ShareStateReply::Read(Ok(group_progress)));
             }
-            ShareStateRequest::Reset { key, start } => Self::reset(durable, (key, start), plan),
+            ShareStateRequest::Reset { key, start } => Self::reset(durable, (key, start), None, plan),
+            ShareStateRequest::Follow { key, start } => {
+                Self::reset(durable, (key, start), Some(MIRRORED_REVISION), plan);
+            }
             ShareStateRequest::Delete { group_id, topics } => {
                 let should_delete = |key: &ShareKey| {
                     let contains_topic = |topics: &Vec<TopicId>| topics.contains(&key.partition.topic_id);
@@ -480,6 +501,7 @@ impl Coordinator for ShareStateCoordinator {
             | ShareStateRequest::ReadGroup(_)
             | ShareStateRequest::ReadGroupResolved(..) => ShareStateReply::Read(Err(error)),
             ShareStateRequest::Reset { .. }
+            | ShareStateRequest::Follow { .. }
             | ShareStateRequest::Delete { .. }
             | ShareStateRequest::TopicsDeleted(_) => ShareStateReply::Done(Err(error)),
         }

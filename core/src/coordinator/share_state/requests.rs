@@ -60,3 +60,20 @@ impl CoordinatorRequest for DeleteShareState {
         if let ShareStateReply::Done(result) = reply { Some(result) } else { None }
     }
 }
+
+/// A request to set a share partition's start offset to that in a mirror's source.
+#[derive(Debug)]
+pub struct FollowShareState(pub ShareKey, pub Offset);
+
+impl CoordinatorRequest for FollowShareState {
+    type Coordinator = ShareStateCoordinator;
+    type Reply = Result<(), ErrorCode>;
+
+    fn into_request(self) -> ShareStateRequest {
+        ShareStateRequest::Follow { key: self.0, start: self.1 }
+    }
+
+    fn try_from_reply(reply: ShareStateReply) -> Option<Self::Reply> {
+        ResetShareState::try_from_reply(reply)
+    }
+}

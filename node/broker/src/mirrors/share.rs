@@ -1,5 +1,5 @@
 //! Copies the start offsets of a share group from a mirror's source. The offsets follow the source until the
-//! group has had a member in the target cluster.
+//! group consumes their topic in the target cluster.
 //!
 //! The copy runs on the broker that hosts the group's coordinator and follows the steps of
 //! AlterShareGroupOffsets. It never retries a request: the controller resends the offsets anyway, and a late
@@ -12,12 +12,15 @@ use highwater_core::coordinator::group::requests::{ShareCreate, ShareGroupDescri
 use highwater_core::coordinator::group::{MirroredGroupStatus, REMOVED_OFFSET};
 use highwater_core::coordinator::internal_topics::SHARE_STATE;
 use highwater_core::coordinator::share_state::peer::SharePeerRequest;
-use highwater_core::coordinator::share_state::requests::{DeleteShareState, ReadGroup, ResetShareState};
-use highwater_core::coordinator::share_state::{ShareKey, ShareStateCoordinator};
+use highwater_core::coordinator::share_state::requests::{
+    DeleteShareState, FollowShareState, ReadGroup, ResetShareState,
+};
+use highwater_core::coordinator::share_state::{PersistedShareState, ShareKey, ShareStateCoordinator};
 use highwater_core::ids::{BrokerId, Offset, TopicId, TopicPartition};
 use highwater_core::metadata::MetadataImage;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_mirror::message::{GroupCommitOutcome, GroupOffsets, OffsetWriteMode};
+use highwater_mirror::share_usage::ShareGroupUsage;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::ShareGroupDescribeRequest;
 use std::sync::{Arc, Weak};
@@ -39,16 +42,17 @@ pub(super) struct ShareOffsetCopier {
 impl ShareOffsetCopier {
     /// Sets those start offsets of a share group in the mirror's target cluster that differ from `desired`, and
     /// deletes those marked `REMOVED_OFFSET`. Creates the group if it does not exist. Changes no offset and
-    /// returns `ActiveInTarget` if the group has had a member in the target cluster or is not a share group.
+    /// returns `ActiveInTarget` if the group is active in one of these topics or is not a share group.
     pub(super) async fn copy(
         self,
         desired: GroupOffsets,
         mode: OffsetWriteMode,
     ) -> Result<GroupCommitOutcome, ErrorCode> {
         let group_id = &desired.group;
-        let mut current = self.start_offsets(group_id).await?;
+        let states = self.read_states(group_id).await?;
+        let mut current = start_offsets(&states);
         // Check this last, to minimize the window in which a first member can join before the offsets change.
-        if self.is_used_locally(group_id, mode).await? {
+        if self.is_used_locally(&desired, &states, mode).await? {
             return Ok(GroupCommitOutcome::ActiveInTarget);
         }
         let (removed, retained): (Vec<_>, Vec<_>) =
@@ -72,9 +76,15 @@ impl ShareOffsetCopier {
         }
         let mut resets = Vec::new();
         for (partition, start, _) in retained {
-            if current.get(&partition) != Some(&start) {
+            // A restore also writes an equal offset, which makes it the group's own.
+            if mode == OffsetWriteMode::Restore || current.get(&partition) != Some(&start) {
                 let key = ShareKey { group_id: group_id.clone(), partition };
-                resets.push((key.clone(), self.request_share_coordinator(ResetShareState(key, start))));
+                let reset = if mode != OffsetWriteMode::Restore && self.image.supports_redundancy() {
+                    self.request_share_coordinator(FollowShareState(key.clone(), start))
+                } else {
+                    self.request_share_coordinator(ResetShareState(key.clone(), start))
+                };
+                resets.push((key, reset));
             }
         }
         let mut outcome = Ok(GroupCommitOutcome::Committed);
@@ -90,7 +100,7 @@ impl ShareOffsetCopier {
     }
 
     /// Completes the status of each share group in `groups`: adds its start offsets in the mirror's `topics`,
-    /// and whether it has or has had members. Returns `groups` without the groups, of any type, whose status
+    /// and in which of them it is active. Returns `groups` without the groups, of any type, whose status
     /// then lists none of those topics.
     pub(super) async fn fill_start_offsets(
         &self,
@@ -99,16 +109,17 @@ impl ShareOffsetCopier {
     ) -> Result<Vec<MirroredGroupStatus>, ErrorCode> {
         let ids = SortedSet::from_iter(topics.values());
         for group in groups.iter_mut().filter(|group| group.is_share) {
-            let (has_had_member, has_members) = self.member_status(&group.id).await?;
-            group.has_members = has_members;
-            for (partition, start) in self
-                .start_offsets(&group.id)
-                .await?
-                .into_iter()
-                .filter(|(partition, _)| ids.contains(&partition.topic_id))
+            let states = self.read_states(&group.id).await?;
+            let usage = self.usage(&group.id, &states).await?;
+            group.has_members = usage.has_members;
+            for id in usage.topics.iter().filter(|id| ids.contains(id)) {
+                group.topics.entry(*id).or_default().is_active_locally = usage.is_active_in(&self.image, *id);
+            }
+            for (partition, start) in
+                start_offsets(&states).into_iter().filter(|(partition, _)| ids.contains(&partition.topic_id))
             {
                 let topic = group.topics.entry(partition.topic_id).or_default();
-                topic.is_active_locally = has_had_member;
+                topic.is_active_locally = usage.is_active_in(&self.image, partition.topic_id);
                 topic.offsets.insert(partition.partition, (start, String::new()));
             }
         }
@@ -116,32 +127,38 @@ impl ShareOffsetCopier {
         Ok(groups)
     }
 
-    async fn start_offsets(&self, group_id: &str) -> Result<SortedMap<TopicPartition, Offset>, ErrorCode> {
+    async fn read_states(&self, group_id: &str) -> Result<Vec<(ShareKey, PersistedShareState)>, ErrorCode> {
         if self.image.topic(SHARE_STATE.name).is_none() {
-            return Ok(SortedMap::new());
+            return Ok(Vec::new());
         }
-        let persisted = await_reply(self.request_share_coordinator(ReadGroup(group_id.to_owned()))).await??;
-        Ok(persisted
-            .iter()
-            .filter_map(|(key, persisted)| Some((key.partition, persisted.revision_and_start?.1)))
-            .collect())
+        await_reply(self.request_share_coordinator(ReadGroup(group_id.to_owned()))).await?
     }
 
-    /// Whether the share group has had a member in this cluster, or its id belongs to a group of another type.
+    /// Whether the share group is active in a topic of `desired`, or its id belongs to a group of another type.
     /// Creates the group if it does not exist.
-    async fn is_used_locally(&self, group_id: &str, mode: OffsetWriteMode) -> Result<bool, ErrorCode> {
+    async fn is_used_locally(
+        &self,
+        desired: &GroupOffsets,
+        states: &[(ShareKey, PersistedShareState)],
+        mode: OffsetWriteMode,
+    ) -> Result<bool, ErrorCode> {
+        let group_id = desired.group.as_str();
         match await_reply(self.request_group_coordinator(ShareCreate(group_id.to_owned()))).await? {
             // Restored offsets are the group's own, so its members are no obstacle.
             Ok(_) if mode == OffsetWriteMode::Restore => return Ok(false),
-            Ok(0) => {}
-            Ok(_) | Err(ErrorCode::GroupIdNotFound) => return Ok(true),
+            Ok(_) => {}
+            Err(ErrorCode::GroupIdNotFound) => return Ok(true),
             Err(code) => return Err(code),
         }
-        Ok(self.member_status(group_id).await?.0)
+        let usage = self.usage(group_id, states).await?;
+        Ok(desired.offsets.iter().any(|(id, ..)| usage.is_active_in(&self.image, id.topic_id)))
     }
 
-    /// Returns whether a share group has ever had a member in this cluster, and whether it has a member now.
-    async fn member_status(&self, group_id: &str) -> Result<(bool, bool), ErrorCode> {
+    async fn usage(
+        &self,
+        group_id: &str,
+        states: &[(ShareKey, PersistedShareState)],
+    ) -> Result<ShareGroupUsage, ErrorCode> {
         let request =
             ShareGroupDescribeRequest { group_ids: vec![group_id.to_owned()], ..Default::default() };
         let described = await_reply(self.request_group_coordinator(ShareGroupDescribe(request))).await?;
@@ -150,7 +167,15 @@ impl ShareOffsetCopier {
             return Err(group.error_code);
         }
         let has_members = !group.members.is_empty();
-        Ok((group.group_epoch > FIRST_EPOCH || has_members, has_members))
+        let subscribed = group.members.iter().flat_map(|member| &member.subscribed_topic_names);
+        let mut topics = SortedSet::from_iter(subscribed.filter_map(|name| Some(self.image.topic(name)?.id)));
+        let consumed = states.iter().filter(|(_, state)| state.has_local_progress());
+        topics.extend(consumed.map(|(key, _)| key.partition.topic_id));
+        Ok(ShareGroupUsage {
+            has_had_member: group.group_epoch > FIRST_EPOCH || has_members,
+            has_members,
+            topics,
+        })
     }
 
     /// Notifies the leaders of the `changed` share partitions that they must reload their state. If a leader
@@ -193,6 +218,10 @@ impl ShareOffsetCopier {
         }
         receiver
     }
+}
+
+fn start_offsets(states: &[(ShareKey, PersistedShareState)]) -> SortedMap<TopicPartition, Offset> {
+    states.iter().filter_map(|(key, state)| Some((key.partition, state.revision_and_start?.1))).collect()
 }
 
 /// Awaits a coordinator's reply. Returns NOT_COORDINATOR if the node or the coordinator's partition shuts down

@@ -1,4 +1,4 @@
-//! The start offsets of a share group follow a mirror's source until the group has had a member here.
+//! The start offsets of a share group follow a mirror's source until the group consumes their topic here.
 
 use super::client::Client;
 use super::dead_letters::highwater;
@@ -49,7 +49,7 @@ async fn state_records(client: &Client) -> usize {
 }
 
 #[tokio::test]
-async fn a_share_group_follows_the_source_until_it_has_had_a_member() {
+async fn a_share_group_follows_the_source_until_it_consumes_the_topic() {
     let source = Serve::ephemeral().start();
     let there = Client::connect(source.address()).await;
     there.create_topic("orders", 1, &[]).await;
@@ -101,4 +101,10 @@ async fn a_share_group_follows_the_source_until_it_has_had_a_member() {
     assert_eq!(state_records(&here).await, records, "what is unchanged is not written again");
     set_start(&there, "stays", 7).await;
     until("the other group still follows", async || start_of(&here, "stays").await == Some(7)).await;
+
+    run(&ours, "group delete-offsets moves --topic orders");
+    for start in [9, 10] {
+        set_start(&there, "moves", start).await;
+        until("the group follows again", async || start_of(&here, "moves").await == Some(start)).await;
+    }
 }

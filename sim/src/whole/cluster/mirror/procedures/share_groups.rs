@@ -1,4 +1,4 @@
-//! Checks that the start offsets of a share group follow the source until it has had a member in the target, and
+//! Checks that the start offsets of a share group follow the source until it has its own progress in the target, and
 //! that the mirror reports the records that such a group would receive again (O82).
 
 use super::super::history::ClusterSide::{self, Source, Target};
@@ -35,7 +35,17 @@ pub(super) async fn run(session: &mut OperatorSession) -> Checked {
 
 /// Sets the start offset of one partition at the source.
 async fn set_start(session: &mut OperatorSession, partition_index: i32, start_offset: i64) -> Checked {
-    session.record_step(&format!("Source: {GROUP} starts at {start_offset} in partition {partition_index}"));
+    set_start_in(session, Source, partition_index, start_offset).await
+}
+
+async fn set_start_in(
+    session: &mut OperatorSession,
+    side: ClusterSide,
+    partition_index: i32,
+    start_offset: i64,
+) -> Checked {
+    session
+        .record_step(&format!("{side:?}: {GROUP} starts at {start_offset} in partition {partition_index}"));
     let partitions = vec![wire::AlterShareGroupOffsetsRequestPartition { partition_index, start_offset }];
     let topics = vec![wire::AlterShareGroupOffsetsRequestTopic { topic_name: TOPIC.to_owned(), partitions }];
     let request = wire::AlterShareGroupOffsetsRequest { group_id: GROUP.to_owned(), topics };
@@ -43,7 +53,7 @@ async fn set_start(session: &mut OperatorSession, partition_index: i32, start_of
         let partitions = it.responses.iter().flat_map(|topic| &topic.partitions);
         first_error([it.error_code].into_iter().chain(partitions.map(|it| it.error_code)))
     };
-    session.execute(Source, RequestTarget::Coordinator(GROUP), &request, error_of).await.map(drop)
+    session.execute(side, RequestTarget::Coordinator(GROUP), &request, error_of).await.map(drop)
 }
 
 async fn heartbeat(session: &mut OperatorSession, side: ClusterSide, member_epoch: i32) -> Checked {
@@ -143,6 +153,10 @@ async fn report_redelivery(session: &mut OperatorSession) -> Checked {
 async fn keep_offsets_after_first_member(session: &mut OperatorSession) -> Checked {
     heartbeat(session, Target, JOIN).await?;
     heartbeat(session, Target, LEAVE).await?;
+    // The member has consumed nothing, so the group follows until it has an offset of its own.
+    set_start(session, 0, 8).await?;
+    verify(session, [8, 2]).await?;
+    set_start_in(session, Target, 0, 7).await?;
     set_start(session, 0, 15).await?;
     session.findings.expect(Differs, "is 15 at the source, and 7 here. It has worked here ... group delete");
     verify(session, [7, 2]).await?;
