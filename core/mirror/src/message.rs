@@ -127,6 +127,15 @@ pub enum MirrorControlRequest {
     },
     /// Queries what would outlive the named mirror and its copies. The reply is [`MirrorControlReply::Done`].
     PreviewDeletion(String),
+    /// Discards the offsets that are saved for one group, whether or not the source has a mirror.
+    ForgetGroup {
+        /// The source's cluster id.
+        cluster_id: String,
+        /// The group's id.
+        group: String,
+        /// Whether to discard the offsets. If `false`, the request is a dry run.
+        execute: bool,
+    },
 }
 
 /// The error code with which the controller rejects a mirror command while it is still reading the source

@@ -2,11 +2,13 @@
 //! and the commands that discard them.
 
 use crate::finding::{FindingVerdict, MirrorFinding, RESTORE_PENDING};
-use crate::message::AttachedOffset;
+use crate::message::{AttachedOffset, MirrorRejection};
 use crate::offsets::SourceGroup;
-use crate::plan::{format_name_list, mirrored_topics};
+use crate::plan::{MirrorPlanResult, format_name_list, mirrored_topics};
 use crate::rollback::{entries_of, is_awaiting_restore, removal_record, source_topic};
-use highwater_core::metadata::{CommitOrigin, MetadataImage, Record, SavedOffsetsState, Topic};
+use highwater_core::metadata::{
+    CommitOrigin, MetadataImage, Record, SavedOffsets, SavedOffsetsKey, SavedOffsetsState, Topic,
+};
 use highwater_core::sorted::SortedSet;
 
 const RESET_REMEDY: &str =
@@ -26,7 +28,7 @@ pub fn findings(image: &MetadataImage, mirror: &str, pending_verdict: FindingVer
         };
         let verdict =
             if state == SavedOffsetsState::Pending { pending_verdict } else { FindingVerdict::Note };
-        findings.push(MirrorFinding::for_topic(verdict, &topic.name, describe(&key.group, state)));
+        findings.push(MirrorFinding::for_topic(verdict, &topic.name, describe(key, state)));
     }
     for topic in unsaved_topics(image, mirror) {
         let text = format!(
@@ -37,15 +39,26 @@ pub fn findings(image: &MetadataImage, mirror: &str, pending_verdict: FindingVer
     findings
 }
 
-fn describe(group: &str, state: SavedOffsetsState) -> String {
-    let remedy = "After a trial, `highwater mirror attach` or `highwater group delete` discards them.";
+fn forget_remedy(cluster_id: &str, group: &str) -> String {
+    format!("After a trial, `highwater mirror forget {cluster_id} --group {group}` discards them.")
+}
+
+/// Restored offsets are no longer saved ones: they are the group's committed offsets.
+fn restored_remedy(group: &str) -> String {
+    format!("After a trial, `highwater group delete-offsets {group} --topic TOPIC` removes them.")
+}
+
+fn describe(key: &SavedOffsetsKey, state: SavedOffsetsState) -> String {
+    let group = &key.group;
     let reason = match state {
         SavedOffsetsState::Pending => {
+            let remedy = forget_remedy(&key.cluster_id, group);
             return format!(
                 "the group {group} {RESTORE_PENDING}, unless it has returned to the source. {remedy}"
             );
         }
         SavedOffsetsState::Restored => {
+            let remedy = restored_remedy(group);
             return format!("the group {group} got its offsets from the deleted copy back. {remedy}");
         }
         SavedOffsetsState::GroupReturned => "it may have committed at the source since",
@@ -70,7 +83,7 @@ fn unsaved_topics<'a>(image: &'a MetadataImage, mirror: &'a str) -> impl Iterato
 }
 
 /// Returns the notes that say which offsets outlive the deletion of a mirror's copies.
-pub(crate) fn deletion_notes(image: &MetadataImage, mirror: &str) -> Vec<String> {
+pub(crate) fn deletion_notes(image: &MetadataImage, mirror: &str, cluster_id: &str) -> Vec<String> {
     let mut groups = SortedSet::new();
     for (key, saved, topic) in entries_of(image, mirror) {
         if key.origin == CommitOrigin::Target && !saved.offsets.is_empty() && is_copying(image, topic) {
@@ -80,9 +93,9 @@ pub(crate) fn deletion_notes(image: &MetadataImage, mirror: &str) -> Vec<String>
     let mut notes = Vec::new();
     if !groups.is_empty() {
         notes.push(format!(
-            "The offsets of these groups are saved for the next copy: {}. After a trial, `highwater group delete` \
-             discards them.",
-            format_name_list(&Vec::from_iter(groups))
+            "The offsets of these groups are saved for the next copy: {}. {}",
+            format_name_list(&Vec::from_iter(groups)),
+            forget_remedy(cluster_id, "GROUP")
         ));
     }
     let unsaved = unsaved_topics(image, mirror).filter(|topic| is_copying(image, topic));
@@ -100,6 +113,39 @@ pub(crate) fn deletion_notes(image: &MetadataImage, mirror: &str) -> Vec<String>
 pub fn filter_saved(image: &MetadataImage, groups: &[String]) -> SortedSet<String> {
     let saved = SortedSet::from_iter(image.mirrors().history().target_offsets().map(|(key, _)| &key.group));
     groups.iter().filter(|group| saved.contains(group)).cloned().collect()
+}
+
+/// Returns a group's entries from the deleted copies of one source that have this state.
+fn entries_in_state<'a>(
+    image: &'a MetadataImage,
+    cluster_id: &str,
+    group: &str,
+    state: SavedOffsetsState,
+) -> Vec<(&'a SavedOffsetsKey, &'a SavedOffsets)> {
+    let entries = image.mirrors().history().target_offsets();
+    entries
+        .filter(|(key, saved)| key.cluster_id == cluster_id && key.group == group && saved.state == state)
+        .collect()
+}
+
+/// Plans `mirror forget --group`, which discards the offsets that await a restore, and no committed offset.
+pub fn forget_group(image: &MetadataImage, cluster_id: &str, group: &str) -> MirrorPlanResult {
+    let topics = |entries: &[(&SavedOffsetsKey, &SavedOffsets)]| {
+        format_name_list(&Vec::from_iter(entries.iter().map(|(_, saved)| &saved.topic)))
+    };
+    let pending = entries_in_state(image, cluster_id, group, SavedOffsetsState::Pending);
+    let restored = entries_in_state(image, cluster_id, group, SavedOffsetsState::Restored);
+    let restored_note = (!restored.is_empty()).then(|| {
+        format!("The offsets in {} are already restored. {}", topics(&restored), restored_remedy(group))
+    });
+    if pending.is_empty() {
+        let unknown =
+            "No offsets are saved for that source and group. `highwater mirror check` names the saved ones.";
+        return Err(MirrorRejection::invalid(restored_note.as_deref().unwrap_or(unknown)));
+    }
+    let mut notes = vec![format!("Topics in which the group loses its saved offsets: {}.", topics(&pending))];
+    notes.extend(restored_note);
+    Ok((pending.into_iter().map(|(key, _)| removal_record(key)).collect(), notes))
 }
 
 /// Plans to discard all saved offsets of groups that a client has deleted.

@@ -106,6 +106,9 @@ impl MirrorService {
                 });
                 notes.await.map(MirrorControlReply::Done)
             }
+            MirrorControlRequest::ForgetGroup { cluster_id, group, execute } => {
+                jobs.join(bytes, JobPriority::Normal, this.forget_group(cluster_id, group, execute)).await
+            }
             MirrorControlRequest::AcceptMissed(scope) => {
                 let reports = self.collect_reports(&scope.mirror).await;
                 self.commit(|image| plan::accept_missed(image, &scope, &reports))

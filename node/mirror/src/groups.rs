@@ -223,9 +223,13 @@ async fn commit_changes(
                 continue;
             }
             GroupCommitOutcome::ActiveInTarget if offsets.is_share && !image.supports_redundancy() => {
-"it has had a member here. After `highwater cluster features upgrade`, its unused topics follow".to_owned()
-}
-GroupCommitOutcome::ActiveInTarget => "it is in use here. Stop its members, or leave it out with --exclude-groups".to_owned(),
+                "it has had a member here. After `highwater cluster features upgrade`, its unused topics \
+                 follow"
+                    .to_owned()
+            }
+            GroupCommitOutcome::ActiveInTarget => {
+                "it is in use here. Stop its members, or leave it out with --exclude-groups".to_owned()
+            }
             GroupCommitOutcome::Failed(code) => error_code(code).to_string(),
         };
         compared.unsettled_groups.insert(group.clone());
@@ -429,7 +433,8 @@ fn no_such_group_error(id: &str, is_selected: bool, findings: &[MirrorFinding]) 
         ),
         Some(finding) => finding.to_string(),
         None => format!(
-            "The source has no offsets of the group {id}. `highwater group delete {id}` removes those here."
+            "The source has no offsets of the group {id}. `highwater group delete-offsets {id} --topic TOPIC` removes \
+             those here, and `highwater mirror forget CLUSTER_ID --group {id}` discards saved ones."
         ),
     })
 }

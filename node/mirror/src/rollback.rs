@@ -14,6 +14,7 @@ use highwater_mirror::message::{
 use highwater_mirror::offsets::{SourceGroup, TargetOffsets};
 use highwater_mirror::plan;
 use highwater_mirror::rollback::{self, RestoreAction};
+use highwater_mirror::saved_offsets;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout};
@@ -50,6 +51,28 @@ impl MirrorService {
             image = image.replayed(&self.plan_save(&image, &topics, groups.as_ref()));
         }
         MirrorControlReply::Done(plan::history_notes(&image, name))
+    }
+
+    pub(crate) async fn forget_group(
+        self: Arc<Self>,
+        cluster_id: String,
+        group: String,
+        should_execute: bool,
+    ) -> Result<MirrorControlReply, MirrorRejection> {
+        let mut runs = Vec::from_iter(self.running.lock().values().cloned());
+        runs.retain(|run| run.mirror.cluster_id == cluster_id);
+        // A round in progress could still restore the offsets.
+        let mut round_guards = Vec::new();
+        for run in &runs {
+            round_guards.push(run.syncing.round_state.lock().await);
+        }
+        let notes = self.commit(|image| {
+            let (records, notes) = saved_offsets::forget_group(image, &cluster_id, &group)?;
+            Ok((if should_execute { records } else { Vec::new() }, notes))
+        });
+        let reply = notes.await.map(MirrorControlReply::Done);
+        drop(round_guards);
+        reply
     }
 
     /// Has the active controller discard the saved offsets of deleted groups. Returns whether it has confirmed that.

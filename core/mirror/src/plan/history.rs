@@ -86,7 +86,9 @@ fn check_forgettable(image: &MetadataImage, cluster_id: &str) -> Result<(), Mirr
     let known = Vec::from_iter(image.mirrors().history().cluster_ids());
     let mirror = image.mirrors().iter().find(|(_, mirror)| mirror.cluster_id == cluster_id);
     let reason = if let Some((name, _)) = mirror {
-        format!("The mirror {name} copies this cluster. Run `highwater mirror delete {name}` first.")
+        format!(
+            "The mirror {name} copies this cluster. Run `highwater mirror delete {name}` first, or give --group."
+        )
     } else if known.contains(&cluster_id) {
         return Ok(());
     } else if let Some(mirror) = image.mirrors().get(cluster_id) {
@@ -115,7 +117,7 @@ pub fn history_notes(image: &MetadataImage, name: &str) -> Vec<String> {
         "This cluster saves the history of the source {} for later mirrors.",
         mirror.cluster_id
     )];
-    notes.extend(saved_offsets::deletion_notes(image, name));
+    notes.extend(saved_offsets::deletion_notes(image, name, &mirror.cluster_id));
     notes
 }
 

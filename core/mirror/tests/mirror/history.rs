@@ -120,3 +120,11 @@ fn the_deletion_and_the_next_copy_report_unsaved_offsets() {
     let findings = saved_offsets::findings(&fixture.image, MIRROR_NAME, FindingVerdict::Pending);
     assert!(findings[0].to_string().contains("are lost"));
 }
+
+#[test]
+fn saved_offsets_can_be_forgotten_under_a_mirror() {
+    let mut fixture = rolled_back_at(20);
+    assert!(saved_offsets::forget_group(&fixture.image, CLUSTER, "other").is_err());
+    fixture.commit(saved_offsets::forget_group(&fixture.image, CLUSTER, "workers"));
+    assert_eq!(fixture.image.mirrors().history().target_offsets().count(), 0);
+}

@@ -35,6 +35,7 @@ pub(super) fn describe_mirror_request(body: &Bytes) -> Option<Value> {
         | Preview { .. }
         | Attach { execute: false, .. }
         | Forget { execute: false, .. }
+        | ForgetGroup { execute: false, .. }
         | PreviewDeletion(_) => {
             return None;
         }
@@ -51,6 +52,9 @@ pub(super) fn describe_mirror_request(body: &Bytes) -> Option<Value> {
         }
         Attach { mirror, groups, .. } => json!({ "attach": { "mirror": mirror, "groups": groups } }),
         AcceptMissed(scope) => json!({ "accept_missed": scope }),
+        ForgetGroup { cluster_id, group, .. } => {
+            json!({ "forget": { "cluster_id": cluster_id, "group": group } })
+        }
         Forget { cluster_id, .. } => json!({ "forget": { "cluster_id": cluster_id } }),
     })
 }

@@ -14,12 +14,16 @@ use serde::Serialize;
   highwater mirror forget MkU3OEVBNTcwNTJENDM2Qk
       shows what would be forgotten
   highwater mirror forget MkU3OEVBNTcwNTJENDM2Qk --execute
+  highwater mirror forget MkU3OEVBNTcwNTJENDM2Qk --group billing --execute
 
-The next mirror of that source restores no offsets, and may copy ACLs that you have deleted or excluded.")]
+Without --group, the next mirror restores no offsets, and may copy ACLs that you have deleted or excluded.")]
 pub(in crate::cli) struct ForgetArgs {
     /// Cluster id of the source
     #[arg(allow_hyphen_values = true)]
     cluster_id: String,
+    /// Forget only the offsets that are saved for this group; the source may have mirrors
+    #[arg(long)]
+    group: Option<String>,
     /// Forget it; without it the command only shows the effects
     #[arg(long)]
     execute: bool,
@@ -30,6 +34,7 @@ pub(in crate::cli) struct ForgetArgs {
 #[derive(Serialize)]
 struct ForgottenSource {
     cluster_id: String,
+    group: Option<String>,
     dry_run: bool,
     notes: Vec<String>,
 }
@@ -37,11 +42,19 @@ struct ForgottenSource {
 /// Deletes the history of a source cluster.
 pub(super) fn run(args: &ForgetArgs, output: Output) -> Result<(), CliError> {
     args.connect.run(|client| async move {
-        let command =
-            MirrorControlRequest::Forget { cluster_id: args.cluster_id.clone(), execute: args.execute };
+        let cluster_id = args.cluster_id.clone();
+        let command = match args.group.clone() {
+            Some(group) => MirrorControlRequest::ForgetGroup { cluster_id, group, execute: args.execute },
+            None => MirrorControlRequest::Forget { cluster_id, execute: args.execute },
+        };
         let notes = controller::notes(controller::ask(&client, &command).await?)?;
         output.print(
-            &ForgottenSource { cluster_id: args.cluster_id.clone(), dry_run: !args.execute, notes },
+            &ForgottenSource {
+                cluster_id: args.cluster_id.clone(),
+                group: args.group.clone(),
+                dry_run: !args.execute,
+                notes,
+            },
             human,
         )
     })
@@ -49,5 +62,7 @@ pub(super) fn run(args: &ForgetArgs, output: Output) -> Result<(), CliError> {
 
 fn human(source: &ForgottenSource) -> String {
     let outcome = if source.dry_run { "would be forgotten; --execute does it" } else { "forgotten" };
-    format!("source {} {outcome}\n{}", source.cluster_id, lines(&source.notes))
+    let part =
+        source.group.as_ref().map(|id| format!("saved offsets of group {id} from ")).unwrap_or_default();
+    format!("{part}source {} {outcome}\n{}", source.cluster_id, lines(&source.notes))
 }
