@@ -13,6 +13,7 @@ use highwater_core::metadata::{
     CopiedRule, MetadataImage, MigratedTopic, Mirror, MirrorPhase, MirrorRecord, Record, SavedOffsetsState,
     SourceRecord, ValueOwner,
 };
+use highwater_core::security::Permission;
 use highwater_core::sorted::{SortedMap, SortedSet};
 
 /// The maximum number of source clusters that have a mirror or a history.
@@ -211,6 +212,12 @@ pub(super) fn inherited_rules(
     let own_keys = SortedSet::from_iter(mirrors.rules_of(name).filter_map(value_key));
     let is_only_stage = !mirrors.is_add_only(name) && mirrors.siblings(name).next().is_none();
     rules.retain(|rule| match rule {
+        // A missing denial is evaluated like a new one, because the mirror may copy grants that it restricts.
+        CopiedRule::Acl(acl)
+            if acl.permission == Permission::Deny && !image.security().acls.contains(acl) =>
+        {
+            false
+        }
         // An exclusion must neither remove another stage's ACL, nor erase that an operator has deleted one.
         CopiedRule::Acl(acl) if catalog.excluded_acls.contains(acl) => {
             is_only_stage && image.security().acls.contains(acl)

@@ -96,3 +96,11 @@ fn an_exclusion_binds_concurrent_and_later_mirrors() {
     fixture.commit(plan::delete(&fixture.image, "other", false));
     assert!(check_later_stage(&mut fixture, &[grant(LATER)], &[]).contains("has excluded them"));
 }
+
+#[test]
+fn a_later_mirror_copies_a_deleted_denial_again() {
+    let acls = [Acl { permission: Permission::Deny, ..grant(LATER) }];
+    let mut fixture = completed_stage(&acls);
+    commit_records(&mut fixture, vec![Record::Security(SecurityRecord::Acl(acls[0].clone(), false))]);
+    check_later_stage(&mut fixture, &acls, &acls);
+}
