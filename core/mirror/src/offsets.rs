@@ -516,6 +516,15 @@ impl<'a> TargetOffsets<'a> {
                 format!("the group {} has worked on it here, and has members at the source.", group.id);
             MirrorFinding::for_topic(FindingVerdict::Note, pair.topic_name, text)
         } else if ahead.is_some() && !has_members && !pair.mirror_topic.phase.is_writable() {
+            // `promote` shows this note once the topic is writable, when `attach` skips it.
+            let remedy = if pair.mirror_topic.phase == MirrorPhase::Promoting {
+                format!(
+                    "`highwater group reset-offsets {} --topic {}` sets its position.",
+                    group.id, pair.topic_name
+                )
+            } else {
+                remedy
+            };
             let text = format!(
                 "the group {} has read further here than at the source. If that was a trial, {remedy}",
                 group.id

@@ -154,19 +154,28 @@ pub fn discard_deleted(image: &MetadataImage, groups: &[String]) -> Vec<Record> 
     keys.filter(|key| groups.contains(&key.group)).map(removal_record).collect()
 }
 
-/// Plans to discard the saved offsets of `groups` in a mirror's topics, for `mirror attach`.
+/// Returns a group's pending entries in all topics of a mirror's source, including those of later stages.
+fn pending_entries<'a>(
+    image: &'a MetadataImage,
+    mirror: &str,
+    group: &str,
+) -> Vec<(&'a SavedOffsetsKey, &'a SavedOffsets)> {
+    let Some(mirror) = image.mirrors().get(mirror) else { return Vec::new() };
+    entries_in_state(image, &mirror.cluster_id, group, SavedOffsetsState::Pending)
+}
+
+/// Plans to discard the saved offsets of `groups` for `mirror attach`.
 pub fn discard_attached(image: &MetadataImage, mirror: &str, groups: &[String]) -> Vec<Record> {
-    let keys = entries_of(image, mirror).into_iter().map(|(key, ..)| key);
-    keys.filter(|key| groups.contains(&key.group)).map(removal_record).collect()
+    let own = entries_of(image, mirror).into_iter().map(|(key, ..)| key);
+    let mut keys = SortedSet::from_iter(own.filter(|key| groups.contains(&key.group)));
+    keys.extend(groups.iter().flat_map(|group| pending_entries(image, mirror, group)).map(|(key, _)| key));
+    keys.into_iter().map(removal_record).collect()
 }
 
 /// Returns the pending offsets that `mirror attach` discards, each with the source's offset.
 pub fn pending_replacements(image: &MetadataImage, mirror: &str, group: &SourceGroup) -> Vec<AttachedOffset> {
     let mut replaced = Vec::new();
-    for (key, saved, topic) in entries_of(image, mirror) {
-        if key.group != group.id || !is_awaiting_restore(key, saved, topic) {
-            continue;
-        }
+    for (_, saved) in pending_entries(image, mirror, &group.id) {
         for (&partition, (offset, _)) in saved.offsets.iter() {
             let source = group.offsets.iter().find(|it| it.topic == saved.topic && it.partition == partition);
             replaced.push(AttachedOffset {

@@ -128,3 +128,13 @@ fn saved_offsets_can_be_forgotten_under_a_mirror() {
     fixture.commit(saved_offsets::forget_group(&fixture.image, CLUSTER, "workers"));
     assert_eq!(fixture.image.mirrors().history().target_offsets().count(), 0);
 }
+
+#[test]
+fn attach_discards_the_saved_offsets_of_later_stages() {
+    let mut fixture = rolled_back_at(20);
+    replace_mirror(&mut fixture, &mirror());
+    assert_eq!(
+        saved_offsets::discard_attached(&fixture.image, MIRROR_NAME, &["workers".to_owned()]).len(),
+        1
+    );
+}

@@ -15,7 +15,7 @@ fn check_rollback(expected: i64, roll_back: impl FnOnce(&Operator, &Operator)) {
     commit(&new, 6);
     roll_back(&old, &new);
     new.mirror(&old);
-    new.done("mirror promote old");
+    assert!(!new.done("mirror promote old").contains("mirror attach"));
     new.done("mirror delete old");
     assert_eq!(committed(&new), expected);
 }
