@@ -95,6 +95,17 @@ impl MirrorFinding {
         Self { verdict: FindingVerdict::Note, text: "the source no longer has it.".to_owned(), ..self }
     }
 
+    /// Returns this finding without the sentences that recommend commands for its mirror, which is being deleted.
+    pub fn after_deletion(self) -> Self {
+        let is_applicable = |sentence: &&str| {
+            !sentence.contains("`highwater mirror ") || sentence.contains("`highwater mirror forget")
+        };
+        let mut sentences = self.text.split_inclusive(". ");
+        let first = sentences.next();
+        let text = String::from_iter(first.into_iter().chain(sentences.filter(is_applicable)));
+        Self { text: text.trim_end().to_owned(), ..self }
+    }
+
     /// Restricts the finding to the topics that `is_selected` accepts. Returns `None` if no affected topic
     /// remains. A finding that affects all topics is returned unchanged.
     pub fn restricted_to(&self, is_selected: impl Fn(&str) -> bool) -> Option<Self> {

@@ -11,6 +11,9 @@ use highwater_core::metadata::{
 };
 use highwater_core::sorted::SortedSet;
 
+/// The start of the note in which `delete` names the groups whose offsets it saves.
+pub const SAVED_GROUPS_PREFIX: &str = "The offsets of these groups are saved for the next copy: ";
+
 const RESET_REMEDY: &str =
     "Check the offsets before you start consumers. `highwater group reset-offsets` sets them.";
 
@@ -85,18 +88,27 @@ fn unsaved_topics<'a>(image: &'a MetadataImage, mirror: &'a str) -> impl Iterato
 /// Returns the notes that say which offsets outlive the deletion of a mirror's copies.
 pub(crate) fn deletion_notes(image: &MetadataImage, mirror: &str, cluster_id: &str) -> Vec<String> {
     let mut groups = SortedSet::new();
+    let mut losses = Vec::new();
     for (key, saved, topic) in entries_of(image, mirror) {
         if key.origin == CommitOrigin::Target && !saved.offsets.is_empty() && is_copying(image, topic) {
             groups.insert(key.group.as_str());
+        } else if key.origin == CommitOrigin::Target
+            && saved.state == SavedOffsetsState::Pending
+            && is_copying(image, topic)
+        {
+            losses.push(format!("{} in {}", key.group, saved.topic));
         }
     }
     let mut notes = Vec::new();
     if !groups.is_empty() {
         notes.push(format!(
-            "The offsets of these groups are saved for the next copy: {}. {}",
+            "{SAVED_GROUPS_PREFIX}{}. {}",
             format_name_list(&Vec::from_iter(groups)),
             forget_remedy(cluster_id, "GROUP")
         ));
+    }
+    if !losses.is_empty() {
+        notes.push(format!("These offsets cannot be saved: {}.", format_name_list(&losses)));
     }
     let unsaved = unsaved_topics(image, mirror).filter(|topic| is_copying(image, topic));
     let unsaved = Vec::from_iter(unsaved.map(|topic| &*topic.name));

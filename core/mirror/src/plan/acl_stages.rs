@@ -45,8 +45,10 @@ impl SyncDraft<'_> {
         if !excluded.is_empty() {
             let sentence = format!(
                 "These ACLs are not copied, because another mirror of this source has excluded them: {}. \
-                 `highwater acl allow` sets them here.",
-                format_name_list(&excluded)
+                 `highwater acl allow` sets them here. Once the source has no mirror, `highwater mirror forget {}` \
+                 ends the exclusion.",
+                format_name_list(&excluded),
+                self.mirror.cluster_id
             );
             self.findings.push(MirrorFinding::new(FindingVerdict::Note, sentence));
         }

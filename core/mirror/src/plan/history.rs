@@ -114,6 +114,10 @@ pub fn history_notes(image: &MetadataImage, name: &str) -> Vec<String> {
                     deletions save it.";
         return vec![note.to_owned()];
     }
+    let has_history = image.mirrors().history().cluster_ids().contains(&mirror.cluster_id.as_str());
+    if !has_history && preserve(image, name, &mirror.cluster_id).is_empty() {
+        return Vec::new();
+    }
     let mut notes = vec![format!(
         "This cluster saves the history of the source {} for later mirrors.",
         mirror.cluster_id

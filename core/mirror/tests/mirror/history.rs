@@ -9,7 +9,7 @@ use highwater_core::ids::{Offset, PartitionIndex};
 use highwater_core::metadata::{FORMAT_FEATURE, FORMAT_REDUNDANCY, Mirror, Record};
 use highwater_core::sorted::SortedMap;
 use highwater_mirror::copy::MirrorCopier;
-use highwater_mirror::finding::FindingVerdict;
+use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
 use highwater_mirror::offsets::{SourceGroup, TargetOffsets};
 use highwater_mirror::plan;
 use highwater_mirror::rollback::{self, RestoreAction};
@@ -137,4 +137,12 @@ fn attach_discards_the_saved_offsets_of_later_stages() {
         saved_offsets::discard_attached(&fixture.image, MIRROR_NAME, &["workers".to_owned()]).len(),
         1
     );
+}
+
+#[test]
+fn a_deletion_mentions_neither_an_empty_history_nor_commands_for_the_mirror() {
+    let fixture = MirrorFixture::new(source_with_batches(1, 0));
+    assert!(plan::history_notes(&fixture.image, MIRROR_NAME).is_empty());
+    let finding = MirrorFinding::new(FindingVerdict::Note, "It lags. Run `highwater mirror status old`.");
+    assert_eq!(finding.after_deletion().to_string(), "It lags.");
 }

@@ -7,14 +7,16 @@ use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
 use highwater_cli_common::output::note;
 use highwater_core::metadata::MirrorPhase;
-use highwater_mirror::finding::{FindingVerdict, format_findings};
+use highwater_mirror::finding::{FindingVerdict, MirrorFinding, format_findings};
 use highwater_mirror::message::{MirrorControlRequest, MirrorScope};
 use highwater_mirror::plan::{DELETED_TOPICS_PREFIX, format_name_list};
+use highwater_mirror::saved_offsets::SAVED_GROUPS_PREFIX;
 use highwater_mirror::selection::MirrorSelection;
 use highwater_mirror::status::{CopyState, MirrorDetails, MirrorStatus, PartitionReport};
 use highwater_report::CliError;
 use serde::Serialize;
 
+const LOST_OFFSETS_PREFIX: &str = "These groups work here, and lose their offsets in the deleted topics: ";
 const UNKNOWN_HISTORY: &str = "The controller does not say whether it saves the source's history. That needs level 8 \
     in `highwater cluster features`.";
 
@@ -84,7 +86,11 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
             }
             let is_kept = |topic: &str| !deleted_topics.iter().any(|deleted| deleted == topic);
             found = Found::of(&Vec::from_iter(
-                status.findings().iter().filter_map(|finding| finding.restricted_to(is_kept)),
+                status
+                    .findings()
+                    .iter()
+                    .filter_map(|finding| finding.restricted_to(is_kept))
+                    .map(MirrorFinding::after_deletion),
             ));
             if !status.copied_groups.is_empty() {
                 let groups = format_name_list(&status.copied_groups);
@@ -111,6 +117,7 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
             let notes = controller::notes(controller::ask(&client, &command).await?)?;
             found.notes.extend(notes.into_iter().filter(|note| !note.starts_with(DELETED_TOPICS_PREFIX)));
         }
+        drop_superseded_loss(&mut found.notes);
         let existed = known.is_some();
         Ok(Deleted { mirror: scope.mirror, existed, dry_run, deleted_topics, kept_topics, found })
     })?;
@@ -119,6 +126,13 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
         note("nothing is deleted yet; --execute does it");
     }
     Ok(())
+}
+
+/// A controller that saves offsets reports precisely which ones it cannot save.
+fn drop_superseded_loss(notes: &mut Vec<String>) {
+    if notes.iter().any(|note| note.starts_with(SAVED_GROUPS_PREFIX)) {
+        notes.retain(|note| !note.starts_with(LOST_OFFSETS_PREFIX));
+    }
 }
 
 /// What is lost with the copied topics, and cannot be copied again.
@@ -138,10 +152,7 @@ fn losses(status: &MirrorStatus) -> Vec<String> {
         ));
     }
     if !status.moved_groups.is_empty() {
-        losses.push(format!(
-            "These groups work here, and lose their offsets in the deleted topics: {}.",
-            format_name_list(&status.moved_groups)
-        ));
+        losses.push(format!("{LOST_OFFSETS_PREFIX}{}.", format_name_list(&status.moved_groups)));
     }
     losses
 }

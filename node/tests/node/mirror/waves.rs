@@ -186,7 +186,8 @@ fn giving_a_copy_up_first_says_what_only_this_cluster_has() {
     create_orders(&old, 2);
     new.mirror(&old);
     commit(&new, 4);
-    new.says("mirror delete old --delete-topics", 0, "lose their offsets in the deleted topics: billing");
+    let output = new.says("mirror delete old --delete-topics", 0, "saved for the next copy: billing");
+    assert!(!output.contains("lose their offsets"), "{output}");
     old.done("topic delete orders");
     new.until("mirror delete old --delete-topics", "that the source no longer has: orders");
 }
