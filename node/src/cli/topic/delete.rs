@@ -1,8 +1,10 @@
 //! `highwater topic delete`
 
+use crate::cli::mirror::unsaved_offsets;
 use clap::Args;
 use highwater_cli_common::Output;
 use highwater_cli_common::connect::ConnectArgs;
+use highwater_cli_common::output::note;
 use highwater_report::CliError;
 use highwater_report::topics::delete::delete;
 
@@ -24,8 +26,14 @@ pub(in crate::cli) struct DeleteArgs {
 
 /// Deletes topics. Tells of all that could not be deleted; the others are.
 pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
-    let (outcome, failures) =
-        args.connect.run(|cluster| async move { delete(&cluster, &args.topics, args.if_exists).await })?;
+    let (outcome, failures) = args.connect.run(|cluster| async move {
+        let affected = unsaved_offsets::affected_topics(&cluster).await;
+        let (outcome, failures) = delete(&cluster, &args.topics, args.if_exists).await?;
+        if let Some(warning) = unsaved_offsets::warning(&affected, &outcome.deleted) {
+            note(warning);
+        }
+        Ok((outcome, failures))
+    })?;
     if failures.len() < args.topics.len() {
         output.print(&outcome, |outcome| {
             let deleted = outcome.deleted.iter().map(|name| format!("topic {name} deleted\n"));
