@@ -27,7 +27,8 @@ const OTHER_ID: TopicId = TopicId([7; 16]);
 const MONTH_MS: i64 = 30 * 86_400_000;
 
 /// Defects of a payload that restores one tiered topic.
-const TOPIC_DEFECTS: [Defect; 18] = [
+const TOPIC_DEFECTS: [Defect; 19] = [
+    ("that loses its protection", |it| it.conditions.allow_weaker_settings = false, PolicyViolation),
     ("with a broker default", |it| it.records.push(broker_default("1000")), InvalidRequest),
     ("with an internal topic", |it| it.topics[0].name = OFFSETS_TOPIC.to_owned(), InvalidRequest),
     ("with an invalid name", |it| it.topics[0].name = "a b".to_owned(), InvalidTopicException),
@@ -102,7 +103,8 @@ impl StoreRun<'_> {
     /// Sends each defective payload to an empty cluster, whose store has a backup with a ledger and users.
     pub(super) async fn send_invalid_payloads(&mut self) -> Option<()> {
         let bucket = self.bucket();
-        let topic = self.dry_run(&bucket, topic_params(LEDGER, NAME)).await?.plan.restoration;
+        let params = RestoreParams { allow_weaker_settings: true, ..topic_params(LEDGER, NAME) };
+        let topic = self.dry_run(&bucket, params).await?.plan.restoration;
         let params = RestoreParams { allow_weaker_settings: true, ..RestoreParams::default() };
         let cluster = self.dry_run(&bucket, params).await?.plan.restoration;
         for (valid, defects) in [(&topic, &TOPIC_DEFECTS[..]), (&cluster, &CLUSTER_DEFECTS[..])] {
