@@ -55,13 +55,11 @@ impl StoreRun<'_> {
             run.expect_change_rejected(resource, settings).await?;
         }
         let empty = run.add_bucket("sim://empty", BucketObjects::new());
-        let unmarked = run.add_bucket("sim://unmarked", bucket.objects());
-        unmarked.destroy(&marker_name(0));
         let foreign = run.add_bucket("sim://foreign", bucket.objects());
         foreign.model.lock().overwrite(&marker_name(0), foreign_marker);
         let locked = run.add_bucket("sim://locked", bucket.objects());
         locked.model.lock().set_outage(None, Some(StoreOutage::KeysExpired));
-        for unfit in [outdated, empty, unmarked, foreign, locked] {
+        for unfit in [outdated, empty, foreign, locked] {
             let before = unfit.objects();
             run.expect_change_rejected(ALL_BROKERS, &[(STORE_URL, &unfit.url)]).await?;
             run.check(
@@ -115,6 +113,10 @@ impl StoreRun<'_> {
     async fn move_to_copy(&mut self, ledger: &mut Ledger) -> Option<()> {
         let old = self.bucket();
         let new = self.add_bucket("sim://new", old.objects());
+        // The backups prove the ownership of a copy that lacks the marker.
+        if self.rng.happens(500) {
+            new.destroy(&marker_name(0));
+        }
         // A node that crashed during its check of the store has left this behind.
         new.model.lock().overwrite(PROBE_OBJECT, bytes::Bytes::new());
         self.configure(ALL_BROKERS, &[(STORE_URL, &new.url)]).await?;
