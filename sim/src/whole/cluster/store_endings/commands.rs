@@ -279,8 +279,9 @@ impl StoreRun<'_> {
             let pause_ms_min = if interruption == Interruption::DuringCommit { COMMIT_MS_MAX } else { 0 };
             self.cluster.run_for(pause_ms_min + self.rng.within(0, pause_ms_max)).await;
             // Garbage collection would take a backup of the empty cluster as proof that nothing is needed.
-            let generation = self.cluster.newest_image()?.restored_generation();
-            let early = self.bucket().backup_names().pop().filter(|name| name.generation > generation);
+            let image = self.cluster.newest_image()?;
+            let own = self.bucket().backups().next().filter(|it| it.image.cluster_id() == image.cluster_id());
+            let early = own.map(|it| it.name).filter(|name| name.generation > image.restored_generation());
             self.check(
                 "O87",
                 early.is_none(),
