@@ -365,9 +365,11 @@ pub struct RunHistory {
     pub settings: SortedMap<(Uuid, String), SettingRegister>,
     /// The ids of the topics whose deletion was acknowledged.
     pub deleted_topics: SortedSet<Uuid>,
-    /// The partitions that the run deletes and then restores under the same topic id from the object store.
-    /// They may lose committed records.
+    /// The partitions that the run restores from the object store. They may lose committed records.
     pub restored: SortedSet<PartitionKey>,
+    /// The end offset of each tiered partition of a restored topic. Its replicas must know no producer of the
+    /// batches before that offset.
+    pub restored_ends: SortedMap<PartitionKey, i64>,
     /// The partitions of a mirror between two clusters whose committed end offset can decrease after a
     /// truncation, or jump where copying restarts. They are the target cluster's copies, and the source
     /// partitions that the run allows to lose records. The mirror's oracles check that offset in place of the

@@ -148,18 +148,19 @@ pub fn check_producers_match_scan(
 
 /// O74: checks that a replica with tiered records has the producer state that a scan of the full log, local and
 /// remote, yields. Passes while an append is pending or after the log has failed. `image` is the node's
-/// metadata image.
+/// metadata image. The batches before `restored_end` come from another topic, and must leave no state.
 pub fn check_producers_match_full_log(
     topic: &str,
     replica: &Replica,
     full_log: &LogDump,
+    restored_end: i64,
     image: &MetadataImage,
 ) -> Result<(), String> {
     if full_log.is_tail_unknown {
         return Ok(());
     }
     let mut model = ProducerModel::default();
-    for batch in &full_log.batches {
+    for batch in full_log.batches.iter().filter(|batch| batch.header.base_offset.0 >= restored_end) {
         model.observe(&batch.header, BatchContent::from_batch(&batch.header, &batch.bytes));
     }
     let is_promoted = is_promoted_in(image, replica.partition());

@@ -529,6 +529,7 @@ fn with_cold_records(world: &SimWorld, node: &Node, partition: &Partition, local
     let image = node.image();
     let node = node.id().0;
     let (full_log, topic) = (store.complete_log(world, partition, &local), partition.topic());
+    let restored_end = world.history().restored_ends.get(&partition_key(partition)).copied().unwrap_or(0);
     let verdict = partition.inspect(|replica, _| {
         if full_log.start == local.start
             || replica.producer_snapshot_end().is_none()
@@ -537,7 +538,7 @@ fn with_cold_records(world: &SimWorld, node: &Node, partition: &Partition, local
             return Ok(());
         }
         replication::check_epochs_match_scan(topic, node, replica, &full_log)?;
-        log::check_producers_match_full_log(topic, replica, &full_log, &image)
+        log::check_producers_match_full_log(topic, replica, &full_log, restored_end, &image)
             .map_err(|error| format!("node {node}: {error}"))
     });
     world.history().record_verdict("O74", verdict.unwrap_or(Ok(())));

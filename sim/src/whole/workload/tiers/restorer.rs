@@ -204,9 +204,17 @@ impl RestoreTarget for RestoreOperator {
         }
         if payload.generation.is_none() {
             // The oracles have not seen the records with which these partitions start.
+            let mut history = self.world.history();
             for topic in &payload.topics {
-                let keys = (0..topic.partitions.len() as i32).map(|index| (Uuid(topic.id.0), index));
-                self.world.history().restored.extend(keys);
+                for (index, partition) in (0..).zip(&topic.partitions) {
+                    let key = (Uuid(topic.id.0), index);
+                    history.restored.insert(key);
+                    if let Some(pointer) = partition.pointer
+                        && pointer.is_tiered()
+                    {
+                        history.restored_ends.insert(key, pointer.end.0);
+                    }
+                }
             }
         }
         self.is_committing.set(true);
