@@ -285,3 +285,23 @@ fn disks_that_have_gone_back_in_time_leave_the_newer_backup_alone() {
     site.refused("", "restore URL --dry-run", "110 records in 11 topics");
     site.refused("", "restore URL --dry-run", "20 records in 1 topic");
 }
+
+#[test]
+fn a_restore_to_an_earlier_time_keeps_the_raised_delete_delay() {
+    let site = Site::new();
+    let old = site.broker("old").start();
+    let at = address(&old);
+    site.done(&at, "topic create orders --partitions 1");
+    site.done(&at, "produce orders --file ten.txt");
+    let report = site.saved(&[("orders", 10)]);
+    site.done(&at, "config set highwater.tiering.delete.delay.ms=777000000");
+    site.done(&at, "produce orders --file ten.txt");
+    site.saved(&[("orders", 20)]);
+    old.kill();
+
+    let new = site.broker("new").start();
+    let at = address(&new);
+    site.done(&at, &format!("restore URL --force --at @{}", report["backup_timestamp"]));
+    assert_eq!(site.done(&at, "consume orders").lines().count(), 10);
+    assert!(site.done(&at, "config get highwater.tiering.delete.delay.ms").contains("777000000"));
+}

@@ -16,13 +16,17 @@ use super::{
     POLL_INTERVAL, RestoreActivity, RestoreCommand, RestoreError, RestoreHost, RestoreOutcome, RestoreStore,
     RestoreTarget, Verification,
 };
-use crate::history::RestoreReceipt;
+use crate::backup;
+use crate::history::{self, RestoreReceipt};
 use crate::ownership::{self, OwnershipMarker, OwnershipStatus, StoreOwner};
 use highwater_core::metadata::restoration::RestorePayload;
+use highwater_core::metadata::{ConfigResource, Record};
 use std::time::Duration;
 
 /// How long the command waits for offline nodes of the new cluster.
 const NODES_WAIT_MAX: Duration = Duration::from_secs(10);
+
+const DELETE_DELAY: &str = "highwater.tiering.delete.delay.ms";
 
 impl<H: RestoreHost> RestoreCommand<'_, H> {
     /// Restores a backup into the empty cluster `target`, whose store is `home`.
@@ -55,6 +59,10 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         let selection = self.select(options).await?;
         let (mut plan, _) = self.plan(&selection, options).await?;
         self.check_losses(&plan)?;
+        let leaves_other_branches = !selection.is_newest || !selection.other_branches.is_empty();
+        if leaves_other_branches && !self.params.is_read_only {
+            self.keep_delete_delay(home, &mut plan.restoration.records).await?;
+        }
         target.validate(&plan.restoration).await?;
 
         if self.params.is_read_only {
@@ -73,6 +81,26 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         let name = RestoreReceipt::name(generation);
         self.request(home, "writing the receipt", receipt.write(&*home.store, &name)).await?;
         self.commit(target, home, selection, plan).await
+    }
+
+    /// Replaces the delete delay in `records` with that of the store's newest backup. The delay decides how long the
+    /// other branches stay, and operators raise it after an incident, which is later than the restored backup.
+    async fn keep_delete_delay(
+        &self,
+        home: &RestoreStore,
+        records: &mut Vec<Record>,
+    ) -> Result<(), RestoreError> {
+        let names = self.request(home, "listing the backups", backup::list(&*home.store)).await?;
+        let reading = history::newest_backup(&*home.store, &names);
+        let is_delay = |record: &Record| match record {
+            Record::Config { resource: ConfigResource::BrokerDefault, name, .. } => name == DELETE_DELAY,
+            _ => false,
+        };
+        if let Some(newest) = self.request(home, "reading the newest backup", reading).await? {
+            records.retain(|record| !is_delay(record));
+            records.extend(newest.backup.image.snapshot().into_iter().filter(is_delay));
+        }
+        Ok(())
     }
 
     /// Waits for all nodes, because the controller places replicas only on the brokers that it knows.
