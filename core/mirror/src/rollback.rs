@@ -16,7 +16,7 @@ use highwater_core::metadata::{
     CommitOrigin, CopiedRule, MetadataImage, MirrorPhase, Record, SavedOffsets, SavedOffsetsKey,
     SavedOffsetsState, SourceRecord, Topic,
 };
-use highwater_core::sorted::SortedMap;
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::time::Timestamp;
 use std::cmp::Reverse;
 
@@ -293,6 +293,7 @@ pub fn plan_restore<'a>(
     source_groups: Option<&[SourceGroup]>,
 ) -> Vec<OffsetRestore<'a>> {
     let image = target.image;
+    let returned = returned_groups(image, target.mirror, source_groups.unwrap_or_default());
     let mut restores = Vec::new();
     for (key, saved, topic) in entries_of(image, target.mirror) {
         if !is_awaiting_restore(key, saved, topic) {
@@ -300,7 +301,9 @@ pub fn plan_restore<'a>(
         }
         let action = match source_groups {
             None => RestoreAction::Wait,
-            Some(groups) if has_returned(image, key, saved, groups) => {
+            Some(groups)
+                if returned.contains(&key.group.as_str()) || has_returned(image, key, saved, groups) =>
+            {
                 RestoreAction::Discard(SavedOffsetsState::GroupReturned)
             }
             Some(_) => restore_action(target, topic.id, &key.group, saved),
@@ -308,6 +311,28 @@ pub fn plan_restore<'a>(
         restores.push(OffsetRestore { key, topic, action, saved });
     }
     restores
+}
+
+/// Returns the groups that have certainly committed at the source in a topic with saved offsets. Such a group has
+/// also returned in its quiet topics, in which it has had nothing to commit.
+fn returned_groups<'a>(
+    image: &'a MetadataImage,
+    mirror: &'a str,
+    groups: &[SourceGroup],
+) -> SortedSet<&'a str> {
+    let mut returned = SortedSet::new();
+    for (key, saved, topic) in entries_of(image, mirror) {
+        let is_comparable =
+            is_awaiting_restore(key, saved, topic) && offsets_left_at_source(image, key).is_some();
+        if is_comparable && has_returned(image, key, saved, groups) {
+            returned.insert(key.group.as_str());
+        }
+    }
+    returned
+}
+
+fn offsets_left_at_source<'a>(image: &'a MetadataImage, key: &SavedOffsetsKey) -> Option<&'a SavedOffsets> {
+    image.mirrors().history().offsets(&SavedOffsetsKey { origin: CommitOrigin::Source, ..key.clone() })
 }
 
 /// Whether the group has an offset at the source other than those that it left there when it migrated. If
@@ -318,8 +343,7 @@ fn has_returned(
     saved: &SavedOffsets,
     groups: &[SourceGroup],
 ) -> bool {
-    let left =
-        image.mirrors().history().offsets(&SavedOffsetsKey { origin: CommitOrigin::Source, ..key.clone() });
+    let left = offsets_left_at_source(image, key);
     let Some(group) = groups.iter().find(|group| group.id == key.group) else { return false };
     group.offsets.iter().filter(|it| it.topic == saved.topic).any(|current| match left {
         Some(left) => left

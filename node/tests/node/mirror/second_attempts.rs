@@ -125,3 +125,20 @@ fn a_later_mirror_reports_writes_at_the_source_after_a_promotion() {
         new.until("mirror status", "billing got its offsets");
     });
 }
+
+#[test]
+fn a_group_that_returned_in_one_topic_follows_the_source_in_its_quiet_ones() {
+    check_rollback(2, |old, new| {
+        let commit_refunds = |cluster: &Operator, offset: i64| {
+            cluster
+                .done(&format!("group reset-offsets billing --topic refunds --to-offset {offset} --execute"));
+        };
+        old.done("topic create refunds --partitions 1");
+        old.produce("refunds", 0..10);
+        commit_refunds(old, 2);
+        new.mirror(old);
+        commit_refunds(new, 6);
+        new.done("mirror delete old --delete-topics --execute");
+        commit_refunds(old, 3);
+    });
+}
