@@ -3,7 +3,7 @@
 
 use crate::finding::{FindingVerdict, MirrorFinding, RESTORE_PENDING};
 use crate::message::{AttachedOffset, MirrorRejection};
-use crate::offsets::SourceGroup;
+use crate::offsets::{SourceGroup, TargetOffsets};
 use crate::plan::{MirrorPlanResult, format_name_list, mirrored_topics};
 use crate::rollback::{entries_of, is_awaiting_restore, removal_record, source_topic};
 use highwater_core::metadata::{
@@ -164,6 +164,20 @@ pub fn forget_group(image: &MetadataImage, cluster_id: &str, group: &str) -> Mir
 pub fn discard_deleted(image: &MetadataImage, groups: &[String]) -> Vec<Record> {
     let keys = image.mirrors().history().all_offsets().map(|(key, _)| key);
     keys.filter(|key| groups.contains(&key.group)).map(removal_record).collect()
+}
+
+/// Plans to remove the entries of restored offsets that a client has since deleted in the copy. Such a group follows
+/// the source again, and its users no longer count as moved consumers. `target.groups` must be complete.
+pub fn discard_reverted(target: TargetOffsets<'_>) -> Vec<Record> {
+    let mut records = Vec::new();
+    for (key, saved, topic) in entries_of(target.image, target.mirror) {
+        let is_restored = saved.state == SavedOffsetsState::Restored && saved.copy_id == topic.id;
+        let current = target.groups.get(&key.group).and_then(|group| group.topics.get(&topic.id));
+        if is_restored && is_copying(target.image, topic) && current.is_none_or(|it| !it.is_active_locally) {
+            records.push(removal_record(key));
+        }
+    }
+    records
 }
 
 /// Returns a group's pending entries in all topics of a mirror's source, including those of later stages.

@@ -180,10 +180,15 @@ pub(crate) async fn sync_saved_offsets(
         };
         completed.push((restore, state));
     }
+    let reverted = |image: &MetadataImage| match source_groups {
+        Some(_) => saved_offsets::discard_reverted(TargetOffsets { image, ..target }),
+        None => Vec::new(),
+    };
     let source_groups = source_groups.unwrap_or_default();
     let now = mirrors.host.now().wall;
     // Planning inside a commit blocks the controller, so first check outside it whether anything has changed.
     if completed.is_empty()
+        && reverted(target.image).is_empty()
         && rollback::save_source_offsets(target.image, source_groups, target.groups, now).is_empty()
     {
         return Ok(());
@@ -191,6 +196,7 @@ pub(crate) async fn sync_saved_offsets(
     let committed = mirrors.commit(|image| {
         let mut records = rollback::save_source_offsets(image, source_groups, target.groups, now);
         records.extend(completed.iter().filter_map(|(restore, state)| restore.complete(image, *state)));
+        records.extend(reverted(image));
         Ok((records, ()))
     });
     committed.await.map_err(commit_error)

@@ -142,3 +142,14 @@ fn a_group_that_returned_in_one_topic_follows_the_source_in_its_quiet_ones() {
         commit_refunds(old, 3);
     });
 }
+
+#[test]
+fn deleting_restored_offsets_ends_the_trial() {
+    check_rollback(2, |old, new| {
+        new.done("mirror delete old --delete-topics --execute");
+        new.mirror(old);
+        new.until("mirror verify old", "billing got its offsets");
+        new.done("group delete-offsets billing --topic orders");
+        assert!(!new.done("mirror verify old").contains("got its offsets"));
+    });
+}
