@@ -31,7 +31,7 @@ pub fn findings(image: &MetadataImage, mirror: &str, pending_verdict: FindingVer
         };
         let verdict =
             if state == SavedOffsetsState::Pending { pending_verdict } else { FindingVerdict::Note };
-        findings.push(MirrorFinding::for_topic(verdict, &topic.name, describe(key, state)));
+        findings.push(MirrorFinding::for_topic(verdict, &topic.name, describe(key, &topic.name, state)));
     }
     for topic in unsaved_topics(image, mirror) {
         let text = format!(
@@ -43,15 +43,15 @@ pub fn findings(image: &MetadataImage, mirror: &str, pending_verdict: FindingVer
 }
 
 fn forget_remedy(cluster_id: &str, group: &str) -> String {
-    format!("After a trial, `highwater mirror forget {cluster_id} --group {group}` discards them.")
+    format!("After a trial, `highwater mirror forget {cluster_id} --group {group} --execute` discards them.")
 }
 
 /// Restored offsets are no longer saved ones: they are the group's committed offsets.
-fn restored_remedy(group: &str) -> String {
-    format!("After a trial, `highwater group delete-offsets {group} --topic TOPIC` removes them.")
+fn restored_remedy(group: &str, topic: &str) -> String {
+    format!("After a trial, `highwater group delete-offsets {group} --topic {topic}` removes them.")
 }
 
-fn describe(key: &SavedOffsetsKey, state: SavedOffsetsState) -> String {
+fn describe(key: &SavedOffsetsKey, topic: &str, state: SavedOffsetsState) -> String {
     let group = &key.group;
     let reason = match state {
         SavedOffsetsState::Pending => {
@@ -61,7 +61,7 @@ fn describe(key: &SavedOffsetsKey, state: SavedOffsetsState) -> String {
             );
         }
         SavedOffsetsState::Restored => {
-            let remedy = restored_remedy(group);
+            let remedy = restored_remedy(group, topic);
             return format!("the group {group} got its offsets from the deleted copy back. {remedy}");
         }
         SavedOffsetsState::GroupReturned => "it may have committed at the source since",
@@ -148,7 +148,11 @@ pub fn forget_group(image: &MetadataImage, cluster_id: &str, group: &str) -> Mir
     let pending = entries_in_state(image, cluster_id, group, SavedOffsetsState::Pending);
     let restored = entries_in_state(image, cluster_id, group, SavedOffsetsState::Restored);
     let restored_note = (!restored.is_empty()).then(|| {
-        format!("The offsets in {} are already restored. {}", topics(&restored), restored_remedy(group))
+        format!(
+            "The offsets in {} are already restored. {}",
+            topics(&restored),
+            restored_remedy(group, "TOPIC")
+        )
     });
     if pending.is_empty() {
         let unknown =
