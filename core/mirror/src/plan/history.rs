@@ -42,7 +42,7 @@ pub(super) fn check_capacity(image: &MetadataImage, cluster_id: &str) -> Result<
 pub fn forget(image: &MetadataImage, cluster_id: &str) -> MirrorPlanResult {
     check_forgettable(image, cluster_id)?;
     let history = image.mirrors().history();
-    let topics = TargetTopics::new(image, cluster_id);
+    let topics = TargetTopics::new(&without_deleted_promotions(image, cluster_id), cluster_id);
     let mut records = Vec::new();
     let mut effects: SortedMap<&str, SortedSet<String>> = SortedMap::new();
     let mut report = |title, item: String| {
@@ -81,6 +81,19 @@ pub fn forget(image: &MetadataImage, cluster_id: &str) -> MirrorPlanResult {
         .into_iter()
         .map(|(title, items)| format!("{title}: {}.", format_name_list(&Vec::from_iter(items))));
     Ok((records.into_iter().map(source_record).collect(), notes.collect()))
+}
+
+/// Returns `image` as if the deleted topics had never been promoted. Their ACLs then follow the source again.
+fn without_deleted_promotions(image: &MetadataImage, cluster_id: &str) -> MetadataImage {
+    let names = image.mirrors().history().migrated_names(cluster_id);
+    let removals = names.filter(|name| image.topic(name).is_none()).map(|name| {
+        source_record(SourceRecord::Rule(
+            cluster_id.to_owned(),
+            CopiedRule::MigratedName(name.to_owned()),
+            false,
+        ))
+    });
+    image.replayed(&Vec::from_iter(removals))
 }
 
 fn check_forgettable(image: &MetadataImage, cluster_id: &str) -> Result<(), MirrorRejection> {

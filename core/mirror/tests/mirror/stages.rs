@@ -104,3 +104,13 @@ fn a_later_mirror_copies_a_deleted_denial_again() {
     commit_records(&mut fixture, vec![Record::Security(SecurityRecord::Acl(acls[0].clone(), false))]);
     check_later_stage(&mut fixture, &acls, &acls);
 }
+
+#[test]
+fn revocations_arrive_after_a_promoted_trial_is_deleted_and_forgotten() {
+    let readers = Acl { resource_type: ResourceType::Group, ..grant("readers") };
+    let mut fixture = completed_stage(&[grant(TOPIC), readers]);
+    let id = fixture.id(0).topic_id;
+    commit_records(&mut fixture, vec![Record::RemoveTopic { id }]);
+    forget(&mut fixture);
+    check_later_stage(&mut fixture, &[], &[]);
+}
