@@ -9,6 +9,7 @@ use highwater_tier::restore::command::{BackupSearch, Candidate, ReceiptDifferenc
 use std::fmt::Display;
 
 const USE_NEW_NAME: &str = "--as NEW brings the topic back under another name";
+const REPLACE_TOPIC: &str = "delete the restored topic and try again, or choose another name with --as NEW";
 const START_EMPTY: &str = "to restore once more, start the nodes with empty data directories";
 
 /// Returns the error that the command prints for `error`.
@@ -92,7 +93,7 @@ pub(super) fn describe(error: RestoreError) -> CliError {
              --topic NAME brings back one topic; to go back in time, start the nodes with empty data directories"
         )),
         ClusterRestoredDifferently(difference) => describe_difference(difference, START_EMPTY),
-        TopicRestoredDifferently(difference) => describe_difference(difference, USE_NEW_NAME),
+        TopicRestoredDifferently(difference) => describe_difference(difference, REPLACE_TOPIC),
         NotOwner { url } => CliError::new(format!(
             "{url} belongs to another cluster, or this one has not finished its restore\n  \
              without --topic this one takes the whole backup; --read-only copies a topic into a cluster with its own store"
