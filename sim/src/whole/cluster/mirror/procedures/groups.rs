@@ -36,6 +36,7 @@ pub(super) async fn run(session: &mut OperatorSession) -> Checked {
     run_members_in_both_clusters(session).await?;
     keep_offsets_of_idle_members(session).await?;
     spare_unknown_subscription(session).await?;
+    move_during_a_round(session).await?;
     promote_during_transaction(session).await?;
     follow_after_promotion(session).await
 }
@@ -216,6 +217,29 @@ async fn spare_unknown_subscription(session: &mut OperatorSession) -> Checked {
     session.execute(Target, RequestTarget::Coordinator(OPAQUE), &leave, |it| it.error_code).await?;
     session.delete_group(Source, OPAQUE).await?;
     session.delete_group(Target, OPAQUE).await
+}
+
+/// Groups move in quick succession, so that some commit in the target after a round has read their status there.
+/// Only the coordinator can then keep the source's offset from replacing their own.
+async fn move_during_a_round(session: &mut OperatorSession) -> Checked {
+    let groups = Vec::from_iter((0..40).map(|number| format!("grp-moving-{number}")));
+    for group in &groups {
+        session.commit(Source, group, (TOPIC, 0), 3).await?;
+    }
+    let mut colleague = session.fork();
+    let moves = async {
+        for group in &groups {
+            session.commit(Target, group, (TOPIC, 0), 5).await?;
+        }
+        Checked::<()>::Ok(())
+    };
+    tokio::try_join!(Box::pin(moves), Box::pin(colleague.compare()))?;
+    for group in &groups {
+        session.check_offsets(group, TOPIC, &[5, NO_OFFSET]).await?;
+        session.delete_group(Source, group).await?;
+        session.delete_group(Target, group).await?;
+    }
+    Ok(())
 }
 
 /// A promotion waits for a transaction that holds a group's next offset, and then copies that offset.

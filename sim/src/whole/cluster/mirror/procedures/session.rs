@@ -88,6 +88,13 @@ impl OperatorSession {
         }
     }
 
+    /// Returns a second session for the same mirror, with its own connections.
+    pub(super) fn fork(&mut self) -> Self {
+        let clients = [&mut self.source, &mut self.target]
+            .map(|client| SimClient::new(&client.world, client.rng.fork(), "colleague"));
+        Self { name: self.name, ..Self::new(self.migration.clone(), clients, self.pending_action.clone()) }
+    }
+
     pub(super) const fn client(&mut self, side: ClusterSide) -> &mut SimClient {
         match side {
             ClusterSide::Source => &mut self.source,
