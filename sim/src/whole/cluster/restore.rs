@@ -45,7 +45,7 @@ pub(super) enum RestoredTopics<'a> {
 
 impl SimCluster {
     /// Notifies the oracles that `topic` will be deleted and restored. Returns its committed logs.
-    pub(super) fn expect_topic_restore(&mut self, topic: &TopicInfo) -> Option<LostLogs> {
+    pub(super) fn expect_topic_restore(&self, topic: &TopicInfo) -> Option<LostLogs> {
         let mut lost = LostLogs::new();
         for key in (0..topic.partitions).map(|index| topic.key(index)) {
             lost.extend(self.world.store()?.committed().remove_entry(&key));
@@ -57,10 +57,14 @@ impl SimCluster {
         Some(lost)
     }
 
-    /// Lets the oracles accept the values that were sent to `original` in the restored topic `name`.
+    /// Lets the oracles expect the values and settings that were sent to `original` in the restored topic `name`.
     pub(super) fn inherit_sent_values(&self, original: &TopicInfo, name: &str) -> Option<()> {
         let restored = self.current_topic(name)?;
-        let partitions = &mut self.world.history().partitions;
+        let mut history = self.world.history();
+        for ((id, name), setting) in std::mem::take(&mut history.settings) {
+            history.settings.insert((if id == original.id { restored.id } else { id }, name), setting);
+        }
+        let partitions = &mut history.partitions;
         for index in 0..original.partitions {
             let sent = partitions.remove(&original.key(index)).map(retain_sent_values);
             partitions.extend(sent.map(|sent| (restored.key(index), sent)));
