@@ -317,6 +317,11 @@ impl Node {
         self.view.image()
     }
 
+    /// Returns the offset up to which this node has fully applied the metadata.
+    pub(crate) fn applied_offset(&self) -> Offset {
+        *self.applied_offset.borrow()
+    }
+
     /// Waits until this node has fully applied the metadata up to `offset`.
     pub async fn wait_until_applied(&self, offset: Offset) {
         let mut applied = self.applied_offset.subscribe();

@@ -481,6 +481,15 @@ impl<'a> MetadataAccess<'a> {
         self.0.image()
     }
 
+    /// Whether this node has opened the replicas of `image`, which it publishes before it does so.
+    pub(super) fn is_applied(self, image: &MetadataImage) -> bool {
+        self.0.applied_offset() >= image.offset()
+    }
+
+    pub(super) async fn wait_until_applied(self, image: &MetadataImage) {
+        self.0.wait_until_applied(image.offset()).await;
+    }
+
     /// Waits until this node has applied metadata that are newer than `image`.
     pub(super) async fn wait_for_change(self, image: &MetadataImage) {
         self.0.wait_until_applied(image.offset().plus(1)).await;

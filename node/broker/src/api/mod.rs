@@ -18,6 +18,7 @@ mod librdkafka;
 mod log_dirs;
 mod metadata;
 mod mirror;
+mod new_partitions;
 mod offsets;
 mod oversized;
 mod pace;

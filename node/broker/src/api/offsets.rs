@@ -4,7 +4,7 @@
 //! A search by timestamp may need the object store. The request starts all such searches, and then releases its
 //! worker until the store responds or the request times out (KIP-1075).
 
-use super::{RequestCall, Responder};
+use super::{RequestCall, Responder, new_partitions};
 use crate::api::authorization::BrokerAccess;
 use crate::api::authorization::Operation::{ClusterAction, Describe};
 use crate::partition::{ListOffsetError, Partition, PartitionWaiter, WakeTarget};
@@ -43,7 +43,7 @@ const AGE_LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// request can also query the age of the record at a given offset.
 ///
 /// A request that searches by timestamp or queries an age runs on a read worker, which may block on the disk.
-/// Other requests complete immediately.
+/// Other requests complete immediately, unless they wait for [`new_partitions`].
 pub(super) fn list(call: RequestCall<'_>, request: ListOffsetsRequest) {
     let requested = || request.topics.iter().flat_map(|topic| &topic.partitions);
     let has_search =
@@ -54,12 +54,21 @@ pub(super) fn list(call: RequestCall<'_>, request: ListOffsetsRequest) {
         (true, timeout_ms @ 1..) => call.deadline(timeout_ms),
         (true, _) => call.received_at + call.broker.broker_config().tiering.list_offsets_timeout,
     };
-    let mut job = ListOffsetsJob::new(call.broker.clone(), request, call.responder, deadline);
-    if needs_disk {
-        return call.broker.read_workers().submit(job);
+    let job = ListOffsetsJob::new(call.broker.clone(), request, call.responder, deadline);
+    let run = move |mut job: ListOffsetsJob| {
+        if needs_disk {
+            return job.broker.clone().read_workers().submit(job);
+        }
+        while job.step() {}
+        job.finish(Ok(()));
+    };
+    if !new_partitions::is_awaited(&job.broker, &job.broker.metadata().image(), &job.request) {
+        return run(job);
     }
-    while job.step() {}
-    job.finish(Ok(()));
+    call.broker.spawn(async move {
+        new_partitions::wait(&job.broker, &job.request).await;
+        run(job);
+    });
 }
 
 /// A ListOffsets request in progress. It resolves one partition per call of `step`, so that a read worker can

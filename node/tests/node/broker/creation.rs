@@ -144,3 +144,29 @@ async fn whoever_gives_little_time_is_told_when_it_is_over() {
     assert!(client.topics().await.len() <= 2);
     broker.stop_cleanly();
 }
+
+/// The broker waits for one second, which a creation can exceed on a loaded machine, so one success suffices.
+#[tokio::test]
+async fn list_offsets_waits_for_a_topic_that_is_being_created() {
+    let broker = Serve::ephemeral().start();
+    let reader = Client::connect(broker.address()).await;
+    let creator = Client::connect(broker.address()).await;
+    let list_offsets = async |name: &str| {
+        let partitions = vec![ListOffsetsPartition { timestamp: -1, ..Default::default() }];
+        let topics = vec![ListOffsetsTopic { name: name.to_owned(), partitions }];
+        let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
+        reader.connection.send(&request).await.unwrap().topics[0].partitions[0].error_code
+    };
+    assert_eq!(list_offsets("missing").await, ErrorCode::UnknownTopicOrPartition);
+    for attempt in 0..20 {
+        let name = format!("late-{attempt}");
+        let creation = async {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            creator.create_topic(&name, 1, &[]).await;
+        };
+        if tokio::join!(list_offsets(&name), creation).0 == ErrorCode::None {
+            return;
+        }
+    }
+    panic!("no request has waited for its topic");
+}
