@@ -22,6 +22,8 @@ pub struct BrokerConfig {
     pub auto_create_topics: bool,
     /// `delete.topic.enable`: whether clients may delete topics.
     pub delete_topic: bool,
+    /// `highwater.delete.internal.topic.enable`: whether clients may delete internal topics.
+    pub delete_internal_topic: bool,
     /// `num.partitions`: the default number of partitions of a new topic.
     pub num_partitions: i32,
     /// `default.replication.factor`: the default replication factor of a new topic.
@@ -317,6 +319,7 @@ impl BrokerConfig {
         Self {
             auto_create_topics: reader.boolean("auto.create.topics.enable"),
             delete_topic: reader.boolean("delete.topic.enable"),
+            delete_internal_topic: reader.boolean("highwater.delete.internal.topic.enable"),
             num_partitions: reader.int("num.partitions"),
             default_replication_factor: reader.short("default.replication.factor"),
             rack: reader.text("broker.rack").filter(|rack| !rack.is_empty()),

@@ -116,7 +116,7 @@ mod tests {
         assert_eq!(TOPIC.definitions().count(), 33 + 1 + 2 + 1);
         assert_eq!(GROUP.definitions().count(), 17 + 2 + 3 + 4);
         assert_eq!(CLIENT_METRICS.definitions().count(), 3);
-        assert_eq!(BROKER.definitions().count(), 360 + 2 + 5 + 4 + 2 + 81 + 8);
+        assert_eq!(BROKER.definitions().count(), 360 + 2 + 5 + 4 + 2 + 82 + 8);
     }
 
     #[test]

@@ -53,6 +53,9 @@ definitions! {
         "Microseconds for which a processor core stays awake for a client that sends one small request \
          after another. It makes such clients faster and uses at most half of the cores; 0 turns it \
          off.";
+    "highwater.delete.internal.topic.enable", Boolean, Some("false"), ValidValues::Any, Low, ClusterWide, Implemented,
+        "Whether clients can delete internal topics such as __consumer_offsets, and so all state that \
+         these topics store. It does not apply to __schemas.";
     "highwater.fetch.pacing", Boolean, Some("true"), ValidValues::Any, Medium, ReadOnly, Accepted,
         "Whether earlier releases hold back consumers of librdkafka that pause. Set fetch.queue.backoff.ms=10 in \
          such a consumer instead.";

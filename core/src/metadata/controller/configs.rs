@@ -218,7 +218,8 @@ impl Controller {
         check_sizes(&after)?;
         match &resource {
             ConfigResource::Topic(id) => {
-                super::schemas_topic::check_settings(*id, overrides, &after)?;
+                let topic = self.latest.topic_by_id(*id).expect("the resource was found by the topic's name");
+                super::internal_topics::check_settings(topic, overrides, &after)?;
                 validate_topic(&layers, &after)
                     .map_err(|error| ApiError::new(ErrorCode::InvalidConfig, error.to_string()))?;
                 self.check_tiering_of_topic(&layers, *id, &after)?;

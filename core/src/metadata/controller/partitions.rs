@@ -66,7 +66,7 @@ impl Controller {
 
     fn plan_added_partitions(&self, requested: &CreatePartitionsTopic) -> Result<Vec<Record>, ApiError> {
         let topic = self.latest.topic(&requested.name).ok_or_else(unknown_topic)?;
-        super::schemas_topic::check_add_partitions(topic.id)?;
+        super::internal_topics::check_add_partitions(topic)?;
         let current_count = topic.partition_count();
         let invalid = |message: String| Err(ApiError::new(ErrorCode::InvalidPartitions, message));
         if requested.count == current_count {

@@ -1,6 +1,6 @@
 //! Plans the changes for CreateTopics and DeleteTopics requests, and the creation of internal topics.
 
-use super::{ApiError, Controller, Plan, PlanContext, duplicates, schemas_topic, tiering_settings};
+use super::{ApiError, Controller, Plan, PlanContext, duplicates, internal_topics, tiering_settings};
 use crate::config::{
     BROKER, BrokerConfig, ConfigLayers, ConfigMap, ConfigSource, SettingDefinition, TOPIC, validate_topic,
 };
@@ -43,7 +43,7 @@ impl Controller {
                 }
                 Err(ApiError::new(ErrorCode::InvalidRequest, "The request names this topic more than once."))
             } else {
-                schemas_topic::check_name_not_reserved(&self.latest, &topic.name)
+                internal_topics::check_name_not_reserved(&self.latest, &topic.name)
                     .and_then(|()| self.plan_topic(context, topic, *id, &mut planned))
             };
             results.push(result.unwrap_or_else(|rejection| CreatableTopicResult {
@@ -108,14 +108,14 @@ impl Controller {
             .iter()
             .map(|name| DeleteTopicState { name: Some(name.clone()), topic_id: Uuid::ZERO });
         let topics: Vec<DeleteTopicState> = request.topics.iter().cloned().chain(by_name).collect();
-        let may_delete = self.broker_config(context).delete_topic;
+        let config = self.broker_config(context);
         let targets = DeletionTargets::from_topics(&topics);
         let mut rejected = SortedSet::new();
         let mut records = Vec::new();
         let mut responses = Vec::new();
         for topic in &topics {
-            let planned = if may_delete {
-                self.plan_delete_topic(topic, &targets)
+            let planned = if config.delete_topic {
+                self.plan_delete_topic(topic, &targets, &config)
             } else {
                 Err(ApiError::new(
                     ErrorCode::TopicDeletionDisabled,
@@ -154,6 +154,7 @@ impl Controller {
         &self,
         requested: &DeleteTopicState,
         targets: &DeletionTargets<'_>,
+        config: &BrokerConfig,
     ) -> Result<Option<(TopicId, String)>, ApiError> {
         let invalid = |message: &str| Err(ApiError::new(ErrorCode::InvalidRequest, message));
         match &requested.name {
@@ -169,7 +170,7 @@ impl Controller {
             }
             Some(name) => {
                 let topic = self.latest.topic(name).ok_or_else(unknown_topic)?;
-                schemas_topic::check_deletion(topic.id)?;
+                internal_topics::check_deletion(topic, config)?;
                 if targets.ids.contains(&Uuid(topic.id.0)) {
                     return invalid("The request names this topic by its id as well.");
                 }
@@ -179,7 +180,7 @@ impl Controller {
                 let topic = self.latest.topic_by_id(TopicId(requested.topic_id.0)).ok_or_else(|| {
                     ApiError::new(ErrorCode::UnknownTopicId, "There is no topic with this id.")
                 })?;
-                schemas_topic::check_deletion(topic.id)?;
+                internal_topics::check_deletion(topic, config)?;
                 if targets.repeated.contains(&(Some(&*topic.name), Uuid::ZERO)) {
                     return invalid("The request also names this topic by its name, and more than once.");
                 }

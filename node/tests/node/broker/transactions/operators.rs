@@ -47,6 +47,7 @@ async fn a_transaction_whose_coordinator_has_lost_its_log_hangs_until_it_is_abor
     let (broker, client) = start().await;
     assert_eq!(Writer::new(&client, "a").await.write("orphan").await, OK);
     client.append(TOPIC, 0, &[b"waiting"]).await.unwrap();
+    broker.command("config set highwater.delete.internal.topic.enable=true");
     client.delete_topic("__transaction_state").await;
     tells(&broker.command("txn list"), &["hangs at offset 0 of words-0", "txn abort --hanging words:0"]);
     tells(&broker.command("txn abort --hanging words:0"), &["offset 0 of words-0 is aborted"]);
@@ -118,4 +119,19 @@ async fn the_benchmark_writes_transactions_and_reads_them_back() {
     let told = broker.command(&format!("bench {rows} --seconds 1 --rounds 1 --json"));
     assert_eq!(told.matches(r#""records_per_s":"#).count(), 2, "{told}");
     assert!(!told.contains(r#""records_per_s":0.0"#), "{told}");
+}
+
+#[tokio::test]
+async fn the_controller_rejects_changes_that_lose_internal_state() {
+    let (broker, client) = start().await;
+    Writer::new(&client, "a").await;
+    client.join("readers").await;
+    for topic in ["__transaction_state", "__consumer_offsets"] {
+        let alter = |flags: &str| broker.command(&format!("topic alter {topic} {flags}"));
+        tells(&broker.command(&format!("topic delete {topic}")), &["delete.internal.topic.enable"]);
+        tells(&alter("--partitions 2"), &["INVALID_PARTITIONS"]);
+        tells(&alter("--config cleanup.policy=compact,delete"), &["INVALID_CONFIG"]);
+        tells(&alter("--unset cleanup.policy"), &["INVALID_CONFIG"]);
+        tells(&alter("--config segment.bytes=10000000"), &["altered: segment.bytes"]);
+    }
 }
