@@ -200,6 +200,8 @@ impl<W: AsMut<[u8]> + AsRef<[u8]>> ByteSource for DecompressingSource<'_, W> {
 /// value and headers.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RecordSummary {
+    /// The uncompressed size of the record, without its length prefix.
+    pub(super) size_bytes: u64,
     pub(super) timestamp_delta: i64,
     pub(super) offset_delta: i32,
     pub(super) has_key: bool,
@@ -235,7 +237,7 @@ pub(super) fn scan_record<S: ByteSource>(source: &mut S) -> Result<RecordSummary
     if source.position() != end {
         return Err(RecordScanError::Malformed("a record's length is not that of its fields"));
     }
-    Ok(RecordSummary { timestamp_delta, offset_delta, has_key })
+    Ok(RecordSummary { size_bytes: size, timestamp_delta, offset_delta, has_key })
 }
 
 /// Skips a nullable bytes field of a record that ends at position `end`. Returns false if the field is null.

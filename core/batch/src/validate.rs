@@ -42,6 +42,8 @@ pub struct ValidationRules {
     pub segment_bytes_max: usize,
     /// The maximum decompressed size of a batch's records. Values above 512 MiB count as 512 MiB.
     pub decompressed_bytes_max: u64,
+    /// The maximum decompressed size of one record in a compressed batch (`max.decompressed.message.bytes`).
+    pub decompressed_record_bytes_max: u64,
     /// Whether `cleanup.policy` includes `compact`, in which case every record needs a key.
     pub is_compacted: bool,
     /// The topic's timestamp type (`message.timestamp.type`).
@@ -70,6 +72,7 @@ impl Default for ValidationRules {
             batch_bytes_max: 1_048_588,
             segment_bytes_max: 1 << 30,
             decompressed_bytes_max: DECOMPRESSED_BYTES_MAX,
+            decompressed_record_bytes_max: u64::MAX,
             is_compacted: false,
             timestamp_type: TimestampType::CreateTime,
             timestamp_before_ms_max: i64::MAX,
@@ -244,8 +247,14 @@ fn check_records(
     header: &BatchHeader,
     rules: &ValidationRules,
 ) -> Result<Timestamp, BatchError> {
-    let mut validator =
-        RecordValidator { header, rules, max_timestamp: Timestamp::NONE, errors: RecordErrors::default() };
+    let record_bytes_max = if scratch.is_some() { rules.decompressed_record_bytes_max } else { u64::MAX };
+    let mut validator = RecordValidator {
+        header,
+        rules,
+        record_bytes_max,
+        max_timestamp: Timestamp::NONE,
+        errors: RecordErrors::default(),
+    };
     let limit = rules.decompressed_bytes_max.min(DECOMPRESSED_BYTES_MAX);
     let result = match scratch {
         None => validator.check_all(&mut SliceSource { bytes: records, position: 0 }),
@@ -274,6 +283,7 @@ fn check_records(
 struct RecordValidator<'a> {
     header: &'a BatchHeader,
     rules: &'a ValidationRules,
+    record_bytes_max: u64,
     max_timestamp: Timestamp,
     errors: RecordErrors,
 }
@@ -297,6 +307,12 @@ impl RecordValidator<'_> {
 
     #[inline(always)]
     fn check_record(&mut self, index: i32, summary: &RecordSummary) {
+        if summary.size_bytes > self.record_bytes_max {
+            let size_bytes = summary.size_bytes;
+            return self.errors.push(index, false, move || {
+                format!("it has {size_bytes} bytes after decompression; raise max.decompressed.message.bytes")
+            });
+        }
         if self.rules.is_compacted && !summary.has_key {
             return self.errors.push(index, false, || "a record of a compacted topic needs a key".into());
         }

@@ -110,13 +110,12 @@ mod tests {
             names.dedup();
             assert_eq!(names.len(), count);
         }
-        // The sums count Apache Kafka 4.3's 33, 17, 3 and 360 settings; Kafka 4.4's additions for dead-letter
-        // queues, warm-up replicas and delayed uploads; Highwater's own settings; and those of Aiven's tiered
+        // The sums count Apache Kafka 4.4's settings, Highwater's own settings, and those of Aiven's tiered
         // storage plug-in.
-        assert_eq!(TOPIC.definitions().count(), 33 + 1 + 2 + 1);
-        assert_eq!(GROUP.definitions().count(), 17 + 2 + 3 + 4);
+        assert_eq!(TOPIC.definitions().count(), 37 + 1);
+        assert_eq!(GROUP.definitions().count(), 24 + 4);
         assert_eq!(CLIENT_METRICS.definitions().count(), 3);
-        assert_eq!(BROKER.definitions().count(), 360 + 2 + 5 + 4 + 2 + 82 + 8);
+        assert_eq!(BROKER.definitions().count(), 379 + 82 + 8);
     }
 
     #[test]

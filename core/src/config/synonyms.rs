@@ -69,6 +69,7 @@ const TOPIC_SYNONYMS: &[(&str, &[BrokerSynonym])] = &[
     ("local.retention.bytes", &[same_unit("log.local.retention.bytes")]),
     ("local.retention.ms", &[same_unit("log.local.retention.ms")]),
     ("max.compaction.lag.ms", &[same_unit("log.cleaner.max.compaction.lag.ms")]),
+    ("max.decompressed.message.bytes", &[same_unit("max.decompressed.message.bytes")]),
     ("max.message.bytes", &[same_unit("message.max.bytes")]),
     ("message.timestamp.after.max.ms", &[same_unit("log.message.timestamp.after.max.ms")]),
     ("message.timestamp.before.max.ms", &[same_unit("log.message.timestamp.before.max.ms")]),

@@ -53,6 +53,8 @@ pub struct TopicConfig {
     pub compaction_lag_ms_max: Option<i64>,
     /// `min.compaction.lag.ms`: the age below which a record must not be compacted.
     pub compaction_lag_ms_min: i64,
+    /// `max.decompressed.message.bytes`: the maximum decompressed size of a record in a compressed batch.
+    pub decompressed_record_bytes_max: i32,
     /// `max.message.bytes`: the maximum size of a record batch.
     pub message_bytes_max: i32,
     /// `message.timestamp.after.max.ms`: how far a record's timestamp may be ahead of the broker's clock.
@@ -132,6 +134,7 @@ impl TopicConfig {
             index_interval_bytes: reader.int("index.interval.bytes"),
             compaction_lag_ms_max: reader.limit("max.compaction.lag.ms"),
             compaction_lag_ms_min: reader.long("min.compaction.lag.ms"),
+            decompressed_record_bytes_max: reader.int("max.decompressed.message.bytes"),
             message_bytes_max: reader.int("max.message.bytes"),
             timestamp_after_ms_max: reader.long("message.timestamp.after.max.ms"),
             timestamp_before_ms_max: reader.long("message.timestamp.before.max.ms"),
@@ -171,6 +174,7 @@ impl TopicConfig {
             now,
             batch_bytes_max: bytes(self.message_bytes_max),
             segment_bytes_max: bytes(self.segment_bytes),
+            decompressed_record_bytes_max: bytes(self.decompressed_record_bytes_max) as u64,
             is_compacted: self.cleanup_policy.compact,
             timestamp_type: self.timestamp_type,
             timestamp_before_ms_max: self.timestamp_before_ms_max,

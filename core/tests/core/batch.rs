@@ -619,3 +619,16 @@ fn the_builder_writes_what_java_writes() {
     builder.push(Timestamp(NOW.0 + 3), Some(b""), Some(b""), &[]);
     assert_eq!(builder.build().bytes(), &java);
 }
+
+#[test]
+fn decompressed_size_limit_applies_to_each_compressed_record() {
+    let rules = ValidationRules { decompressed_record_bytes_max: 100, ..rules() };
+    let small = "x".repeat(80);
+    let large = "x".repeat(101);
+    for codec in CODECS {
+        assert!(validate(batch_of(codec, &[&small, &small]).bytes().clone(), &rules).is_ok());
+        let result = validate(batch_of(codec, &[&small, &large]).bytes().clone(), &rules);
+        let is_rejected = matches!(result, Err(BatchError::InvalidRecords(errors)) if errors[0].index == 1);
+        assert_eq!(is_rejected, codec != Codec::None, "{codec:?}");
+    }
+}

@@ -1,5 +1,5 @@
 //! Definitions of the broker settings for replication, the controller and the metadata quorum, based on Apache
-//! Kafka 4.3.
+//! Kafka 4.4.
 
 use crate::config::definition::{ValidValues, definitions};
 

@@ -1,4 +1,4 @@
-//! Definitions of the broker settings for the group and share coordinators, based on Apache Kafka 4.3.
+//! Definitions of the broker settings for the group and share coordinators, based on Apache Kafka 4.4.
 
 use crate::config::definition::{ValidValues, definitions};
 
@@ -143,6 +143,8 @@ definitions! {
         ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds that pass between two new assignments of tasks in a streams group. Groups \
          override it with streams.assignment.interval.ms.";
+    "group.streams.assignors", List, Some("sticky"), ValidValues::Any, Medium, ReadOnly, Accepted,
+        "Assignors that Kafka offers to streams groups.";
     "group.streams.heartbeat.interval.ms", Int, Some("5000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
         "Milliseconds between two heartbeats of a member of a streams group. Groups override it with \
          streams.heartbeat.interval.ms.";
@@ -178,11 +180,15 @@ definitions! {
          with streams.num.standby.replicas.";
     "group.streams.num.warmup.replicas", Int, Some("2"), ValidValues::AtLeast(0), Medium, ReadOnly, Implemented,
         "Tasks of a streams group that are copied ahead of a move at one time; 0 moves them at once.";
+    "group.streams.rack.aware.assignment.tags", List, Some(""), ValidValues::Any, Low, ReadOnly, Accepted,
+        "Client tags by which Kafka spreads standby tasks. This broker uses client.rack.";
     "group.streams.session.timeout.ms", Int, Some("45000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
         "Milliseconds without a heartbeat after which a streams group removes a member. Groups \
          override it with streams.session.timeout.ms.";
     "group.streams.task.offset.interval.ms", Int, Some("60000"), ValidValues::AtLeast(1), Medium, ReadOnly, Implemented,
         "Milliseconds between two reports of how far a member's copies of tasks are.";
+    "group.streams.topology.description.plugin.class", Class, None, ValidValues::Any, Medium, ReadOnly, Accepted,
+        "Java class that stores the topology descriptions of streams groups in Kafka.";
     "offset.metadata.max.bytes", Int, Some("4096"), ValidValues::Any, High, ReadOnly, Implemented,
         "Length of the note that a client may store with a committed offset, in characters.";
     "offsets.commit.timeout.ms", Int, Some("5000"), ValidValues::AtLeast(1), High, ReadOnly, Implemented,

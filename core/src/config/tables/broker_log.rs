@@ -1,4 +1,4 @@
-//! Definitions of the broker settings for partition logs, based on Apache Kafka 4.3.
+//! Definitions of the broker settings for partition logs, based on Apache Kafka 4.4.
 
 use crate::config::definition::{ValidValues, definitions};
 use crate::config::value::SEGMENT_BYTES_FLOOR;
@@ -215,6 +215,10 @@ definitions! {
     "log.segment.delete.delay.ms", Long, Some("60000"), ValidValues::AtLeast(0), High, ClusterWide, Implemented,
         "Milliseconds for which the files of deleted segments and topics stay on the disk, so that \
          running reads can finish. Topics override it for their segments with file.delete.delay.ms.";
+    "max.decompressed.message.bytes", Int, Some("2147483639"),
+        ValidValues::Between(1, 2147483639), Medium, ClusterWide, Implemented,
+        "Bytes of the largest record that the broker accepts in a compressed batch, after decompression. \
+         Topics override it under the same name.";
     "message.max.bytes", Int, Some("1048588"), ValidValues::AtLeast(0), High, ClusterWide, Implemented,
         "Bytes of the largest record batch that the broker accepts, compressed as it is sent. Topics \
          override it with max.message.bytes.";

@@ -1,4 +1,4 @@
-//! Definitions of Apache Kafka 4.3's broker settings for tiered storage.
+//! Definitions of Apache Kafka 4.4's broker settings for tiered storage.
 
 use crate::config::definition::{ValidValues, definitions};
 

@@ -1,4 +1,4 @@
-//! Definitions of the broker settings for TLS, authentication and authorization, based on Apache Kafka 4.3.
+//! Definitions of the broker settings for TLS, authentication and authorization, based on Apache Kafka 4.4.
 
 use crate::config::definition::{ValidValues, definitions};
 
@@ -101,6 +101,11 @@ definitions! {
          controllers has SASL.";
     "sasl.mechanism.inter.broker.protocol", String, Some("GSSAPI"), ValidValues::Any, Medium, PerBroker, Implemented,
         "The same for the listener between brokers. Nodes read it when they start.";
+    "sasl.oauthbearer.allow.unverified.audience", Boolean, Some("false"), ValidValues::Any, Medium, ReadOnly, Accepted,
+        "Whether Kafka accepts OAuth tokens for any audience. This broker always checks the audience.";
+    "sasl.oauthbearer.allow.unverified.issuer", Boolean, Some("false"), ValidValues::Any, Medium, ReadOnly, Accepted,
+        "Whether Kafka starts without sasl.oauthbearer.expected.issuer. This broker always starts, and \
+         then accepts any issuer.";
     "sasl.oauthbearer.assertion.algorithm", String, Some("RS256"),
         ValidValues::OneOfIgnoringCase(&["ES256", "RS256"]), Medium, ReadOnly, Accepted,
         "Algorithm that signs the assertion that Kafka shows to the OAuth provider.";

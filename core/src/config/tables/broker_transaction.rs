@@ -1,4 +1,4 @@
-//! Definitions of the broker settings for the transaction coordinator, based on Apache Kafka 4.3.
+//! Definitions of the broker settings for the transaction coordinator, based on Apache Kafka 4.4.
 
 use crate::config::definition::{ValidValues, definitions};
 

@@ -1,4 +1,4 @@
-//! Definitions of Apache Kafka 4.3's settings for client metrics subscriptions (KIP-714).
+//! Definitions of Apache Kafka 4.4's settings for client metrics subscriptions (KIP-714).
 
 use crate::config::definition::{ValidValues, definitions};
 

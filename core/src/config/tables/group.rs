@@ -1,5 +1,5 @@
-//! Definitions of the group settings (KIP-848, KIP-932, KIP-1071): Apache Kafka 4.3's settings, Kafka 4.4's
-//! dead-letter settings (KIP-1191), and a few of Highwater's own.
+//! Definitions of the group settings (KIP-848, KIP-932, KIP-1071): Apache Kafka 4.4's settings, and a few
+//! of Highwater's own.
 
 use crate::config::definition::{ValidValues, definitions};
 
@@ -52,6 +52,8 @@ definitions! {
         "Records that a copy of a task's state may lack when the task moves to it.";
     "streams.assignment.interval.ms", Int, Some("1000"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Milliseconds that pass between two new assignments of tasks in a streams group.";
+    "streams.assignor.name", String, None, ValidValues::Any, Medium, ClusterWide, Accepted,
+        "Assignor that Kafka uses for this streams group.";
     "streams.heartbeat.interval.ms", Int, Some("5000"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
         "Milliseconds between two heartbeats of a member of a streams group.";
     "streams.initial.rebalance.delay.ms", Int, Some("3000"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
@@ -60,6 +62,8 @@ definitions! {
         "Further members of a streams group that keep a copy of each task's state.";
     "streams.num.warmup.replicas", Int, Some("2"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Tasks of a streams group that are copied ahead of a move at one time; 0 moves them at once.";
+    "streams.rack.aware.assignment.tags", List, Some(""), ValidValues::Any, Low, ClusterWide, Accepted,
+        "Client tags by which Kafka spreads standby tasks. This broker uses client.rack.";
     "streams.session.timeout.ms", Int, Some("45000"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
         "Milliseconds without a heartbeat after which a streams group removes a member.";
     "streams.task.offset.interval.ms", Int, Some("60000"), ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,

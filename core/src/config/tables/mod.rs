@@ -1,4 +1,4 @@
-//! The definitions of Apache Kafka 4.3's settings and of Highwater's own, as tables.
+//! The definitions of Apache Kafka 4.4's settings and of Highwater's own, as tables.
 //!
 //! Names, types and ranges are Kafka's. So are most defaults. They differ where Kafka's default names a Java
 //! class, is missing, is outside the working directory, or was measured to be slow

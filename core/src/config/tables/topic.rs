@@ -1,4 +1,4 @@
-//! Definitions of the topic settings. Names, types, defaults and ranges follow Apache Kafka 4.3.
+//! Definitions of the topic settings. Names, types, defaults and ranges follow Apache Kafka 4.4.
 
 use crate::config::definition::{ValidValues, definitions};
 
@@ -63,6 +63,10 @@ definitions! {
         ValidValues::AtLeast(1), Medium, ClusterWide, Implemented,
         "Milliseconds after which a record is compacted even if little else has changed. Set it where \
          deleted data must be gone by a deadline.";
+    "max.decompressed.message.bytes", Int, Some("2147483639"),
+        ValidValues::Between(1, 2147483639), Medium, ClusterWide, Implemented,
+        "Bytes of the largest record that the topic accepts in a compressed batch, after decompression. \
+         Stored records are not affected.";
     "max.message.bytes", Int, Some("1048588"), ValidValues::AtLeast(0), Medium, ClusterWide, Implemented,
         "Bytes of the largest record batch that the topic accepts, compressed as it is sent.";
     "message.timestamp.after.max.ms", Long, Some("3600000"),
