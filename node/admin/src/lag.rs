@@ -9,7 +9,7 @@ use highwater_core::coordinator::share_state::{ShareStateCoordinator, collect_pr
 use highwater_core::ids::{Offset, TopicPartition};
 use highwater_core::share::{BacklogOffsets, PartitionBacklog, REDRIVES_GROUP};
 use highwater_core::sorted::SortedMap;
-use highwater_report::groups::lag::Lag;
+use highwater_operations::groups::lag::Lag;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 

@@ -4,7 +4,7 @@
 //! collection at a time, and gives its result to all requests that have arrived in the meantime.
 
 use crate::{Admin, Running};
-use highwater_report::health::{HealthReport, HealthSummary};
+use highwater_operations::health::{HealthReport, HealthSummary};
 use std::time::Duration;
 use tokio::time::Instant;
 

@@ -1,4 +1,4 @@
-//! What a [`Decoder`](crate::Decoder) remembers: parsed schemas, names without a schema, and that the registry is away.
+//! What a [`SchemaResolver`](crate::SchemaResolver) remembers: parsed schemas, names without a schema, and that the registry is away.
 
 use crate::RecordPart;
 use highwater_schema::Schema;
@@ -28,16 +28,16 @@ pub(crate) struct Key {
 
 /// The schema of a [`Key`].
 #[derive(Clone, Debug)]
-pub(crate) struct Known {
-    pub(crate) schema: Arc<Schema>,
+pub struct ResolvedSchema {
+    pub schema: Arc<Schema>,
     /// Whether it is known to belong to that part of that topic.
-    pub(crate) belongs: bool,
-    /// See [`Decoded::candidates`](crate::Decoded::candidates).
-    pub(crate) candidates: Arc<[String]>,
+    pub belongs: bool,
+    /// The topic's subjects whose contexts give the id different meanings. `schema` is that of the first.
+    pub candidates: Arc<[String]>,
 }
 
 /// A schema, or why there is none.
-pub(crate) type Answer = Result<Known, Arc<str>>;
+pub(crate) type Resolution = Result<ResolvedSchema, Arc<str>>;
 
 #[derive(Debug, Default)]
 pub(crate) struct Cache {
@@ -52,7 +52,7 @@ pub(crate) struct Cache {
 
 #[derive(Debug)]
 struct Entry {
-    schema: Known,
+    schema: ResolvedSchema,
     text_bytes: usize,
     last_use: u64,
 }
@@ -65,7 +65,7 @@ struct Misses {
 
 impl Cache {
     /// `None` if the registry has to be asked.
-    pub(crate) fn find(&mut self, key: &Key, now: Instant) -> Option<Answer> {
+    pub(crate) fn find(&mut self, key: &Key, now: Instant) -> Option<Resolution> {
         if let Some(entry) = self.schemas.get_mut(key) {
             self.uses += 1;
             entry.last_use = self.uses;
@@ -86,7 +86,7 @@ impl Cache {
     }
 
     /// Keeps a schema, in the place of those that were used longest ago.
-    pub(crate) fn keep(&mut self, key: Key, schema: Known, text_bytes: usize) {
+    pub(crate) fn keep(&mut self, key: Key, schema: ResolvedSchema, text_bytes: usize) {
         while self.schemas.len() >= SCHEMAS_MAX || self.text_bytes + text_bytes > TEXT_BYTES_MAX {
             let oldest =
                 self.schemas.iter().min_by_key(|(_, entry)| entry.last_use).map(|(key, _)| key.clone());
@@ -121,8 +121,8 @@ mod tests {
         Key { name: SchemaId::Id(id as i32), part, topic: "t".into() }
     }
 
-    fn schema() -> Known {
-        Known {
+    fn schema() -> ResolvedSchema {
+        ResolvedSchema {
             schema: Arc::new(Schema::parse(SchemaType::Avro, "\"int\"", &[]).unwrap()),
             belongs: true,
             candidates: Arc::default(),

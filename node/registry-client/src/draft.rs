@@ -1,7 +1,7 @@
 //! Schemas as versions of their subjects, before anything is registered.
 
 use crate::{Definition, Registry, RegistryError, Unregistered, subject};
-use highwater_report::CliError;
+use highwater_cluster_client::CliError;
 use highwater_schema::Schema;
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! Why a registry has not given what was asked for.
 
-use highwater_report::CliError;
+use highwater_cluster_client::CliError;
 use std::fmt;
 
 /// Why a call of a registry has failed. No variant holds a password.

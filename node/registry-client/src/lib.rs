@@ -3,7 +3,7 @@
 //! | to | use |
 //! | --- | --- |
 //! | call the REST API | [`Registry`] |
-//! | show records as JSON | [`Decoder`] |
+//! | find a record's schema | [`SchemaResolver`] |
 //! | show subjects | [`summary`], [`detail`] |
 //! | judge a change | [`review`], [`verdict`] |
 //! | change a subject | [`register`], [`level`] |
@@ -16,29 +16,28 @@
 
 mod cache;
 mod contexts;
-mod decoder;
 mod definition;
 pub mod detail;
 mod differences;
 pub mod draft;
-mod encoder;
 mod error;
 pub mod import;
 pub mod level;
 pub mod register;
 mod registry;
 mod remote;
+mod resolver;
 pub mod review;
 mod routes;
 pub mod subject;
 pub mod summary;
 pub mod verdict;
 
-pub use decoder::{Decoded, DecodedRecord, Decoder};
+pub use cache::ResolvedSchema;
 pub use definition::{Definition, Reference, Unregistered, Version};
-pub use encoder::{Encoder, Encoders};
 pub use error::RegistryError;
-pub use highwater_report::record::RecordPart;
+pub use highwater_schema::frame::RecordPart;
 pub use registry::Registry;
 pub use remote::{REGISTRY_SETTINGS, Remote, URL_SETTING};
+pub use resolver::SchemaResolver;
 pub use routes::{Config, Deleted, SubjectVersion, in_parallel};

@@ -4,7 +4,7 @@ use crate::draft::Draft;
 use crate::review::Remark;
 use crate::verdict::Verdict;
 use crate::{Deleted, Registry, RegistryError};
-use highwater_report::CliError;
+use highwater_cluster_client::CliError;
 use serde::Serialize;
 
 /// A schema that is a version of its subject.

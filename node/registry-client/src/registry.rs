@@ -2,12 +2,12 @@
 
 use crate::{RegistryError, Remote};
 use highwater_client::ClientError;
+use highwater_cluster_client::client::Client;
+use highwater_cluster_client::error::error_text;
+use highwater_cluster_client::words::note;
 use highwater_mirror_link::schemas::LocalRegistry;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::SchemaRegistryRequest;
-use highwater_report::client::Client;
-use highwater_report::error::error_text;
-use highwater_report::words::note;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::fmt;

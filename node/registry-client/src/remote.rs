@@ -1,8 +1,8 @@
 //! Somebody else's registry: its addresses and its login, from a URL and Confluent's client settings.
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use highwater_core::config::ConfigMap;
 use highwater_core::security::{Secret, jaas};
-use highwater_report::record::base64;
 use highwater_security::HttpClient;
 use percent_encoding::percent_decode_str;
 use std::fmt;
@@ -133,7 +133,7 @@ fn address(url: &str) -> Result<Address, String> {
 }
 
 fn basic(user_info: &[u8]) -> Secret {
-    Secret::from(format!("Basic {}", base64(user_info)).as_str())
+    Secret::from(format!("Basic {}", BASE64_STANDARD.encode(user_info)).as_str())
 }
 
 fn login(settings: &ConfigMap) -> Result<Option<Secret>, String> {
@@ -192,7 +192,10 @@ mod tests {
             assert!(!why.contains("secret"), "{why}");
         }
         let shown = format!("{:?}", remote("http://ann:secret@a", &[]).unwrap());
-        assert!(!shown.contains("secret") && !shown.contains(&base64(b"ann:secret")), "{shown}");
+        assert!(
+            !shown.contains("secret") && !shown.contains(&BASE64_STANDARD.encode(b"ann:secret")),
+            "{shown}"
+        );
     }
 
     #[test]

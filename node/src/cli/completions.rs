@@ -3,7 +3,7 @@
 use super::Cli;
 use clap::{Args, CommandFactory};
 use clap_complete::Shell;
-use highwater_report::CliError;
+use highwater_operations::CliError;
 use std::io::Write;
 
 /// Flags of `highwater completions`.

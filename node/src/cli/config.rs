@@ -7,10 +7,10 @@ use clap::{Args, Subcommand, ValueEnum};
 use highwater_broker::config::{
     PortAccess, SettingExplanation, TopicSetting, explain, group_settings, topic_settings,
 };
-use highwater_cli_common::Output;
-use highwater_cli_common::output::{note, table, text};
+use highwater_command_support::Output;
+use highwater_command_support::output::{note, table, text};
+use highwater_operations::CliError;
 use highwater_platform::NodeCredentials;
-use highwater_report::CliError;
 use serde::Serialize;
 use std::path::Path;
 

@@ -4,7 +4,7 @@
 //! default directory although its file names another one, where it must not start empty.
 
 use highwater_broker::config::{ConfigLoader, NodeConfig};
-use highwater_report::CliError;
+use highwater_operations::CliError;
 use std::path::Path;
 
 const FLAG: &str = "--default-data-dir";

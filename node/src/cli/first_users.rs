@@ -3,7 +3,7 @@
 use highwater_client::random_text;
 use highwater_core::config::ConfigMap;
 use highwater_core::security::first_users::{FirstUser, SETTING, parse};
-use highwater_report::CliError;
+use highwater_operations::CliError;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;

@@ -30,12 +30,12 @@ mod txn;
 mod user;
 mod work;
 
-pub use highwater_cli_common::Output;
-pub use highwater_report::CliError;
+pub use highwater_command_support::Output;
+pub use highwater_operations::CliError;
 
 use clap::{CommandFactory, Parser, Subcommand};
-use highwater_cli_common::output;
-use highwater_cli_records::{bench, consume, produce};
+use highwater_command_support::output;
+use highwater_record_commands::{bench, consume, produce};
 use std::process::ExitCode;
 
 /// Highwater: a Kafka-compatible streaming broker in one binary.

@@ -4,10 +4,10 @@ use clap::Args;
 use highwater_broker::config::{ConfigLoader, NodeConfig, SettingOrigin};
 use highwater_broker::storage::disk::RealDisk;
 use highwater_broker::storage::log::read_owner;
-use highwater_cli_common::client_settings::{client_settings, variable};
+use highwater_command_support::client_settings::{client_settings, variable};
 use highwater_core::config::BROKER;
 use highwater_core::transport::CLUSTER_ID_BYTES_MAX;
-use highwater_report::CliError;
+use highwater_operations::CliError;
 use std::path::PathBuf;
 
 /// Variables of the environment that begin like settings and are none.

@@ -3,18 +3,18 @@
 use super::secure::files::{self, Folder, Identity};
 use clap::{Args, Subcommand};
 use highwater_broker::config::text::{EncodingFallback, decode};
-use highwater_cli_common::Output;
-use highwater_cli_common::connect::ConnectArgs;
-use highwater_cli_common::output::{table, text};
 use highwater_client::random_text;
+use highwater_command_support::Output;
+use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::output::{table, text};
 use highwater_core::security::sasl::Mechanism;
 use highwater_core::security::scram::{Hash, ITERATIONS};
+use highwater_operations::CliError;
+use highwater_operations::access::{User, users};
+use highwater_operations::client::Client;
 use highwater_protocol::messages::{
     AlterUserScramCredentialsRequest, ScramCredentialDeletion, ScramCredentialUpsertion,
 };
-use highwater_report::CliError;
-use highwater_report::access::{User, users};
-use highwater_report::client::Client;
 use serde::Serialize;
 use std::io::{IsTerminal, Read};
 use std::path::PathBuf;

@@ -210,7 +210,17 @@ fn the_release_profile_optimises_every_crate() {
 #[test]
 fn the_commands_do_not_depend_on_the_broker() {
     let node = Path::new(env!("CARGO_MANIFEST_DIR")).join("../node");
-    for name in ["cli-common", "cli-records", "host", "mirror", "registry-client", "report"] {
+    for name in [
+        "cluster-client",
+        "command-support",
+        "input",
+        "mirror",
+        "operations",
+        "os",
+        "record-commands",
+        "records",
+        "registry-client",
+    ] {
         let manifest = fs::read_to_string(node.join(name).join("Cargo.toml")).expect("a manifest");
         for heavy in ["highwater-broker", "highwater-platform", "highwater-admin"] {
             assert!(
@@ -227,9 +237,9 @@ fn unsafe_lives_in_one_file() {
     let violations: Vec<_> =
         find_violations(|s| is_production(s, &crates), &["unsafe {", "unsafe fn", "unsafe impl"])
             .into_iter()
-            .filter(|l| !l.starts_with("node/host/src/os.rs"))
+            .filter(|l| !l.starts_with("node/os/src/os.rs"))
             .collect();
-    assert_none("unsafe belongs in node/host/src/os.rs", &violations);
+    assert_none("unsafe belongs in node/os/src/os.rs", &violations);
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use super::{OTHERS, Page, as_gauge, highest};
 use crate::label::LabelValue;
 use highwater_broker::node::Node;
-use highwater_report::mirrors::{FindingVerdict, MirrorView, State, TopicView};
+use highwater_operations::mirrors::{FindingVerdict, MirrorView, State, TopicView};
 use prometheus_client::metrics::MetricType;
 use std::fmt;
 use std::sync::Arc;

@@ -5,7 +5,7 @@
 
 use axum::extract::connect_info::Connected;
 use axum::serve::IncomingStream;
-use highwater_host::os;
+use highwater_os::os;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;

@@ -3,8 +3,9 @@
 use super::viewer::ANSWER_MAX;
 use highwater_client::ConsumedRecord;
 use highwater_core::share::parse_origin;
-use highwater_registry_client::{DecodedRecord, Decoder, RecordPart, Registry};
-use highwater_report::search::{Asking, SchemaSource};
+use highwater_records::codec::{DecodedRecord, Decoder, RecordPart};
+use highwater_records::search::{Asking, SchemaSource};
+use highwater_registry_client::Registry;
 use highwater_schema::frame::SchemaId;
 use serde_json::Value;
 use std::sync::Arc;

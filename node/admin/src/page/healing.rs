@@ -6,7 +6,7 @@ use highwater_client::ClientError;
 use highwater_core::healing::{
     DescribeHealing, HealingMode, HealingStatus, MoveStatus, MoveTotals, NodeStatus,
 };
-use highwater_report::words::count;
+use highwater_operations::words::count;
 use serde::Serialize;
 use std::sync::Weak;
 use tokio::time::timeout;

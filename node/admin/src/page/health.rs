@@ -6,7 +6,7 @@ use super::shared::{Seen, next};
 use super::viewer::Viewer;
 use crate::Admin;
 use highwater_core::security::{Operation, Resource};
-use highwater_report::health::HealthSummary;
+use highwater_operations::health::HealthSummary;
 use serde::Serialize;
 use std::sync::Arc;
 use std::time::Duration;

@@ -3,7 +3,7 @@
 
 use super::groups::Groups;
 use highwater_core::sorted::SortedMap;
-use highwater_report::groups::list::ListedGroup;
+use highwater_operations::groups::list::ListedGroup;
 use serde::Serialize;
 use std::collections::VecDeque;
 

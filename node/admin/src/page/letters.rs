@@ -10,11 +10,11 @@ use highwater_core::ids::PartitionIndex;
 use highwater_core::security::{Operation, Resource};
 use highwater_core::sorted::SortedMap;
 use highwater_net_tcp::contain_task;
-use highwater_registry_client::DecodedRecord;
-use highwater_report::letters::memory::Memory;
-use highwater_report::letters::reading::{Letter, Story};
-use highwater_report::letters::redrive::Redrive;
-use highwater_report::letters::sent::Sent;
+use highwater_operations::dead_letters::memory::Memory;
+use highwater_operations::dead_letters::reading::{Letter, Story};
+use highwater_operations::dead_letters::redrive::Redrive;
+use highwater_operations::dead_letters::sent::Sent;
+use highwater_records::codec::DecodedRecord;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::sync::Arc;
@@ -62,7 +62,7 @@ impl Letters {
     }
 
     async fn sent(&mut self) -> Result<SortedMap<PartitionIndex, Sent>, String> {
-        let text = |error: highwater_report::CliError| error.to_string();
+        let text = |error: highwater_operations::CliError| error.to_string();
         let memory = match &mut self.memory {
             Some(memory) => {
                 memory.refresh().await.map_err(text)?;

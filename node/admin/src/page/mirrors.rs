@@ -4,7 +4,7 @@ use super::live::View;
 use super::shared::{Seen, next};
 use super::viewer::Viewer;
 use highwater_core::security::{Operation, Resource};
-use highwater_report::mirrors::{self, MirrorView};
+use highwater_operations::mirrors::{self, MirrorView};
 use serde::Serialize;
 use std::cmp::Reverse;
 use std::sync::{Arc, Weak};

@@ -10,9 +10,10 @@ use highwater_core::client::producer::{NewRecord, Settings};
 use highwater_core::ids::PartitionIndex;
 use highwater_core::security::{Operation, Resource};
 use highwater_core::sorted::SortedMap;
-use highwater_registry_client::{Deleted, Encoder, Encoders, RecordPart, RegistryError};
-use highwater_report::CliError;
-use highwater_report::error::send_error_text;
+use highwater_operations::CliError;
+use highwater_operations::error::send_error_text;
+use highwater_records::codec::{Encoder, Encoders, RecordPart};
+use highwater_registry_client::{Deleted, RegistryError};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 

@@ -6,7 +6,7 @@ use super::viewer::{ANSWER_MAX, Viewer};
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::{MetadataImage, Topic};
 use highwater_core::sorted::SortedMap;
-use highwater_report::offsets::{self, EARLIEST, Place};
+use highwater_operations::offsets::{self, EARLIEST, Place};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::time::timeout;

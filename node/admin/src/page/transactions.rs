@@ -5,8 +5,8 @@ use super::shared::{Seen, next};
 use super::viewer::Viewer;
 use highwater_core::security::{Operation, Resource, ResourceType};
 use highwater_core::sorted::SortedSet;
-use highwater_report::transactions::holds::{self, Hold};
-use highwater_report::transactions::{Transaction, listing};
+use highwater_operations::transactions::holds::{self, Hold};
+use highwater_operations::transactions::{Transaction, listing};
 use serde::Serialize;
 use std::sync::{Arc, Weak};
 

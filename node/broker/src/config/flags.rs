@@ -14,7 +14,7 @@
 use super::{ConfigLoader, effective_text};
 use highwater_core::config::split_list;
 use highwater_core::security::SecurityProtocol;
-use highwater_host::{CLIENT_PORT, HostPort};
+use highwater_input::{CLIENT_PORT, HostPort};
 
 const LISTENERS: &str = "listeners";
 const ADVERTISED: &str = "advertised.listeners";

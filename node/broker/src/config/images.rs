@@ -8,7 +8,7 @@ use super::{ConfigLoader, SettingOrigin, effective_text};
 use highwater_core::config::{BROKER, ConfigMap, split_list};
 use highwater_core::security::scram::Hash;
 use highwater_core::security::{first_users, jaas};
-use highwater_host::CLIENT_PORT;
+use highwater_input::CLIENT_PORT;
 use std::path::Path;
 
 const ADVERTISED_VARIABLE: &str = "KAFKA_ADVERTISED_LISTENERS";

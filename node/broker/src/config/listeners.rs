@@ -4,7 +4,7 @@
 use highwater_core::config::split_list;
 use highwater_core::security::SecurityProtocol;
 use highwater_core::transport::PEER_LISTENER;
-use highwater_host::{CLIENT_PORT, HostPort};
+use highwater_input::{CLIENT_PORT, HostPort};
 
 /// A client listener's name and addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]

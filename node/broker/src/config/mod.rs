@@ -25,7 +25,7 @@ mod toml_file;
 mod warnings;
 
 pub use explain::{SettingExplanation, TopicSetting, explain, group_settings, topic_settings};
-pub use highwater_host::{CLIENT_PORT, HostPort, text};
+pub use highwater_input::{CLIENT_PORT, HostPort, text};
 pub use http::HttpSettings;
 pub use http_access::HttpAccess;
 pub use listener_access::{

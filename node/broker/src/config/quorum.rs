@@ -8,7 +8,7 @@ use super::{Roles, effective, listeners};
 use crate::controller::InitialController;
 use highwater_core::config::{ConfigMap, split_list};
 use highwater_core::ids::BrokerId;
-use highwater_host::HostPort;
+use highwater_input::HostPort;
 
 const VOTERS: &str = "controller.quorum.voters";
 const BOOTSTRAP: &str = "controller.quorum.bootstrap.servers";

@@ -272,7 +272,7 @@ impl Clock {
     /// Returns the system's wall time, or 0 before 1970. For clients and commands; a node uses
     /// [`Clock::timestamp`].
     pub fn wall() -> Timestamp {
-        highwater_host::wall_time()
+        highwater_os::wall_time()
     }
 
     /// Converts `at` to a tokio instant, assuming that no [`FastForward`] advances the clock before then. The

@@ -38,4 +38,4 @@ pub(crate) fn uuid(random: [u64; 2]) -> [u8; 16] {
     bytes
 }
 
-pub use highwater_host::{os, sockets};
+pub use highwater_os::{os, sockets};

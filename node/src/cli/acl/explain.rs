@@ -1,12 +1,12 @@
 //! `highwater acl explain`: the broker's own decision, made here from its rules and settings.
 
 use super::{AclArgs, document, rules};
-use highwater_cli_common::Output;
+use highwater_command_support::Output;
 use highwater_core::metadata::resource_type;
 use highwater_core::security::{AclDecision, AclSubject, Acls, Authorizer, WILDCARD};
+use highwater_operations::CliError;
+use highwater_operations::client::Client;
 use highwater_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResource};
-use highwater_report::CliError;
-use highwater_report::client::Client;
 use serde_json::json;
 use std::net::{IpAddr, Ipv6Addr};
 

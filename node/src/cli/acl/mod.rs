@@ -4,13 +4,13 @@ mod explain;
 mod selection;
 
 use clap::{Args, Subcommand};
-use highwater_cli_common::Output;
-use highwater_cli_common::connect::ConnectArgs;
-use highwater_cli_common::output::{table, text};
+use highwater_command_support::Output;
+use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::output::{table, text};
 use highwater_core::security::{Acl, AclFilter, Permission};
+use highwater_operations::CliError;
+use highwater_operations::access::{document, rules};
 use highwater_protocol::messages::{CreateAclsRequest, DeleteAclsRequest};
-use highwater_report::CliError;
-use highwater_report::access::{document, rules};
 use selection::Selection;
 use serde_json::json;
 use std::time::Duration;

@@ -5,7 +5,7 @@ use highwater_core::security::{
     Acl, CLUSTER_NAME, Operation, PatternType, Permission, Resource, ResourceType, WILDCARD,
 };
 use highwater_core::sorted::SortedSet;
-use highwater_report::CliError;
+use highwater_operations::CliError;
 
 /// Users, operations and resources. Each flag may be repeated.
 #[derive(Debug, Args)]

@@ -3,11 +3,12 @@
 use crate::cli::restore::source::StoreArgs;
 use crate::cli::restore::telling;
 use clap::Args;
-use highwater_cli_common::Output;
-use highwater_cli_common::connect::{ConnectArgs, block_on};
-use highwater_cli_common::output::{align_right, table, text};
+use highwater_command_support::Output;
+use highwater_command_support::connect::{ConnectArgs, block_on};
+use highwater_command_support::output::{align_right, table, text};
 use highwater_core::time::Timestamp;
-use highwater_report::{CliError, datetime};
+use highwater_input::datetime;
+use highwater_operations::CliError;
 use highwater_tier::history::{self, BackupSummary};
 use highwater_tier::restore::command::RestoreStore;
 use highwater_tier::store::{Store, StoreError};

@@ -12,10 +12,10 @@ pub(super) use status::status;
 
 use super::restore::target;
 use clap::Subcommand;
-use highwater_cli_common::Output;
+use highwater_command_support::Output;
+use highwater_operations::CliError;
+use highwater_operations::client::Client;
 use highwater_protocol::messages::RestoreRequest;
-use highwater_report::CliError;
-use highwater_report::client::Client;
 use highwater_tier::control::{BackupControlReply, BackupControlRequest};
 
 /// The commands of `highwater backup`.

@@ -4,11 +4,12 @@ use super::{ask, status, unreadable};
 use crate::cli::restore::target::LOOK_INTERVAL;
 use crate::cli::restore::telling;
 use clap::Args;
-use highwater_cli_common::Output;
-use highwater_cli_common::connect::ConnectArgs;
-use highwater_cli_common::waiting::format_name_list;
-use highwater_report::client::Client;
-use highwater_report::{CliError, datetime};
+use highwater_command_support::Output;
+use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::waiting::format_name_list;
+use highwater_input::datetime;
+use highwater_operations::CliError;
+use highwater_operations::client::Client;
 use highwater_tier::control::{BackupControlReply, BackupControlRequest, OwnershipReport};
 use std::time::{Duration, Instant};
 

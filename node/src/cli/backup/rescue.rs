@@ -2,9 +2,10 @@
 
 use super::status::status;
 use crate::cli::restore::target;
-use highwater_report::client::Client;
-use highwater_report::offsets::Place;
-use highwater_report::{CliError, datetime};
+use highwater_input::datetime;
+use highwater_operations::CliError;
+use highwater_operations::client::Client;
+use highwater_operations::offsets::Place;
 use highwater_tier::control::BackupOverview;
 use std::time::Duration;
 

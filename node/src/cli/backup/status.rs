@@ -4,16 +4,17 @@ use super::{ask, unreadable};
 use crate::cli::mirror::values::parse_time;
 use crate::cli::restore::{format_lost_ranges, now};
 use clap::Args;
-use highwater_cli_common::Output;
-use highwater_cli_common::connect::ConnectArgs;
-use highwater_cli_common::output::{align_right, count, table, text};
-use highwater_cli_common::waiting::format_name_list;
+use highwater_command_support::Output;
+use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::output::{align_right, count, table, text};
+use highwater_command_support::waiting::format_name_list;
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
-use highwater_report::client::Client;
-use highwater_report::groups::lag::duration;
-use highwater_report::offsets::{self, EARLIEST, Place};
-use highwater_report::{CliError, datetime};
+use highwater_input::datetime;
+use highwater_operations::CliError;
+use highwater_operations::client::Client;
+use highwater_operations::groups::lag::duration;
+use highwater_operations::offsets::{self, EARLIEST, Place};
 use highwater_tier::control::{
     BackupControlReply, BackupControlRequest, BackupOverview, LostOffsetRange, TopicBackupStatus,
 };

@@ -2,9 +2,9 @@
 
 use highwater_core::ids::BrokerId;
 use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_operations::client::Client;
+use highwater_operations::offsets::Place;
 use highwater_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
-use highwater_report::client::Client;
-use highwater_report::offsets::Place;
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::timeout;

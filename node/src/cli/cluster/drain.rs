@@ -7,17 +7,17 @@ use super::state::{self, DRAINED, Partition, accept, until_none_left};
 use super::voters::{alter_membership, voter_ids};
 use super::{NodeArg, hidden, leaders, reassign, strays, voters};
 use clap::Args;
-use highwater_cli_common::Output;
-use highwater_cli_common::connect::ConnectArgs;
-use highwater_cli_common::output::{count, note};
 use highwater_client::ClientError;
+use highwater_command_support::Output;
+use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::output::{count, note};
 use highwater_core::ids::BrokerId;
 use highwater_core::sorted::SortedSet;
 use highwater_core::voters::{IsVoteMoving, MembershipAction};
+use highwater_operations::CliError;
+use highwater_operations::client::Client;
+use highwater_operations::offsets::Place;
 use highwater_protocol::messages::UnregisterBrokerRequest;
-use highwater_report::CliError;
-use highwater_report::client::Client;
-use highwater_report::offsets::Place;
 use serde::Serialize;
 use std::time::Duration;
 
@@ -306,7 +306,7 @@ async fn report_voters(client: &Client) -> Result<(), CliError> {
 
 /// Shows what would stop or be lost if the node stopped now.
 async fn warn_about_loss(client: &Client, node: i32) {
-    for warning in highwater_report::health::loss_warnings(client, node).await {
+    for warning in highwater_operations::health::loss_warnings(client, node).await {
         note(warning);
     }
 }

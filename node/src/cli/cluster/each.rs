@@ -2,8 +2,8 @@
 
 use super::state;
 use highwater_core::ids::BrokerId;
-use highwater_report::CliError;
-use highwater_report::client::Client;
+use highwater_operations::CliError;
+use highwater_operations::client::Client;
 use std::future::Future;
 use std::time::Duration;
 

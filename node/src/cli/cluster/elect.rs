@@ -6,20 +6,20 @@ use super::losses;
 use super::state::{self, LOOK_INTERVAL, Partition, accept};
 use crate::cli::backup::what_the_store_has;
 use clap::{ArgGroup, Args, ValueEnum};
-use highwater_cli_common::Output;
-use highwater_cli_common::connect::ConnectArgs;
-use highwater_cli_common::output::{align_right, count, note, table, text};
 use highwater_client::ClientError;
+use highwater_command_support::Output;
+use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::output::{align_right, count, note, table, text};
 use highwater_core::coordinator::internal_topics::SCHEMAS_TOPIC;
 use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_operations::CliError;
+use highwater_operations::client::Client;
+use highwater_operations::offsets::{Place, Scope};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     DescribeTopicPartitionsRequest, DescribeTopicPartitionsRequestTopicRequest,
     DescribeTopicPartitionsResponsePartition, ElectLeadersRequest, ElectLeadersRequestTopicPartitions,
 };
-use highwater_report::CliError;
-use highwater_report::client::Client;
-use highwater_report::offsets::{Place, Scope};
 use serde::Serialize;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

@@ -4,17 +4,17 @@ use super::each::{Heard, each_broker};
 use super::state::accept;
 use clap::{Args, ValueEnum};
 use highwater_broker::start::features::{GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION, TRANSACTION_VERSION};
-use highwater_cli_common::Output;
-use highwater_cli_common::connect::ConnectArgs;
-use highwater_cli_common::output::{align_right, note, table, text};
+use highwater_command_support::Output;
+use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::output::{align_right, note, table, text};
 use highwater_core::metadata::FORMAT_FEATURE;
 use highwater_core::sorted::SortedMap;
+use highwater_operations::CliError;
+use highwater_operations::client::Client;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     ApiVersionsRequest, ApiVersionsResponse, FeatureUpdateKey, UpdateFeaturesRequest,
 };
-use highwater_report::CliError;
-use highwater_report::client::Client;
 use serde::Serialize;
 
 /// How long the controller may take.

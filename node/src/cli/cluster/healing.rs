@@ -3,14 +3,14 @@
 use super::state;
 use crate::cli::mirror::values::span;
 use clap::Args;
-use highwater_cli_common::Output;
-use highwater_cli_common::connect::ConnectArgs;
-use highwater_cli_common::output::{align_right, bytes, count, table, text};
+use highwater_command_support::Output;
+use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::output::{align_right, bytes, count, table, text};
 use highwater_core::healing::{
     DescribeHealing, HealingMode, HealingStatus, MoveStatus, MoveTotals, NodeStatus,
 };
 use highwater_core::ids::BrokerId;
-use highwater_report::CliError;
+use highwater_operations::CliError;
 
 const UNKNOWN: &str = "unknown";
 

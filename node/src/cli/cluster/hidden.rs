@@ -5,9 +5,9 @@ use highwater_client::ClientError;
 use highwater_core::health::{CountHiddenReplicas, HiddenReplicas};
 use highwater_core::ids::BrokerId;
 use highwater_core::sorted::SortedMap;
+use highwater_operations::CliError;
+use highwater_operations::client::Client;
 use highwater_protocol::ErrorCode;
-use highwater_report::CliError;
-use highwater_report::client::Client;
 
 /// Counts each broker's hidden replicas. The result is empty for Kafka, for older releases, and for a user without
 /// `describe` on the cluster, who cannot move replicas either.

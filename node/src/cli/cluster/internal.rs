@@ -7,11 +7,11 @@ use super::moving::Placement;
 use super::reassign;
 use super::spread::{Move, Places};
 use super::state::{self, Partition};
-use highwater_cli_common::output::{count, note};
+use highwater_command_support::output::{count, note};
 use highwater_core::coordinator::internal_topics::CoordinatorTopic;
-use highwater_report::CliError;
-use highwater_report::client::Client;
-use highwater_report::offsets::Place;
+use highwater_operations::CliError;
+use highwater_operations::client::Client;
+use highwater_operations::offsets::Place;
 use serde::Serialize;
 
 /// The command that raises them.

@@ -5,14 +5,14 @@ use super::spread::Move;
 use super::state::{self, Partition};
 use super::{elect, reassign};
 use clap::Args;
-use highwater_cli_common::Output;
-use highwater_cli_common::connect::ConnectArgs;
-use highwater_cli_common::output::{align_right, count, table, text};
+use highwater_command_support::Output;
+use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::output::{align_right, count, table, text};
 use highwater_core::healing::leaders::{self, LeaderChoice};
 use highwater_core::ids::BrokerId;
 use highwater_core::sorted::SortedMap;
-use highwater_report::CliError;
-use highwater_report::client::Client;
+use highwater_operations::CliError;
+use highwater_operations::client::Client;
 use serde::Serialize;
 
 /// Flags of `highwater cluster leaders`.

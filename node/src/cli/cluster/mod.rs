@@ -30,8 +30,8 @@ mod voters;
 pub(super) use each::{Heard, each_broker};
 
 use clap::{Args, Subcommand};
-use highwater_cli_common::Output;
-use highwater_report::CliError;
+use highwater_command_support::Output;
+use highwater_operations::CliError;
 
 /// Commands about a cluster.
 #[derive(Debug, Subcommand)]

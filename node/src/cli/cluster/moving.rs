@@ -6,17 +6,17 @@
 use super::partitions::ids;
 use super::spread::{Move, Places};
 use super::state::{self, Partition, accept, until_none_left};
-use highwater_cli_common::output::note;
-use highwater_cli_common::waiting::format_name_list;
+use highwater_command_support::output::note;
+use highwater_command_support::waiting::format_name_list;
 use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_operations::CliError;
+use highwater_operations::client::Client;
+use highwater_operations::offsets::Place;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     AlterPartitionReassignmentsRequest, ListPartitionReassignmentsRequest, ReassignablePartition,
     ReassignableTopic,
 };
-use highwater_report::CliError;
-use highwater_report::client::Client;
-use highwater_report::offsets::Place;
 use serde::Serialize;
 use std::time::Duration;
 
@@ -182,7 +182,7 @@ pub(super) async fn check_no_empty_leader(
     let topics: SortedSet<&str> =
         moves.iter().filter(is_at_risk).map(|planned| planned.topic.as_str()).collect();
     for topic in topics {
-        let settings = highwater_report::topics::settings::describe(client, topic).await?;
+        let settings = highwater_operations::topics::settings::describe(client, topic).await?;
         let value = settings
             .into_iter()
             .find(|setting| setting.name == UNCLEAN_ELECTIONS)

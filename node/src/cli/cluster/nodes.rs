@@ -3,12 +3,12 @@
 use super::quorum::{self, Role};
 use super::state::{self, Partition};
 use clap::Args;
-use highwater_cli_common::Output;
-use highwater_cli_common::connect::ConnectArgs;
-use highwater_cli_common::output::{align_right, table, text};
-use highwater_report::health::{HealthReport, HealthSummary};
-use highwater_report::words::plain;
-use highwater_report::{CliError, tiers};
+use highwater_command_support::Output;
+use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::output::{align_right, table, text};
+use highwater_operations::health::{HealthReport, HealthSummary};
+use highwater_operations::words::plain;
+use highwater_operations::{CliError, tiers};
 use serde::Serialize;
 
 /// Flags of `highwater cluster nodes`.

@@ -2,9 +2,9 @@
 
 use super::spread::Move;
 use highwater_broker::config::text::{self, EncodingFallback};
-use highwater_cli_common::output::note;
+use highwater_command_support::output::note;
 use highwater_core::sorted::SortedSet;
-use highwater_report::CliError;
+use highwater_operations::CliError;
 use serde::Deserialize;
 use std::path::Path;
 

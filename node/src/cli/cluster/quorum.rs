@@ -2,16 +2,16 @@
 
 use super::state::{self, Partition};
 use clap::Args;
-use highwater_cli_common::Output;
-use highwater_cli_common::connect::ConnectArgs;
-use highwater_cli_common::output::{align_right, table, text};
 use highwater_client::ClientError;
+use highwater_command_support::Output;
+use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::output::{align_right, table, text};
 use highwater_core::metadata::METADATA_TOPIC;
+use highwater_operations::CliError;
+use highwater_operations::client::Client;
+use highwater_operations::quorum::QuorumDescription;
 use highwater_protocol::messages::{DescribeQuorumResponsePartitionData, DescribeQuorumResponseReplicaState};
 use highwater_protocol::{ErrorCode, Uuid};
-use highwater_report::CliError;
-use highwater_report::client::Client;
-use highwater_report::quorum::QuorumDescription;
 use serde::Serialize;
 use std::time::{Duration, Instant};
 use tokio::time::{sleep, timeout};
@@ -193,7 +193,7 @@ pub(super) async fn describe(client: &Client) -> Result<Quorum, CliError> {
 
 /// The same, with the client's error.
 pub(super) async fn ask(client: &Client) -> Result<Quorum, ClientError> {
-    let QuorumDescription { partition, addresses } = highwater_report::quorum::describe(client).await?;
+    let QuorumDescription { partition, addresses } = highwater_operations::quorum::describe(client).await?;
     Ok(quorum(&partition, addresses))
 }
 

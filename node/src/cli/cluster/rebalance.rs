@@ -7,14 +7,14 @@ use super::spread::{self, Places};
 use super::state::{self, Partition};
 use super::{internal, leaders};
 use clap::Args;
-use highwater_cli_common::Output;
-use highwater_cli_common::connect::ConnectArgs;
-use highwater_cli_common::output::{align_right, count, note, table, text};
-use highwater_cli_common::waiting::format_name_list;
+use highwater_command_support::Output;
+use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::output::{align_right, count, note, table, text};
+use highwater_command_support::waiting::format_name_list;
 use highwater_core::healing::assignment::TooFewBrokers;
 use highwater_core::sorted::SortedMap;
-use highwater_report::CliError;
-use highwater_report::client::Client;
+use highwater_operations::CliError;
+use highwater_operations::client::Client;
 use serde::Serialize;
 
 /// Flags of `highwater cluster rebalance-replicas`.

@@ -5,7 +5,7 @@ use super::state::Partition;
 use highwater_core::healing::assignment::{Assignment, AssignmentGoal, AssignmentRequest, TooFewBrokers};
 use highwater_core::ids::BrokerId;
 use highwater_core::sorted::{SortedMap, SortedSet};
-use highwater_report::offsets::Place;
+use highwater_operations::offsets::Place;
 
 /// New replicas for a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]

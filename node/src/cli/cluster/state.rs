@@ -1,19 +1,19 @@
 //! The cluster as its brokers tell of it: brokers and partitions. What every command of this family looks at.
 
-use highwater_cli_common::alter;
-use highwater_cli_common::output::{note, progress};
-use highwater_cli_common::waiting::{Outlook, Rarely, format_name_list, stale};
 use highwater_client::ClientError;
+use highwater_command_support::alter;
+use highwater_command_support::output::{note, progress};
+use highwater_command_support::waiting::{Outlook, Rarely, format_name_list, stale};
 use highwater_core::ids::BrokerId;
 use highwater_core::sorted::SortedSet;
+use highwater_operations::CliError;
+use highwater_operations::client::Client;
+use highwater_operations::offsets::Place;
 use highwater_protocol::messages::{
     DescribeClusterBroker, DescribeClusterRequest, DescribeConfigsRequest, DescribeConfigsResource,
     MetadataRequest, MetadataResponse,
 };
 use highwater_protocol::{ErrorCode, Request};
-use highwater_report::CliError;
-use highwater_report::client::Client;
-use highwater_report::offsets::Place;
 use std::future::Future;
 use std::time::Duration;
 use tokio::task::JoinSet;

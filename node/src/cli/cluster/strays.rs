@@ -4,10 +4,10 @@
 use super::each::each_broker;
 use super::state::{self, LOOK_INTERVAL};
 use clap::{Args, ValueEnum};
-use highwater_cli_common::Output;
-use highwater_cli_common::connect::ConnectArgs;
-use highwater_cli_common::output::{align_right, bytes, note, table, text};
 use highwater_client::ClientError;
+use highwater_command_support::Output;
+use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::output::{align_right, bytes, note, table, text};
 use highwater_core::cluster_control::ControlOperation;
 use highwater_core::coordinator::internal_topics::TRANSACTIONS_TOPIC;
 use highwater_core::health::{DescribeNodeHealth, FindingKind, NodeFinding};
@@ -17,9 +17,9 @@ use highwater_core::metadata::strays::{
     AdoptStrays, DeleteStrays, ListStrays, StrayId, StrayLog, StrayTopic,
 };
 use highwater_core::sorted::SortedSet;
+use highwater_operations::CliError;
+use highwater_operations::client::Client;
 use highwater_protocol::ErrorCode;
-use highwater_report::CliError;
-use highwater_report::client::Client;
 use serde::Serialize;
 use std::ops::Range;
 use std::time::Duration;

@@ -6,16 +6,16 @@
 use super::moving::{Moving, under_way};
 use super::spread::Move;
 use super::state::{self, accept};
-use highwater_cli_common::alter::{BROKER, TOPIC, alter, resource, set, unset};
-use highwater_cli_common::output::note;
+use highwater_command_support::alter::{BROKER, TOPIC, alter, resource, set, unset};
+use highwater_command_support::output::note;
 use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_operations::CliError;
+use highwater_operations::client::Client;
+use highwater_operations::offsets::Place;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     DescribeConfigsRequest, DescribeConfigsResource, IncrementalAlterConfigsRequestResource,
 };
-use highwater_report::CliError;
-use highwater_report::client::Client;
-use highwater_report::offsets::Place;
 
 /// The rates of a broker.
 const RATES: [&str; 2] = ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];

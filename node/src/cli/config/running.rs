@@ -2,23 +2,23 @@
 
 use super::super::cluster::{Heard, each_broker};
 use clap::Args;
-use highwater_cli_common::Output;
-use highwater_cli_common::alter::{self, BROKER, TOPIC, parse_setting};
-use highwater_cli_common::connect::ConnectArgs;
-use highwater_cli_common::output::{note, table, text};
+use highwater_command_support::Output;
+use highwater_command_support::alter::{self, BROKER, TOPIC, parse_setting};
+use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::output::{note, table, text};
 use highwater_core::config::{
     self as known, ConfigSource, SettingDefinition, SupportLevel, UpdateMode, broker_synonyms, topic_synonyms,
 };
 use highwater_core::ids::BrokerId;
 use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_operations::CliError;
+use highwater_operations::client::Client;
+use highwater_operations::groups::settings::GROUP;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     DescribeConfigsRequest, DescribeConfigsResource, DescribeConfigsResourceResult,
     IncrementalAlterConfigsRequestAlterableConfig,
 };
-use highwater_report::CliError;
-use highwater_report::client::Client;
-use highwater_report::groups::settings::GROUP;
 use serde::Serialize;
 
 /// Whose settings. All brokers', unless one of these is named.

@@ -5,7 +5,7 @@ use super::super::serve::EphemeralDir;
 use super::traffic::TOPIC;
 use highwater_broker::runtime::os::ProcessSignal;
 use highwater_core::sync::Mutex;
-use highwater_report::CliError;
+use highwater_operations::CliError;
 use std::net::TcpListener;
 use std::process::Child;
 use std::time::Duration;
@@ -109,7 +109,7 @@ impl Nodes {
         let Some(dir) = self.dir.lock().take() else { return };
         for id in self.layout.ids() {
             if let Err(error) = self.kill(id) {
-                highwater_cli_common::output::note(error);
+                highwater_command_support::output::note(error);
             }
         }
         for child in self.children.lock().iter_mut() {

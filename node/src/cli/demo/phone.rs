@@ -6,7 +6,7 @@ use axum::BoxError;
 use axum::body::{Body, Bytes, to_bytes};
 use axum::http::{Request, StatusCode, header};
 use base64::prelude::{BASE64_STANDARD, Engine};
-use highwater_report::CliError;
+use highwater_operations::CliError;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
 use serde_json::json;

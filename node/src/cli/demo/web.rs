@@ -13,7 +13,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use highwater_admin::page::{Caller, View, asset, guarded, json, refused, secured, show};
 use highwater_core::sync::Mutex;
-use highwater_report::CliError;
+use highwater_operations::CliError;
 use serde::Serialize;
 use std::net::SocketAddr;
 use std::sync::{Arc, Weak};

@@ -10,7 +10,7 @@
 use super::super::serve::PAGE_PORTS_BEHIND;
 use highwater_broker::config::{CLIENT_PORT, ConfigLoader};
 use highwater_core::config::{BROKER, ConfigMap, SupportLevel};
-use highwater_report::CliError;
+use highwater_operations::CliError;
 use serde::{Deserialize, Serialize};
 use std::ffi::OsString;
 use std::io;

@@ -14,12 +14,12 @@ pub(super) use view::{is_serving, metadata};
 
 use clap::Args;
 use highwater_broker::runtime::os::ProcessSignal;
-use highwater_cli_common::Output;
-use highwater_cli_common::connect::block_on;
-use highwater_cli_common::dev_cluster::DATA_DIR;
-use highwater_cli_common::hangup::Hangup;
-use highwater_cli_common::output::note;
-use highwater_report::CliError;
+use highwater_command_support::Output;
+use highwater_command_support::connect::block_on;
+use highwater_command_support::dev_cluster::DATA_DIR;
+use highwater_command_support::hangup::Hangup;
+use highwater_command_support::output::note;
+use highwater_operations::CliError;
 use process::Pid;
 use serde::Serialize;
 use std::path::PathBuf;

@@ -2,8 +2,8 @@
 
 use super::layout::Layout;
 use highwater_broker::runtime::os::{self, ProcessSignal};
-use highwater_cli_common::dev_cluster;
-use highwater_report::CliError;
+use highwater_command_support::dev_cluster;
+use highwater_operations::CliError;
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::unix::process::CommandExt;

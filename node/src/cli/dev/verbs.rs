@@ -6,12 +6,12 @@ use super::process::{NodeProcess, Pid};
 use super::view;
 use clap::{Args, Subcommand};
 use highwater_broker::runtime::os::ProcessSignal;
-use highwater_cli_common::Output;
-use highwater_cli_common::connect::block_on;
-use highwater_cli_common::dev_cluster::DATA_DIR;
-use highwater_cli_common::output::note;
+use highwater_command_support::Output;
+use highwater_command_support::connect::block_on;
+use highwater_command_support::dev_cluster::DATA_DIR;
+use highwater_command_support::output::note;
 use highwater_core::sorted::SortedSet;
-use highwater_report::CliError;
+use highwater_operations::CliError;
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -297,7 +297,7 @@ fn status(layout: &Layout) -> Status {
 }
 
 fn human(status: &Status) -> String {
-    let mut table = highwater_cli_common::output::table(["NODE", "ADDRESS", "PROCESS", "HTTP"]);
+    let mut table = highwater_command_support::output::table(["NODE", "ADDRESS", "PROCESS", "HTTP"]);
     for node in &status.nodes {
         let pid = node.pid.map_or_else(|| "not running".to_owned(), |pid| pid.to_string());
         table.add_row([
@@ -307,5 +307,5 @@ fn human(status: &Status) -> String {
             node.http.clone().unwrap_or_default(),
         ]);
     }
-    highwater_cli_common::output::text(&table)
+    highwater_command_support::output::text(&table)
 }

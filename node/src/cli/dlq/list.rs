@@ -1,11 +1,11 @@
 //! `highwater dlq list`
 
 use clap::Args;
-use highwater_cli_common::Output;
-use highwater_cli_common::connect::ConnectArgs;
-use highwater_cli_common::output::{self, align_right, note, table, text};
-use highwater_report::CliError;
-use highwater_report::letters::topics::{LETTERS_TOPIC, count, topics_of_groups};
+use highwater_command_support::Output;
+use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::output::{self, align_right, note, table, text};
+use highwater_operations::CliError;
+use highwater_operations::dead_letters::topics::{LETTERS_TOPIC, count, topics_of_groups};
 use serde::Serialize;
 
 /// Flags of `highwater dlq list`.

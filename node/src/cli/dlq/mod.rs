@@ -5,8 +5,8 @@ mod redrive;
 mod show;
 
 use clap::Subcommand;
-use highwater_cli_common::Output;
-use highwater_report::CliError;
+use highwater_command_support::Output;
+use highwater_operations::CliError;
 
 /// What to do with dead letters.
 #[derive(Debug, Subcommand)]

@@ -1,11 +1,11 @@
 //! `highwater dlq redrive`
 
 use clap::Args;
-use highwater_cli_common::Output;
-use highwater_cli_common::connect::ConnectArgs;
-use highwater_cli_common::output::{note, progress};
-use highwater_report::CliError;
-use highwater_report::letters::redrive::Redrive;
+use highwater_command_support::Output;
+use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::output::{note, progress};
+use highwater_operations::CliError;
+use highwater_operations::dead_letters::redrive::Redrive;
 
 /// Flags of `highwater dlq redrive`.
 #[derive(Debug, Args)]

@@ -1,17 +1,18 @@
 //! `highwater dlq show`
 
 use clap::Args;
-use highwater_cli_common::Output;
-use highwater_cli_common::connect::ConnectArgs;
-use highwater_cli_common::output::{json_line, note, plain};
-use highwater_cli_common::registry::RegistryArgs;
+use highwater_command_support::Output;
+use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::output::{json_line, note, plain};
+use highwater_command_support::registry::RegistryArgs;
 use highwater_core::ids::PartitionIndex;
 use highwater_core::sorted::SortedMap;
-use highwater_registry_client::{DecodedRecord, RecordPart};
-use highwater_report::letters::memory::Memory;
-use highwater_report::letters::reading::{Letter, Reading, Selection, Story};
-use highwater_report::letters::sent::Sent;
-use highwater_report::{CliError, datetime};
+use highwater_input::datetime;
+use highwater_operations::CliError;
+use highwater_operations::dead_letters::memory::Memory;
+use highwater_operations::dead_letters::reading::{Letter, Reading, Selection, Story};
+use highwater_operations::dead_letters::sent::Sent;
+use highwater_records::codec::{DecodedRecord, RecordPart};
 use serde::Serialize;
 use std::io::{self, Write};
 

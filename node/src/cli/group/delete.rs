@@ -1,10 +1,10 @@
 //! `highwater group delete`
 
 use clap::Args;
-use highwater_cli_common::Output;
-use highwater_cli_common::connect::ConnectArgs;
-use highwater_report::CliError;
-use highwater_report::groups::delete::delete;
+use highwater_command_support::Output;
+use highwater_command_support::connect::ConnectArgs;
+use highwater_operations::CliError;
+use highwater_operations::groups::delete::delete;
 
 /// Flags of `highwater group delete`.
 #[derive(Debug, Args)]

@@ -1,11 +1,11 @@
 //! `highwater group delete-offsets`
 
 use clap::Args;
-use highwater_cli_common::Output;
-use highwater_cli_common::connect::ConnectArgs;
-use highwater_report::CliError;
-use highwater_report::groups::delete::delete_offsets;
-use highwater_report::offsets::{Place, Scope};
+use highwater_command_support::Output;
+use highwater_command_support::connect::ConnectArgs;
+use highwater_operations::CliError;
+use highwater_operations::groups::delete::delete_offsets;
+use highwater_operations::offsets::{Place, Scope};
 use serde::Serialize;
 
 /// Flags of `highwater group delete-offsets`.

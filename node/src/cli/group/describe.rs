@@ -2,15 +2,16 @@
 
 use super::describe_share;
 use clap::Args;
-use highwater_cli_common::Output;
-use highwater_cli_common::connect::ConnectArgs;
-use highwater_cli_common::output::{align_right, count, note, table, text};
+use highwater_command_support::Output;
+use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::output::{align_right, count, note, table, text};
 use highwater_core::time::Timestamp;
-use highwater_report::client::Client;
-use highwater_report::groups::describe::{Group, describe, has_commits};
-use highwater_report::groups::lag;
-use highwater_report::transactions::holds::HeldBy;
-use highwater_report::{CliError, datetime};
+use highwater_input::datetime;
+use highwater_operations::CliError;
+use highwater_operations::client::Client;
+use highwater_operations::groups::describe::{Group, describe, has_commits};
+use highwater_operations::groups::lag;
+use highwater_operations::transactions::holds::HeldBy;
 use serde::Serialize;
 use std::io::{self, IsTerminal};
 use std::time::Duration;

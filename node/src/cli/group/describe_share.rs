@@ -1,9 +1,9 @@
 //! What `highwater group describe` prints of a share group.
 
-use highwater_cli_common::output::{align_right, count, table, text};
-use highwater_report::groups::describe::Group;
-use highwater_report::groups::describe_share::Sharing;
-use highwater_report::groups::lag::duration;
+use highwater_command_support::output::{align_right, count, table, text};
+use highwater_operations::groups::describe::Group;
+use highwater_operations::groups::describe_share::Sharing;
+use highwater_operations::groups::lag::duration;
 
 /// What people read of it.
 pub(super) fn human(group: &Group, sharing: &Sharing) -> String {

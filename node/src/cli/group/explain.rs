@@ -1,12 +1,13 @@
 //! `highwater group explain`
 
 use clap::Args;
-use highwater_cli_common::Output;
-use highwater_cli_common::connect::ConnectArgs;
-use highwater_cli_common::output::count;
+use highwater_command_support::Output;
+use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::output::count;
 use highwater_core::time::Timestamp;
-use highwater_report::groups::describe::{Group, Rebalance, describe};
-use highwater_report::{CliError, datetime};
+use highwater_input::datetime;
+use highwater_operations::CliError;
+use highwater_operations::groups::describe::{Group, Rebalance, describe};
 use serde::Serialize;
 
 /// Flags of `highwater group explain`.

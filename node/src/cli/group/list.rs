@@ -1,12 +1,12 @@
 //! `highwater group list`
 
 use clap::Args;
-use highwater_cli_common::Output;
-use highwater_cli_common::connect::ConnectArgs;
-use highwater_cli_common::output::{align_right, note, table, text};
-use highwater_report::CliError;
-use highwater_report::groups::lag;
-use highwater_report::groups::list::{ListedGroup, listing};
+use highwater_command_support::Output;
+use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::output::{align_right, note, table, text};
+use highwater_operations::CliError;
+use highwater_operations::groups::lag;
+use highwater_operations::groups::list::{ListedGroup, listing};
 use serde::Serialize;
 
 /// Flags of `highwater group list`.

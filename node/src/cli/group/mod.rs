@@ -14,8 +14,8 @@ mod targets;
 pub(super) use settings::set_all as set_group_settings;
 
 use clap::Subcommand;
-use highwater_cli_common::Output;
-use highwater_report::CliError;
+use highwater_command_support::Output;
+use highwater_operations::CliError;
 
 /// What to do with groups.
 #[derive(Debug, Subcommand)]

@@ -6,8 +6,8 @@
 
 use highwater_broker::config::text::{self, EncodingFallback};
 use highwater_core::sorted::{SortedMap, SortedSet};
-use highwater_report::CliError;
-use highwater_report::offsets::Place;
+use highwater_operations::CliError;
+use highwater_operations::offsets::Place;
 use std::path::Path;
 
 /// A file with offsets is small.
@@ -180,7 +180,7 @@ impl Columns {
             4 => Ok(Self { group: Some(0), topic: 1, partition: 2, offset: 3 }),
             _ => Err(format!(
                 "has {}, not TOPIC,PARTITION,OFFSET; a first line with these names allows more columns, and any order",
-                highwater_cli_common::output::count(count as u64, "field", "fields")
+                highwater_command_support::output::count(count as u64, "field", "fields")
             )),
         }
     }

@@ -2,12 +2,12 @@
 
 use super::targets::TargetArgs;
 use clap::{ArgGroup, Args};
-use highwater_cli_common::Output;
-use highwater_cli_common::connect::ConnectArgs;
-use highwater_cli_common::output::{align_right, note, table, text};
-use highwater_report::CliError;
-use highwater_report::groups::reset::{Kind, Move, Reset, ResetPartition, reset};
-use highwater_report::offsets::Scope;
+use highwater_command_support::Output;
+use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::output::{align_right, note, table, text};
+use highwater_operations::CliError;
+use highwater_operations::groups::reset::{Kind, Move, Reset, ResetPartition, reset};
+use highwater_operations::offsets::Scope;
 
 /// Flags of `highwater group reset-offsets`.
 #[derive(Debug, Args)]

@@ -1,12 +1,12 @@
 //! `highwater group alter`: a group's own settings.
 
 use clap::Args;
-use highwater_cli_common::Output;
-use highwater_cli_common::alter::{ChangeArgs, Changes, alter_one, set};
-use highwater_cli_common::connect::ConnectArgs;
-use highwater_report::CliError;
-use highwater_report::client::Client;
-use highwater_report::groups::settings::GROUP;
+use highwater_command_support::Output;
+use highwater_command_support::alter::{ChangeArgs, Changes, alter_one, set};
+use highwater_command_support::connect::ConnectArgs;
+use highwater_operations::CliError;
+use highwater_operations::client::Client;
+use highwater_operations::groups::settings::GROUP;
 use serde::Serialize;
 
 /// Flags of `highwater group alter`.

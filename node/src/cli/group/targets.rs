@@ -3,8 +3,9 @@
 use super::offsets_file;
 use clap::Args;
 use highwater_core::time::Timestamp;
-use highwater_report::groups::destination::Destination;
-use highwater_report::{CliError, datetime};
+use highwater_input::datetime;
+use highwater_operations::CliError;
+use highwater_operations::groups::destination::Destination;
 use std::path::PathBuf;
 
 /// Flags that say where to.

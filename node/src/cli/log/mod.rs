@@ -6,8 +6,8 @@ mod verify;
 mod walk;
 
 use clap::Subcommand;
-use highwater_cli_common::Output;
-use highwater_report::CliError;
+use highwater_command_support::Output;
+use highwater_operations::CliError;
 
 /// What to do with data on the disk.
 #[derive(Debug, Subcommand)]

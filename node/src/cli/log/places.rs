@@ -3,7 +3,7 @@
 use highwater_broker::runtime::os;
 use highwater_broker::storage::log::{TailCopy, parse_dir_name};
 use highwater_core::ids::{Offset, PartitionIndex};
-use highwater_report::CliError;
+use highwater_operations::CliError;
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::AsFd;

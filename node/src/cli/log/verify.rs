@@ -11,12 +11,12 @@ use highwater_broker::storage::log::{
     IndexFile, IndexFileMatch, LOG_EXTENSION, LogContext, METADATA_FILE, RecoveryPoint, RecoveryPoints,
     ReplayError, SegmentLoss, decode_partition_metadata, parse_file_name, parse_swap_name, verify_journal,
 };
-use highwater_cli_common::Output;
-use highwater_cli_common::output::{align_right, bytes, count, progress, table, text};
+use highwater_command_support::Output;
+use highwater_command_support::output::{align_right, bytes, count, progress, table, text};
 use highwater_core::batch::{BatchHeader, records};
 use highwater_core::ids::{LeaderEpoch, Offset, TopicId, TopicPartition};
 use highwater_core::sorted::SortedMap;
-use highwater_report::CliError;
+use highwater_operations::CliError;
 use indicatif::ProgressBar;
 use serde::Serialize;
 use std::path::{Path, PathBuf};

@@ -1,15 +1,15 @@
 //! Sends commands to the active controller, through any node.
 
-use highwater_cli_common::output::note;
-use highwater_cli_common::waiting::{Rarely, format_name_list};
 use highwater_client::ClientError;
+use highwater_command_support::output::note;
+use highwater_command_support::waiting::{Rarely, format_name_list};
 use highwater_mirror::message::{MirrorControlReply, MirrorControlRequest, MirrorScope, STILL_READING};
 use highwater_mirror::status::MirrorStatus;
+use highwater_operations::CliError;
+use highwater_operations::client::Client;
+use highwater_operations::error::{advice, error_text};
+use highwater_operations::random::random;
 use highwater_protocol::ErrorCode;
-use highwater_report::CliError;
-use highwater_report::client::Client;
-use highwater_report::error::{advice, error_text};
-use highwater_report::random::random;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 

@@ -3,9 +3,9 @@
 use super::controller;
 use super::findings::{Found, section};
 use clap::Args;
-use highwater_cli_common::Output;
-use highwater_cli_common::connect::ConnectArgs;
-use highwater_cli_common::output::note;
+use highwater_command_support::Output;
+use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::output::note;
 use highwater_core::metadata::MirrorPhase;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding, format_findings};
 use highwater_mirror::message::{MirrorControlRequest, MirrorScope};
@@ -13,7 +13,7 @@ use highwater_mirror::plan::{DELETED_TOPICS_PREFIX, format_name_list};
 use highwater_mirror::saved_offsets::SAVED_GROUPS_PREFIX;
 use highwater_mirror::selection::MirrorSelection;
 use highwater_mirror::status::{CopyState, MirrorDetails, MirrorStatus, PartitionReport};
-use highwater_report::CliError;
+use highwater_operations::CliError;
 use serde::Serialize;
 
 const LOST_OFFSETS_PREFIX: &str = "These groups work here, and lose their offsets in the deleted topics: ";

@@ -4,17 +4,17 @@ use super::findings::{self, Found};
 use super::values::moment;
 use super::{ScopeArgs, controller, or_unknown};
 use clap::Args;
-use highwater_cli_common::Output;
-use highwater_cli_common::connect::ConnectArgs;
-use highwater_cli_common::output;
+use highwater_command_support::Output;
+use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::output;
 use highwater_core::metadata::MirrorPhase;
 use highwater_core::sorted::SortedSet;
 use highwater_mirror::finding::MirrorFinding;
 use highwater_mirror::message::{MirrorControlReply, MirrorControlRequest};
 use highwater_mirror::plan::format_name_list;
 use highwater_mirror::status::{CopyState, MirrorStatus, PartitionReport, PartitionStatus, TopicStatus};
-use highwater_report::CliError;
-use highwater_report::mirrors::promoted_end;
+use highwater_operations::CliError;
+use highwater_operations::mirrors::promoted_end;
 use serde::Serialize;
 
 /// Flags of `highwater mirror failover`.

@@ -2,10 +2,10 @@
 
 use super::{controller, lines};
 use clap::Args;
-use highwater_cli_common::Output;
-use highwater_cli_common::connect::ConnectArgs;
+use highwater_command_support::Output;
+use highwater_command_support::connect::ConnectArgs;
 use highwater_mirror::message::MirrorControlRequest;
-use highwater_report::CliError;
+use highwater_operations::CliError;
 use serde::Serialize;
 
 /// Flags of `highwater mirror forget`.

@@ -20,9 +20,9 @@ mod verify;
 mod wait;
 
 use clap::{Args, Subcommand};
-use highwater_cli_common::Output;
+use highwater_command_support::Output;
 use highwater_mirror::message::MirrorScope;
-use highwater_report::CliError;
+use highwater_operations::CliError;
 
 /// What to do with mirrors.
 #[derive(Debug, Subcommand)]

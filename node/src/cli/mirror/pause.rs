@@ -2,13 +2,13 @@
 
 use super::{ScopeArgs, controller, lines};
 use clap::Args;
-use highwater_cli_common::Output;
-use highwater_cli_common::connect::ConnectArgs;
-use highwater_cli_common::output::{self, note};
+use highwater_command_support::Output;
+use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::output::{self, note};
 use highwater_mirror::message::{MirrorControlRequest, MirrorScope};
 use highwater_mirror::plan::format_name_list;
 use highwater_mirror::status::{CopyState, MirrorStatus, MirrorStop};
-use highwater_report::CliError;
+use highwater_operations::CliError;
 use serde::Serialize;
 
 /// Flags of `highwater mirror pause`.

@@ -1,9 +1,9 @@
 //! What `check` and `verify` read of a cluster.
 
 use bytes::Bytes;
-use highwater_cli_common::connect::ConnectArgs;
 use highwater_client::ClientError;
 use highwater_client::offsets::{self, EARLIEST, LATEST};
+use highwater_command_support::connect::ConnectArgs;
 use highwater_core::client::producer::Lane;
 use highwater_core::config::ConfigMap;
 use highwater_core::ids::{Offset, PartitionIndex};
@@ -12,10 +12,10 @@ use highwater_core::time::Timestamp;
 use highwater_mirror::error::SourceError;
 use highwater_mirror_link::SourceDial;
 use highwater_mirror_link::source::SourceClient;
+use highwater_operations::CliError;
+use highwater_operations::client::Client;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{FetchPartition, FetchRequest, FetchTopic};
-use highwater_report::CliError;
-use highwater_report::client::Client;
 use std::ops::Range;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};

@@ -4,7 +4,7 @@ use clap::Args;
 use highwater_core::metadata::{Mirror, MirrorOptions};
 use highwater_core::sorted::SortedSet;
 use highwater_mirror::selection::MirrorSelection;
-use highwater_report::CliError;
+use highwater_operations::CliError;
 
 /// Flags of `check` and `create`.
 #[derive(Debug, Args)]

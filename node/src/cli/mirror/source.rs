@@ -1,15 +1,15 @@
 //! How the source is reached. Its settings come only from `--source-config`: flags and variables are for our own cluster.
 
 use clap::Args;
-use highwater_cli_common::client_settings::{self, BOOTSTRAP};
-use highwater_cli_common::connect::addresses_for;
+use highwater_command_support::client_settings::{self, BOOTSTRAP};
+use highwater_command_support::connect::addresses_for;
 use highwater_core::config::ConfigMap;
 use highwater_core::metadata::Mirror;
 use highwater_core::security::{Secret, jaas};
 use highwater_mirror_link::SourceDial;
 use highwater_mirror_link::source::{REQUEST_TIMEOUT, SourceClient, request_timeout};
+use highwater_operations::CliError;
 use highwater_registry_client::REGISTRY_SETTINGS;
-use highwater_report::CliError;
 use highwater_security::{SecureDial, inline_stores};
 use std::path::PathBuf;
 

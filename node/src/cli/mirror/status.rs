@@ -4,15 +4,15 @@ use super::findings::Found;
 use super::values::{moment, span};
 use super::{controller, lines, or_unknown, wait};
 use clap::Args;
-use highwater_cli_common::Output;
-use highwater_cli_common::connect::ConnectArgs;
-use highwater_cli_common::output::{self, count};
+use highwater_command_support::Output;
+use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::output::{self, count};
 use highwater_core::sorted::SortedMap;
 use highwater_mirror::finding::MirrorFinding;
 use highwater_mirror::message::MirrorScope;
 use highwater_mirror::plan::format_name_list;
-use highwater_report::CliError;
-use highwater_report::mirrors::{Lag, MirrorView, State, TopicView};
+use highwater_operations::CliError;
+use highwater_operations::mirrors::{Lag, MirrorView, State, TopicView};
 use serde::Serialize;
 
 /// Flags of `highwater mirror status`.

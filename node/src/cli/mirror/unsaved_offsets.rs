@@ -3,8 +3,8 @@
 use highwater_core::metadata::{FORMAT_FEATURE, FORMAT_MIRRORS, FORMAT_REDUNDANCY};
 use highwater_mirror::message::{MirrorControlReply, MirrorControlRequest};
 use highwater_mirror::plan::format_name_list;
+use highwater_operations::client::Client;
 use highwater_protocol::messages::ApiVersionsRequest;
-use highwater_report::client::Client;
 use std::time::Duration;
 
 /// The longest that the warning delays a deletion.

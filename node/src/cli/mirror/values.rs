@@ -1,7 +1,7 @@
 //! Times as people write and read them.
 
 use highwater_core::time::Timestamp;
-use highwater_report::datetime;
+use highwater_input::datetime;
 use std::time::Duration;
 
 /// Reads `500ms`, `5s`, `2m`, or a number of seconds.

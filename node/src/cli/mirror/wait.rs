@@ -1,12 +1,12 @@
 //! `--wait`: until the copy has all that the source had when the wait began.
 
 use super::controller;
-use highwater_cli_common::output::{note, progress};
-use highwater_cli_common::waiting::Rarely;
+use highwater_command_support::output::{note, progress};
+use highwater_command_support::waiting::Rarely;
 use highwater_mirror::message::MirrorScope;
-use highwater_report::CliError;
-use highwater_report::client::Client;
-use highwater_report::mirrors::{MirrorView, PartitionView, State};
+use highwater_operations::CliError;
+use highwater_operations::client::Client;
+use highwater_operations::mirrors::{MirrorView, PartitionView, State};
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 

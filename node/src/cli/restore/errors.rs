@@ -1,9 +1,10 @@
 //! The messages for the reasons why a restore stops.
 
-use highwater_cli_common::output::count;
-use highwater_cli_common::waiting::format_name_list;
+use highwater_command_support::output::count;
+use highwater_command_support::waiting::format_name_list;
 use highwater_core::metadata::restoration::RESTORATION_BYTES_MAX;
-use highwater_report::{CliError, datetime};
+use highwater_input::datetime;
+use highwater_operations::CliError;
 use highwater_tier::history::Branch;
 use highwater_tier::restore::command::{BackupSearch, Candidate, ReceiptDifference, RestoreError};
 use std::fmt::Display;

@@ -1,9 +1,9 @@
 //! The clock of `highwater restore`, and its progress reports on the terminal.
 
 use super::telling;
-use highwater_cli_common::output::{bytes, note};
+use highwater_command_support::output::{bytes, note};
 use highwater_core::time::{Instant, Now};
-use highwater_report::groups::lag::duration;
+use highwater_operations::groups::lag::duration;
 use highwater_tier::restore::command::{RestoreActivity, RestoreHost, RestoreStore};
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;

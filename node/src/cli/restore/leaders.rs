@@ -5,15 +5,15 @@
 
 use super::target::LOOK_INTERVAL;
 use super::telling;
-use highwater_cli_common::output::{count, note};
-use highwater_cli_common::waiting::format_name_list;
+use highwater_command_support::output::{count, note};
+use highwater_command_support::waiting::format_name_list;
 use highwater_core::ids::{BrokerId, Offset};
 use highwater_core::sorted::SortedMap;
+use highwater_operations::CliError;
+use highwater_operations::client::Client;
+use highwater_operations::offsets::{LATEST, Place};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
-use highwater_report::CliError;
-use highwater_report::client::Client;
-use highwater_report::offsets::{LATEST, Place};
 use highwater_tier::restore::RestorePlan;
 use std::cell::RefCell;
 

@@ -12,17 +12,18 @@ pub(super) mod source;
 pub(super) mod target;
 
 use clap::Args;
-use highwater_cli_common::Output;
-use highwater_cli_common::alter::parse_setting;
-use highwater_cli_common::connect::{ConnectArgs, block_on};
-use highwater_cli_common::output::note;
-use highwater_cli_common::waiting::Rarely;
+use highwater_command_support::Output;
+use highwater_command_support::alter::parse_setting;
+use highwater_command_support::connect::{ConnectArgs, block_on};
+use highwater_command_support::output::note;
+use highwater_command_support::waiting::Rarely;
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::{is_internal, validate_topic_name};
 use highwater_core::time::Timestamp;
-use highwater_report::client::Client;
-use highwater_report::random::random;
-use highwater_report::{CliError, datetime};
+use highwater_input::datetime;
+use highwater_operations::CliError;
+use highwater_operations::client::Client;
+use highwater_operations::random::random;
 use highwater_tier::history::RequestedTime;
 use highwater_tier::restore::command::{
     CommittedRestore, RestoreCommand, RestoreOutcome, RestoreParams, RestoreStore,

@@ -1,13 +1,13 @@
 //! Reports the position in the history that a restore brings back: its branch, and where each log is cut.
 
-use highwater_cli_common::output::{align_right, table, text};
-use highwater_cli_common::waiting::format_name_list;
+use highwater_command_support::output::{align_right, table, text};
+use highwater_command_support::waiting::format_name_list;
 use highwater_core::coordinator::internal_topics::{OFFSETS_TOPIC, SCHEMAS_TOPIC};
 use highwater_core::ids::ProducerId;
 use highwater_core::metadata::{MetadataImage, is_internal};
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
-use highwater_report::datetime;
+use highwater_input::datetime;
 use highwater_tier::restore::command::Selection;
 use highwater_tier::restore::{CutReason, PartitionCut, PartitionEnd, RestorePlan};
 use serde::Serialize;

@@ -2,16 +2,17 @@
 
 use super::now;
 use super::position::{Position, notes_on_time};
-use highwater_cli_common::Output;
-use highwater_cli_common::output::{align_right, bytes, count, table, text};
-use highwater_cli_common::waiting::format_name_list;
+use highwater_command_support::Output;
+use highwater_command_support::output::{align_right, bytes, count, table, text};
+use highwater_command_support::waiting::format_name_list;
 use highwater_core::coordinator::internal_topics::SCHEMAS_TOPIC_ID;
 use highwater_core::metadata::Record;
 use highwater_core::security::SecurityRecord;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::time::Timestamp;
-use highwater_report::groups::lag::duration;
-use highwater_report::{CliError, datetime};
+use highwater_input::datetime;
+use highwater_operations::CliError;
+use highwater_operations::groups::lag::duration;
 use highwater_tier::control::LostOffsetRange;
 use highwater_tier::restore::command::{RestoreStore, Selection};
 use highwater_tier::restore::{PartitionEnd, RestorePlan};

@@ -4,7 +4,7 @@ use super::RestoreArgs;
 use crate::cli::settings;
 use clap::Args;
 use highwater_broker::config::ConfigLoader;
-use highwater_report::CliError;
+use highwater_operations::CliError;
 use highwater_tier::restore::command::RestoreStore;
 use std::path::PathBuf;
 

@@ -4,12 +4,12 @@ use super::TargetArgs;
 use super::draft::drafts;
 use super::file::{FileArgs, Pair, SchemaFile};
 use clap::Args;
-use highwater_cli_common::Output;
-use highwater_cli_common::output::{count, note};
+use highwater_command_support::Output;
+use highwater_command_support::output::{count, note};
+use highwater_operations::CliError;
 use highwater_registry_client::level::parse_level;
 use highwater_registry_client::review::Earlier;
 use highwater_registry_client::verdict::Verdict;
-use highwater_report::CliError;
 use highwater_schema::CompatibilityLevel;
 use std::path::{Path, PathBuf};
 

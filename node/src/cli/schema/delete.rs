@@ -2,9 +2,9 @@
 
 use super::{TargetArgs, at, numbers};
 use clap::Args;
-use highwater_cli_common::Output;
+use highwater_command_support::Output;
+use highwater_operations::CliError;
 use highwater_registry_client::{Registry, RegistryError};
-use highwater_report::CliError;
 use serde::Serialize;
 
 /// Confluent's codes for a subject and a version that are deleted already.

@@ -1,9 +1,9 @@
 //! A file and its imports as versions of their subjects, before anything is registered.
 
 use super::file::{FileArgs, SchemaFile};
+use highwater_operations::CliError;
 use highwater_registry_client::draft::{Draft, Drafts, PENDING};
 use highwater_registry_client::{Definition, Reference, Registry, subject};
-use highwater_report::CliError;
 
 /// Only reads from the registry. `normalize` says how imports are looked up.
 pub(super) async fn drafts(

@@ -2,10 +2,10 @@
 
 use super::{TargetArgs, at};
 use clap::Args;
-use highwater_cli_common::output::{count, note, progress};
+use highwater_command_support::output::{count, note, progress};
+use highwater_operations::CliError;
 use highwater_registry_client::import::Contents;
 use highwater_registry_client::{Registry, RegistryError};
-use highwater_report::CliError;
 use std::io::{self, Write};
 
 /// Flags of `highwater schema export`.

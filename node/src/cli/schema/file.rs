@@ -3,8 +3,8 @@
 use super::import_path::{Imported, Imports, own_first};
 use clap::Args;
 use highwater_broker::config::text::{self, EncodingFallback};
+use highwater_operations::CliError;
 use highwater_registry_client::{Deleted, Reference, Registry, subject};
-use highwater_report::CliError;
 use highwater_schema::{ResolvedReference, Schema, SchemaType};
 use serde_json::Value;
 use std::path::{Path, PathBuf};

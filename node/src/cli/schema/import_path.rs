@@ -1,7 +1,7 @@
 //! Finds the files that a Protobuf schema imports, as `protoc -I` does.
 
 use super::file::SchemaFile;
-use highwater_report::CliError;
+use highwater_operations::CliError;
 use highwater_schema::{SchemaType, protobuf};
 use std::path::{Component, Path, PathBuf};
 

@@ -2,10 +2,10 @@
 
 use super::{TargetArgs, at};
 use clap::Args;
-use highwater_cli_common::Output;
+use highwater_command_support::Output;
+use highwater_operations::CliError;
 use highwater_registry_client::level::{level_of, parse_level, set_level};
 use highwater_registry_client::{Registry, RegistryError, subject};
-use highwater_report::CliError;
 use highwater_schema::CompatibilityLevel;
 use serde_json::json;
 

@@ -2,11 +2,11 @@
 
 use super::{TargetArgs, at};
 use clap::Args;
-use highwater_cli_common::Output;
-use highwater_cli_common::output::{align_right, table, text};
+use highwater_command_support::Output;
+use highwater_command_support::output::{align_right, table, text};
+use highwater_operations::CliError;
 use highwater_registry_client::summary::{Summary, summaries};
 use highwater_registry_client::{Deleted, RegistryError};
-use highwater_report::CliError;
 use serde::Serialize;
 
 /// Flags of `highwater schema list`.

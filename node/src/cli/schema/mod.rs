@@ -13,11 +13,11 @@ mod register;
 mod show;
 
 use clap::{Args, Subcommand};
-use highwater_cli_common::Output;
-use highwater_cli_common::connect::ConnectArgs;
-use highwater_cli_common::registry::RegistryArgs;
+use highwater_command_support::Output;
+use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::registry::RegistryArgs;
+use highwater_operations::CliError;
 use highwater_registry_client::Registry;
-use highwater_report::CliError;
 use std::future::Future;
 
 /// What to do with schemas.

@@ -4,13 +4,13 @@ use super::draft::drafts;
 use super::file::FileArgs;
 use super::{TargetArgs, at};
 use clap::Args;
-use highwater_cli_common::Output;
-use highwater_cli_common::output::note;
+use highwater_command_support::Output;
+use highwater_command_support::output::note;
+use highwater_operations::CliError;
 use highwater_registry_client::draft::{Draft, Drafts};
 use highwater_registry_client::register::{Registered, register};
 use highwater_registry_client::verdict::Verdict;
 use highwater_registry_client::{Registry, RegistryError};
-use highwater_report::CliError;
 use std::path::PathBuf;
 
 /// Flags of `highwater schema register`.

@@ -2,11 +2,11 @@
 
 use super::{TargetArgs, numbers};
 use clap::Args;
-use highwater_cli_common::Output;
-use highwater_cli_common::output::note;
+use highwater_command_support::Output;
+use highwater_command_support::output::note;
+use highwater_operations::CliError;
 use highwater_registry_client::detail::{Comparison, Detail, Wanted};
 use highwater_registry_client::{Registry, RegistryError};
-use highwater_report::CliError;
 use highwater_schema::frame::SchemaId;
 
 /// How many unchanged lines stand before and behind a change.

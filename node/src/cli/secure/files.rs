@@ -4,7 +4,7 @@ use highwater_broker::config::text::{self, EncodingFallback};
 use highwater_core::config::ConfigMap;
 use highwater_core::security::jaas;
 use highwater_core::security::sasl::Mechanism;
-use highwater_report::CliError;
+use highwater_operations::CliError;
 use serde::Serialize;
 use std::fs::{DirBuilder, OpenOptions, Permissions};
 use std::io::{self, Write};

@@ -2,7 +2,7 @@
 
 use super::CliError;
 use highwater_broker::runtime::os;
-use highwater_cli_common::hangup::Hangup;
+use highwater_command_support::hangup::Hangup;
 use std::os::unix::process::parent_id;
 use std::time::Duration;
 use tokio::signal::unix::{Signal, SignalKind, signal};

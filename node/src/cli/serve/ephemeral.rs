@@ -5,7 +5,7 @@
 //! systemd-tmpfiles away from a broker that runs for weeks (tmpfiles.d(5)).
 
 use super::CliError;
-use highwater_report::random::random;
+use highwater_operations::random::random;
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::os::unix::fs::{DirBuilderExt, MetadataExt};
@@ -78,7 +78,7 @@ impl Drop for EphemeralDir {
         if let Err(error) = fs::remove_dir_all(&self.path)
             && error.kind() != io::ErrorKind::NotFound
         {
-            highwater_cli_common::output::note(format!("{} stays: {error}", self.path.display()));
+            highwater_command_support::output::note(format!("{} stays: {error}", self.path.display()));
         }
     }
 }

@@ -3,8 +3,8 @@
 use super::advice::NoStart;
 use highwater_broker::node::{NodeSetup, Platform};
 use highwater_broker::start::founder::Founder;
+use highwater_operations::CliError;
 use highwater_platform::PeerListener;
-use highwater_report::CliError;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CallOutcome {

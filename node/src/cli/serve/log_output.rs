@@ -73,10 +73,10 @@ fn with_moved_modules(filter: &str) -> String {
         ("highwater::", "highwater_broker::storage::"),
         ("highwater::", "highwater_broker::upkeep::"),
         ("highwater::admin", "highwater_admin"),
-        ("highwater::cli", "highwater_cli_common"),
-        ("highwater::cli", "highwater_cli_records"),
+        ("highwater::cli", "highwater_command_support"),
+        ("highwater::cli", "highwater_record_commands"),
         ("highwater::platform", "highwater_platform"),
-        ("highwater::report", "highwater_report"),
+        ("highwater::report", "highwater_operations"),
     ];
     let mut extended = filter.replace("highwater_net_tcp::client", "highwater_client");
     for directive in filter.split(',') {

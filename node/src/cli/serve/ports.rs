@@ -121,7 +121,7 @@ impl AdminPort {
         connections_max: usize,
     ) -> Result<Self, CliError> {
         let pages = Admin::new(log.losses()).secured(keys.clone(), config.access.clone());
-        let pages = pages.with_schema_registry(highwater_cli_common::registry::of_page(&config.fixed)?);
+        let pages = pages.with_schema_registry(highwater_command_support::registry::of_page(&config.fixed)?);
         let pages = pages.apart_from(Handle::current());
         let runtime = admin_runtime()
             .map_err(|error| CliError::new(format!("no thread for the admin port: {error}")))?;

@@ -5,7 +5,7 @@ use highwater_broker::config::NodeConfig;
 use highwater_broker::node::Node;
 use highwater_broker::tiering::OpenStore;
 use highwater_core::config::StoreSettings;
-use highwater_report::CliError;
+use highwater_operations::CliError;
 use highwater_tier::store::{Store, StoreError, StoreErrorKind};
 use highwater_tier::{ownership, probe};
 use std::sync::Arc;

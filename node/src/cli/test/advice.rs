@@ -2,7 +2,7 @@
 
 use super::verdict::{Verdict, quoted};
 use highwater_core::sorted::{SortedMap, SortedSet};
-use highwater_report::words::plain;
+use highwater_operations::words::plain;
 use highwater_test::timeline::{Cause, Diagnosis};
 use std::fmt;
 

@@ -9,7 +9,7 @@ use axum::{Json, Router};
 use bytes::Bytes;
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
-use highwater_report::random::random;
+use highwater_operations::random::random;
 use highwater_test::sweep::Report;
 use highwater_test::timeline::{self, Heading};
 use highwater_test::{Cluster, Fault, Selector, Service, World};

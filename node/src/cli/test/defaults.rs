@@ -4,7 +4,7 @@ use super::supervisor::ServiceCommand;
 use super::variables::Variable;
 use super::{CliError, TestArgs, secured, values};
 use highwater_broker::config::text;
-use highwater_cli_common::output::note;
+use highwater_command_support::output::note;
 use highwater_test::{Selector, Setup};
 use std::path::{Path, PathBuf};
 use std::str::FromStr;

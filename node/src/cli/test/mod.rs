@@ -19,10 +19,10 @@ mod variables;
 mod verdict;
 
 use clap::Args;
-use highwater_cli_common::Output;
-use highwater_cli_common::output::note;
+use highwater_command_support::Output;
+use highwater_command_support::output::note;
 use highwater_core::config::ConfigMap;
-use highwater_report::CliError;
+use highwater_operations::CliError;
 use highwater_test::access::Account;
 use highwater_test::{Selector, Setup, Timeline};
 use interruption::Interruption;

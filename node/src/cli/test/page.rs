@@ -2,7 +2,7 @@
 
 use super::CliError;
 use highwater_admin::{Admin, PageSettings};
-use highwater_cli_common::output::note;
+use highwater_command_support::output::note;
 use highwater_net_tcp::{Listen, SocketOptions, TcpListen};
 use highwater_test::{Cluster, World};
 use std::io;

@@ -4,7 +4,7 @@ use super::page::Page;
 use super::secured::ClientSettings;
 use super::{CliError, control, variables};
 use crate::cli::serve::Ends;
-use highwater_cli_common::output::json_line;
+use highwater_command_support::output::json_line;
 use highwater_test::{Cluster, Setup};
 use serde_json::json;
 use std::io;

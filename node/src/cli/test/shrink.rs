@@ -3,8 +3,8 @@
 use super::CliError;
 use super::trial::{Trial, Trials};
 use super::verdict::Verdict;
-use highwater_cli_common::output::note;
-use highwater_report::words::count;
+use highwater_command_support::output::note;
+use highwater_operations::words::count;
 use highwater_test::{Fault, Setup};
 
 /// How often the result is replayed, to tell how well it repeats.

@@ -3,8 +3,8 @@
 use super::CliError;
 use super::child::{End, Family};
 use super::variables::{self, Variable};
-use highwater_cli_common::output::note;
-use highwater_report::words::count;
+use highwater_command_support::output::note;
+use highwater_operations::words::count;
 use highwater_test::Service;
 use std::cell::Cell;
 use std::fmt;

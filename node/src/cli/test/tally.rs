@@ -1,7 +1,7 @@
 //! What a sweep has tried, and what it has not.
 
 use highwater_core::sorted::{SortedMap, SortedSet};
-use highwater_report::words::{count, plain};
+use highwater_operations::words::{count, plain};
 use highwater_test::Fault;
 use highwater_test::sweep::{Subject, Survey};
 use serde::Serialize;

@@ -7,7 +7,7 @@ use super::supervisor::{Exits, Supervisor};
 use super::values::Limit;
 use super::{CliError, TestArgs, control, variables};
 use futures_util::future::select_all;
-use highwater_cli_common::output::note;
+use highwater_command_support::output::note;
 use highwater_core::sorted::SortedSet;
 use highwater_test::sweep::{Collector, Report};
 use highwater_test::timeline::{Diagnosis, Finding};

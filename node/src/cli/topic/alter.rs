@@ -1,11 +1,11 @@
 //! `highwater topic alter`
 
 use clap::Args;
-use highwater_cli_common::Output;
-use highwater_cli_common::alter::{ChangeArgs, Changes, TOPIC, alter_one};
-use highwater_cli_common::connect::ConnectArgs;
-use highwater_report::CliError;
-use highwater_report::topics::partitions::add_partitions;
+use highwater_command_support::Output;
+use highwater_command_support::alter::{ChangeArgs, Changes, TOPIC, alter_one};
+use highwater_command_support::connect::ConnectArgs;
+use highwater_operations::CliError;
+use highwater_operations::topics::partitions::add_partitions;
 use serde::Serialize;
 
 /// Flags of `highwater topic alter`.

@@ -1,11 +1,11 @@
 //! `highwater topic create`
 
 use clap::Args;
-use highwater_cli_common::Output;
-use highwater_cli_common::alter::parse_setting;
-use highwater_cli_common::connect::ConnectArgs;
-use highwater_report::CliError;
-use highwater_report::topics::create::{CreatedTopic, NewTopics, create};
+use highwater_command_support::Output;
+use highwater_command_support::alter::parse_setting;
+use highwater_command_support::connect::ConnectArgs;
+use highwater_operations::CliError;
+use highwater_operations::topics::create::{CreatedTopic, NewTopics, create};
 use serde::Serialize;
 
 /// Flags of `highwater topic create`.

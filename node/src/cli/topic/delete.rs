@@ -2,11 +2,11 @@
 
 use crate::cli::mirror::unsaved_offsets;
 use clap::Args;
-use highwater_cli_common::Output;
-use highwater_cli_common::connect::ConnectArgs;
-use highwater_cli_common::output::note;
-use highwater_report::CliError;
-use highwater_report::topics::delete::delete;
+use highwater_command_support::Output;
+use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::output::note;
+use highwater_operations::CliError;
+use highwater_operations::topics::delete::delete;
 
 /// Flags of `highwater topic delete`.
 #[derive(Debug, Args)]

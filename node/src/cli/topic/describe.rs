@@ -1,21 +1,21 @@
 //! `highwater topic describe`
 
 use clap::Args;
-use highwater_cli_common::Output;
-use highwater_cli_common::connect::ConnectArgs;
-use highwater_cli_common::output::{align_right, bytes, count, note, table, text};
-use highwater_cli_common::topic_configs::{self, Setting};
-use highwater_cli_common::waiting::{Outlook, stale};
 use highwater_client::offsets;
+use highwater_command_support::Output;
+use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::output::{align_right, bytes, count, note, table, text};
+use highwater_command_support::topic_configs::{self, Setting};
+use highwater_command_support::waiting::{Outlook, stale};
 use highwater_core::client::producer::Lane;
 use highwater_core::ids::PartitionIndex;
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
+use highwater_operations::CliError;
+use highwater_operations::client::Client;
+use highwater_operations::groups::lag::duration;
+use highwater_operations::tiers::{self, StoreUse, Tiers};
 use highwater_protocol::messages::{MetadataResponsePartition, MetadataResponseTopic};
-use highwater_report::CliError;
-use highwater_report::client::Client;
-use highwater_report::groups::lag::duration;
-use highwater_report::tiers::{self, StoreUse, Tiers};
 use serde::Serialize;
 use std::time::Duration;
 use tokio::task::JoinSet;

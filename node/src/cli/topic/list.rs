@@ -1,10 +1,10 @@
 //! `highwater topic list`
 
 use clap::Args;
-use highwater_cli_common::Output;
-use highwater_cli_common::connect::ConnectArgs;
-use highwater_cli_common::output::{align_right, table, text};
-use highwater_report::CliError;
+use highwater_command_support::Output;
+use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::output::{align_right, table, text};
+use highwater_operations::CliError;
 use serde::Serialize;
 
 /// Flags of `highwater topic list`.

@@ -8,8 +8,8 @@ mod list;
 mod trim;
 
 use clap::Subcommand;
-use highwater_cli_common::Output;
-use highwater_report::CliError;
+use highwater_command_support::Output;
+use highwater_operations::CliError;
 
 /// What to do with topics.
 #[derive(Debug, Subcommand)]

@@ -1,13 +1,14 @@
 //! `highwater topic trim`
 
 use clap::{ArgGroup, Args};
-use highwater_cli_common::Output;
-use highwater_cli_common::connect::ConnectArgs;
-use highwater_cli_common::output::{align_right, note, table, text};
+use highwater_command_support::Output;
+use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::output::{align_right, note, table, text};
 use highwater_core::time::Timestamp;
-use highwater_report::offsets::Scope;
-use highwater_report::topics::trim::{Before, Trim, trim};
-use highwater_report::{CliError, datetime};
+use highwater_input::datetime;
+use highwater_operations::CliError;
+use highwater_operations::offsets::Scope;
+use highwater_operations::topics::trim::{Before, Trim, trim};
 
 /// Flags of `highwater topic trim`.
 #[derive(Debug, Args)]

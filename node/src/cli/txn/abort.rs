@@ -1,17 +1,17 @@
 //! `highwater txn abort`
 
 use clap::Args;
-use highwater_cli_common::Output;
-use highwater_cli_common::connect::ConnectArgs;
 use highwater_client::ClientError;
+use highwater_command_support::Output;
+use highwater_command_support::connect::ConnectArgs;
+use highwater_operations::CliError;
+use highwater_operations::client::Client;
+use highwater_operations::offsets::Scope;
+use highwater_operations::transactions::holds::{self, Hold};
+use highwater_operations::transactions::{Transaction, ask, describe, refused};
 use highwater_protocol::messages::{
     EndTxnRequest, InitProducerIdRequest, WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
 };
-use highwater_report::CliError;
-use highwater_report::client::Client;
-use highwater_report::offsets::Scope;
-use highwater_report::transactions::holds::{self, Hold};
-use highwater_report::transactions::{Transaction, ask, describe, refused};
 use serde::Serialize;
 
 /// Flags of `highwater txn abort`.

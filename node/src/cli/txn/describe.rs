@@ -1,17 +1,18 @@
 //! `highwater txn describe`
 
 use clap::Args;
-use highwater_cli_common::Output;
-use highwater_cli_common::connect::ConnectArgs;
-use highwater_cli_common::output::{align_right, note, table, text};
+use highwater_command_support::Output;
+use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::output::{align_right, note, table, text};
 use highwater_core::coordinator::internal_topics::OFFSETS_TOPIC;
 use highwater_core::time::Timestamp;
-use highwater_report::client::Client;
-use highwater_report::groups::lag::duration;
-use highwater_report::groups::list::{TopicLag, listing};
-use highwater_report::transactions::holds::{self, Hold};
-use highwater_report::transactions::{Transaction, describe};
-use highwater_report::{CliError, datetime};
+use highwater_input::datetime;
+use highwater_operations::CliError;
+use highwater_operations::client::Client;
+use highwater_operations::groups::lag::duration;
+use highwater_operations::groups::list::{TopicLag, listing};
+use highwater_operations::transactions::holds::{self, Hold};
+use highwater_operations::transactions::{Transaction, describe};
 use serde::Serialize;
 
 /// Flags of `highwater txn describe`.

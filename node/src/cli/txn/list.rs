@@ -1,13 +1,13 @@
 //! `highwater txn list`
 
 use clap::Args;
-use highwater_cli_common::Output;
-use highwater_cli_common::connect::ConnectArgs;
-use highwater_cli_common::output::{align_right, count, table, text};
-use highwater_report::CliError;
-use highwater_report::groups::lag::duration;
-use highwater_report::transactions::holds::{self, Hold};
-use highwater_report::transactions::{Transaction, listing};
+use highwater_command_support::Output;
+use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::output::{align_right, count, table, text};
+use highwater_operations::CliError;
+use highwater_operations::groups::lag::duration;
+use highwater_operations::transactions::holds::{self, Hold};
+use highwater_operations::transactions::{Transaction, listing};
 use serde::Serialize;
 
 /// Flags of `highwater txn list`.

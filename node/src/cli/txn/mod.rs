@@ -5,10 +5,10 @@ mod describe;
 mod list;
 
 use clap::Subcommand;
-use highwater_cli_common::Output;
-use highwater_report::CliError;
-use highwater_report::client::Client;
-use highwater_report::offsets::Place;
+use highwater_command_support::Output;
+use highwater_operations::CliError;
+use highwater_operations::client::Client;
+use highwater_operations::offsets::Place;
 
 /// What to do with transactions.
 #[derive(Debug, Subcommand)]

@@ -1,10 +1,10 @@
 //! How often a group gets a record before it is given up, and whether it can be found then.
 
 use highwater_client::{AcknowledgeType, SharedRecord};
-use highwater_report::CliError;
-use highwater_report::client::Client;
-use highwater_report::groups::settings::read_all as read_group_settings;
-use highwater_report::letters::topics::LETTERS_TOPIC;
+use highwater_operations::CliError;
+use highwater_operations::client::Client;
+use highwater_operations::dead_letters::topics::LETTERS_TOPIC;
+use highwater_operations::groups::settings::read_all as read_group_settings;
 
 const ATTEMPTS: &str = "share.delivery.count.limit";
 /// The limit for a user who may not read the group's settings. No delivery reaches it.

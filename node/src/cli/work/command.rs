@@ -7,7 +7,7 @@ use highwater_broker::runtime::os::{self, ProcessSignal};
 use highwater_client::{FailureReason, SharedRecord};
 use highwater_core::sorted::SortedSet;
 use highwater_core::sync::{Mutex, MutexGuard};
-use highwater_report::CliError;
+use highwater_operations::CliError;
 use std::fs::File;
 use std::io::{self, Seek, Write};
 use std::os::fd::AsFd;

@@ -5,7 +5,7 @@ use super::error_output::ErrorOutput;
 use super::troubles::Task;
 use highwater_broker::runtime::os::ProcessSignal;
 use highwater_core::sync::Mutex;
-use highwater_report::CliError;
+use highwater_operations::CliError;
 use std::io;
 use std::sync::{Arc, mpsc};
 use std::thread;

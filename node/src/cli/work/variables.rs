@@ -2,7 +2,7 @@
 
 use highwater_broker::runtime::os;
 use highwater_client::SharedRecord;
-use highwater_report::record::{RecordJson, base64};
+use highwater_records::record::{RecordJson, base64};
 use std::ffi::OsString;
 use std::io::{self, BufWriter, Write};
 use std::os::unix::ffi::OsStringExt;

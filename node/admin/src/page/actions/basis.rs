@@ -1,10 +1,10 @@
 //! What a preview rests on. A dialog may stay open for hours, and its name may mean something else by then.
 
 use highwater_client::ClientError;
+use highwater_operations::CliError;
+use highwater_operations::client::Client;
+use highwater_operations::groups::reset::Standing;
 use highwater_protocol::ErrorCode;
-use highwater_report::CliError;
-use highwater_report::client::Client;
-use highwater_report::groups::reset::Standing;
 
 /// What an action changes.
 pub(super) enum Basis<'a> {

@@ -4,12 +4,13 @@ use super::{Action, Basis, Order, Outcome, client, unless_failed};
 use crate::page::Viewer;
 use highwater_core::security::{Operation, Resource};
 use highwater_core::sorted::SortedMap;
-use highwater_report::groups::delete::delete;
-use highwater_report::groups::destination::Destination;
-use highwater_report::groups::reset::{Kind, Move, ResetPartition, Standing, reset};
-use highwater_report::offsets::Scope;
-use highwater_report::words::count;
-use highwater_report::{CliError, datetime};
+use highwater_input::datetime;
+use highwater_operations::CliError;
+use highwater_operations::groups::delete::delete;
+use highwater_operations::groups::destination::Destination;
+use highwater_operations::groups::reset::{Kind, Move, ResetPartition, Standing, reset};
+use highwater_operations::offsets::Scope;
+use highwater_operations::words::count;
 use serde::Deserialize;
 
 #[derive(Deserialize)]

@@ -15,10 +15,10 @@ use axum::response::Response;
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use basis::Basis;
-use highwater_report::CliError;
-use highwater_report::access::{self, User};
-use highwater_report::client::Client;
-use highwater_report::groups::reset::ResetPartition;
+use highwater_operations::CliError;
+use highwater_operations::access::{self, User};
+use highwater_operations::client::Client;
+use highwater_operations::groups::reset::ResetPartition;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 

@@ -2,12 +2,12 @@
 
 use super::{Action, Order, Outcome};
 use crate::page::Viewer;
+use highwater_operations::CliError;
 use highwater_registry_client::draft::Draft;
 use highwater_registry_client::level::{parse_level, set_level};
 use highwater_registry_client::register::register;
 use highwater_registry_client::verdict::Verdict;
 use highwater_registry_client::{Definition, Reference, Registry, RegistryError};
-use highwater_report::CliError;
 use serde::Deserialize;
 
 /// What messages call the text of the form, where the commands name a file.

@@ -2,8 +2,8 @@
 
 use super::{Break, Running};
 use highwater_client::ConsumedRecord;
-use highwater_registry_client::{DecodedRecord, RecordPart};
-use highwater_report::search::{News, export};
+use highwater_records::codec::{DecodedRecord, RecordPart};
+use highwater_records::search::{News, export};
 use serde::Deserialize;
 
 /// Decoded records can be much longer than those of one turn were.

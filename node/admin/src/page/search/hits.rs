@@ -3,7 +3,7 @@
 use super::{Break, Running};
 use crate::page::records::{Span, marked_previews};
 use highwater_client::ConsumedRecord;
-use highwater_report::search::{News, Order, Progress, Shortlist};
+use highwater_records::search::{News, Order, Progress, Shortlist};
 use serde::Serialize;
 use serde_json::Value;
 use std::pin::pin;

@@ -10,7 +10,7 @@ use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, TopicPa
 use highwater_core::metadata::Topic;
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
-use highwater_host::datetime;
+use highwater_input::datetime;
 use highwater_rest::events::{
     IdScope, PartitionSource, StreamCursor, StreamPosition, StreamRequest, StreamStart, StreamSubscription,
 };

@@ -11,7 +11,7 @@ use crate::records::caller::Caller;
 use bytes::Bytes;
 use highwater_core::metadata::MetadataImage;
 use highwater_core::security::{Operation, Resource};
-use highwater_host::datetime;
+use highwater_input::datetime;
 use highwater_rest::instances::{
     InstanceCommand, InstanceProgress, InstanceSettings, NamedOffset, NamedPartition, assignment_json,
     offsets_json, subscription_json,

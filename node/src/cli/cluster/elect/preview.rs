@@ -1,15 +1,15 @@
 //! The part of an unclean election's dry run that shows where each replica ends, and which one would lead.
 
 use super::Election;
-use highwater_cli_common::output::{align_right, table, text};
 use highwater_client::ClientError;
+use highwater_command_support::output::{align_right, table, text};
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::PreviewElections;
 use highwater_core::replica::LogSummary;
 use highwater_core::sorted::SortedMap;
+use highwater_operations::CliError;
+use highwater_operations::client::Client;
 use highwater_protocol::ErrorCode;
-use highwater_report::CliError;
-use highwater_report::client::Client;
 use serde::Serialize;
 
 const NOT_COMPARED: &str = "this cluster does not compare the replicas' logs, so the election may pick a shorter one: stop \

@@ -3,7 +3,7 @@
 use crate::cli::mirror::reading::{self, Logs, place};
 use futures_util::future::join_all;
 use futures_util::{StreamExt, stream};
-use highwater_cli_common::output::{note, progress};
+use highwater_command_support::output::{note, progress};
 use highwater_core::batch;
 use highwater_core::client::producer::Lane;
 use highwater_core::ids::{LeaderEpoch, Offset, PartitionIndex};

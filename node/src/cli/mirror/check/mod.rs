@@ -9,18 +9,18 @@ use super::selection::SelectionArgs;
 use super::source::{SourceArgs, default_mirror};
 use super::values::span;
 use clap::Args;
-use highwater_cli_common::Output;
-use highwater_cli_common::connect::ConnectArgs;
-use highwater_cli_common::output::{self, bytes, count};
-use highwater_cli_common::waiting::Rarely;
+use highwater_command_support::Output;
+use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::output::{self, bytes, count};
+use highwater_command_support::waiting::Rarely;
 use highwater_core::metadata::MirrorOptions;
 use highwater_core::sorted::SortedSet;
 use highwater_mirror::catalog::SourceCatalog;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding, format_findings, merge_findings};
 use highwater_mirror::offsets::SourceGroup;
 use highwater_mirror_link::source::{DefaultAccess, SourceClient};
+use highwater_operations::CliError;
 use highwater_protocol::messages::DescribeUserScramCredentialsRequest;
-use highwater_report::CliError;
 use measure::TopicSize;
 use serde::Serialize;
 use std::time::Duration;
@@ -68,7 +68,7 @@ struct Checked {
 
 /// Checks a source.
 pub(super) fn run(args: &CheckArgs, output: Output) -> Result<(), CliError> {
-    let checked = highwater_cli_common::connect::block_on(async {
+    let checked = highwater_command_support::connect::block_on(async {
         tokio::select! {
             biased;
             checked = check(args) => checked,

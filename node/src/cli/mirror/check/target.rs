@@ -2,8 +2,8 @@
 
 use super::measure::TopicSize;
 use crate::cli::mirror::{controller, reading};
-use highwater_cli_common::connect::ConnectArgs;
-use highwater_cli_common::output::bytes;
+use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::output::bytes;
 use highwater_core::config::{ConfigLayers, ConfigMap};
 use highwater_core::metadata::{Mirror, MirrorOptions};
 use highwater_core::sorted::SortedSet;
@@ -12,9 +12,9 @@ use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
 use highwater_mirror::message::{MirrorControlReply, MirrorControlRequest};
 use highwater_mirror::settings::TargetTopic;
 use highwater_mirror_link::source::{DefaultAccess, SourceClient};
+use highwater_operations::CliError;
+use highwater_operations::client::Client;
 use highwater_protocol::messages::DescribeLogDirsRequest;
-use highwater_report::CliError;
-use highwater_report::client::Client;
 
 /// A topic gets so many replicas if the cluster has as many brokers, and its settings do not say otherwise.
 const USUAL_REPLICAS: usize = 3;

@@ -1,0 +1,239 @@
+//! ListOffsets for many partitions at once, one request per leader.
+
+use crate::CliError;
+use crate::client::Client;
+use highwater_client::ClientError;
+use highwater_core::ids::{BrokerId, PartitionIndex};
+use highwater_core::replica::Isolation;
+use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_core::time::Timestamp;
+use highwater_protocol::ErrorCode;
+use highwater_protocol::messages::{
+    ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsTopic,
+};
+
+/// Behind the last record that consumers may see.
+pub const LATEST: Timestamp = Timestamp(-1);
+/// The first record there is.
+pub const EARLIEST: Timestamp = Timestamp(-2);
+
+/// A partition by its topic's name.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, serde::Serialize)]
+pub struct Place {
+    /// The topic's name.
+    pub topic: String,
+    /// The partition's index.
+    pub partition: PartitionIndex,
+}
+
+impl Place {
+    /// The partition with this index.
+    pub fn new(topic: &str, partition: i32) -> Self {
+        Self { topic: topic.to_owned(), partition: PartitionIndex(partition) }
+    }
+}
+
+impl std::fmt::Display for Place {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}-{}", self.topic, self.partition)
+    }
+}
+
+/// A topic, or some of its partitions, as people name them: `orders`, or `orders:0,2`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Scope {
+    /// The topic's name.
+    pub topic: String,
+    /// All of them if there are none here.
+    pub partitions: Vec<i32>,
+}
+
+impl Scope {
+    /// Reads the value of a flag. The error says what is wrong with it.
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let Some((topic, partitions)) = text.split_once(':') else {
+            return Ok(Self { topic: text.to_owned(), partitions: Vec::new() });
+        };
+        let partitions = partitions.split(',').map(|number| match number.parse() {
+            Ok(partition) if partition >= 0 => Ok(partition),
+            _ => Err(format!("{number:?} is no partition; write TOPIC or TOPIC:0,1")),
+        });
+        Ok(Self { topic: topic.to_owned(), partitions: partitions.collect::<Result<_, _>>()? })
+    }
+}
+
+/// The offset in each partition of the first record at or after `timestamp`, or of [`LATEST`] or [`EARLIEST`]. A
+/// partition without so young a record is not in the answer.
+pub async fn list(
+    cluster: &Client,
+    places: &[Place],
+    timestamp: Timestamp,
+) -> Result<SortedMap<Place, i64>, CliError> {
+    list_readable(cluster, places, timestamp, Isolation::ReadUncommitted).await
+}
+
+/// As [`list`]. For a reader of committed records the log ends at the last stable offset.
+pub async fn list_readable(
+    cluster: &Client,
+    places: &[Place],
+    timestamp: Timestamp,
+    isolation: Isolation,
+) -> Result<SortedMap<Place, i64>, CliError> {
+    let found = cluster.retry(|| async {
+        let found = list_once(cluster, places, timestamp, isolation).await;
+        if found.is_err() {
+            for place in places {
+                cluster.forget(&place.topic);
+            }
+        }
+        found
+    });
+    let error = match found.await {
+        Ok(found) => return Ok(found),
+        Err(error) => error,
+    };
+    // Waiting for a leader ends as a time-out, which would blame a broker that is well.
+    Err(match leaderless(cluster, places).await {
+        Some(place) => CliError::new(format!(
+            "offsets cannot be listed: {place} has no leader\n  `highwater cluster nodes` shows which nodes are down"
+        )),
+        None => CliError::call("offsets cannot be listed", &error),
+    })
+}
+
+/// The first of these partitions that nobody leads, if the cluster tells that soon.
+async fn leaderless(cluster: &Client, places: &[Place]) -> Option<Place> {
+    const ANSWER_MAX: std::time::Duration = std::time::Duration::from_secs(1);
+    let names: SortedSet<&str> = places.iter().map(|place| place.topic.as_str()).collect();
+    let names = Vec::from_iter(names);
+    let answer = tokio::time::timeout(ANSWER_MAX, cluster.refresh(Some(&names))).await.ok()?.ok()?;
+    answer.topics.iter().find_map(|topic| {
+        let name = topic.name.as_deref()?;
+        let offline = topic.partitions.iter().filter(|partition| partition.leader_id < 0);
+        offline
+            .map(|partition| Place::new(name, partition.partition_index))
+            .find(|place| places.contains(place))
+    })
+}
+
+async fn list_once(
+    cluster: &Client,
+    places: &[Place],
+    timestamp: Timestamp,
+    isolation: Isolation,
+) -> Result<SortedMap<Place, i64>, ClientError> {
+    let places = places.iter().map(|place| (place, NO_AGE));
+    let answers = ask(cluster, places, timestamp, isolation, NO_GROUP).await?;
+    Ok(answers.into_iter().map(|(place, answer)| (place, answer.offset)).filter(|(_, at)| *at >= 0).collect())
+}
+
+/// What the leader of each partition tells of the record at an offset, and of what a share group does there.
+pub async fn looks(
+    cluster: &Client,
+    offsets: &SortedMap<Place, i64>,
+    share_group: &str,
+) -> Result<Vec<(Place, ListOffsetsPartitionResponse)>, CliError> {
+    let asked = cluster.retry(|| async {
+        let places = offsets.iter().map(|(place, offset)| (place, *offset));
+        let answers = ask(cluster, places, LATEST, Isolation::ReadUncommitted, share_group).await;
+        if answers.is_err() {
+            offsets.keys().for_each(|place| cluster.forget(&place.topic));
+        }
+        answers
+    });
+    asked.await.map_err(|error| CliError::call("offsets cannot be listed", &error))
+}
+
+/// Nobody wants to know how old a record is.
+const NO_AGE: i64 = -1;
+/// Nobody wants to know what a share group does.
+pub const NO_GROUP: &str = "";
+
+/// Asks each leader once. With each partition stands an offset whose record's age is wanted, or [`NO_AGE`].
+async fn ask(
+    cluster: &Client,
+    places: impl Iterator<Item = (&Place, i64)>,
+    timestamp: Timestamp,
+    isolation: Isolation,
+    share_group: &str,
+) -> Result<Vec<(Place, ListOffsetsPartitionResponse)>, ClientError> {
+    let mut by_leader: SortedMap<BrokerId, SortedMap<&str, Vec<ListOffsetsPartition>>> = SortedMap::new();
+    for (place, age_at) in places {
+        let (leader, leader_epoch) = cluster.leader(&place.topic, place.partition).await?;
+        let partitions = by_leader.entry(leader).or_default().entry(&place.topic).or_default();
+        partitions.push(ListOffsetsPartition {
+            partition_index: place.partition.0,
+            current_leader_epoch: leader_epoch.0,
+            timestamp: timestamp.0,
+            age_at,
+        });
+    }
+    let mut answers = Vec::new();
+    for (leader, topics) in by_leader {
+        let topic = |(name, partitions): (&str, _)| ListOffsetsTopic { name: name.to_owned(), partitions };
+        let request = ListOffsetsRequest {
+            replica_id: -1,
+            isolation_level: isolation.level(),
+            topics: topics.into_iter().map(topic).collect(),
+            share_group: share_group.to_owned(),
+            ..Default::default()
+        };
+        for topic in cluster.send_to(leader, &request).await?.topics {
+            for partition in topic.partitions {
+                match partition.error_code {
+                    ErrorCode::None => {
+                        answers.push((Place::new(&topic.name, partition.partition_index), partition));
+                    }
+                    code => return Err(ClientError::kafka(code)),
+                }
+            }
+        }
+    }
+    Ok(answers)
+}
+
+/// The ends of the partitions that are still there: a group remembers deleted topics for a while. `None` for those without a
+/// leader, whom nobody can ask.
+pub async fn ends(
+    cluster: &Client,
+    places: &SortedSet<&Place>,
+) -> Result<SortedMap<Place, Option<i64>>, CliError> {
+    let names: SortedSet<&str> = places.iter().map(|place| place.topic.as_str()).collect();
+    if names.is_empty() {
+        return Ok(SortedMap::new());
+    }
+    let topics = match cluster.refresh(Some(&Vec::from_iter(names))).await {
+        Ok(answer) => answer.topics,
+        // The only one.
+        Err(ClientError::Kafka(ErrorCode::UnknownTopicOrPartition, _)) => Vec::new(),
+        Err(error) => return Err(CliError::call("topics cannot be listed", &error)),
+    };
+    let there = (topics.iter())
+        .filter_map(|topic| Some((topic.name.as_deref()?, &topic.partitions)))
+        .flat_map(|(name, partitions)| {
+            let place = move |index| Place::new(name, index);
+            partitions.iter().map(move |at| (place(at.partition_index), at.leader_id >= 0))
+        })
+        .filter(|(place, _)| places.contains(place));
+    let (led, leaderless): (Vec<_>, Vec<_>) = there.partition(|(_, is_led)| *is_led);
+    let led: Vec<Place> = led.into_iter().map(|(place, _)| place).collect();
+    let ends = list(cluster, &led, LATEST).await?;
+    let known = ends.into_iter().map(|(place, end)| (place, Some(end)));
+    Ok(known.chain(leaderless.into_iter().map(|(place, _)| (place, None))).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn scopes_are_read() {
+        let scope = |topic: &str, partitions: &[i32]| {
+            Ok(Scope { topic: topic.to_owned(), partitions: partitions.to_vec() })
+        };
+        assert_eq!(Scope::parse("orders"), scope("orders", &[]));
+        assert_eq!(Scope::parse("orders:0,2"), scope("orders", &[0, 2]));
+        assert!(Scope::parse("orders:").is_err());
+        assert!(Scope::parse("orders:-1").is_err());
+    }
+}

@@ -1,0 +1,267 @@
+//! How commands reach a broker.
+
+use crate::client_settings::{BOOTSTRAP, ClientSettingsArgs};
+use crate::dev_cluster;
+use crate::output::note;
+use crate::waiting::{Rarely, tell_waits};
+use clap::Args;
+use highwater_client::{ClientError, ClientOptions, Cluster, ClusterOptions};
+use highwater_core::config::ConfigMap;
+use highwater_core::security::SecurityProtocol;
+use highwater_input::{CLIENT_PORT, HostPort};
+use highwater_operations::CliError;
+use highwater_operations::client::{Client, Route};
+use highwater_operations::error::error_text;
+use highwater_security::SecureDial;
+use std::cell::OnceCell;
+use std::future::Future;
+use std::io;
+use std::pin::Pin;
+use std::time::{Duration, Instant};
+
+/// Flags of every command that talks to a broker.
+#[derive(Clone, Debug, Args)]
+pub struct ConnectArgs {
+    /// Ask these brokers first; separate several by commas [default: 127.0.0.1:9092]
+    #[arg(short = 'b', long, value_name = "HOST:PORT", env = "HIGHWATER_BOOTSTRAP")]
+    bootstrap: Option<String>,
+    #[command(flatten)]
+    client: ClientSettingsArgs,
+    /// Read once, because the file may be a pipe.
+    #[arg(skip)]
+    settings: OnceCell<ConfigMap>,
+    #[arg(skip)]
+    dev_nodes: OnceCell<Option<String>>,
+}
+
+impl ConnectArgs {
+    /// The client's settings, with the addresses of the brokers.
+    pub fn settings(&self) -> Result<&ConfigMap, CliError> {
+        if let Some(settings) = self.settings.get() {
+            return Ok(settings);
+        }
+        let mut settings = self.client.load()?;
+        let bootstrap = self.bootstrap.clone().or_else(|| settings.remove(BOOTSTRAP));
+        settings
+            .insert(BOOTSTRAP.to_owned(), bootstrap.unwrap_or_else(|| format!("127.0.0.1:{CLIENT_PORT}")));
+        Ok(self.settings.get_or_init(|| settings))
+    }
+
+    /// The brokers that are asked first. Without the flag, the first node of `highwater dev` stands for all its nodes.
+    pub fn bootstrap(&self) -> Result<&str, CliError> {
+        let named = &self.settings()?[BOOTSTRAP];
+        if self.has_bootstrap_flag() {
+            return Ok(named);
+        }
+        Ok(self.dev_nodes.get_or_init(|| dev_cluster::addresses_behind(named)).as_ref().unwrap_or(named))
+    }
+
+    /// Whether the command line itself names the brokers.
+    pub(crate) fn has_bootstrap_flag(&self) -> bool {
+        self.bootstrap.is_some() && self.bootstrap != std::env::var("HIGHWATER_BOOTSTRAP").ok()
+    }
+
+    /// How brokers are connected to.
+    pub fn dial(&self) -> Result<SecureDial, CliError> {
+        SecureDial::of(self.settings()?).map_err(CliError::usage)
+    }
+
+    /// Runs `work` with a cluster that has been reached.
+    pub fn run<T, F>(&self, work: impl FnOnce(Client) -> F) -> Result<T, CliError>
+    where
+        F: Future<Output = Result<T, CliError>>,
+    {
+        self.run_within(Duration::ZERO, work)
+    }
+
+    /// The same for a command that was told to wait: it tries for so long to reach a broker, which may restart just now.
+    pub fn run_within<T, F>(&self, patience: Duration, work: impl FnOnce(Client) -> F) -> Result<T, CliError>
+    where
+        F: Future<Output = Result<T, CliError>>,
+    {
+        let mut done = None;
+        let slot = &mut done;
+        self.run_boxed(patience, Box::new(move |cluster| boxed(work(cluster), slot)))?;
+        Ok(done.expect("work that succeeds leaves its value"))
+    }
+
+    fn run_boxed<'a>(
+        &self,
+        patience: Duration,
+        work: Box<dyn FnOnce(Client) -> Work<'a> + 'a>,
+    ) -> Result<(), CliError> {
+        block_on(async {
+            let cluster = reach_within(patience, self.dial()?, self.bootstrap()?, "--bootstrap").await?;
+            tokio::select! {
+                biased;
+                done = work(cluster.clone()) => match done {
+                    Ok(()) => Ok(()),
+                    Err(error) => Err(error.with_nearest_topic(&cluster).await),
+                },
+                () = tell_waits(&cluster) => unreachable!("it goes on for ever"),
+            }
+        })
+    }
+
+    /// Reaches the cluster, or says at once why not.
+    pub async fn connect(&self) -> Result<Client, CliError> {
+        reach(self.dial()?, self.bootstrap()?, "--bootstrap").await
+    }
+}
+
+/// How long a command waits for a broker that refuses connections: the one that was started just before may still open
+/// its data.
+const STARTING_MAX: Duration = Duration::from_secs(2);
+
+/// Reaches the cluster at `bootstrap`, which `flag` named, or says soon why not: whoever types a command waits for it.
+pub async fn reach(dial: SecureDial, bootstrap: &str, flag: &str) -> Result<Client, CliError> {
+    reach_within(Duration::ZERO, dial, bootstrap, flag).await
+}
+
+async fn reach_within(
+    patience: Duration,
+    dial: SecureDial,
+    bootstrap: &str,
+    flag: &str,
+) -> Result<Client, CliError> {
+    let client = ClientOptions {
+        client_id: "highwater-cli".into(),
+        connect_max: Duration::from_secs(5),
+        ..ClientOptions::default()
+    };
+    let options = ClusterOptions { client, call_max: Duration::from_secs(20), ..ClusterOptions::default() };
+    let protocol = dial.protocol();
+    let bootstrap =
+        &addresses_for(protocol, bootstrap).map_err(|why| CliError::usage(format!("{flag}: {why}")))?;
+    let cluster = Cluster::new(Route::Told(dial), bootstrap, options)
+        .map_err(|error| CliError::usage(format!("{flag}: {error}")))?;
+    let (begun, mut rarely) = (Instant::now(), Rarely::new());
+    loop {
+        let reached = tokio::select! {
+            biased;
+            reached = cluster.refresh(Some(&[])) => reached,
+            () = tell_waits(&cluster) => unreachable!("it goes on for ever"),
+        };
+        match reached {
+            Ok(_) => return Ok(cluster),
+            Err(error) if error.is_retriable() && begun.elapsed() < patience => {
+                if rarely.is_due(begun.elapsed()) {
+                    note(format!("waiting: no broker answers at {bootstrap} ({})", error_text(&error)));
+                }
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+            Err(ClientError::Io(io::ErrorKind::ConnectionRefused)) if begun.elapsed() < STARTING_MAX => {
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+            Err(error) => return Err(unreachable(bootstrap, flag, protocol, &error)),
+        }
+    }
+}
+
+/// The addresses in `bootstrap`, for a client of this protocol.
+pub fn addresses_for(protocol: SecurityProtocol, bootstrap: &str) -> Result<String, String> {
+    // As in Java, security.protocol decides and `SSL://` before an address means nothing. Only where nobody has set the
+    // protocol, the prefix shows a mistake.
+    let words = bootstrap.split(',').map(|word| match word.split_once("://") {
+        Some((_, address)) if protocol != SecurityProtocol::default() => address,
+        _ => word,
+    });
+    addresses(&Vec::from_iter(words).join(","))
+}
+
+/// The same addresses as the client takes them, each with a host and a port.
+fn addresses(text: &str) -> Result<String, String> {
+    let words = text.split(',').map(str::trim).filter(|word| !word.is_empty());
+    let addresses: Vec<String> = words
+        .map(|word| match HostPort::parse(word, Some(CLIENT_PORT))? {
+            HostPort { port: 0, .. } => Err(format!("nobody can connect to port 0 of '{word}'")),
+            HostPort { host, port } if host.is_empty() => Ok(format!("localhost:{port}")),
+            at => Ok(at.to_string()),
+        })
+        .collect::<Result<_, _>>()?;
+    if addresses.is_empty() { Err("no broker is named".to_owned()) } else { Ok(addresses.join(",")) }
+}
+
+fn unreachable(bootstrap: &str, flag: &str, protocol: SecurityProtocol, error: &ClientError) -> CliError {
+    let (why, advice) = match error {
+        ClientError::Security(why) if protocol == SecurityProtocol::default() => {
+            (why.clone(), "--config FILE names a client.properties with the settings".to_owned())
+        }
+        ClientError::Security(why) => return CliError::new(format!("no connection to {bootstrap}: {why}")),
+        ClientError::Io(io::ErrorKind::ConnectionRefused) => (
+            "connection refused".to_owned(),
+            format!(
+                "is a broker running there? `highwater serve` starts one; {flag} HOST:PORT names another"
+            ),
+        ),
+        ClientError::TimedOut => (
+            "no answer in time".to_owned(),
+            "is the address right, and does a firewall let the connection through?".to_owned(),
+        ),
+        ClientError::Closed
+        | ClientError::Io(io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset) => (
+            "the connection was closed at once".to_owned(),
+            match (protocol.has_tls, protocol.has_sasl) {
+                (false, false) => {
+                    "is that port Kafka's protocol without TLS or SASL? If it has them, --config FILE names \
+                     a client.properties"
+                }
+                _ => "does security.protocol fit that listener? The broker's log says why it closed",
+            }
+            .to_owned(),
+        ),
+        ClientError::Io(_) => (error_text(error), "is the host name right?".to_owned()),
+        other => (error_text(other), "is that a Kafka-compatible broker?".to_owned()),
+    };
+    CliError::new(format!("no broker reached at {bootstrap}: {why}\n  {advice}"))
+}
+
+/// A command's future without its type, so that the runtime's code is not compiled again for each command.
+type Work<'a> = Pin<Box<dyn Future<Output = Result<(), CliError>> + 'a>>;
+
+fn boxed<'a, T>(work: impl Future<Output = Result<T, CliError>> + 'a, slot: &'a mut Option<T>) -> Work<'a> {
+    Box::pin(async move {
+        *slot = Some(work.await?);
+        Ok(())
+    })
+}
+
+/// Runs a command's future on threads of its own.
+pub fn block_on<T>(work: impl Future<Output = Result<T, CliError>>) -> Result<T, CliError> {
+    let mut done = None;
+    block_on_boxed(boxed(work, &mut done))?;
+    Ok(done.expect("work that succeeds leaves its value"))
+}
+
+fn block_on_boxed(work: Work<'_>) -> Result<(), CliError> {
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .worker_threads(2)
+        .enable_all()
+        .thread_name("hw-cli")
+        .build()
+        .map_err(|error| CliError::new(format!("threads cannot be started: {error}")))?;
+    let done = runtime.block_on(work);
+    // A thread that reads standard input may never end.
+    runtime.shutdown_background();
+    done
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn brokers_are_named_as_kafkas_clients_take_them() {
+        for (text, read) in [
+            ("a:1,b:2", "a:1,b:2"),
+            ("PLAINTEXT://a:1, b,", "a:1,b:9092"),
+            (":9093", "localhost:9093"),
+            ("[::1]", "[::1]:9092"),
+        ] {
+            assert_eq!(addresses(text).as_deref(), Ok(read), "{text}");
+        }
+        for text in ["", ",", "a:0", "a b", "SSL://a:9093", "9092"] {
+            assert!(addresses(text).is_err(), "{text}");
+        }
+    }
+}

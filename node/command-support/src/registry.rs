@@ -1,0 +1,256 @@
+//! Which schema registry a command uses: the cluster's own, unless a flag, a setting or a variable names another.
+
+use crate::client_settings;
+use crate::connect::{ConnectArgs, block_on};
+use crate::output::note;
+use clap::Args;
+use highwater_client::ConsumedRecord;
+use highwater_core::config::ConfigMap;
+use highwater_core::sorted::SortedSet;
+use highwater_operations::CliError;
+use highwater_operations::client::Client;
+use highwater_records::codec::{Decoded, DecodedRecord, Decoder, RecordPart};
+use highwater_registry_client::{Registry, RegistryError, Remote, URL_SETTING};
+use std::future::Future;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The variable that other programs read, too, and that `highwater test` sets.
+const VARIABLE: &str = "SCHEMA_REGISTRY_URL";
+/// The variables that `highwater test` sets beside it, with the settings that they stand for.
+const COMPANIONS: [(&str, &str); 2] = [
+    ("SCHEMA_REGISTRY_BASIC_AUTH_USER_INFO", "basic.auth.user.info"),
+    ("SCHEMA_REGISTRY_SSL_CA_LOCATION", "schema.registry.ssl.ca.location"),
+];
+const FLAG: &str = "--schema-registry";
+/// How long a record waits for its schema.
+const SCHEMA_WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// The flag of every command that uses schemas.
+#[derive(Clone, Debug, Args)]
+pub struct RegistryArgs {
+    // Not by clap's `env`, whose help would show the variable's password.
+    /// Use the schema registry at this address [default: schema.registry.url of --config, else $SCHEMA_REGISTRY_URL, else
+    /// the cluster's own]
+    #[arg(long, value_name = "URL")]
+    schema_registry: Option<String>,
+}
+
+/// The address of somebody else's registry, and what has named it.
+struct Named {
+    origin: &'static str,
+    url: String,
+}
+
+/// The registry at an address that `origin` has named, with the login and the authorities in the command's settings.
+pub fn remote(origin: &str, url: &str, connect: &ConnectArgs) -> Result<Registry, CliError> {
+    let mut settings = connect.settings()?.clone();
+    let is_of_variable =
+        std::env::var(VARIABLE).is_ok_and(|named| named.trim_end_matches('/') == url.trim_end_matches('/'));
+    for (variable, setting) in COMPANIONS {
+        if is_of_variable && let Ok(value) = std::env::var(variable) {
+            settings.entry(setting.to_owned()).or_insert(value);
+        }
+    }
+    let remote = Remote::new(url, &settings).map_err(|why| CliError::usage(format!("{origin}: {why}")))?;
+    Ok(Registry::at(remote).telling_waits())
+}
+
+/// The registry that a node's settings name for its page, if they name one.
+pub fn of_page(node_settings: &ConfigMap) -> Result<Option<Remote>, CliError> {
+    const URL: &str = "highwater.admin.schema.registry.url";
+    const FILE: &str = "highwater.admin.schema.registry.config";
+    let setting = |name: &str| node_settings.get(name).filter(|value| !value.trim().is_empty());
+    let client = match setting(FILE) {
+        Some(path) => client_settings::read(Path::new(path))
+            .map_err(|why| CliError::usage(format!("{FILE}={path}: {why}")))?,
+        None => ConfigMap::new(),
+    };
+    let (origin, url) = match (setting(URL), client.get(URL_SETTING)) {
+        (Some(url), _) => (URL, url),
+        (None, Some(url)) => (FILE, url),
+        (None, None) if client.is_empty() => return Ok(None),
+        (None, None) => {
+            return Err(CliError::usage(format!(
+                "{FILE}: the file has no {URL_SETTING}, and {URL} is not set"
+            )));
+        }
+    };
+    Remote::new(url, &client).map(Some).map_err(|why| CliError::usage(format!("{origin}: {why}")))
+}
+
+/// The cluster's own registry.
+pub fn own(cluster: Client) -> Registry {
+    Registry::of_cluster(cluster).telling_waits()
+}
+
+impl RegistryArgs {
+    /// Whether the flag is given.
+    pub const fn is_given(&self) -> bool {
+        self.schema_registry.is_some()
+    }
+
+    fn named(&self, connect: &ConnectArgs) -> Result<Option<Named>, CliError> {
+        let candidates = [
+            (FLAG, self.schema_registry.clone()),
+            (URL_SETTING, connect.settings()?.get(URL_SETTING).filter(|url| !url.trim().is_empty()).cloned()),
+            (VARIABLE, std::env::var(VARIABLE).ok().filter(|url| !url.trim().is_empty())),
+        ];
+        Ok(candidates.into_iter().find_map(|(origin, url)| Some(Named { origin, url: url? })))
+    }
+
+    /// What names somebody else's registry, if anything does.
+    pub fn origin(&self, connect: &ConnectArgs) -> Result<Option<&'static str>, CliError> {
+        Ok(self.named(connect)?.map(|named| named.origin))
+    }
+
+    /// The registry for the records of this cluster.
+    pub fn registry(&self, connect: &ConnectArgs, cluster: &Client) -> Result<Registry, CliError> {
+        match self.named(connect)? {
+            Some(Named { origin, url }) => remote(origin, &url, connect),
+            None => Ok(own(cluster.clone())),
+        }
+    }
+
+    /// A decoder with that registry. Only a wrong flag is an error: the variable and the file may be meant for other programs.
+    pub fn decoding(&self, connect: &ConnectArgs, cluster: &Client) -> Result<Decoding, CliError> {
+        match self.registry(connect, cluster) {
+            Ok(registry) => Ok(Decoding::new(registry)),
+            Err(error) if self.is_given() => Err(error),
+            Err(error) => Ok(Decoding::with(Decoder::without_registry(&error.to_string()))),
+        }
+    }
+
+    /// Runs a command that needs only a registry. With somebody else's, it connects to no broker.
+    pub fn run<T, F>(&self, connect: &ConnectArgs, work: impl FnOnce(Registry) -> F) -> Result<T, CliError>
+    where
+        F: Future<Output = Result<T, CliError>>,
+    {
+        // Whoever types --bootstrap here means that cluster's registry, whatever a variable says.
+        let named =
+            self.named(connect)?.filter(|named| named.origin != VARIABLE || !connect.has_bootstrap_flag());
+        block_on(async {
+            let registry = match named {
+                Some(Named { origin, url }) => remote(origin, &url, connect)?,
+                None => own(connect.connect().await?),
+            };
+            work(registry).await
+        })
+    }
+}
+
+/// Decodes the records that a command prints, and says on standard error why some stay bytes, and which are guesses.
+#[derive(Debug)]
+pub struct Decoding {
+    decoder: Decoder,
+    /// What the user can do about records that stay bytes.
+    advice: Option<String>,
+    told: Vec<Arc<str>>,
+    /// The topics and parts for which a guess was told.
+    guessed: SortedSet<(Arc<str>, RecordPart)>,
+    /// Those for which several contexts were told.
+    ambiguous: SortedSet<(Arc<str>, RecordPart)>,
+    /// Whether a Protobuf message was told that is not its file's first.
+    has_told_message: bool,
+}
+
+impl Decoding {
+    /// How many different reasons are told.
+    const REASONS_MAX: usize = 3;
+
+    /// With this registry.
+    pub fn new(registry: Registry) -> Self {
+        Self::with(Decoder::new(registry, SCHEMA_WAIT_MAX))
+    }
+
+    fn with(decoder: Decoder) -> Self {
+        Self {
+            decoder,
+            advice: None,
+            told: Vec::new(),
+            guessed: SortedSet::new(),
+            ambiguous: SortedSet::new(),
+            has_told_message: false,
+        }
+    }
+
+    /// The same with a line that follows the first reason.
+    #[must_use]
+    pub fn advising(self, advice: String) -> Self {
+        Self { advice: Some(advice), ..self }
+    }
+
+    /// See [`Decoder::decode`].
+    pub async fn decode(&mut self, record: &ConsumedRecord, topic: &Arc<str>) -> DecodedRecord {
+        let decoded = self.decoder.decode(record, topic).await;
+        if self.told.len() < Self::REASONS_MAX {
+            for (part, it) in decoded.parts() {
+                if let Err(reason) = &it.json {
+                    self.tell(record, part.name(), reason);
+                }
+            }
+        }
+        for (part, it) in decoded.parts() {
+            self.tell_doubts(record, topic, part, it);
+        }
+        decoded
+    }
+
+    /// Says once what the JSON does not show.
+    fn tell_doubts(&mut self, record: &ConsumedRecord, topic: &Arc<str>, part: RecordPart, it: &Decoded) {
+        let ConsumedRecord { lane, offset, .. } = record;
+        let place = || format!("the {} of {}-{} at {offset}", part.name(), lane.topic, lane.partition);
+        if !it.candidates.is_empty() {
+            if self.ambiguous.insert((topic.clone(), part)) {
+                note(format!(
+                    "the schema for {} is a guess: schema {} differs between {}, and the first was used\n  \
+                     {FLAG} URL/contexts/NAME chooses a context",
+                    place(),
+                    it.id,
+                    it.candidates.join(" and ")
+                ));
+            }
+        } else if it.is_guess && self.guessed.insert((topic.clone(), part)) {
+            note(format!(
+                "the JSON for {} is a guess: its bytes fit schema {}, which was not found in {}\n  \
+                 --raw prints the bytes; --json marks each further guess",
+                place(),
+                it.id,
+                part.subject(topic)
+            ));
+        }
+        if !self.has_told_message
+            && it.json.is_ok()
+            && let Some(message) = &it.message
+        {
+            self.has_told_message = true;
+            note(format!(
+                "{} is the Protobuf message {message}, but `produce --schema` writes the file's first unless --message names another\n  \
+                 --json names the message of each such record; --raw prints the bytes",
+                place()
+            ));
+        }
+    }
+
+    fn tell(&mut self, record: &ConsumedRecord, part: &str, reason: &Arc<str>) {
+        if self.told.contains(reason) {
+            return;
+        }
+        self.told.push(reason.clone());
+        let ConsumedRecord { lane, offset, .. } = record;
+        let mut text = format!(
+            "the {part} of {}-{} at {offset} is shown as bytes: {reason}",
+            lane.topic, lane.partition
+        );
+        if let Some(advice) = self.advice.take() {
+            text += &format!("\n  {advice}");
+        } else if **reason == RegistryError::Absent.to_string() {
+            text += &format!("\n  {FLAG} URL names another registry");
+        }
+        if self.told.len() == Self::REASONS_MAX {
+            text += "\n  further reasons are not told; --json has that of each record";
+        }
+        note(text);
+    }
+}

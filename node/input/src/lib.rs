@@ -1,0 +1,12 @@
+//! Parsers for the times, durations, addresses and text files that users write.
+//!
+//! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they change
+//! without notice. So rustdoc hides them, unless `RUSTDOCFLAGS` has `--cfg internal_docs`.
+
+#![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
+
+mod address;
+pub mod datetime;
+pub mod text;
+
+pub use address::{CLIENT_PORT, HostPort};

@@ -1,0 +1,122 @@
+//! A share group in full. Its members may read the same partitions.
+
+use super::describe::{Group, Member, Partition, records_behind};
+use super::lag::Lag;
+use super::names::{MemberIds, member_names};
+use super::share::{self, SHARE};
+use super::work::Work;
+use crate::CliError;
+use crate::client::Client;
+use crate::dead_letters::topics;
+use crate::offsets::{self, Place};
+use crate::transactions::holds::ahead_of;
+use highwater_core::share::ShareStats;
+use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_protocol::messages::{
+    ShareGroupDescribeResponseDescribedGroup, ShareGroupDescribeResponseMember,
+};
+use serde::Serialize;
+
+/// What only share groups have.
+#[derive(Clone, Debug, Serialize)]
+pub struct Sharing {
+    /// The state of the group's records, over all partitions.
+    #[serde(flatten)]
+    pub work: Work,
+    /// Where its dead letters go; `null` if it keeps none, or that is unknown.
+    pub dead_letter_topic: Option<String>,
+    /// Why that is unknown, if it is.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub dead_letter_topic_unknown: Option<String>,
+    /// Letters of this topic that were not sent back, those of other groups included; `null` if it cannot be told.
+    pub dead_letters: Option<i64>,
+}
+
+/// Asks the leaders of what the group reads, and whoever keeps its state.
+pub async fn describe(
+    cluster: &Client,
+    described: ShareGroupDescribeResponseDescribedGroup,
+) -> Result<Group, CliError> {
+    let name = &described.group_id;
+    let progress = share::progress(cluster, name).await?;
+    let mut owners: SortedMap<Place, Vec<&str>> = SortedMap::new();
+    for member in &described.members {
+        for topic in &member.assignment.topic_partitions {
+            for partition in &topic.partitions {
+                owners.entry(Place::new(&topic.topic_name, *partition)).or_default().push(&member.member_id);
+            }
+        }
+    }
+    let all: SortedSet<&Place> = progress.keys().chain(owners.keys()).collect();
+    let ends = offsets::ends(cluster, &all).await?;
+    let looks = share::looks(cluster, name, &progress, &ends).await?;
+    // The group is worth showing to whoever may not read its settings, and while its letters have no leader.
+    let (dead_letter_topic, dead_letter_topic_unknown) = match topics::of_group(cluster, name).await {
+        Ok(topic) => (topic, None),
+        Err(error) => (None, Some(error.to_string())),
+    };
+    let dead_letters = match &dead_letter_topic {
+        Some(topic) => topics::waiting(cluster, topic).await,
+        None => None,
+    };
+    let partition = |place: &Place| {
+        let (lag, figures) = looks.get(place).cloned().unwrap_or_default();
+        Partition {
+            topic: place.topic.clone(),
+            partition: place.partition.0,
+            committed_offset: progress.get(place).map(|progress| progress.start),
+            high_watermark: ends.get(place).copied().flatten(),
+            lag: lag.records,
+            lag_seconds: lag.seconds,
+            member: owners.get(place).map(|members| members.join(" ")),
+            share: Some(Work::from(&figures)),
+            target_member: None,
+        }
+    };
+    let partitions: Vec<_> = all.iter().map(|place| partition(place)).collect();
+    let broker = cluster.coordinator(name).await;
+    let broker = broker.map_err(|error| CliError::call(format!("group {name}"), &error))?;
+    let together = looks.values().fold(ShareStats::default(), |sum, (_, figures)| sum.merge(figures));
+    let lag = looks.values().map(|(lag, _)| *lag).reduce(Lag::and);
+    Ok(Group {
+        group: name.clone(),
+        lag: records_behind(lag, &partitions),
+        lag_seconds: lag.and_then(|lag| lag.seconds),
+        members: members(&described.members),
+        held_by: ahead_of(cluster, &partitions).await?,
+        partitions,
+        rebalances: Vec::new(),
+        coordinator: broker.0,
+        state: described.group_state.clone(),
+        protocol: SHARE.to_owned(),
+        group_type: SHARE.to_owned(),
+        waits_for: Vec::new(),
+        share: Some(Sharing {
+            work: Work::from(&together),
+            dead_letter_topic,
+            dead_letter_topic_unknown,
+            dead_letters,
+        }),
+    })
+}
+
+fn members(described: &[ShareGroupDescribeResponseMember]) -> Vec<Member> {
+    let ids: Vec<_> = described
+        .iter()
+        .map(|member| MemberIds { member: &member.member_id, instance: None, client: &member.client_id })
+        .collect();
+    described.iter().zip(member_names(&ids)).map(|(described, name)| member(described, name)).collect()
+}
+
+fn member(member: &ShareGroupDescribeResponseMember, name: &str) -> Member {
+    Member {
+        name: name.to_owned(),
+        member: member.member_id.clone(),
+        instance: None,
+        target_partitions: None,
+        awaited_seconds: None,
+        client: member.client_id.clone(),
+        host: member.client_host.clone(),
+        partitions: member.assignment.topic_partitions.iter().map(|topic| topic.partitions.len()).sum(),
+    }
+}

@@ -1,0 +1,155 @@
+//! Transactions as their coordinators know them. [`holds`] has the view of the partitions.
+
+pub mod holds;
+
+use crate::CliError;
+use crate::client::Client;
+use crate::offsets::Place;
+use highwater_client::ClientError;
+use highwater_core::coordinator::internal_topics::TRANSACTIONS_TOPIC;
+use highwater_core::coordinator::transaction::TransactionState;
+use highwater_core::ids::BrokerId;
+use highwater_core::sorted::SortedSet;
+use highwater_os::wall_time;
+use highwater_protocol::messages::{
+    DescribeTransactionsRequest, DescribeTransactionsResponseTransactionState, ListTransactionsRequest,
+};
+use highwater_protocol::{ErrorCode, Request};
+use serde::Serialize;
+
+/// A transactional id with its newest transaction.
+#[derive(Clone, Debug, Serialize)]
+pub struct Transaction {
+    /// The producer's `transactional.id`.
+    pub transactional_id: String,
+    /// Kafka's name of its state, such as `Ongoing`.
+    pub state: String,
+    /// `client.id` and address; `null` from brokers that do not tell.
+    pub client: Option<String>,
+    /// The producer id that the transactional id has now.
+    pub producer_id: i64,
+    /// That producer's epoch.
+    pub producer_epoch: i16,
+    /// The broker that coordinates it.
+    pub coordinator: i32,
+    /// The producer's `transaction.timeout.ms`.
+    pub timeout_ms: i32,
+    /// `null` if none has begun.
+    pub started: Option<i64>,
+    /// `null` unless it is open.
+    pub open_seconds: Option<f64>,
+    /// Those that wait for its marker.
+    pub partitions: Vec<Place>,
+}
+
+impl Transaction {
+    fn new(told: DescribeTransactionsResponseTransactionState, coordinator: BrokerId) -> Self {
+        let started = Some(told.transaction_start_time_ms).filter(|at| *at >= 0);
+        let open_since = started.filter(|_| open_states().any(|state| state == told.transaction_state));
+        let places = told
+            .topics
+            .iter()
+            .flat_map(|topic| topic.partitions.iter().map(|index| Place::new(&topic.topic, *index)));
+        Self {
+            partitions: SortedSet::from_iter(places).into_iter().collect(),
+            transactional_id: told.transactional_id,
+            state: told.transaction_state,
+            client: Some(told.client).filter(|client| !client.is_empty()),
+            producer_id: told.producer_id,
+            producer_epoch: told.producer_epoch,
+            coordinator: coordinator.0,
+            timeout_ms: told.transaction_timeout_ms,
+            started,
+            open_seconds: open_since.map(seconds_since),
+        }
+    }
+}
+
+fn seconds_since(timestamp: i64) -> f64 {
+    wall_time().0.saturating_sub(timestamp).max(0) as f64 / 1000.0
+}
+
+fn open_states() -> impl Iterator<Item = &'static str> {
+    TransactionState::ALL.into_iter().filter(|status| status.is_open()).map(TransactionState::name)
+}
+
+/// Turns the error code of a response into a result.
+pub fn refused(code: ErrorCode) -> Result<(), ClientError> {
+    if code.is_error() { Err(ClientError::kafka(code)) } else { Ok(()) }
+}
+
+/// The open transactions, oldest first; with `all` the other ids follow. Fails unless every coordinator answers.
+pub async fn listing(cluster: &Client, all: bool) -> Result<Vec<Transaction>, CliError> {
+    let listed = cluster.retry(|| list_once(cluster, all)).await;
+    let mut listed = listed.map_err(|error| CliError::call("transactions cannot be listed", &error))?;
+    listed.retain(|transaction| all || transaction.open_seconds.is_some());
+    listed.sort_by_cached_key(|of| {
+        (of.open_seconds.and(of.started).unwrap_or(i64::MAX), of.transactional_id.clone())
+    });
+    Ok(listed)
+}
+
+/// The brokers that coordinate transactions. The leaders of their topic also show that none is missing.
+async fn coordinators(cluster: &Client) -> Result<SortedSet<BrokerId>, ClientError> {
+    match cluster.refresh(Some(&[TRANSACTIONS_TOPIC])).await {
+        Err(ClientError::Kafka(ErrorCode::UnknownTopicOrPartition, _)) => return Ok(SortedSet::new()),
+        // ListTransactions needs no permission on that topic.
+        Err(ClientError::Kafka(ErrorCode::TopicAuthorizationFailed, _)) => {
+            let brokers = cluster.refresh(Some(&[])).await?.brokers;
+            return Ok(brokers.iter().map(|broker| BrokerId(broker.node_id)).collect());
+        }
+        known => known?,
+    };
+    let topic = cluster.topic(TRANSACTIONS_TOPIC).await?;
+    topic.partitions.keys().map(|index| topic.leader(*index).map(|(leader, _)| leader)).collect()
+}
+
+async fn list_once(cluster: &Client, all: bool) -> Result<Vec<Transaction>, ClientError> {
+    let request = ListTransactionsRequest {
+        state_filters: open_states().filter(|_| !all).map(str::to_owned).collect(),
+        ..Default::default()
+    };
+    let mut transactions = Vec::new();
+    for broker in coordinators(cluster).await? {
+        let listed = cluster.send_to(broker, &request).await?;
+        refused(listed.error_code)?;
+        let transactional_ids =
+            listed.transaction_states.into_iter().map(|listed| listed.transactional_id).collect();
+        let described = cluster.send_to(broker, &DescribeTransactionsRequest { transactional_ids }).await?;
+        // An id may have expired between the two questions.
+        for told in described
+            .transaction_states
+            .into_iter()
+            .filter(|told| told.error_code != ErrorCode::TransactionalIdNotFound)
+        {
+            refused(told.error_code)?;
+            transactions.push(Transaction::new(told, broker));
+        }
+    }
+    Ok(transactions)
+}
+
+/// Asks the coordinator of an id, with retries. `read` takes the answer apart.
+pub async fn ask<R: Request + Sync, T>(
+    cluster: &Client,
+    id: &str,
+    request: &R,
+    read: fn(R::Response, BrokerId) -> Result<T, ClientError>,
+) -> Result<T, ClientError> {
+    cluster
+        .retry(|| async {
+            let coordinator = cluster.transaction_coordinator(id).await?;
+            read(cluster.send_to(coordinator, request).await?, coordinator)
+        })
+        .await
+}
+
+/// One id.
+pub async fn describe(cluster: &Client, id: &str) -> Result<Transaction, CliError> {
+    let request = DescribeTransactionsRequest { transactional_ids: vec![id.to_owned()] };
+    let described = ask(cluster, id, &request, |mut answer, coordinator| {
+        let told = answer.transaction_states.pop().ok_or(ClientError::Correlation)?;
+        refused(told.error_code).map(|()| Transaction::new(told, coordinator))
+    });
+    described.await.map_err(|error| CliError::call(format!("transaction {id}"), &error))
+}

@@ -1,0 +1,215 @@
+//! `highwater bench`: load on a broker, alone or turn about with another one.
+//!
+//! What is measured is the broker, so that the load costs as little as possible: requests are built once and written
+//! to sockets of this thread's own, and answers are looked at only as far as their error codes.
+
+mod floor;
+mod load;
+mod report;
+mod rows;
+mod target;
+mod transactions;
+
+use crate::produce::CodecArg;
+use clap::Args;
+use highwater_command_support::Output;
+use highwater_command_support::connect::{self, ConnectArgs};
+use highwater_command_support::output::progress;
+use highwater_operations::CliError;
+use report::{Measured, Report};
+use rows::Row;
+use std::path::PathBuf;
+use std::time::Duration;
+use target::{Layout, Target};
+
+/// Flags of `highwater bench`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  highwater bench
+      the usual rows on 127.0.0.1:9092, in a topic that is deleted afterwards
+  highwater bench --row produce-1 --row produce-32 --seconds 10 --pid $(pgrep -x highwater)
+      two rows, with the CPU time that the broker took
+  highwater bench --against 127.0.0.1:9093 --rounds 5
+      the same rows turn about on another broker, and the ratio of the medians
+  highwater bench --floor --pid $(pgrep -x highwater)
+      each figure also as a multiple of what this machine needs for the same bytes
+
+Rows: batches (large batches, several in flight), produce-1 and produce-32 (requests of one record, 1 and 32 in \
+flight), fetch (reading back what `batches` wrote), latency (from the send of a record until a waiting fetch has it). \
+The rows transactions and read-committed run only if you name them.
+Client and brokers share this machine's CPUs: numbers compare brokers, they are not a broker's limit.")]
+pub struct BenchArgs {
+    /// Only these rows; may be repeated
+    #[arg(long = "row", value_enum)]
+    rows: Vec<Row>,
+    /// How long a row takes in each round
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..))]
+    seconds: u64,
+    /// How often each row is run; the medians are told
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
+    rounds: u32,
+    /// Bytes of a record's value
+    #[arg(long, value_name = "BYTES", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..1 << 20))]
+    record_bytes: u32,
+    /// Records of a large batch, or of a transaction
+    #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u32).range(1..100_000))]
+    batch_records: u32,
+    /// Partitions of the topic; the rows with single records use the first
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(i32).range(1..=100))]
+    partitions: i32,
+    /// Replicas of each partition
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(i16).range(1..))]
+    replication_factor: i16,
+    /// The rows batches and fetch get a connection for each partition, to its leader. Without this they use one connection, for
+    /// the partitions of one broker
+    #[arg(long)]
+    connection_per_partition: bool,
+    /// The rows batches and fetch end after so many MB, if that is before --seconds
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..1 << 30))]
+    megabytes: Option<u64>,
+    /// How large batches are compressed
+    #[arg(short = 'z', long, value_enum, default_value_t)]
+    compression: CodecArg,
+    /// The broker's process, to tell its CPU time; for a cluster those of all nodes, with commas
+    #[arg(long, value_delimiter = ',')]
+    pid: Vec<u32>,
+    /// Another Kafka-compatible broker to compare with
+    #[arg(long, value_name = "HOST:PORT")]
+    against: Option<String>,
+    /// The other broker's process, or those of its cluster
+    #[arg(long, value_name = "PID", value_delimiter = ',', requires = "against")]
+    against_pid: Vec<u32>,
+    /// Also measure the floor: a bare program that appends the same bytes to files, and sends them from there. It
+    /// speaks TLS if the broker does
+    #[arg(long)]
+    floor: bool,
+    /// Where the floor writes. Choose a directory on the broker's disk; nothing stays there
+    #[arg(long, value_name = "DIR", default_value = ".")]
+    floor_dir: PathBuf,
+    /// Measure nothing, and serve the floor on this port of 127.0.0.1 for another load generator
+    #[arg(long, value_name = "PORT", conflicts_with_all = ["floor", "rows", "against", "pid"])]
+    serve_floor: Option<u16>,
+    /// The floor of --serve-floor speaks TLS, with the key and the certificate in this PEM file
+    #[arg(long, value_name = "FILE", requires = "serve_floor")]
+    floor_key: Option<PathBuf>,
+    /// For the floor that --floor starts: it must not outlive the command
+    #[arg(long, hide = true, requires = "serve_floor")]
+    until_input_ends: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+/// What all rows have in common.
+#[derive(Clone, Copy, Debug)]
+struct Shape {
+    duration: Duration,
+    record_bytes: usize,
+    batch_records: usize,
+    partitions: i32,
+    has_connection_per_partition: bool,
+    /// Where the rows with large batches end, unless their time is over before.
+    bytes_max: u64,
+    codec: highwater_core::batch::Codec,
+}
+
+/// Runs every row, `--rounds` times on each broker in turn.
+pub fn run(args: &BenchArgs, output: Output) -> Result<(), CliError> {
+    if let Some(port) = args.serve_floor {
+        return floor::serve(port, &args.floor_dir, args.floor_key.as_deref(), args.until_input_ends);
+    }
+    let layout = Layout { partitions: args.partitions, replication_factor: args.replication_factor };
+    let shape = Shape {
+        duration: Duration::from_secs(args.seconds),
+        record_bytes: args.record_bytes as usize,
+        batch_records: args.batch_records as usize,
+        partitions: args.partitions,
+        has_connection_per_partition: args.connection_per_partition,
+        bytes_max: args.megabytes.map_or(u64::MAX, |megabytes| megabytes * 1_000_000),
+        codec: args.compression.codec(),
+    };
+    for &pid in args.pid.iter().chain(&args.against_pid) {
+        report::cpu_ms(pid).map_err(|error| CliError::usage(format!("--pid {pid}: {error}")))?;
+    }
+    let rows = if args.rows.is_empty() { Row::USUAL.to_vec() } else { args.rows.clone() };
+    let dial = args.connect.dial()?;
+    let bare =
+        args.floor.then(|| floor::Process::start(&args.floor_dir, dial.protocol().has_tls)).transpose()?;
+    connect::block_on(async {
+        let mut targets = vec![
+            Target::prepare(&dial, (args.connect.bootstrap()?, "--bootstrap"), &args.pid, layout).await?,
+        ];
+        if let Some(address) = &args.against {
+            match Target::prepare(&dial, (address, "--against"), &args.against_pid, layout).await {
+                Ok(target) => targets.push(target),
+                Err(error) => {
+                    clean_up(&targets).await?;
+                    return Err(error);
+                }
+            }
+        }
+        let measured = async {
+            let floor = match &bare {
+                Some(bare) => Some(floor_beside(&targets[0], bare, shape).await?),
+                None => None,
+            };
+            measure(args.rounds, &rows, &targets, floor.as_ref(), shape)
+        }
+        .await;
+        let cleaned = clean_up(&targets).await;
+        let report = measured?;
+        output.print(&report, Report::human)?;
+        cleaned
+    })
+}
+
+/// In a cluster one connection carries the load of one broker's partitions, so the floor gets as many.
+async fn floor_beside(broker: &Target, bare: &floor::Process, shape: Shape) -> Result<Target, CliError> {
+    let loaded = if shape.has_connection_per_partition { broker.leaders.len() } else { broker.led.len() };
+    let layout = Layout {
+        partitions: i32::try_from(loaded).expect("they are some of --partitions"),
+        replication_factor: 1,
+    };
+    Target::prepare(&bare.dial, (&bare.address, "--floor"), &[bare.pid()], layout).await
+}
+
+fn measure(
+    rounds: u32,
+    rows: &[Row],
+    targets: &[Target],
+    floor: Option<&Target>,
+    shape: Shape,
+) -> Result<Report, CliError> {
+    let floor_of = |row: Row| floor.filter(|_| row.has_floor());
+    let steps: usize = rows.iter().map(|row| targets.len() + usize::from(floor_of(*row).is_some())).sum();
+    let bar = progress(Some(u64::from(rounds) * steps as u64), "{bar:30} {pos} of {len}, {elapsed}  {msg}");
+    let sample = |row: Row, target: &Target, name: &str| {
+        let what = format!("{} on {name}", row.name());
+        bar.set_message(what.clone());
+        // The load is written with blocking sockets.
+        let sample = tokio::task::block_in_place(|| row.run(target, shape));
+        bar.inc(1);
+        sample.map_err(|error| error.context(format!("row {what}")))
+    };
+    let begun = |&row| Measured { row, brokers: vec![Vec::new(); targets.len()], floor: Vec::new() };
+    let mut measured: Vec<_> = rows.iter().map(begun).collect();
+    for _ in 0..rounds {
+        for of_row in &mut measured {
+            for (target, samples) in targets.iter().zip(&mut of_row.brokers) {
+                samples.push(sample(of_row.row, target, &target.address)?);
+            }
+            if let Some(floor) = floor_of(of_row.row) {
+                of_row.floor.push(sample(of_row.row, floor, "the floor")?);
+            }
+        }
+    }
+    bar.finish_and_clear();
+    let addresses = targets.iter().map(|target| target.address.clone()).collect();
+    Ok(Report::new(rounds, addresses, &measured))
+}
+
+async fn clean_up(targets: &[Target]) -> Result<(), CliError> {
+    for target in targets {
+        target.delete_topic().await?;
+    }
+    Ok(())
+}

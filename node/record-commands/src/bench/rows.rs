@@ -1,0 +1,339 @@
+//! The rows: what load each one is.
+
+use super::load::{Prepared, Socket, prepare};
+use super::report::{Meter, Sample, Tally};
+use super::target::Target;
+use super::{Shape, transactions};
+use bytes::Bytes;
+use clap::ValueEnum;
+use highwater_core::batch::{BatchBuilder, BatchHeader, Codec};
+use highwater_core::sorted::SortedMap;
+use highwater_operations::CliError;
+use highwater_protocol::messages::{
+    FetchPartition, FetchRequest, FetchResponse, FetchTopic, PartitionProduceData, ProduceRequest,
+    ProduceResponse, TopicProduceData,
+};
+use std::sync::Barrier;
+use std::time::{Duration, Instant};
+use tokio::runtime::Handle;
+
+/// One kind of load.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(super) enum Row {
+    /// Large batches, 5 requests in flight
+    Batches,
+    /// Requests of one record, one at a time
+    #[value(name = "produce-1")]
+    Produce1,
+    /// Requests of one record, 32 in flight
+    #[value(name = "produce-32")]
+    Produce32,
+    /// Reading back large batches
+    Fetch,
+    /// From the send of a record until a waiting fetch has it
+    Latency,
+    /// Transactions of --batch-records records; the times are those of the commits
+    Transactions,
+    /// Reading such transactions back, of which every tenth was aborted
+    ReadCommitted,
+}
+
+/// As many as an idempotent producer may have (KIP-98).
+const BATCHES_IN_FLIGHT: usize = 5;
+/// How long a new topic's leader may refuse records.
+const LEADER_WAIT_MAX: Duration = Duration::from_secs(2);
+/// How much a row reads over and over.
+pub(super) const STRETCH_BYTES: usize = 64 << 20;
+
+impl Row {
+    /// The rows that run unless others are named.
+    pub(super) const USUAL: [Self; 5] =
+        [Self::Batches, Self::Produce1, Self::Produce32, Self::Fetch, Self::Latency];
+
+    pub(super) const fn name(self) -> &'static str {
+        match self {
+            Self::Batches => "batches",
+            Self::Produce1 => "produce-1",
+            Self::Produce32 => "produce-32",
+            Self::Fetch => "fetch",
+            Self::Latency => "latency",
+            Self::Transactions => "transactions",
+            Self::ReadCommitted => "read-committed",
+        }
+    }
+
+    /// Whether the floor can take this load. It has no transactions.
+    pub(super) const fn has_floor(self) -> bool {
+        !matches!(self, Self::Transactions | Self::ReadCommitted)
+    }
+
+    /// Runs it once.
+    pub(super) fn run(self, target: &Target, shape: Shape) -> Result<Sample, CliError> {
+        let by_time = Shape { bytes_max: u64::MAX, ..shape };
+        match self {
+            Self::Batches => {
+                produce(target, shape, &connections(target, shape), batches(shape), BATCHES_IN_FLIGHT)
+            }
+            Self::Produce1 => produce(target, by_time, &[vec![0]], one_record(shape), 1),
+            Self::Produce32 => produce(target, by_time, &[vec![0]], one_record(shape), 32),
+            Self::Fetch => fetch(target, shape),
+            Self::Latency => latency(target, shape),
+            Self::Transactions => Handle::current().block_on(transactions::write(target, shape)),
+            Self::ReadCommitted => transactions::read(target, shape),
+        }
+    }
+}
+
+/// Bytes that compress about as well as text does, the same in every run.
+pub(super) fn value(n: usize, seed: usize) -> Vec<u8> {
+    let mut state = seed as u64 ^ 0x9e37_79b9_7f4a_7c15;
+    let next = |_| {
+        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        b'a' + ((state >> 33) % 16) as u8
+    };
+    (0..n).map(next).collect()
+}
+
+fn batch(records: usize, record_bytes: usize, codec: Codec) -> Bytes {
+    let mut builder = BatchBuilder::new(codec);
+    let now = highwater_os::wall_time();
+    for i in 0..records {
+        builder.push(now, None, Some(&value(record_bytes, i)), &[]);
+    }
+    builder.build().bytes().clone()
+}
+
+fn batches(shape: Shape) -> (Bytes, usize) {
+    (batch(shape.batch_records, shape.record_bytes, shape.codec), shape.batch_records)
+}
+
+fn one_record(shape: Shape) -> (Bytes, usize) {
+    (batch(1, shape.record_bytes, Codec::None), 1)
+}
+
+fn produce_request(
+    target: &Target,
+    partitions: &[i32],
+    records: &Bytes,
+) -> Result<Prepared<ProduceRequest>, CliError> {
+    let data = partitions.iter().map(|&index| PartitionProduceData { index, records: Some(records.clone()) });
+    let topic = TopicProduceData {
+        name: target.topic.clone(),
+        topic_id: target.topic_id,
+        partition_data: data.collect(),
+    };
+    let request =
+        ProduceRequest { acks: -1, timeout_ms: 30_000, topic_data: vec![topic], ..Default::default() };
+    prepare(request, target.produce_version)
+}
+
+fn fetch_request(
+    target: &Target,
+    offsets: &Offsets,
+    wait: Duration,
+) -> Result<Prepared<FetchRequest>, CliError> {
+    let partitions = offsets.iter().map(|(&partition, &fetch_offset)| FetchPartition {
+        partition,
+        fetch_offset,
+        partition_max_bytes: 1 << 20,
+        ..Default::default()
+    });
+    let topic = FetchTopic {
+        topic: target.topic.clone(),
+        topic_id: target.topic_id,
+        partitions: partitions.collect(),
+    };
+    let request = FetchRequest {
+        max_wait_ms: i32::try_from(wait.as_millis()).unwrap_or(i32::MAX),
+        min_bytes: 1,
+        topics: vec![topic],
+        ..Default::default()
+    };
+    prepare(request, target.fetch_version)
+}
+
+/// An offset for each partition.
+type Offsets = SortedMap<i32, i64>;
+
+/// The base offsets that the batches got.
+fn appended(answer: ProduceResponse) -> Result<Offsets, CliError> {
+    let partitions = answer.responses.into_iter().flat_map(|topic| topic.partition_responses);
+    partitions
+        .map(|of| {
+            CliError::unless_ok("a batch was refused", of.error_code, of.error_message)
+                .map(|()| (of.index, of.base_offset))
+        })
+        .collect()
+}
+
+/// Moves the offsets behind what was fetched. Returns how many records and bytes that were.
+fn fetched(answer: FetchResponse, offsets: &mut Offsets) -> Result<(u64, u64), CliError> {
+    CliError::unless_ok("a fetch was refused", answer.error_code, None)?;
+    answer.responses.into_iter().flat_map(|topic| topic.partitions).try_fold((0, 0), |sums, of| {
+        CliError::unless_ok("a fetch was refused", of.error_code, None)?;
+        let offset = offsets.entry(of.partition_index).or_default();
+        let (next, records, bytes) = followed(&of.records.unwrap_or_default(), *offset);
+        *offset = next;
+        Ok((sums.0 + records, sums.1 + bytes))
+    })
+}
+
+/// The offset behind the last whole batch, and how many records and bytes those are.
+pub(super) fn followed(mut data: &[u8], mut offset: i64) -> (i64, u64, u64) {
+    let (mut records, mut bytes) = (0, 0);
+    while let Ok(header) = BatchHeader::parse(data)
+        && header.size_bytes() <= data.len()
+    {
+        offset = header.next_offset().0;
+        records += u64::try_from(header.record_count).unwrap_or(0);
+        bytes += header.size_bytes() as u64;
+        data = &data[header.size_bytes()..];
+    }
+    (offset, records, bytes)
+}
+
+/// The partitions of each connection of a row with large batches.
+fn connections(target: &Target, shape: Shape) -> Vec<Vec<i32>> {
+    if shape.has_connection_per_partition {
+        (0..).take(target.leaders.len()).map(|partition| vec![partition]).collect()
+    } else {
+        vec![target.led.clone()]
+    }
+}
+
+/// Runs `load` for each connection on a thread of its own. The clock starts once `ready` has returned on all of them.
+fn side_by_side<T>(
+    target: &Target,
+    connections: &[Vec<i32>],
+    ready: impl Fn(&[i32]) -> Result<T, CliError> + Sync,
+    load: impl Fn(T) -> Result<Tally, CliError> + Sync,
+) -> Result<Sample, CliError> {
+    let gate = Barrier::new(connections.len() + 1);
+    std::thread::scope(|scope| {
+        let run = |partitions: &[i32]| {
+            let prepared = ready(partitions);
+            // The meter starts between the two.
+            gate.wait();
+            gate.wait();
+            load(prepared?)
+        };
+        let threads: Vec<_> =
+            connections.iter().map(|partitions| scope.spawn(move || run(partitions))).collect();
+        gate.wait();
+        let mut meter = Meter::start(&target.pids);
+        gate.wait();
+        for thread in threads {
+            meter.add(thread.join().expect("a load does not panic")?);
+        }
+        Ok(meter.stop())
+    })
+}
+
+/// Writes one request. A broker may be listed as a new topic's leader a moment before it leads.
+fn write_first(
+    socket: &mut Socket<ProduceRequest>,
+    request: &Prepared<ProduceRequest>,
+) -> Result<Offsets, CliError> {
+    let until = Instant::now() + LEADER_WAIT_MAX;
+    loop {
+        let answer = socket.call(request)?;
+        let mut partitions = answer.responses.iter().flat_map(|topic| &topic.partition_responses);
+        if !partitions.any(|partition| partition.error_code.is_retriable()) || Instant::now() >= until {
+            return appended(answer);
+        }
+        std::thread::sleep(LEADER_WAIT_MAX / 40);
+    }
+}
+
+fn produce(
+    target: &Target,
+    shape: Shape,
+    connections: &[Vec<i32>],
+    (batch, records): (Bytes, usize),
+    in_flight: usize,
+) -> Result<Sample, CliError> {
+    let partitions = connections[0].len();
+    let (records, bytes) = ((records * partitions) as u64, (batch.len() * partitions) as u64);
+    let requests_max = (shape.bytes_max / connections.len() as u64).div_ceil(bytes);
+    let ready = |partitions: &[i32]| {
+        let request = produce_request(target, partitions, &batch)?;
+        let mut socket = Socket::to_leader(target, partitions[0])?;
+        write_first(&mut socket, &request)?;
+        // The first requests find caches and buffers cold.
+        let warm = (Instant::now() + shape.duration / 10, requests_max / 20);
+        socket.pump(&request, in_flight, warm, |answer, _| appended(answer).map(drop))?;
+        Ok((socket, request))
+    };
+    side_by_side(target, connections, ready, |(mut socket, request)| {
+        let mut tally = Tally::default();
+        socket.pump(
+            &request,
+            in_flight,
+            (Instant::now() + shape.duration, requests_max),
+            |answer, took| {
+                appended(answer)?;
+                tally.count(records, bytes, took);
+                Ok(())
+            },
+        )?;
+        Ok(tally)
+    })
+}
+
+/// Reads a stretch of large batches over and over.
+fn fetch(target: &Target, shape: Shape) -> Result<Sample, CliError> {
+    let (batch, _) = batches(shape);
+    let connections = connections(target, shape);
+    let ready = |partitions: &[i32]| {
+        let write = produce_request(target, partitions, &batch)?;
+        let mut socket = Socket::to_leader(target, partitions[0])?;
+        let begin = write_first(&mut socket, &write)?;
+        let mut end = begin.clone();
+        for _ in 0..STRETCH_BYTES.div_ceil(batch.len() * partitions.len() * connections.len()) {
+            end = appended(socket.call(&write)?)?;
+        }
+        Ok((Socket::to_leader(target, partitions[0])?, begin, end))
+    };
+    side_by_side(target, &connections, ready, |(mut socket, begin, end)| {
+        let mut tally = Tally::default();
+        let until = Instant::now() + shape.duration;
+        let mut offsets = begin.clone();
+        while Instant::now() < until && tally.bytes < shape.bytes_max / connections.len() as u64 {
+            let request = fetch_request(target, &offsets, Duration::from_millis(500))?;
+            let at = Instant::now();
+            let (records, bytes) = fetched(socket.call(&request)?, &mut offsets)?;
+            tally.count(records, bytes, at.elapsed());
+            if offsets > end || bytes == 0 {
+                offsets.clone_from(&begin);
+            }
+        }
+        Ok(tally)
+    })
+}
+
+/// One record at a time; a fetch waits for it on a connection of its own.
+fn latency(target: &Target, shape: Shape) -> Result<Sample, CliError> {
+    let (batch, _) = one_record(shape);
+    let bytes = batch.len() as u64;
+    let write = produce_request(target, &[0], &batch)?;
+    let mut writer = Socket::connect(target)?;
+    let mut reader = Socket::connect(target)?;
+    let mut offsets = write_first(&mut writer, &write)?;
+    offsets.values_mut().for_each(|offset| *offset += 1);
+    let mut meter = Meter::start(&target.pids);
+    let until = Instant::now() + shape.duration;
+    while Instant::now() < until {
+        let waiting = fetch_request(target, &offsets, Duration::from_secs(10))?;
+        reader.send(&waiting)?;
+        // So that the fetch waits when the record comes.
+        std::thread::sleep(Duration::from_millis(1));
+        let at = Instant::now();
+        writer.send(&write)?;
+        let answer = reader.answer(&waiting)?;
+        let took = at.elapsed();
+        fetched(answer, &mut offsets)?;
+        meter.count(1, bytes, took);
+        writer.answer(&write)?;
+    }
+    Ok(meter.stop())
+}

@@ -1,0 +1,248 @@
+//! How a record is printed: placeholders as kcat's, or JSON.
+
+use highwater_client::ConsumedRecord;
+use highwater_command_support::escapes::escape;
+use highwater_command_support::output::plain;
+use highwater_core::batch::Header;
+use highwater_input::datetime;
+use highwater_records::codec::{DecodedRecord, RecordPart};
+use highwater_records::record::RecordJson;
+use std::io::{self, Write};
+use std::str::FromStr;
+
+/// A format that has been understood.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Format(Vec<FormatItem>);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum FormatItem {
+    Literal(Vec<u8>),
+    Topic,
+    Partition,
+    Offset,
+    Timestamp,
+    DateTime,
+    Key,
+    Value,
+    KeyLength,
+    ValueLength,
+    Headers,
+    ValueLengthBytes,
+    Json,
+}
+
+impl FromStr for Format {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        if text.trim().eq_ignore_ascii_case("json") {
+            return Ok(Self(vec![FormatItem::Json, FormatItem::Literal(b"\n".to_vec())]));
+        }
+        let mut parts = Vec::new();
+        let mut literal = Vec::new();
+        let mut chars = text.chars();
+        while let Some(c) = chars.next() {
+            let part = match c {
+                '%' => match chars.next() {
+                    Some('%') => {
+                        literal.push(b'%');
+                        continue;
+                    }
+                    Some(c) => placeholder(c)?,
+                    None => return Err("a % at the end; %% is a percent sign".to_owned()),
+                },
+                '\\' => {
+                    literal.push(escape(&mut chars)?);
+                    continue;
+                }
+                c => {
+                    literal.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes());
+                    continue;
+                }
+            };
+            if !literal.is_empty() {
+                parts.push(FormatItem::Literal(std::mem::take(&mut literal)));
+            }
+            parts.push(part);
+        }
+        if !literal.is_empty() {
+            parts.push(FormatItem::Literal(literal));
+        }
+        Ok(Self(parts))
+    }
+}
+
+fn placeholder(c: char) -> Result<FormatItem, String> {
+    Ok(match c {
+        't' => FormatItem::Topic,
+        'p' => FormatItem::Partition,
+        'o' => FormatItem::Offset,
+        'T' => FormatItem::Timestamp,
+        'D' => FormatItem::DateTime,
+        'k' => FormatItem::Key,
+        'v' | 's' => FormatItem::Value,
+        'K' => FormatItem::KeyLength,
+        'V' | 'S' => FormatItem::ValueLength,
+        'R' => FormatItem::ValueLengthBytes,
+        'h' => FormatItem::Headers,
+        other => {
+            return Err(format!("%{other} is nothing; there are %t %p %o %T %D %k %v %s %h %K %S %R %%"));
+        }
+    })
+}
+
+impl Format {
+    /// Whether it is `--format json`.
+    pub(super) fn is_json(&self) -> bool {
+        self.0.first() == Some(&FormatItem::Json)
+    }
+
+    /// Whether it prints lines of text. One with lengths, or with another end, frames bytes for a program.
+    pub(super) fn is_lines(&self) -> bool {
+        use FormatItem::{KeyLength, Literal, ValueLength, ValueLengthBytes};
+        let has_length = self.0.iter().any(|item| matches!(item, KeyLength | ValueLength | ValueLengthBytes));
+        !has_length && matches!(self.0.last(), Some(Literal(end)) if end.ends_with(b"\n"))
+    }
+
+    /// Writes a record, with JSON for the parts that have decoded. Null is nothing, as with kcat; its length is −1. A terminal gets text alone: what others wrote
+    /// must not command it.
+    pub(super) fn write(
+        &self,
+        out: &mut impl Write,
+        record: &ConsumedRecord,
+        decoded: &DecodedRecord,
+        is_terminal: bool,
+    ) -> io::Result<()> {
+        let key = decoded.json(RecordPart::Key).map(str::as_bytes).or(record.key.as_deref());
+        let value = decoded.json(RecordPart::Value).map(str::as_bytes).or(record.value.as_deref());
+        let write_all = |out: &mut _, bytes: &[u8]| match is_terminal {
+            true => Write::write_all(out, plain(&String::from_utf8_lossy(bytes)).as_bytes()),
+            false => Write::write_all(out, bytes),
+        };
+        for part in &self.0 {
+            match part {
+                FormatItem::Literal(bytes) => out.write_all(bytes)?,
+                FormatItem::Topic => out.write_all(record.lane.topic.as_bytes())?,
+                FormatItem::Partition => write!(out, "{}", record.lane.partition)?,
+                FormatItem::Offset => write!(out, "{}", record.offset)?,
+                FormatItem::Timestamp => write!(out, "{}", record.timestamp.0)?,
+                FormatItem::DateTime => out.write_all(datetime::format(record.timestamp).as_bytes())?,
+                FormatItem::Key => write_all(out, key.unwrap_or_default())?,
+                FormatItem::Value => write_all(out, value.unwrap_or_default())?,
+                FormatItem::KeyLength => write!(out, "{}", length(key))?,
+                FormatItem::ValueLength => write!(out, "{}", length(value))?,
+                FormatItem::ValueLengthBytes => {
+                    let length = i32::try_from(length(value)).unwrap_or(i32::MAX);
+                    out.write_all(&length.to_be_bytes())?;
+                }
+                FormatItem::Headers => {
+                    let mut headers = Vec::new();
+                    write_headers(&mut headers, &record.headers)?;
+                    write_all(out, &headers)?;
+                }
+                FormatItem::Json => write_json(out, record, decoded)?,
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Writes a record as JSON. `key` and `value` are its bytes, and what a schema makes of them stands beside them.
+pub(super) fn write_json(
+    out: &mut impl Write,
+    record: &ConsumedRecord,
+    decoded: &DecodedRecord,
+) -> io::Result<()> {
+    if decoded.key.is_none() && decoded.value.is_none() {
+        Ok(serde_json::to_writer(out, &RecordJson::new(record))?)
+    } else {
+        Ok(serde_json::to_writer(out, &decoded.beside(record))?)
+    }
+}
+
+fn length(bytes: Option<&[u8]>) -> i64 {
+    bytes.map_or(-1, |bytes| bytes.len() as i64)
+}
+
+fn write_headers(out: &mut impl Write, headers: &[Header]) -> io::Result<()> {
+    for (i, header) in headers.iter().enumerate() {
+        if i > 0 {
+            out.write_all(b",")?;
+        }
+        out.write_all(&header.key)?;
+        out.write_all(b"=")?;
+        out.write_all(header.value.as_deref().unwrap_or(b"NULL"))?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bytes::Bytes;
+    use highwater_core::client::producer::Lane;
+    use highwater_core::ids::{Offset, PartitionIndex};
+    use highwater_core::time::Timestamp;
+
+    fn record() -> ConsumedRecord {
+        let header = |key: &'static [u8], value: Option<&'static [u8]>| Header {
+            key: Bytes::from_static(key),
+            value: value.map(Bytes::from_static),
+        };
+        ConsumedRecord {
+            lane: Lane { topic: "orders".into(), partition: PartitionIndex(2) },
+            offset: Offset(17),
+            timestamp: Timestamp(1000),
+            key: None,
+            value: Some(Bytes::from_static(b"a\xffb")),
+            headers: vec![header(b"a", Some(b"1")), header(b"b", None)],
+        }
+    }
+
+    fn written(format: &str) -> Vec<u8> {
+        let mut out = Vec::new();
+        format
+            .parse::<Format>()
+            .unwrap()
+            .write(&mut out, &record(), &DecodedRecord::default(), false)
+            .unwrap();
+        out
+    }
+
+    #[test]
+    fn placeholders_and_escapes_are_filled_in() {
+        assert_eq!(written("%t-%p@%o %T [%k] %v\\n"), b"orders-2@17 1000 [] a\xffb\n");
+        assert_eq!(written("%K %S 100%% \\x41\\t\\\\ %h"), b"-1 3 100% A\t\\ a=1,b=NULL");
+        assert_eq!(written("%D"), b"1970-01-01T00:00:01.000Z");
+        assert_eq!(written("\u{e4}"), "\u{e4}".as_bytes());
+        assert_eq!(written("%R%s"), b"\0\0\0\x03a\xffb");
+        assert!(written("json").starts_with(b"{\"topic\":\"orders\"") && written("json").ends_with(b"}\n"));
+    }
+
+    #[test]
+    fn a_terminal_gets_text_alone() {
+        let mut out = Vec::new();
+        let record = ConsumedRecord { value: Some(Bytes::from_static(b"\x1b[2Jgr\xc3\xbcn\n")), ..record() };
+        "\\x1b[1m%v"
+            .parse::<Format>()
+            .unwrap()
+            .write(&mut out, &record, &DecodedRecord::default(), true)
+            .unwrap();
+        assert_eq!(out, "\x1b[1m\\u{1b}[2Jgr\u{fc}n\n".as_bytes(), "the format is the user's own");
+    }
+
+    #[test]
+    fn what_is_no_placeholder_is_refused() {
+        for format in ["%q", "%", "\\q", "\\", "\\xz1", "\\x1"] {
+            assert!(format.parse::<Format>().is_err(), "{format}");
+        }
+    }
+
+    #[test]
+    fn json_keeps_bytes_that_are_no_text() {
+        assert_eq!(
+            serde_json::to_string(&RecordJson::new(&record())).unwrap(),
+            r#"{"topic":"orders","partition":2,"offset":17,"timestamp":1000,"key":null,"value_base64":"Yf9i","headers":[{"key":"a","value":"1"},{"key":"b","value":null}]}"#
+        );
+    }
+}

@@ -1,0 +1,100 @@
+//! Writes records to standard output, and finds out whether they have arrived.
+
+use super::format::{self, Format};
+use highwater_client::ConsumedRecord;
+use highwater_command_support::Output;
+use highwater_command_support::output::note;
+use highwater_command_support::waiting::Rarely;
+use highwater_os::os;
+use highwater_records::codec::DecodedRecord;
+use std::fs::File;
+use std::io::{self, BufWriter, IsTerminal, Write};
+use std::os::fd::AsFd;
+use std::os::unix::fs::FileTypeExt;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+const BUFFER_BYTES: usize = 32 << 10;
+/// How long a pipe's reader has to take what is in it, once the command is interrupted.
+const TAKING_MAX: Duration = Duration::from_secs(2);
+const LOOK_INTERVAL: Duration = Duration::from_millis(1);
+
+pub(super) struct Printer<'a> {
+    format: &'a Format,
+    is_json: bool,
+    is_terminal: bool,
+    is_pipe: bool,
+    /// Not `io::Stdout`, which reports success if its descriptor is not open for writing.
+    out: BufWriter<File>,
+}
+
+impl<'a> Printer<'a> {
+    pub(super) fn new(format: &'a Format, output: Output) -> io::Result<Self> {
+        let out = File::from(io::stdout().as_fd().try_clone_to_owned()?);
+        Ok(Self {
+            format,
+            is_json: output.is_json(),
+            is_terminal: out.is_terminal(),
+            is_pipe: out.metadata()?.file_type().is_fifo(),
+            out: BufWriter::with_capacity(BUFFER_BYTES, out),
+        })
+    }
+
+    /// Whether a terminal shows the bytes, or JSON has them in fields of their own.
+    pub(super) fn is_for_reading(&self) -> bool {
+        self.is_terminal || self.is_json || self.format.is_json()
+    }
+
+    pub(super) fn print(&mut self, record: &ConsumedRecord, decoded: &DecodedRecord) -> io::Result<()> {
+        if self.is_json {
+            format::write_json(&mut self.out, record, decoded)?;
+            self.out.write_all(b"\n")
+        } else {
+            self.format.write(&mut self.out, record, decoded, self.is_terminal)
+        }
+    }
+
+    pub(super) fn flush(&mut self) -> io::Result<()> {
+        self.out.flush()
+    }
+
+    /// Fails as the next write would, if the reader has left.
+    pub(super) fn check_reader(&self) -> io::Result<()> {
+        // A closed terminal sends SIGHUP instead.
+        let has_left = !self.is_terminal && os::has_lost_reader(self.out.get_ref().as_fd());
+        if has_left { Err(io::ErrorKind::BrokenPipe.into()) } else { Ok(()) }
+    }
+
+    /// Fails if the reader of a pipe leaves without taking all that was flushed.
+    pub(super) async fn wait_until_taken(&self, interrupted: &AtomicBool) -> io::Result<()> {
+        let begun = Instant::now();
+        if !self.is_pipe {
+            return Ok(());
+        }
+        let mut rarely = Rarely::new();
+        loop {
+            // In this order, because the reader may take the rest and leave between the two questions.
+            let reader = self.check_reader();
+            if !os::has_unread_bytes(self.out.get_ref().as_fd()) {
+                break;
+            }
+            reader?;
+            if interrupted.load(Relaxed) && begun.elapsed() > TAKING_MAX {
+                return Err(io::Error::other("its reader has not taken all records"));
+            }
+            if rarely.is_due(begun.elapsed()) {
+                note("waiting: the records are committed once the reader of standard output has taken them");
+            }
+            tokio::time::sleep(LOOK_INTERVAL).await;
+        }
+        Ok(())
+    }
+
+    /// Fails if the reader leaves within this time. One that does, as `head`, has taken more than it has used.
+    pub(super) async fn watch_reader(&self, time: Duration) -> io::Result<()> {
+        if self.is_pipe {
+            tokio::time::sleep(time).await;
+        }
+        self.check_reader()
+    }
+}

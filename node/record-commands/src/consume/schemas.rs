@@ -1,0 +1,32 @@
+//! Whether `consume` prints keys and values that name a schema as JSON.
+//!
+//! Scripts of earlier releases copy and store what it prints. So a pipe or a file gets JSON in the place of bytes only where no such
+//! script can be meant: in lines of text, and by the cluster's own registry.
+
+use super::ConsumeArgs;
+use highwater_command_support::registry::{self, Decoding};
+use highwater_operations::CliError;
+use highwater_operations::client::Client;
+
+/// How records are decoded; `None` if they stay bytes. `is_for_reading` says that no program can rely on the bytes, because a
+/// terminal shows them or JSON has them in fields of their own.
+pub(super) fn decoding(
+    args: &ConsumeArgs,
+    cluster: &Client,
+    is_for_reading: bool,
+) -> Result<Option<Decoding>, CliError> {
+    if args.raw {
+        return Ok(None);
+    }
+    if is_for_reading || args.decode || args.registry.is_given() {
+        return args.registry.decoding(&args.connect, cluster).map(Some);
+    }
+    if !args.format.is_lines() {
+        return Ok(None);
+    }
+    let decoding = Decoding::new(registry::own(cluster.clone()));
+    Ok(Some(match args.registry.origin(&args.connect)? {
+        Some(origin) => decoding.advising(format!("--decode asks the registry that {origin} names")),
+        None => decoding,
+    }))
+}

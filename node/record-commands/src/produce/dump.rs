@@ -1,0 +1,129 @@
+//! A line of `consume --json`, read back.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use highwater_core::batch::Header;
+use highwater_core::client::producer::NewRecord;
+use highwater_core::time::Timestamp;
+use highwater_operations::CliError;
+use serde::de::IgnoredAny;
+use serde::{Deserialize, Deserializer};
+use serde_json::value::RawValue;
+
+const SHAPE: &str =
+    r#"--from-json takes one record per line, such as {"key":"7","value":"text"}; `jq -c` writes such lines"#;
+
+/// A record of a dump.
+pub(super) struct Dumped<'a> {
+    pub(super) record: NewRecord,
+    pub(super) partition: Option<i32>,
+    /// The JSON that a schema made of the key.
+    pub(super) key_decoded: Option<&'a str>,
+    pub(super) value_decoded: Option<&'a str>,
+    /// The key's Protobuf message, unless it is the first of its file.
+    pub(super) key_message: Option<String>,
+    pub(super) value_message: Option<String>,
+}
+
+/// Unknown fields are refused, because a misspelt `key` or `headers` would be lost.
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields, expecting = "a record")]
+struct Line<'a> {
+    partition: Option<i32>,
+    timestamp: Option<i64>,
+    key: Option<String>,
+    key_base64: Option<String>,
+    #[serde(deserialize_with = "present")]
+    value: Option<TextOrNull>,
+    value_base64: Option<String>,
+    headers: Option<Vec<LineHeader>>,
+    #[serde(borrow, deserialize_with = "present")]
+    key_decoded: Option<&'a RawValue>,
+    #[serde(borrow, deserialize_with = "present")]
+    value_decoded: Option<&'a RawValue>,
+    #[serde(rename = "topic")]
+    _topic: IgnoredAny,
+    #[serde(rename = "offset")]
+    _offset: IgnoredAny,
+    key_schema: Option<LineSchema>,
+    value_schema: Option<LineSchema>,
+    #[serde(rename = "key_undecoded")]
+    _key_undecoded: IgnoredAny,
+    #[serde(rename = "value_undecoded")]
+    _value_undecoded: IgnoredAny,
+}
+
+type TextOrNull = Option<String>;
+
+#[derive(Deserialize)]
+struct LineSchema {
+    message: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields, expecting = "a header with key and value")]
+struct LineHeader {
+    key: Option<String>,
+    key_base64: Option<String>,
+    value: Option<String>,
+    value_base64: Option<String>,
+}
+
+/// Tells a field that is `null` from one that is missing.
+fn present<'de, T: Deserialize<'de>, D: Deserializer<'de>>(field: D) -> Result<Option<T>, D::Error> {
+    T::deserialize(field).map(Some)
+}
+
+impl<'a> Dumped<'a> {
+    /// Only the value has to be there. Without a timestamp the record gets the present time.
+    pub(super) fn parse(line: &'a [u8]) -> Result<Self, CliError> {
+        // serde would take the items of an array for the fields.
+        if !line.trim_ascii_start().starts_with(b"{") {
+            return Err(CliError::new(format!("it is not a JSON object\n  {SHAPE}")));
+        }
+        let line: Line<'a> = serde_json::from_slice(line).map_err(|error| {
+            CliError::new(format!("{}\n  {SHAPE}", error.to_string().replace(" at line 1 ", " at ")))
+        })?;
+        if line.value.is_none() && line.value_base64.is_none() {
+            return Err(CliError::new(r#"it has no value; a tombstone has "value":null"#));
+        }
+        let timestamp = line.timestamp.map_or_else(highwater_os::wall_time, Timestamp);
+        if timestamp < Timestamp::NONE {
+            return Err(CliError::new("its timestamp is negative; it counts milliseconds since 1970"));
+        }
+        let record = NewRecord {
+            timestamp,
+            key: bytes("key", line.key, line.key_base64)?,
+            value: bytes("value", line.value.flatten(), line.value_base64)?,
+            headers: line.headers.into_iter().flatten().map(header).collect::<Result<_, _>>()?,
+        };
+        Ok(Self {
+            record,
+            partition: line.partition,
+            key_message: line.key_schema.and_then(|schema| schema.message),
+            key_decoded: line.key_decoded.map(RawValue::get),
+            value_message: line.value_schema.and_then(|schema| schema.message),
+            value_decoded: line.value_decoded.map(RawValue::get),
+        })
+    }
+}
+
+fn header(header: LineHeader) -> Result<Header, CliError> {
+    Ok(Header {
+        key: bytes("a header's key", header.key, header.key_base64)?
+            .ok_or_else(|| CliError::new("a header has no key"))?,
+        value: bytes("a header's value", header.value, header.value_base64)?,
+    })
+}
+
+fn bytes(name: &str, text: Option<String>, base64: Option<String>) -> Result<Option<Bytes>, CliError> {
+    match (text, base64) {
+        (Some(_), Some(_)) => Err(CliError::new(format!("it has both {name} and {name}_base64; remove one"))),
+        (text, None) => Ok(text.map(Bytes::from)),
+        (None, Some(base64)) => match STANDARD.decode(base64) {
+            Ok(bytes) => Ok(Some(bytes.into())),
+            Err(error) => Err(CliError::new(format!("{name}_base64 is not Base64: {error}"))),
+        },
+    }
+}

@@ -1,0 +1,201 @@
+//! Reads the input on a thread of its own, because reading may block for ever.
+
+use bytes::Bytes;
+use highwater_command_support::output::note;
+use highwater_input::text::{self, BomStrippingReader, detect_utf16_without_bom};
+use highwater_operations::CliError;
+use std::io::{self, BufRead, BufReader, Read};
+use std::path::Path;
+use tokio::sync::mpsc;
+
+/// Longer records are somebody's mistake: no broker takes one.
+const RECORD_BYTES_MAX: usize = 256 << 20;
+/// How many records are handed over at once.
+const CHUNK_RECORDS_MAX: usize = 1000;
+
+/// How the input becomes records.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Cut {
+    /// Each line of text is one. Line ends (LF or CR LF), a byte-order mark and UTF-16 belong to the file, not to them.
+    Lines,
+    /// All bytes between these are one.
+    At(Vec<u8>),
+    /// All of it is one.
+    Whole,
+}
+
+/// Where records come from.
+pub(super) struct Input {
+    name: String,
+    reader: Box<dyn Read + Send>,
+    /// Its size, if it is a file.
+    pub(super) len: Option<u64>,
+}
+
+/// Some records, or why there are no more.
+pub(super) type Chunk = Result<Vec<Bytes>, CliError>;
+
+impl Input {
+    /// A file, else standard input. `-` is standard input, too.
+    pub(super) fn open(path: Option<&Path>) -> Result<Self, CliError> {
+        let path = path.unwrap_or(Path::new("-"));
+        let name = if path == Path::new("-") { "standard input".into() } else { path.display().to_string() };
+        let reader = text::open(path).map_err(|error| CliError::usage(format!("--file {name}: {error}")))?;
+        let metadata = std::fs::metadata(path).ok().filter(std::fs::Metadata::is_file);
+        Ok(Self { name, reader, len: metadata.map(|metadata| metadata.len()) })
+    }
+
+    /// Its records.
+    pub(super) fn records(self, cut: Cut) -> mpsc::Receiver<Chunk> {
+        let (chunks, records) = mpsc::channel(4);
+        std::thread::spawn(move || {
+            let Self { name, reader, .. } = self;
+            let failed = match cut {
+                Cut::Whole => read_whole(reader, &chunks),
+                Cut::At(end) => Records::new(reader, end, false).read(&chunks),
+                Cut::Lines => Records::new(BomStrippingReader::new(reader), vec![b'\n'], true).read(&chunks),
+            };
+            if let Err(why) = failed {
+                // The command may have ended before its input.
+                let _ = chunks.blocking_send(Err(CliError::new(format!("{name}: {why}"))));
+            }
+        });
+        records
+    }
+}
+
+fn read_whole(reader: impl Read, chunks: &mpsc::Sender<Chunk>) -> Result<(), String> {
+    let mut record = Vec::new();
+    reader.take(RECORD_BYTES_MAX as u64 + 1).read_to_end(&mut record).map_err(unreadable)?;
+    if record.len() > RECORD_BYTES_MAX {
+        return Err(too_long(1));
+    }
+    // Nobody waits for it any more: no reason to fail.
+    let _ = chunks.blocking_send(Ok(vec![record.into()]));
+    Ok(())
+}
+
+fn unreadable(error: io::Error) -> String {
+    format!("the input cannot be read: {error}")
+}
+
+fn too_long(number: u64) -> String {
+    format!("record {number} has more than {} MiB", RECORD_BYTES_MAX >> 20)
+}
+
+struct Records<R> {
+    reader: BufReader<R>,
+    end: Vec<u8>,
+    is_text: bool,
+    /// How many have been read.
+    read: u64,
+}
+
+impl<R: Read> Records<R> {
+    fn new(reader: R, end: Vec<u8>, is_text: bool) -> Self {
+        Self { reader: BufReader::with_capacity(256 << 10, reader), end, is_text, read: 0 }
+    }
+
+    fn read(mut self, chunks: &mpsc::Sender<Chunk>) -> Result<(), String> {
+        let head = if self.is_text { self.reader.fill_buf().map_err(unreadable)? } else { &[] };
+        if let Some(encoding) = detect_utf16_without_bom(head).filter(|_| head.len() >= 4) {
+            let encoding = encoding.name();
+            return Err(format!(
+                "the input is {encoding} without a byte-order mark; `iconv -f {encoding} -t UTF-8` converts it\n  \
+                 --delimiter '\\n' sends its bytes as they are"
+            ));
+        }
+        let mut records = Vec::new();
+        loop {
+            let next = self.next()?;
+            let is_end = next.is_none();
+            records.extend(next);
+            // What somebody types goes at once, a file in larger pieces.
+            let is_due = is_end || records.len() >= CHUNK_RECORDS_MAX || self.reader.buffer().is_empty();
+            if is_due
+                && !records.is_empty()
+                && chunks.blocking_send(Ok(std::mem::take(&mut records))).is_err()
+            {
+                return Ok(());
+            }
+            if is_end {
+                return Ok(());
+            }
+        }
+    }
+
+    fn next(&mut self) -> Result<Option<Bytes>, String> {
+        let mut record = Vec::new();
+        let last = *self.end.last().expect("a separator has at least one byte");
+        let is_ended = loop {
+            let room = (RECORD_BYTES_MAX + self.end.len() + 1 - record.len()) as u64;
+            let read = (&mut self.reader).take(room).read_until(last, &mut record).map_err(unreadable)?;
+            let is_ended = record.ends_with(&self.end);
+            if record.len() > RECORD_BYTES_MAX + self.end.len() {
+                return Err(too_long(self.read + 1));
+            }
+            if is_ended || read == 0 {
+                break is_ended;
+            }
+        };
+        if record.is_empty() {
+            return Ok(None);
+        }
+        if is_ended {
+            record.truncate(record.len() - self.end.len());
+        }
+        self.read += 1;
+        if self.is_text {
+            if record.last() == Some(&b'\r') {
+                record.pop();
+            }
+            if !is_ended && self.read == 1 && record.contains(&b'\r') {
+                note(
+                    "the input has carriage returns and no line feed, so it is one record; --delimiter '\\r' cuts it",
+                );
+            }
+        }
+        Ok(Some(record.into()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn records(input: &'static [u8], cut: Cut) -> Result<Vec<Bytes>, String> {
+        let input = Input { name: "input".into(), reader: Box::new(input), len: None };
+        let mut chunks = input.records(cut);
+        let mut records = Vec::new();
+        while let Some(chunk) = chunks.blocking_recv() {
+            records.extend(chunk.map_err(|error| error.to_string())?);
+        }
+        Ok(records)
+    }
+
+    #[test]
+    fn lines_are_records_however_a_file_writes_them() {
+        let expect = [&b"a"[..], b"", b"b:\xc3\xa9"];
+        for input in [
+            &b"a\n\nb:\xc3\xa9"[..],
+            b"a\n\nb:\xc3\xa9\n",
+            b"a\r\n\r\nb:\xc3\xa9\r\n",
+            b"\xef\xbb\xbfa\r\n\nb:\xc3\xa9\r",
+            b"\xff\xfea\0\n\0\n\0b\0:\0\xe9\0",
+        ] {
+            assert_eq!(records(input, Cut::Lines).expect("it is text"), expect, "{input:x?}");
+        }
+        assert_eq!(records(b"", Cut::Lines), Ok(vec![]));
+        assert_eq!(records(b"\xff\n", Cut::Lines).expect("bytes are values, too"), [&b"\xff"[..]]);
+        let refused = records(b"a\0b\0\n\0", Cut::Lines).expect_err("half of it would be zeros");
+        assert!(refused.contains("UTF-16LE") && refused.contains("iconv"), "{refused}");
+    }
+
+    #[test]
+    fn bytes_between_separators_stay_as_they_are() {
+        let at = |end: &[u8]| Cut::At(end.to_vec());
+        assert_eq!(records(b"\xef\xbb\xbfa\r\nb\n", at(b"\n")).unwrap(), [&b"\xef\xbb\xbfa\r"[..], b"b"]);
+        assert_eq!(records(b"a=b=>c=>", at(b"=>")).unwrap(), [&b"a=b"[..], b"c"]);
+        assert_eq!(records(b"a\r\n", Cut::Whole).unwrap(), [&b"a\r\n"[..]]);
+    }
+}

@@ -1,0 +1,92 @@
+//! How large a record may be: the topic's `max.message.bytes`.
+//!
+//! The broker refuses a batch that is larger, and an idempotent producer ends with the first batch that is refused. So a
+//! record that no batch can carry is found here, and the others are sent.
+
+use highwater_command_support::output::bytes;
+use highwater_command_support::topic_configs;
+use highwater_core::batch::{BatchBuilder, Codec};
+use highwater_core::client::producer::NewRecord;
+use highwater_core::config::ConfigMap;
+use highwater_core::security::Operation;
+use highwater_operations::client::Client;
+use highwater_protocol::messages::MetadataRequest;
+use highwater_protocol::messages::MetadataRequestTopic;
+
+const SETTING: &str = "max.message.bytes";
+
+/// What a batch has beside its records.
+const HEADER_BYTES: usize = 61;
+
+/// The most bytes of a batch that a topic takes; `None` if the broker does not say.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Limit(Option<usize>);
+
+impl Limit {
+    pub(super) fn of(settings: &ConfigMap) -> Self {
+        Self(settings.get(SETTING).and_then(|value| value.parse().ok()))
+    }
+
+    /// As many bytes for a batch as were asked for, or as the topic takes.
+    pub(super) fn batch_bytes(self, asked: usize) -> usize {
+        self.0.map_or(asked, |limit| asked.min(limit.saturating_sub(HEADER_BYTES)).max(1))
+    }
+
+    /// Why the topic does not take a record, if it does not.
+    pub(super) fn refusal(self, record: &NewRecord, codec: Codec) -> Option<String> {
+        // Only a record that may be too large is worth being packed twice.
+        let limit = self.0.filter(|limit| record.size_bytes() + HEADER_BYTES > *limit)?;
+        let mut batch = BatchBuilder::new(codec);
+        batch.push(record.timestamp, record.key.as_deref(), record.value.as_deref(), &record.headers);
+        let size = batch.build().bytes().len();
+        let text = |size: usize| bytes(size as u64);
+        (size > limit).then(|| {
+            let advice = if codec == Codec::None { "; it may fit with --compression zstd" } else { "" };
+            format!("it has {}, but the topic takes {} ({SETTING}={limit}){advice}", text(size), text(limit))
+        })
+    }
+}
+
+/// The topic's settings; none if the broker does not tell them.
+pub(super) async fn settings(topic: &str, cluster: &Client) -> ConfigMap {
+    if is_hidden(topic, cluster).await {
+        return ConfigMap::new();
+    }
+    let settings = topic_configs::describe(cluster, topic).await.unwrap_or_default();
+    settings.into_iter().filter_map(|setting| Some((setting.name, setting.value?))).collect()
+}
+
+/// Whoever may write to a topic need not be allowed to read its settings. To try would put a denial into the broker's log.
+async fn is_hidden(topic: &str, cluster: &Client) -> bool {
+    let request = MetadataRequest {
+        topics: Some(vec![MetadataRequestTopic { name: Some(topic.to_owned()), ..Default::default() }]),
+        allow_auto_topic_creation: false,
+        include_topic_authorized_operations: true,
+        ..MetadataRequest::default()
+    };
+    let topics = cluster.send(&request).await.map(|answer| answer.topics).unwrap_or_default();
+    // A broker that does not say sends a negative number.
+    topics
+        .iter()
+        .map(|topic| topic.topic_authorized_operations)
+        .any(|rights| rights > 0 && rights & (1 << Operation::DescribeConfigs as i8) == 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use bytes::Bytes;
+
+    #[test]
+    fn only_what_no_batch_can_carry_is_refused() {
+        let record =
+            |len: usize| NewRecord { value: Some(Bytes::from(vec![b'x'; len])), ..NewRecord::default() };
+        let limit = Limit(Some(1000));
+        assert_eq!(limit.refusal(&record(920), Codec::None), None);
+        let refused = limit.refusal(&record(1000), Codec::None).expect("it is too large");
+        assert!(refused.contains("max.message.bytes=1000"), "{refused}");
+        assert_eq!(limit.refusal(&record(5000), Codec::Gzip), None, "it is small once it is compressed");
+        assert_eq!(Limit(None).refusal(&record(5000), Codec::None), None);
+        assert_eq!((limit.batch_bytes(2000), limit.batch_bytes(500)), (939, 500));
+    }
+}

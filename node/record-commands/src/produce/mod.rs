@@ -1,0 +1,517 @@
+//! `highwater produce`: lines of standard input or a file become records.
+
+mod dump;
+mod input;
+mod limit;
+mod loading;
+mod schemas;
+mod tally;
+
+use bytes::Bytes;
+use clap::{Args, ValueEnum};
+use highwater_client::{Acks, ClientError, Producer, ProducerOptions};
+use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::output::{bytes, count, note, progress};
+use highwater_command_support::{Output, escapes};
+use highwater_core::batch::{Codec, Header};
+use highwater_core::client::producer::{NewRecord, Settings};
+use highwater_core::ids::PartitionIndex;
+use highwater_core::time::Timestamp;
+use highwater_operations::CliError;
+use highwater_operations::client::{Client, Route, named_topic};
+use highwater_operations::error::send_error_text;
+use highwater_protocol::ErrorCode;
+use highwater_protocol::messages::MetadataRequest;
+use indicatif::ProgressBar;
+use input::Cut;
+use limit::Limit;
+use loading::Loading;
+use schemas::{Encoders, SchemaArgs};
+use std::path::PathBuf;
+use std::time::{Duration, Instant, SystemTime};
+use tally::{Summary, Tally};
+use tokio::sync::{mpsc, watch};
+
+/// Flags of `highwater produce`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  echo hello | highwater produce greetings
+  highwater produce orders --key-separator : --file orders.txt --compression zstd
+  highwater produce images --key cat --raw --file cat.jpg --header type=image/jpeg
+  seq 1000000 | highwater produce load --rate 5000
+  highwater produce orders --schema orders-value --file orders.jsonl
+  highwater consume orders --json | highwater produce orders-copy --from-json
+
+Lines may end with LF or CR LF. A byte-order mark is left out, and UTF-16 becomes UTF-8. --delimiter and --raw send all bytes \
+as they are.
+
+A record that is sent twice because an answer was lost is stored once, except with --acks 1 and --acks 0.
+
+The command ends with the first record that the topic does not take, for example because a disk is full, and says where to go \
+on. Only records that are too large for the topic are left out, and named.
+
+With --schema or --from-json, blank lines are left out, and the command ends at the first line that does not fit.
+
+--from-json sends the bytes of key and value as they were, with their schema ids. Together with --schema or --key-schema it \
+encodes value_decoded or key_decoded instead.")]
+pub struct ProduceArgs {
+    /// Name of the topic
+    topic: String,
+    /// Read this file instead of standard input
+    #[arg(short, long, value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// Give every record this key
+    #[arg(short, long, conflicts_with = "key_separator")]
+    key: Option<String>,
+    /// Split each line here into key and value, such as at : or \t; a line without it has no key
+    #[arg(short = 'K', long, value_name = "TEXT", value_parser = escapes::separator)]
+    key_separator: Option<Separator>,
+    /// Split the input here into records, such as at ; or \x1e [default: the end of a line]
+    #[arg(short = 'D', long, value_name = "TEXT", value_parser = escapes::separator, conflicts_with = "raw")]
+    delimiter: Option<Separator>,
+    /// Add a header to every record; may be repeated
+    #[arg(short = 'H', long = "header", value_name = "NAME=VALUE", value_parser = parse_header)]
+    headers: Vec<Header>,
+    /// Send to this partition [default: by key, else in turn batch by batch]
+    #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(i32).range(0..))]
+    partition: Option<i32>,
+    /// Send the whole input as one record
+    #[arg(long, conflicts_with = "key_separator")]
+    raw: bool,
+    /// Read the lines of `consume --json`: each record keeps its key, value, headers, timestamp and partition
+    #[arg(long, conflicts_with_all = ["raw", "key", "key_separator", "delimiter", "empty_as_null"])]
+    from_json: bool,
+    /// With --from-json, choose the partitions anew, by key
+    #[arg(long, requires = "from_json", conflicts_with = "partition")]
+    repartition: bool,
+    /// Leave out the first N lines or records of the input
+    #[arg(long, value_name = "N", default_value_t = 0, conflicts_with = "raw", hide_default_value = true)]
+    skip: u64,
+    /// Send an empty value as null, which deletes its key in a compacted topic
+    #[arg(short = 'Z', long)]
+    empty_as_null: bool,
+    /// Send at most N records per second
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    rate: Option<u32>,
+    /// Wait until these replicas have a record
+    #[arg(short, long, value_enum, default_value_t, allow_negative_numbers = true)]
+    acks: AcksArg,
+    /// Compress batches
+    #[arg(short = 'z', long, value_enum, default_value_t)]
+    compression: CodecArg,
+    /// Wait this long for more records before a batch is sent
+    #[arg(long, value_name = "MS", default_value_t = 5)]
+    linger_ms: u64,
+    /// Send batches of at most this size
+    #[arg(long, value_name = "BYTES", default_value_t = 128 << 10, value_parser = clap::value_parser!(u32).range(1..1 << 30))]
+    batch_bytes: u32,
+    #[command(flatten)]
+    schemas: SchemaArgs,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+/// Bytes that clap does not take for a list of values.
+type Separator = Vec<u8>;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+enum AcksArg {
+    /// All in-sync replicas
+    #[default]
+    #[value(alias = "-1")]
+    All,
+    /// The leader
+    #[value(name = "1")]
+    Leader,
+    /// None: nobody tells whether a record arrived
+    #[value(name = "0")]
+    None,
+}
+
+/// The codecs by their names in `compression.type`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub(crate) enum CodecArg {
+    #[default]
+    None,
+    Gzip,
+    Snappy,
+    Lz4,
+    Zstd,
+}
+
+impl CodecArg {
+    /// The codec that the flag names.
+    pub(crate) fn codec(self) -> Codec {
+        match self {
+            Self::None => Codec::None,
+            Self::Gzip => Codec::Gzip,
+            Self::Snappy => Codec::Snappy,
+            Self::Lz4 => Codec::Lz4,
+            Self::Zstd => Codec::Zstd,
+        }
+    }
+}
+
+fn parse_header(text: &str) -> Result<Header, String> {
+    let (name, value) = text.split_once('=').ok_or("a header is NAME=VALUE")?;
+    Ok(Header { key: name.to_owned().into(), value: Some(value.to_owned().into()) })
+}
+
+/// Sends the input's records and waits until each is delivered or given up.
+pub fn run(args: &ProduceArgs, output: Output) -> Result<(), CliError> {
+    let has_keys = args.key.is_some() || args.key_separator.is_some() || args.from_json;
+    if args.schemas.has_key_schema() && !has_keys {
+        return Err(CliError::usage("--key-schema needs keys: give --key or --key-separator"));
+    }
+    let input = input::Input::open(args.file.as_deref())?;
+    let summary = args.connect.run(|cluster| async move { produce(args, input, cluster).await })?;
+    let printed = output.print(&summary, |summary| human(&args.topic, summary));
+    match &summary.error {
+        None => printed,
+        Some(why) if summary.resume_after.is_some() => {
+            Err(CliError::new(format!("{} got no more records: {why}", args.topic)))
+        }
+        Some(first) => {
+            let failed = count(summary.failed, "record was", "records were");
+            Err(CliError::new(format!("{failed} not delivered to {}: {first}", args.topic)))
+        }
+    }
+}
+
+async fn produce(args: &ProduceArgs, input: input::Input, cluster: Client) -> Result<Summary, CliError> {
+    let partitions = check_topic(args, &cluster).await?;
+    let encoders = args.schemas.encoders(&args.connect, &cluster).await?;
+    let settings = limit::settings(&args.topic, &cluster).await;
+    let limit = Limit::of(&settings);
+    let loading = args.from_json.then(|| Loading::new(args, partitions, &settings, &cluster));
+    let producer = Producer::new(cluster.clone(), options(args, limit)).await;
+    let producer = producer.map_err(|error| CliError::call("no producer id", &error))?;
+    let bar = progress(input.len, "{spinner} {msg}  {binary_bytes} in {elapsed}, {binary_bytes_per_sec}");
+    let started = Instant::now();
+    // Bounds what is remembered of records on their way; the producer itself bounds their bytes.
+    let (in_flight, deliveries) = mpsc::channel(10_000);
+    let (tally, stopped) = Tally::new(args.unit());
+    let tally = tokio::spawn(tally.run(deliveries));
+    let way = Way { loading, encoders, limit, producer: &producer, in_flight: &in_flight, stopped };
+    let sent = send_all(args, input, way, &bar).await;
+    drop(in_flight);
+    producer.flush().await;
+    if args.acks == AcksArg::None {
+        wait_until_read(&cluster).await;
+    }
+    bar.finish_and_clear();
+    let tally =
+        tally.await.map_err(|error| CliError::new(format!("deliveries were not counted: {error}")))?;
+    let summary = tally.summary(&args.topic, started.elapsed());
+    match sent {
+        Ok(Seen { empty, without_key, .. }) => Ok(Summary { empty, without_key, ..summary }),
+        Err(error) if summary.records > 0 => {
+            let delivered = count(summary.records, "record", "records");
+            Err(CliError::new(format!(
+                "{error}\n  {delivered} of the input reached {} before that",
+                args.topic
+            )))
+        }
+        Err(error) => Err(error),
+    }
+}
+
+impl ProduceArgs {
+    fn cut(&self) -> Cut {
+        match &self.delimiter {
+            Some(delimiter) => Cut::At(delimiter.clone()),
+            None if self.raw => Cut::Whole,
+            None => Cut::Lines,
+        }
+    }
+
+    /// What users count in their input.
+    fn unit(&self) -> &'static str {
+        if self.cut() == Cut::Lines { "line" } else { "record" }
+    }
+}
+
+/// What the input had, for those who meant something else.
+#[derive(Default)]
+struct Seen {
+    records: u64,
+    /// Without key and value.
+    empty: u64,
+    /// Without the separator behind which the value begins.
+    without_key: u64,
+}
+
+impl Seen {
+    fn count(&mut self, args: &ProduceArgs, record: &NewRecord) {
+        let is_empty = record.key.is_none() && record.value.as_ref().is_none_or(Bytes::is_empty);
+        self.records += 1;
+        self.empty += u64::from(is_empty && !args.from_json);
+        self.without_key += u64::from(!is_empty && record.key.is_none() && args.key_separator.is_some());
+    }
+}
+
+/// Without acks nobody tells that a record has arrived. But a broker that answers a later question has read what was sent
+/// before it, so that whoever reads next finds it.
+async fn wait_until_read(cluster: &Client) {
+    let question = MetadataRequest { topics: Some(Vec::new()), ..MetadataRequest::default() };
+    for broker in cluster.brokers().into_keys() {
+        // Delivery was not asked for, either.
+        let _ = cluster.send_to(broker, &question).await;
+    }
+}
+
+/// A topic that is missing, or too small for `--partition`, is better told of before anything is read. Answers how many
+/// partitions it has.
+async fn check_topic(args: &ProduceArgs, cluster: &Client) -> Result<usize, CliError> {
+    let topic = named_topic(cluster, &args.topic).await;
+    let topic = topic.map_err(|error| match &error {
+        ClientError::Kafka(ErrorCode::UnknownTopicOrPartition, _) => CliError::new(format!(
+            "there is no topic {}\n  `highwater topic create {}` makes one",
+            args.topic, args.topic
+        ))
+        .missing_topic(&args.topic),
+        other => CliError::call(format!("topic {}", args.topic), other),
+    })?;
+    let partitions = topic.partitions.len();
+    match args.partition {
+        Some(partition) if !topic.partitions.contains_key(&PartitionIndex(partition)) => {
+            Err(CliError::usage(format!(
+                "--partition {partition}: topic {} has {}, the first of which is 0",
+                args.topic,
+                count(partitions as u64, "partition", "partitions")
+            )))
+        }
+        _ => Ok(partitions),
+    }
+}
+
+fn options(args: &ProduceArgs, limit: Limit) -> ProducerOptions {
+    let acks = match args.acks {
+        AcksArg::All => Acks::All,
+        AcksArg::Leader => Acks::Leader,
+        AcksArg::None => Acks::None,
+    };
+    let nanos = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().subsec_nanos();
+    ProducerOptions {
+        settings: Settings {
+            stops_at_failure: true,
+            batch_bytes_max: limit.batch_bytes(args.batch_bytes as usize),
+            linger: Duration::from_millis(args.linger_ms),
+            compression: args.compression.codec().into(),
+            ..Settings::default()
+        },
+        idempotent: acks == Acks::All,
+        acks,
+        // Short runs would otherwise all begin with the same partition.
+        partitioner_seed: u64::from(nanos),
+        ..ProducerOptions::default()
+    }
+}
+
+/// What a record passes on its way to the topic.
+struct Way<'a> {
+    loading: Option<Loading<'a>>,
+    encoders: Option<Encoders>,
+    limit: Limit,
+    producer: &'a Producer<Route>,
+    in_flight: &'a mpsc::Sender<tally::Sent>,
+    /// Changes when a record was not delivered.
+    stopped: watch::Receiver<bool>,
+}
+
+/// Sends the input up to its end, or until a record is not delivered: what is behind it must not arrive without it.
+async fn send_all(
+    args: &ProduceArgs,
+    input: input::Input,
+    mut way: Way<'_>,
+    bar: &ProgressBar,
+) -> Result<Seen, CliError> {
+    let mut pace = args.rate.map(Pace::new);
+    let mut values = input.records(args.cut());
+    let (mut seen, mut skipped) = (Seen::default(), 0);
+    loop {
+        let chunk = tokio::select! {
+            biased;
+            _ = way.stopped.changed() => return Ok(seen),
+            chunk = values.recv() => chunk,
+        };
+        let Some(chunk) = chunk else { return Ok(seen) };
+        for line in chunk? {
+            if skipped < args.skip {
+                skipped += 1;
+                continue;
+            }
+            if let Some(pace) = &mut pace {
+                pace.wait().await;
+            }
+            if way.stopped.has_changed().unwrap_or(true) {
+                return Ok(seen);
+            }
+            let is_blank = line.trim_ascii().is_empty();
+            let before = skipped + seen.records;
+            let (mut record, partition) = match &mut way.loading {
+                None => (record(args, line), args.partition),
+                Some(_) if is_blank => {
+                    skipped += 1;
+                    continue;
+                }
+                Some(loading) => loading
+                    .record(&line, way.encoders.as_mut())
+                    .await
+                    .map_err(|why| misfit(args, before, &why.to_string()))?,
+            };
+            if let Some(encoders) = &way.encoders {
+                if is_blank && encoders.needs_value(&record) {
+                    skipped += 1;
+                    continue;
+                }
+                record = encoders.encode(record).map_err(|why| misfit(args, before, &why))?;
+            }
+            seen.count(args, &record);
+            let size_bytes = record.size_bytes();
+            way.send(args, record, partition.map(PartitionIndex), skipped + seen.records).await?;
+            bar.inc(size_bytes as u64);
+        }
+        bar.set_message(count(seen.records, "record", "records"));
+    }
+}
+
+/// The error for the line behind the first `before` ones.
+fn misfit(args: &ProduceArgs, before: u64, why: &str) -> CliError {
+    let resume = if before == 0 {
+        String::new()
+    } else {
+        format!("\n  once it is corrected, --skip {before} goes on there")
+    };
+    CliError::new(format!("{} {} of the input: {why}{resume}", args.unit(), before + 1))
+}
+
+impl Way<'_> {
+    async fn send(
+        &self,
+        args: &ProduceArgs,
+        record: NewRecord,
+        partition: Option<PartitionIndex>,
+        number: u64,
+    ) -> Result<(), CliError> {
+        let size_bytes = record.size_bytes();
+        let fate = match self.limit.refusal(&record, args.compression.codec()) {
+            Some(why) => Err(why),
+            None => match self.producer.send(&args.topic, partition, record).await {
+                Ok(sent) => Ok(sent),
+                Err(error) => {
+                    let what = format!("{} {number} of the input was not sent", args.unit());
+                    return Err(CliError::new(format!("{what}: {}", send_error_text(&error))));
+                }
+            },
+        };
+        // The tally ends only after this side has.
+        let _ = self.in_flight.send(tally::Sent { fate, size_bytes, number }).await;
+        Ok(())
+    }
+}
+
+fn record(args: &ProduceArgs, line: Bytes) -> NewRecord {
+    let (key, value) = match (&args.key, &args.key_separator) {
+        (Some(key), _) => (Some(Bytes::copy_from_slice(key.as_bytes())), line),
+        (None, Some(separator)) => {
+            let from = if args.schemas.has_key_schema() { schemas::document_bytes(&line) } else { 0 };
+            split(line, from, separator)
+        }
+        (None, None) => (None, line),
+    };
+    NewRecord {
+        timestamp: now(),
+        key,
+        value: Some(value).filter(|value| !(args.empty_as_null && value.is_empty())),
+        headers: args.headers.clone(),
+    }
+}
+
+/// Cuts a line at the first separator behind its first `from` bytes.
+fn split(line: Bytes, from: usize, separator: &[u8]) -> (Option<Bytes>, Bytes) {
+    match line[from..].windows(separator.len()).position(|window| window == separator).map(|at| from + at) {
+        Some(at) => (Some(line.slice(..at)), line.slice(at + separator.len()..)),
+        None => (None, line),
+    }
+}
+
+fn now() -> Timestamp {
+    highwater_os::wall_time()
+}
+
+/// Spreads records evenly over time.
+struct Pace {
+    per_second: f64,
+    started: Instant,
+    sent: u64,
+}
+
+impl Pace {
+    fn new(per_second: u32) -> Self {
+        Self { per_second: f64::from(per_second), started: Instant::now(), sent: 0 }
+    }
+
+    async fn wait(&mut self) {
+        let due = self.started + Duration::from_secs_f64(self.sent as f64 / self.per_second);
+        self.sent += 1;
+        let left = due.saturating_duration_since(Instant::now());
+        // Timers are a millisecond coarse; what is earlier than that goes at once.
+        if left > Duration::from_millis(1) {
+            tokio::time::sleep(left).await;
+        }
+    }
+}
+
+fn human(topic: &str, summary: &Summary) -> String {
+    if summary.records == 0 && summary.failed == 0 {
+        note("the input was empty");
+    }
+    if summary.empty > 0 {
+        let sent = count(summary.empty, "empty record was", "empty records were");
+        note(format!("{sent} sent: an empty line is a record, too"));
+    }
+    if summary.without_key > 0 {
+        note(format!(
+            "{} no key separator, and so no key",
+            count(summary.without_key, "line has", "lines have")
+        ));
+    }
+    let mut out = format!(
+        "{} ({}) delivered to {topic} in {:.2} s\n",
+        count(summary.records, "record", "records"),
+        bytes(summary.bytes),
+        summary.elapsed_ms as f64 / 1000.0
+    );
+    for p in &summary.partitions {
+        let offsets = match (p.first_offset, p.last_offset) {
+            (Some(first), Some(last)) if first == last => format!(", offset {first}"),
+            (Some(first), Some(last)) => format!(", offsets {first} to {last}"),
+            _ => String::new(),
+        };
+        let records = count(p.records, "record", "records");
+        out.push_str(&format!("  partition {}: {records}{offsets}\n", p.partition));
+    }
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lines_are_cut_at_the_first_separator() {
+        let cut = |line: &'static str, separator: &str| {
+            let (key, value) = split(Bytes::from_static(line.as_bytes()), 0, separator.as_bytes());
+            (
+                key.map(|key| String::from_utf8(key.to_vec()).unwrap()),
+                String::from_utf8(value.to_vec()).unwrap(),
+            )
+        };
+        assert_eq!(cut("a:b:c", ":"), (Some("a".into()), "b:c".into()));
+        assert_eq!(cut("a=>b", "=>"), (Some("a".into()), "b".into()));
+        assert_eq!(cut(":b", ":"), (Some(String::new()), "b".into()), "an empty key is a key");
+        assert_eq!(cut("abc", ":"), (None, "abc".into()));
+        assert_eq!(cut("", "=>"), (None, String::new()));
+    }
+}

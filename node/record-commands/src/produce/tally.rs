@@ -1,0 +1,221 @@
+//! Counts what was delivered where, and what was not.
+
+use highwater_client::{InFlight, SendError};
+use highwater_command_support::output::count;
+use highwater_core::client::producer::FailureCause;
+use highwater_core::sorted::SortedMap;
+use highwater_operations::error::send_error_text;
+use serde::Serialize;
+use std::time::Duration;
+use tokio::sync::{mpsc, watch};
+
+/// A record on its way.
+pub(super) struct Sent {
+    /// Or why it cannot be sent. The others can.
+    pub(super) fate: Result<InFlight, String>,
+    pub(super) size_bytes: usize,
+    /// Which one of the input it is, from 1.
+    pub(super) number: u64,
+}
+
+pub(super) struct Tally {
+    /// What the input consists of: lines or records.
+    unit: &'static str,
+    records: u64,
+    bytes: u64,
+    failed: u64,
+    /// The first record that cannot be sent; the others are mostly the same.
+    unfit: Option<String>,
+    break_off: Option<BreakOff>,
+    partitions: SortedMap<i32, PartitionTally>,
+    /// Tells the reader of the input when a record was not delivered.
+    stop: watch::Sender<bool>,
+}
+
+/// Where delivery has ended.
+struct BreakOff {
+    /// The first record that was not delivered.
+    at: u64,
+    /// How many behind it were: other partitions may have had them already.
+    beyond: u64,
+    reason: String,
+    rank: Rank,
+}
+
+/// How well a record's fate explains why delivery has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Rank {
+    /// Another record was lost.
+    Abandoned,
+    /// Another record of its batch is at fault.
+    Neighbour,
+    Own,
+}
+
+impl Rank {
+    fn of(error: &SendError) -> Self {
+        match error {
+            SendError::Delivery(error) if error.cause == FailureCause::Abandoned => Self::Abandoned,
+            SendError::Delivery(error) if !error.is_at_fault => Self::Neighbour,
+            _ => Self::Own,
+        }
+    }
+}
+
+/// What one partition got.
+#[derive(Clone, Debug, Default, Serialize)]
+pub(super) struct PartitionTally {
+    pub(super) partition: i32,
+    pub(super) records: u64,
+    /// `null` if the broker does not say, as without acks.
+    pub(super) first_offset: Option<i64>,
+    pub(super) last_offset: Option<i64>,
+}
+
+/// What became of all records.
+#[derive(Debug, Serialize)]
+pub(super) struct Summary {
+    pub(super) topic: String,
+    pub(super) records: u64,
+    pub(super) bytes: u64,
+    pub(super) failed: u64,
+    /// Records without key and value.
+    pub(super) empty: u64,
+    /// Records without a key although one was to be in the line.
+    pub(super) without_key: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) error: Option<String>,
+    /// How many records of the input are not to be sent again, if delivery ended before the input.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) resume_after: Option<u64>,
+    pub(super) elapsed_ms: u64,
+    pub(super) partitions: Vec<PartitionTally>,
+}
+
+impl Tally {
+    /// Also what tells that nothing more is to be sent.
+    pub(super) fn new(unit: &'static str) -> (Self, watch::Receiver<bool>) {
+        let (stop, stopped) = watch::channel(false);
+        let tally = Self {
+            unit,
+            records: 0,
+            bytes: 0,
+            failed: 0,
+            unfit: None,
+            break_off: None,
+            partitions: SortedMap::new(),
+            stop,
+        };
+        (tally, stopped)
+    }
+
+    /// Counts until no more are sent.
+    pub(super) async fn run(mut self, mut deliveries: mpsc::Receiver<Sent>) -> Self {
+        while let Some(Sent { fate, size_bytes, number }) = deliveries.recv().await {
+            let in_flight = match fate {
+                Ok(in_flight) => in_flight,
+                Err(why) => {
+                    self.failed += 1;
+                    self.unfit.get_or_insert_with(|| format!("{} {number} of the input: {why}", self.unit));
+                    continue;
+                }
+            };
+            match in_flight.delivered().await {
+                Ok(metadata) => {
+                    self.records += 1;
+                    self.bytes += size_bytes as u64;
+                    self.break_off.iter_mut().for_each(|end| end.beyond += 1);
+                    let partition = self.partitions.entry(metadata.partition.0).or_default();
+                    partition.partition = metadata.partition.0;
+                    partition.count(metadata.offset.0);
+                }
+                Err(error) => self.lost(number, &error),
+            }
+        }
+        self
+    }
+
+    /// A record was not delivered.
+    fn lost(&mut self, number: u64, error: &SendError) {
+        self.failed += 1;
+        let _ = self.stop.send(true); // the whole input may have been sent
+        let rank = Rank::of(error);
+        let reason = || format!("{} {number} of the input: {}", self.unit, send_error_text(error));
+        match &mut self.break_off {
+            None => self.break_off = Some(BreakOff { at: number, beyond: 0, reason: reason(), rank }),
+            Some(end) if end.rank < rank => (end.reason, end.rank) = (reason(), rank),
+            Some(_) => {}
+        }
+    }
+
+    pub(super) fn summary(self, topic: &str, elapsed: Duration) -> Summary {
+        let error = match &self.break_off {
+            Some(end) => Some(end.text(self.unit, self.records, self.unfit.as_deref())),
+            None => self.unfit,
+        };
+        Summary {
+            topic: topic.to_owned(),
+            records: self.records,
+            bytes: self.bytes,
+            failed: self.failed,
+            empty: 0,
+            without_key: 0,
+            error,
+            resume_after: self.break_off.map(|end| end.at - 1),
+            elapsed_ms: u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX),
+            partitions: self.partitions.into_values().collect(),
+        }
+    }
+}
+
+impl BreakOff {
+    /// What has happened, what is stored, and where to go on.
+    fn text(&self, unit: &str, records: u64, unfit: Option<&str>) -> String {
+        let Self { at, beyond, reason, .. } = self;
+        let mut text = reason.clone();
+        let units = |n| count(n, unit, &format!("{unit}s"));
+        if let Some(unfit) = unfit {
+            text += &format!("\n  {unfit}");
+        }
+        text += &match records - beyond {
+            0 => format!("\n  no {unit} before it is stored"),
+            stored => format!("\n  stored before it: {}; --skip {} continues there", units(stored), at - 1),
+        };
+        if *beyond > 0 {
+            text += &format!(
+                "\n  stored after it, in other partitions: {}; sent again, they are stored twice",
+                units(*beyond)
+            );
+        }
+        text
+    }
+}
+
+impl PartitionTally {
+    fn count(&mut self, offset: i64) {
+        self.records += 1;
+        if offset >= 0 {
+            self.first_offset = Some(self.first_offset.map_or(offset, |first| first.min(offset)));
+            self.last_offset = Some(self.last_offset.map_or(offset, |last| last.max(offset)));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_end_of_delivery_says_where_to_go_on() {
+        let told = |at, beyond, records| {
+            let end = BreakOff { at, beyond, reason: "line 4 of the input: why".to_owned(), rank: Rank::Own };
+            end.text("line", records, None)
+        };
+        assert_eq!(
+            told(4, 0, 3),
+            "line 4 of the input: why\n  stored before it: 3 lines; --skip 3 continues there"
+        );
+        let nothing = told(1, 2, 2);
+        assert!(!nothing.contains("--skip") && nothing.contains("in other partitions: 2 lines"), "{nothing}");
+    }
+}

@@ -1,0 +1,75 @@
+//! Records as lines of a file: JSON for programs, and CSV (RFC 4180) for a spreadsheet.
+
+use crate::record::{HeaderJson, RecordJson, base64};
+use highwater_client::ConsumedRecord;
+use highwater_input::datetime;
+use std::borrow::Cow;
+
+/// The first line of CSV. Without the byte-order mark, Excel does not take the file for UTF-8.
+pub const CSV_HEAD: &str =
+    "\u{feff}topic,partition,offset,time,key,value,headers,key_format,value_format\r\n";
+
+/// A record that names no schema, as `consume --json` prints it.
+pub fn write_json(out: &mut Vec<u8>, record: &ConsumedRecord) -> serde_json::Result<()> {
+    serde_json::to_writer(out, &RecordJson::new(record))
+}
+
+/// A line of CSV. The JSON is that of the parts that a schema has decoded.
+pub fn csv_line(
+    record: &ConsumedRecord,
+    key_json: Option<&str>,
+    value_json: Option<&str>,
+) -> serde_json::Result<String> {
+    let (key, key_format) = shown(record.key.as_deref(), key_json);
+    let (value, value_format) = shown(record.value.as_deref(), value_json);
+    let headers = serde_json::to_string(&record.headers.iter().map(HeaderJson).collect::<Vec<_>>())?;
+    let [topic, key, value, headers] = [&*record.lane.topic, &*key, &*value, &*headers].map(cell);
+    let partition = record.lane.partition;
+    let offset = record.offset;
+    let time = datetime::format(record.timestamp);
+    Ok(format!("{topic},{partition},{offset},{time},{key},{value},{headers},{key_format},{value_format}\r\n"))
+}
+
+/// A key or value as text, and what kind of text that is.
+fn shown<'a>(bytes: Option<&'a [u8]>, json: Option<&'a str>) -> (Cow<'a, str>, &'static str) {
+    let Some(bytes) = bytes else { return ("".into(), "null") };
+    let is_unprintable = |char: char| char.is_control() && !matches!(char, '\t' | '\n' | '\r');
+    match (json, std::str::from_utf8(bytes)) {
+        (Some(json), _) => (json.into(), "decoded"),
+        (None, Ok(text)) if !text.contains(is_unprintable) => (text.into(), "text"),
+        (None, _) => (base64(bytes).into(), "base64"),
+    }
+}
+
+/// Quotation marks do not keep a spreadsheet from running `=1+1` or from making 7 of `007`. An apostrophe in front does.
+fn cell(text: &str) -> String {
+    let guard = if stays_text(text) { "" } else { "'" };
+    format!("\"{guard}{}\"", text.replace('"', "\"\""))
+}
+
+/// Whether a spreadsheet sees no formula, number, date or truth value in it.
+fn stays_text(text: &str) -> bool {
+    const MONTHS: [&str; 12] = [
+        "january",
+        "february",
+        "march",
+        "april",
+        "may",
+        "june",
+        "july",
+        "august",
+        "september",
+        "october",
+        "november",
+        "december",
+    ];
+    let (word, rest) = text.split_at(text.find(|char: char| !char.is_alphabetic()).unwrap_or(text.len()));
+    if word.is_empty() {
+        return text.is_empty() || text.starts_with(['{', '[']);
+    }
+    let word = word.to_ascii_lowercase();
+    let is_truth = matches!(word.as_str(), "true" | "false") && rest.trim().is_empty();
+    let is_month = word.len() >= 3 && MONTHS.iter().any(|month| month.starts_with(&word));
+    let is_date = is_month && rest.contains(|char: char| char.is_ascii_digit());
+    !is_truth && !is_date
+}
