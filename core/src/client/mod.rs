@@ -2,5 +2,6 @@
 
 pub mod consumer;
 pub mod partitioner;
+pub mod position;
 pub mod producer;
 pub mod share;

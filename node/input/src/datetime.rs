@@ -1,24 +1,62 @@
-//! Parses and formats the points in time that users write: dates, relative times such as `1h ago`, and Unix
-//! timestamps.
+//! Parses and formats the times that users write: dates, relative times such as `1h ago`, Unix timestamps, and
+//! durations.
 
+use crate::InputError;
+use highwater_core::client::position::parse_integer;
 use highwater_core::time::Timestamp;
 use jiff::civil::Time;
 use jiff::fmt::temporal::Pieces;
 use jiff::tz::{Offset, TimeZone};
-use jiff::{Span, Timestamp as Instant};
+use jiff::{Span, SpanRelativeTo, Timestamp as Instant};
+use std::time::Duration;
 
 /// Parses a point in time: `2026-11-22`, `2026-11-22T19:30`, `2026-11-22 19:30:05.250+0200`, `1h ago`, `-1h`,
 /// `now`, or `@` followed by a Unix timestamp. An integer of at least 10 digits needs no `@`. A date without a
 /// UTC offset is in UTC.
-pub fn parse(text: &str) -> Result<Timestamp, String> {
+pub fn parse(text: &str) -> Result<Timestamp, InputError> {
     parse_at(text, Instant::now())
 }
 
 /// Parses a duration such as `1h`, `2 days` or ISO 8601's `P1DT2H`, and returns the current time minus that
 /// duration.
-pub fn parse_ago(text: &str) -> Result<Timestamp, String> {
+pub fn parse_ago(text: &str) -> Result<Timestamp, InputError> {
     let ago = parse_relative(text.trim(), Instant::now());
-    ago.map(to_timestamp).ok_or_else(|| format!("{text:?} is no duration; write 1h, 2d or PT30M"))
+    ago.map(to_timestamp).ok_or_else(|| InputError::Duration(text.to_owned()))
+}
+
+/// Parses a duration such as `500ms`, `2 days` or `PT30M`. A number without a unit counts seconds, and a day has
+/// 24 hours.
+fn parse_duration(text: &str) -> Result<Duration, InputError> {
+    let trimmed = text.trim();
+    // jiff would read the comma of `1,500 ms` as a decimal separator.
+    let (number, unit) = trimmed.split_at(trimmed.find(char::is_alphabetic).unwrap_or(trimmed.len()));
+    let ungrouped =
+        parse_integer(number).map_or_else(|| trimmed.to_owned(), |number| format!("{number}{unit}"));
+    let span = ungrouped.parse::<Span>().or_else(|_| format!("{ungrouped}s").parse());
+    let signed = span.and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()));
+    signed.and_then(Duration::try_from).map_err(|_| InputError::Duration(text.to_owned()))
+}
+
+/// Like [`parse_duration`], but rejects zero.
+pub fn parse_positive_duration(text: &str) -> Result<Duration, InputError> {
+    match parse_duration(text)? {
+        Duration::ZERO => Err(InputError::ZeroDuration),
+        duration => Ok(duration),
+    }
+}
+
+/// Like [`parse_duration`], for a flag that counts whole seconds.
+pub fn parse_seconds(text: &str) -> Result<u64, InputError> {
+    let duration = parse_duration(text)?;
+    match duration.subsec_nanos() {
+        0 => Ok(duration.as_secs()),
+        _ => Err(InputError::FractionalSeconds(text.to_owned())),
+    }
+}
+
+/// Like [`parse_seconds`], but rejects zero.
+pub fn parse_positive_seconds(text: &str) -> Result<u64, InputError> {
+    parse_positive_duration(text).and_then(|_| parse_seconds(text))
 }
 
 /// Returns whether the time that [`parse`] returns for `text` depends on the current time.
@@ -26,12 +64,17 @@ pub fn is_relative(text: &str) -> bool {
     parse_at(text, Instant::UNIX_EPOCH) != parse(text)
 }
 
-fn parse_at(text: &str, now: Instant) -> Result<Timestamp, String> {
+fn parse_at(text: &str, now: Instant) -> Result<Timestamp, InputError> {
     let trimmed = text.trim();
     let (digits, has_at_prefix) = match trimmed.strip_prefix('@') {
         Some(digits) => (digits, true),
         None => (trimmed, false),
     };
+    // jiff would read `09:00:00` as a duration, and so as nine hours ago.
+    let starts_with_hour = digits.split_once(':').is_some_and(|(hour, _)| hour.parse::<u8>().is_ok());
+    if starts_with_hour && !digits.ends_with("ago") {
+        return Err(InputError::TimeOfDay(text.to_owned()));
+    }
     let is_unix_timestamp = digits.len() >= 10 && digits.bytes().all(|byte| byte.is_ascii_digit());
     let parsed = if has_at_prefix || is_unix_timestamp { parse_unix_timestamp(digits) } else { None };
     let parsed = parsed.or_else(|| match trimmed {
@@ -39,11 +82,7 @@ fn parse_at(text: &str, now: Instant) -> Result<Timestamp, String> {
         _ if has_at_prefix => parse_relative(digits, now).map(to_timestamp),
         _ => parse_date_time(trimmed).or_else(|| parse_relative(trimmed, now)).map(to_timestamp),
     });
-    parsed.ok_or_else(|| {
-        format!(
-            "{text:?} is no time; write 2026-11-22T19:30:00Z, \"1h ago\", or @ and seconds or milliseconds since 1970"
-        )
-    })
+    parsed.ok_or_else(|| InputError::Time(text.to_owned()))
 }
 
 fn to_timestamp(instant: Instant) -> Timestamp {
@@ -67,6 +106,16 @@ fn parse_unix_timestamp(text: &str) -> Option<Timestamp> {
         _ => n / 1_000_000,
     };
     Some(Timestamp(ms))
+}
+
+/// Parses an ISO 8601 date or date and time into nanoseconds since 1970. Without a UTC offset it is in UTC.
+pub fn parse_date_time_nanos(text: &str) -> Option<i128> {
+    parse_date_time(text).map(|instant| instant.as_nanosecond())
+}
+
+/// Parses a time of day such as `09:30` or `09:30:00.250` into nanoseconds since midnight.
+pub fn parse_time_of_day_nanos(text: &str) -> Option<i128> {
+    text.parse::<Time>().ok().map(|time| time.duration_since(Time::midnight()).as_nanos())
 }
 
 fn parse_date_time(text: &str) -> Option<Instant> {
@@ -162,10 +211,31 @@ mod tests {
     }
 
     #[test]
+    fn parses_the_durations_that_commands_print() {
+        for (text, ms) in [
+            ("90", 90_000),
+            ("0.5 s", 500),
+            ("1,500 ms", 1500),
+            ("5 min", 300_000),
+            ("1h30m", 5_400_000),
+            ("2 days", 172_800_000),
+            ("PT30M", 1_800_000),
+        ] {
+            assert_eq!(parse_duration(text), Ok(Duration::from_millis(ms)), "{text}");
+        }
+        for text in ["", "0", "-5s", "soon", "1 month", "1500ms"] {
+            assert!(parse_positive_seconds(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
     fn rejects_invalid_times() {
         for text in [
             "",
             "yesterday",
+            "09:00:00",
+            "9:00",
+            "@09:00:00.250",
             "2025-13-01",
             "2025-02-29",
             "2025-11-22T25:00",

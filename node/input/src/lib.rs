@@ -1,4 +1,4 @@
-//! Parsers for the times, durations, addresses and text files that users write.
+//! Parsers for the positions, times, durations, addresses and text files that users write.
 //!
 //! **This crate is internal.** Its items are public only so that Highwater's crates can reach each other, and they change
 //! without notice. So rustdoc hides them, unless `RUSTDOCFLAGS` has `--cfg internal_docs`.
@@ -7,6 +7,10 @@
 
 mod address;
 pub mod datetime;
+mod error;
+pub mod number;
+pub mod position;
 pub mod text;
 
 pub use address::{CLIENT_PORT, HostPort};
+pub use error::InputError;

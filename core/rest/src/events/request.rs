@@ -2,6 +2,7 @@
 
 use crate::formats::RenderMode;
 use crate::{QueryParameters, RestApiError, RestErrorCode};
+use highwater_core::client::position::LogPosition;
 use highwater_core::ids::{Offset, PartitionIndex};
 use highwater_core::time::Timestamp;
 
@@ -146,27 +147,29 @@ fn bad_request(message: impl Into<String>) -> RestApiError {
 
 impl StreamStart {
     fn parse(text: &str, parse_time: fn(&str) -> Option<Timestamp>) -> Result<Self, RestApiError> {
-        match text {
-            "" | "latest" | "end" | "newest" | "now" => return Ok(Self::Latest),
-            "earliest" | "beginning" | "start" | "oldest" => return Ok(Self::Earliest),
-            _ => {}
+        if matches!(text, "" | "now") {
+            return Ok(Self::Latest);
         }
-        match text.parse::<i64>() {
-            Ok(count) if text.starts_with('-') => return Ok(Self::BeforeEnd(count.saturating_neg())),
-            Ok(offset) if offset < MILLISECONDS_MIN => return Ok(Self::Offset(Offset(offset))),
-            _ => {}
-        }
-        // Query decoding turns the plus sign of a time zone offset into a space.
-        let with_zone =
-            || text.rsplit_once(' ').and_then(|(time, zone)| parse_time(&format!("{time}+{zone}")));
-        match parse_time(text).or_else(with_zone) {
-            // Negative timestamps have other meanings in ListOffsets.
-            Some(time) => Ok(Self::Time(time.max(Timestamp(0)))),
-            None => Err(bad_request(
-                "The parameter from must be latest, earliest, an offset, -N for the last N offsets, a time such as \
-                 2026-11-22T19:30:00Z, or an age such as 10m.",
-            )),
-        }
+        let time = |text: &str| {
+            // Query decoding turns the plus sign of a time zone offset into a space.
+            let with_zone =
+                || text.rsplit_once(' ').and_then(|(time, zone)| parse_time(&format!("{time}+{zone}")));
+            parse_time(text).or_else(with_zone).ok_or_else(|| {
+                bad_request(
+                    "The parameter from must be latest, earliest, an offset, -N for the last N offsets, a time such as \
+                     2026-11-22T19:30:00Z, or an age such as 10m.",
+                )
+            })
+        };
+        Ok(match LogPosition::parse(text, time)? {
+            LogPosition::Earliest => Self::Earliest,
+            LogPosition::Latest => Self::Latest,
+            LogPosition::Offset(number @ MILLISECONDS_MIN..) => Self::Time(time(&number.to_string())?),
+            // A URL does not preserve a plus sign, so the sign has no meaning on this route.
+            LogPosition::Offset(offset) | LogPosition::AfterStart(offset) => Self::Offset(Offset(offset)),
+            LogPosition::BeforeEnd(count) => Self::BeforeEnd(count),
+            LogPosition::Time(time) => Self::Time(time),
+        })
     }
 }
 

@@ -13,7 +13,7 @@ use highwater_core::ids::{Offset, PartitionIndex};
 use highwater_core::share::{DeadLetterOrigin, parse_origin};
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
-use highwater_input::datetime;
+use highwater_input::{datetime, number};
 use highwater_protocol::ErrorCode;
 use serde::Serialize;
 use std::sync::Arc;
@@ -31,10 +31,10 @@ pub struct Selection {
     #[arg(long = "at", value_name = "PARTITION:OFFSET", value_parser = parse_place)]
     places: Vec<(i32, i64)>,
     /// Only records given up from this time on, such as 2026-11-22T19:30:00Z or '1h ago'
-    #[arg(long, value_name = "TIME", value_parser = datetime::parse)]
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = datetime::parse)]
     since: Option<Timestamp>,
     /// Only records given up before this time
-    #[arg(long, value_name = "TIME", value_parser = datetime::parse)]
+    #[arg(long, value_name = "TIME", allow_hyphen_values = true, value_parser = datetime::parse)]
     until: Option<Timestamp>,
     /// Only records with this header, and with this value if one is given
     #[arg(short = 'H', long, value_name = "NAME[=VALUE]")]
@@ -45,9 +45,9 @@ pub struct Selection {
 }
 
 fn parse_place(text: &str) -> Result<(i32, i64), String> {
-    let place = text
-        .split_once(':')
-        .and_then(|(partition, offset)| Some((partition.trim().parse().ok()?, offset.trim().parse().ok()?)));
+    let place = text.split_once(':').and_then(|(partition, offset)| {
+        Some((partition.trim().parse().ok()?, number::parse_offset(offset).ok()?))
+    });
     place.ok_or_else(|| format!("'{text}' is not PARTITION:OFFSET, such as 0:17"))
 }
 

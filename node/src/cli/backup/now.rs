@@ -2,13 +2,13 @@
 
 use super::status::{Report, logs, status};
 use super::{ask, unreadable};
-use crate::cli::mirror::values::parse_time;
 use crate::cli::restore::target::LOOK_INTERVAL;
 use crate::cli::restore::telling;
 use clap::Args;
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
 use highwater_command_support::waiting::format_name_list;
+use highwater_input::datetime::parse_positive_duration;
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
 use highwater_operations::random::random;
@@ -44,7 +44,7 @@ pub(in crate::cli) struct NowArgs {
     #[arg(long)]
     skip_lost: bool,
     /// Fail after this time; the uploads go on
-    #[arg(long, value_name = "TIME", default_value = "10m", value_parser = parse_time)]
+    #[arg(long, value_name = "TIME", default_value = "10m", value_parser = parse_positive_duration)]
     timeout: Duration,
     #[command(flatten)]
     connect: ConnectArgs,

@@ -1,7 +1,6 @@
 //! `highwater backup status`: compares the newest backup with the ends of the logs.
 
 use super::{ask, unreadable};
-use crate::cli::mirror::values::parse_time;
 use crate::cli::restore::{format_lost_ranges, now};
 use clap::Args;
 use highwater_command_support::Output;
@@ -11,6 +10,7 @@ use highwater_command_support::waiting::format_name_list;
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
 use highwater_input::datetime;
+use highwater_input::datetime::parse_positive_duration;
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
 use highwater_operations::groups::lag::duration;
@@ -38,7 +38,7 @@ pub(in crate::cli) struct StatusArgs {
     #[arg(long, value_name = "N")]
     max_records: Option<u64>,
     /// Fail if a topic lacks records in the backup, and was last uploaded longer ago than this, such as 20m
-    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    #[arg(long, value_name = "TIME", value_parser = parse_positive_duration)]
     max_age: Option<Duration>,
     #[command(flatten)]
     connect: ConnectArgs,

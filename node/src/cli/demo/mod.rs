@@ -68,7 +68,7 @@ pub(super) struct RidersArgs {
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(2..))]
     kill_every: Option<u64>,
     /// End after so many seconds
-    #[arg(long = "for", value_name = "SECONDS")]
+    #[arg(long = "for", value_name = "SECONDS", value_parser = highwater_input::datetime::parse_seconds)]
     seconds: Option<u64>,
 }
 

@@ -33,7 +33,7 @@ pub(in crate::cli) struct DumpArgs {
     #[arg(short, long)]
     records: bool,
     /// Begin with the batch that has this offset
-    #[arg(long, value_name = "OFFSET", default_value_t = 0)]
+    #[arg(long, value_name = "OFFSET", default_value_t = 0, value_parser = highwater_input::number::parse_integer)]
     from: i64,
     /// Stop after so many batches
     #[arg(short = 'n', long, value_name = "N", default_value_t = u64::MAX, hide_default_value = true)]

@@ -2,13 +2,13 @@
 
 use super::selection::SelectionArgs;
 use super::source::{SourceArgs, default_mirror};
-use super::values::parse_time;
 use super::{controller, lines, wait};
 use clap::Args;
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
 use highwater_command_support::output::{count, note};
 use highwater_core::metadata::{Mirror, MirrorOptions};
+use highwater_input::datetime::parse_positive_duration;
 use highwater_mirror::message::{MirrorControlRequest, MirrorScope, encode_client_settings};
 use highwater_mirror::plan::format_name_list;
 use highwater_operations::CliError;
@@ -40,7 +40,7 @@ pub(in crate::cli) struct CreateArgs {
     #[arg(long, value_name = "BYTES", value_parser = parse_rate)]
     rate: Option<u64>,
     /// Copy topics, settings and the offsets of groups so often [default: 5s]
-    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    #[arg(long, value_name = "TIME", value_parser = parse_positive_duration)]
     interval: Option<Duration>,
     /// Copy the schemas of this registry, too, with their ids; none ends that
     #[arg(long, value_name = "URL")]

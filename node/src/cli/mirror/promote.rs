@@ -1,7 +1,7 @@
 //! `highwater mirror promote`
 
 use super::findings::{self, Found};
-use super::values::{parse_time, span};
+use super::values::span;
 use super::{ScopeArgs, controller};
 use clap::Args;
 use highwater_command_support::Output;
@@ -9,6 +9,7 @@ use highwater_command_support::connect::ConnectArgs;
 use highwater_command_support::output::note;
 use highwater_command_support::waiting::Rarely;
 use highwater_core::metadata::MirrorPhase;
+use highwater_input::datetime::parse_positive_duration;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
 use highwater_mirror::message::{MirrorControlReply, MirrorControlRequest, MirrorScope};
 use highwater_mirror::plan::format_name_list;
@@ -42,7 +43,7 @@ pub(in crate::cli) struct PromoteArgs {
     #[arg(long)]
     fence: bool,
     /// Give up after this time
-    #[arg(long, value_name = "TIME", default_value = "1m", value_parser = parse_time)]
+    #[arg(long, value_name = "TIME", default_value = "1m", value_parser = parse_positive_duration)]
     timeout: Duration,
     #[command(flatten)]
     connect: ConnectArgs,

@@ -1,15 +1,7 @@
-//! Times as people write and read them.
+//! Formats times for the output of commands.
 
 use highwater_core::time::Timestamp;
 use highwater_input::datetime;
-use std::time::Duration;
-
-/// Reads `500ms`, `5s`, `2m`, or a number of seconds.
-pub(in crate::cli) fn parse_time(text: &str) -> Result<Duration, String> {
-    let read = |text: &str| Duration::try_from(text.trim().parse::<jiff::SignedDuration>().ok()?).ok();
-    let time = read(text).or_else(|| read(&format!("{text}s"))).filter(|time| !time.is_zero());
-    time.ok_or_else(|| "write a time such as 500ms, 5s or 2m".to_owned())
-}
 
 /// A length of time in the unit that suits it.
 pub(in crate::cli) fn span(ms: i64) -> String {

@@ -1,5 +1,6 @@
 //! The values of flags, as the command line and the project's file write them.
 
+use highwater_input::datetime;
 use std::ops::Range;
 use std::time::Duration;
 
@@ -36,9 +37,7 @@ pub(super) fn limit(text: &str) -> Result<Limit, String> {
     if text.eq_ignore_ascii_case("none") {
         return Ok(Limit::Endless);
     }
-    let read = |text: &str| Duration::try_from(text.parse::<jiff::SignedDuration>().ok()?).ok();
-    let time = read(text).or_else(|| read(&format!("{text}s"))).filter(|time| !time.is_zero());
-    time.map(Limit::Of).ok_or_else(|| "write a time such as 90s or 5m, or none".to_owned())
+    datetime::parse_positive_duration(text).map(Limit::Of).map_err(|error| format!("{error}, or none"))
 }
 
 pub(super) fn setting(text: &str) -> Result<(String, String), String> {

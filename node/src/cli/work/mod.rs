@@ -71,7 +71,7 @@ pub(super) struct WorkArgs {
     #[arg(long)]
     from_beginning: bool,
     /// End once no record has come for so many seconds
-    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "SECONDS", value_parser = highwater_input::datetime::parse_positive_seconds)]
     idle: Option<u64>,
     /// The command and its arguments
     #[arg(last = true, required = true, value_name = "COMMAND")]

@@ -4,7 +4,7 @@ use super::{Action, Basis, Order, Outcome, client, unless_failed};
 use crate::page::Viewer;
 use highwater_core::security::{Operation, Resource};
 use highwater_core::sorted::SortedMap;
-use highwater_input::datetime;
+use highwater_input::{datetime, number};
 use highwater_operations::CliError;
 use highwater_operations::groups::delete::delete;
 use highwater_operations::groups::destination::Destination;
@@ -38,15 +38,12 @@ enum Flag {
 impl ResetOffsets {
     fn destination(&self) -> Result<Destination, CliError> {
         let value = self.value.trim();
-        let number =
-            value.parse::<i64>().map_err(|_| CliError::usage(format!("{value:?} is no whole number")));
         Ok(match self.to {
             Flag::ToEarliest => Destination::Earliest,
             Flag::ToLatest => Destination::Latest,
-            Flag::ToOffset if value.starts_with('-') => return Err(CliError::usage("offsets begin at 0")),
-            Flag::ToOffset => Destination::Offset(number?),
+            Flag::ToOffset => Destination::Offset(number::parse_offset(value).map_err(CliError::usage)?),
             Flag::ToDatetime => Destination::Time(datetime::parse(value).map_err(CliError::usage)?),
-            Flag::ShiftBy => Destination::Shift(number?),
+            Flag::ShiftBy => Destination::Shift(number::parse_integer(value).map_err(CliError::usage)?),
         })
     }
 }
