@@ -5,49 +5,120 @@ use highwater_client::{ClientError, SendError};
 use highwater_core::client::producer::FailureCause;
 use highwater_core::config::suggest::nearest;
 use highwater_protocol::ErrorCode;
+use std::error::Error;
 use std::fmt;
 use std::io;
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// How long an error waits for the names of the topics.
 const NAMES_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// A failure in words, with the exit code that it ends with.
-#[derive(Debug, thiserror::Error)]
+/// The error of a command or of a request to the web UI. Its kind determines the exit code and the HTTP status.
+#[derive(Clone, Debug, thiserror::Error)]
 #[error("{message}")]
 pub struct CliError {
+    /// The complete text for the user, including the cause and any advice.
     message: String,
-    kind: Kind,
+    kind: ErrorKind,
+    source: Option<Arc<dyn Error + Send + Sync>>,
     is_told: bool,
     /// The topic that was not found, if that is the failure.
     missing_topic: Option<String>,
 }
 
+/// The category of a [`CliError`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
-    /// Something was tried and failed.
+pub enum ErrorKind {
+    /// An operation failed for a reason that has no kind of its own.
     Failure,
-    /// Wrong flags or settings: nothing was tried.
+    /// Flags or settings are invalid, so nothing was attempted.
     Usage,
-    /// Nobody reads standard output any more, as after `| head`.
-    Unread,
+    /// A topic, partition, group, subject or schema does not exist.
+    NotFound,
+    /// The user lacks a permission.
+    Denied,
+    /// The reader of standard output has exited, as after `| head`.
+    OutputClosed,
+}
+
+impl ErrorKind {
+    const fn from_code(code: ErrorCode) -> Self {
+        match code {
+            ErrorCode::TopicAuthorizationFailed
+            | ErrorCode::GroupAuthorizationFailed
+            | ErrorCode::ClusterAuthorizationFailed
+            | ErrorCode::TransactionalIdAuthorizationFailed => Self::Denied,
+            _ => Self::Failure,
+        }
+    }
 }
 
 impl CliError {
-    /// Something was tried and failed: exit code 1.
+    pub fn with_kind(kind: ErrorKind, message: impl fmt::Display) -> Self {
+        Self { message: message.to_string(), kind, source: None, is_told: false, missing_topic: None }
+    }
+
+    /// Creates an error of the kind [`ErrorKind::Failure`].
     pub fn new(message: impl fmt::Display) -> Self {
-        Self { message: message.to_string(), kind: Kind::Failure, is_told: false, missing_topic: None }
+        Self::with_kind(ErrorKind::Failure, message)
     }
 
-    /// Flags or settings are wrong: exit code 2, as clap's.
     pub fn usage(message: impl fmt::Display) -> Self {
-        Self { message: message.to_string(), kind: Kind::Usage, is_told: false, missing_topic: None }
+        Self::with_kind(ErrorKind::Usage, message)
     }
 
-    /// A call of the client failed; `what` says what was tried.
-    pub fn call(what: impl fmt::Display, error: &ClientError) -> Self {
-        Self::new(format!("{what}: {}{}", error_text(error), advice(error)))
+    pub fn not_found(message: impl fmt::Display) -> Self {
+        Self::with_kind(ErrorKind::NotFound, message)
+    }
+
+    pub fn denied(message: impl fmt::Display) -> Self {
+        Self::with_kind(ErrorKind::Denied, message)
+    }
+
+    /// Fails with the messages of all `errors` and the kind of the first, unless there are none.
+    pub fn combine(errors: Vec<Self>) -> Result<(), Self> {
+        let combined = errors.into_iter().reduce(|first, next| first.with_suffix(format!("\n{next}")));
+        combined.map_or(Ok(()), Err)
+    }
+
+    pub const fn kind(&self) -> ErrorKind {
+        self.kind
+    }
+
+    /// Records the cause of this error, which the message already describes.
+    #[must_use]
+    pub fn with_source(self, source: impl Error + Send + Sync + 'static) -> Self {
+        Self { source: Some(Arc::new(source)), ..self }
+    }
+
+    /// Appends text, such as advice, to the message.
+    #[must_use]
+    pub fn with_suffix(self, suffix: impl fmt::Display) -> Self {
+        Self { message: format!("{}{suffix}", self.message), ..self }
+    }
+
+    /// Wraps an error of the client. `context` describes the operation that failed.
+    pub fn call(context: impl fmt::Display, error: &ClientError) -> Self {
+        let kind = match error {
+            ClientError::Kafka(code, _) => ErrorKind::from_code(*code),
+            _ => ErrorKind::Failure,
+        };
+        Self::with_kind(kind, format!("{context}: {}{}", error_text(error), advice(error)))
+            .with_source(error.clone())
+    }
+
+    /// Wraps an error of the producer.
+    pub fn send(context: impl fmt::Display, error: &SendError) -> Self {
+        let kind = match error {
+            SendError::Client(error) => return Self::call(context, error),
+            SendError::Delivery(delivery) => match delivery.cause {
+                FailureCause::Refused(code) => ErrorKind::from_code(code),
+                FailureCause::TimedOut | FailureCause::Abandoned => ErrorKind::Failure,
+            },
+        };
+        Self::with_kind(kind, format!("{context}: {}", send_error_text(error))).with_source(error.clone())
     }
 
     /// A broker refused something with a code and perhaps a message.
@@ -78,7 +149,7 @@ impl CliError {
     /// Marks an error that says in its own words that the cluster lacks this topic.
     #[must_use]
     pub fn missing_topic(self, name: &str) -> Self {
-        Self { missing_topic: Some(name.to_owned()), ..self }
+        Self { kind: ErrorKind::NotFound, missing_topic: Some(name.to_owned()), ..self }
     }
 
     /// If a topic is missing, suggests the nearest of those that this client may see.
@@ -115,7 +186,7 @@ impl CliError {
 
     /// Whether nobody reads standard output any more.
     pub fn is_unread(&self) -> bool {
-        self.kind == Kind::Unread
+        self.kind == ErrorKind::OutputClosed
     }
 
     /// Whether there is nothing to tell.
@@ -126,9 +197,9 @@ impl CliError {
     /// How the process ends.
     pub fn exit_code(&self) -> ExitCode {
         match self.kind {
-            Kind::Failure => ExitCode::FAILURE,
-            Kind::Usage => ExitCode::from(2),
-            Kind::Unread => ExitCode::SUCCESS,
+            ErrorKind::Failure | ErrorKind::NotFound | ErrorKind::Denied => ExitCode::FAILURE,
+            ErrorKind::Usage => ExitCode::from(2),
+            ErrorKind::OutputClosed => ExitCode::SUCCESS,
         }
     }
 }
@@ -136,8 +207,12 @@ impl CliError {
 impl From<io::Error> for CliError {
     /// Of standard output; files are told of by name.
     fn from(error: io::Error) -> Self {
-        let kind = if error.kind() == io::ErrorKind::BrokenPipe { Kind::Unread } else { Kind::Failure };
-        Self { message: format!("standard output: {error}"), kind, is_told: false, missing_topic: None }
+        let kind = if error.kind() == io::ErrorKind::BrokenPipe {
+            ErrorKind::OutputClosed
+        } else {
+            ErrorKind::Failure
+        };
+        Self::with_kind(kind, format!("standard output: {error}")).with_source(error)
     }
 }
 
@@ -183,13 +258,7 @@ pub fn advice(error: &ClientError) -> &'static str {
         ClientError::WrongAddress { .. } => {
             "\n  start the broker with --advertise HOST:PORT (advertised.listeners), an address that clients reach"
         }
-        ClientError::Kafka(
-            ErrorCode::TopicAuthorizationFailed
-            | ErrorCode::GroupAuthorizationFailed
-            | ErrorCode::ClusterAuthorizationFailed
-            | ErrorCode::TransactionalIdAuthorizationFailed,
-            _,
-        ) => {
+        ClientError::Kafka(code, _) if ErrorKind::from_code(*code) == ErrorKind::Denied => {
             "\n  an administrator authorizes users with `highwater acl allow`; the broker's log names the missing permission"
         }
         ClientError::UnsupportedApi(_) => "\n  the broker is too old or too new for this command",

@@ -67,7 +67,7 @@ pub async fn alter_one(
         }
         Some(refused) => {
             let error = CliError::refused(what, refused.error_code, refused.error_message);
-            Err(CliError::new(format!("{error}{}", advice(kind, refused.error_code))))
+            Err(error.with_suffix(advice(kind, refused.error_code)))
         }
         None => Ok(()),
     }

@@ -1,6 +1,7 @@
 //! Why a registry has not given what was asked for.
 
 use highwater_cluster_client::CliError;
+use highwater_cluster_client::error::ErrorKind;
 use std::fmt;
 
 /// Why a call of a registry has failed. No variant holds a password.
@@ -47,7 +48,7 @@ impl RegistryError {
 
     /// As a command tells it, with what the user can do. `what` says what was tried.
     pub fn of_command(&self, what: impl fmt::Display) -> CliError {
-        CliError::new(format!("{what}: {self}{}", self.advice()))
+        CliError::from(self.clone()).context(what).with_suffix(self.advice())
     }
 
     fn advice(&self) -> &'static str {
@@ -87,3 +88,15 @@ impl fmt::Display for RegistryError {
 }
 
 impl std::error::Error for RegistryError {}
+
+impl From<RegistryError> for CliError {
+    fn from(error: RegistryError) -> Self {
+        let kind = match error {
+            // The codes for an unknown subject, version and schema.
+            RegistryError::Refused { code: 40401..=40403, .. } => ErrorKind::NotFound,
+            RegistryError::Refused { status: 403, .. } => ErrorKind::Denied,
+            _ => ErrorKind::Failure,
+        };
+        Self::with_kind(kind, &error).with_source(error)
+    }
+}

@@ -10,6 +10,7 @@ use super::viewer::Viewer;
 use highwater_broker::runtime::clock::Clock;
 use highwater_core::security::{Operation, Resource};
 use highwater_core::sorted::SortedMap;
+use highwater_operations::CliError;
 use highwater_operations::groups::describe::{Group, describe};
 use highwater_operations::groups::lag::Lag;
 use highwater_operations::groups::list::{ListedGroup, listing};
@@ -70,12 +71,12 @@ pub(super) async fn look(viewer: Weak<Viewer>, last: Option<Arc<Groups>>) -> Opt
     let client = viewer.upgrade()?.client();
     let tell = |error| tracing::debug!(%error, "groups for the web UI");
     let listed = match client {
-        Ok(client) => listing(&client, None, tell).await.map_err(|error| error.to_string()),
-        Err(why) => Err(why),
+        Ok(client) => listing(&client, None, tell).await,
+        Err(error) => Err(error),
     };
     let mut trends = last.as_deref().map(|last| last.trends.clone()).unwrap_or_default();
     let mut history = last.as_deref().map(|last| last.history.clone()).unwrap_or_default();
-    match listed {
+    match listed.map_err(|error| error.to_string()) {
         Ok(groups) => {
             trends.note(Clock::wall().0, &groups);
             let now = Clock::wall().0 as f64;
@@ -135,8 +136,8 @@ impl GroupList {
 impl View for GroupList {
     type Look = ListLook;
 
-    async fn next(&mut self) -> Result<ListLook, String> {
-        let groups = next(&mut self.groups).await.ok_or("the node stops")?.seen_by(&self.viewer);
+    async fn next(&mut self) -> Result<ListLook, CliError> {
+        let groups = next(&mut self.groups).await.ok_or_else(super::node_stopping)?.seen_by(&self.viewer);
         let shown = |group: &&ListedGroup| {
             self.window.finds(&group.group) && self.window.members.is_none_or(|has| has == has_members(group))
         };
@@ -195,12 +196,11 @@ impl OneGroup {
 impl View for OneGroup {
     type Look = OneLook;
 
-    async fn next(&mut self) -> Result<OneLook, String> {
-        let groups = next(&mut self.groups).await.ok_or("the node stops")?.seen_by(&self.viewer);
+    async fn next(&mut self) -> Result<OneLook, CliError> {
+        let groups = next(&mut self.groups).await.ok_or_else(super::node_stopping)?.seen_by(&self.viewer);
         self.viewer.require(Operation::Describe, Resource::group(&self.name))?;
         let client = self.viewer.client()?;
-        let group = describe(&client, &self.name).await;
-        let mut group = group.map_err(|error| error.to_string())?;
+        let mut group = describe(&client, &self.name).await?;
         let partition_count = group.keep_latest(PARTITIONS_MAX);
         let history = groups.history.get(&self.name).into_iter().flatten().copied().collect();
         Ok(OneLook { group, may: may::on_group(&self.viewer, &self.name), partition_count, history })

@@ -6,6 +6,7 @@ use super::shared::{Seen, next};
 use super::viewer::Viewer;
 use crate::Admin;
 use highwater_core::security::{Operation, Resource};
+use highwater_operations::CliError;
 use highwater_operations::health::HealthSummary;
 use serde::Serialize;
 use std::sync::Arc;
@@ -40,8 +41,8 @@ impl HealthView {
 impl View for HealthView {
     type Look = HealthResponse;
 
-    async fn next(&mut self) -> Result<Self::Look, String> {
-        let snapshot = next(&mut self.healing).await.ok_or("the node stops")?;
+    async fn next(&mut self) -> Result<Self::Look, CliError> {
+        let snapshot = next(&mut self.healing).await.ok_or_else(super::node_stopping)?;
         self.viewer.require(Operation::Describe, Resource::CLUSTER)?;
         let summary = self.admin.health_summary(REPORT_AGE_MAX, |topic| self.viewer.shows_topic(topic)).await;
         let healing = (*snapshot).as_ref();

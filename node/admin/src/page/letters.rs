@@ -10,6 +10,7 @@ use highwater_core::ids::PartitionIndex;
 use highwater_core::security::{Operation, Resource};
 use highwater_core::sorted::SortedMap;
 use highwater_net_tcp::contain_task;
+use highwater_operations::CliError;
 use highwater_operations::dead_letters::memory::Memory;
 use highwater_operations::dead_letters::reading::{Letter, Story};
 use highwater_operations::dead_letters::redrive::Redrive;
@@ -61,22 +62,21 @@ impl Letters {
         Self { viewer: viewer.clone(), asked, group: of.group, cluster, seen: None, memory: None }
     }
 
-    async fn sent(&mut self) -> Result<SortedMap<PartitionIndex, Sent>, String> {
-        let text = |error: highwater_operations::CliError| error.to_string();
+    async fn sent(&mut self) -> Result<SortedMap<PartitionIndex, Sent>, CliError> {
         let memory = match &mut self.memory {
             Some(memory) => {
-                memory.refresh().await.map_err(text)?;
+                memory.refresh().await?;
                 memory
             }
             None => {
                 let memory = Memory::open(&self.viewer.client()?, &self.asked.topic).await;
-                self.memory.insert(memory.map_err(text)?)
+                self.memory.insert(memory?)
             }
         };
         Ok(memory.sent())
     }
 
-    async fn look(&self, sent: &SortedMap<PartitionIndex, Sent>) -> Result<Look, String> {
+    async fn look(&self, sent: &SortedMap<PartitionIndex, Sent>) -> Result<Look, CliError> {
         // A record may be older than others that were given up before it.
         let given_up = |record: &_| {
             let letter = Letter::read(record)?;
@@ -106,9 +106,9 @@ impl View for Letters {
     type Look = Look;
 
     /// Reads again once there are more letters, or some were sent back.
-    async fn next(&mut self) -> Result<Look, String> {
+    async fn next(&mut self) -> Result<Look, CliError> {
         loop {
-            let cluster = next(&mut self.cluster).await.ok_or("the node stops")?;
+            let cluster = next(&mut self.cluster).await.ok_or_else(super::node_stopping)?;
             if let Err(why) = self.viewer.require(Operation::Read, Resource::topic(&self.asked.topic)) {
                 self.seen = None;
                 return Err(why);
@@ -155,9 +155,9 @@ pub(super) struct Chosen {
 }
 
 /// Sends letters back, and says what became of them.
-pub(super) async fn redrive(viewer: &Viewer, chosen: Chosen) -> Result<Value, String> {
+pub(super) async fn redrive(viewer: &Viewer, chosen: Chosen) -> Result<Value, CliError> {
     if chosen.all != chosen.letters.is_empty() {
-        return Err("name dead-letter records, or all of them".to_owned());
+        return Err(CliError::usage("name dead-letter records, or all of them"));
     }
     let client = viewer.client()?;
     // Whoever closes the page does not stop it halfway.
@@ -167,6 +167,5 @@ pub(super) async fn redrive(viewer: &Viewer, chosen: Chosen) -> Result<Value, St
         let outcome = redrive.run(&client, None).await;
         outcome.map(|sum| serde_json::json!({ "told": sum.text(&redrive), "sum": sum }))
     }));
-    let outcome = redriving.await.map_err(|_| "the redrive has failed; the node's log says why")?;
-    outcome.map_err(|error| error.to_string())
+    redriving.await.map_err(|_| CliError::new("the redrive has failed; the node's log has the cause"))?
 }

@@ -9,6 +9,8 @@ use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
 use futures_util::stream;
 use highwater_net_tcp::contain_task;
+use highwater_operations::CliError;
+use highwater_operations::error::ErrorKind;
 use serde::Serialize;
 use std::convert::Infallible;
 use std::future::Future;
@@ -26,7 +28,7 @@ pub trait View: Send + 'static {
     type Look: Serialize + Send;
 
     /// The next look at it: the first one soon, later ones when something has changed. An error is for people.
-    fn next(&mut self) -> impl Future<Output = Result<Self::Look, String>> + Send;
+    fn next(&mut self) -> impl Future<Output = Result<Self::Look, CliError>> + Send;
 }
 
 /// Whether somebody wants to hear of changes.
@@ -55,7 +57,7 @@ pub async fn show(asked: &HeaderMap, mut view: impl View) -> Response {
             };
             let (name, data) = match look {
                 Ok(look) => ("look", text(&look)),
-                Err(why) => ("problem", text(&why)),
+                Err(why) => ("problem", text(&why.to_string())),
             };
             let is_problem = name == "problem";
             if data != shown && events.send(Event::default().event(name).data(&data)).await.is_err() {
@@ -87,30 +89,19 @@ pub fn json(document: &impl Serialize) -> Response {
     secured(([(header::CONTENT_TYPE, "application/json")], text(document)).into_response())
 }
 
-/// Like [`refused`], but responds with 404 for a missing resource and with 403 for a missing permission. It
-/// classifies the message, because the code that the web UI shares with the commands reports errors as text.
+/// Responds with the status for the error's kind: 404 for a missing resource, 403 for a missing permission, and
+/// otherwise `fallback`.
 ///
 /// The status reveals no more than the message does. Handlers check permissions before they look a resource up,
 /// so an unauthorized user gets 403 whether or not the resource exists.
-pub(super) fn failed(otherwise: StatusCode, why: &str) -> Response {
-    if is_not_found(why) {
-        return refused(StatusCode::NOT_FOUND, why);
-    }
-    let is_denial = why.contains("_AUTHORIZATION_FAILED")
-        || (why.contains(" lacks the ") && why.contains(" permission on "));
-    refused(if is_denial { StatusCode::FORBIDDEN } else { otherwise }, why)
-}
-
-/// Whether an error message reports that the requested topic, partition, group, subject or schema version does not
-/// exist.
-fn is_not_found(message: &str) -> bool {
-    const PREFIXES: [&str; 3] = ["there is no topic ", "there is no partition ", "there is no group "];
-    // The schema registry's error codes for an unknown subject, version and schema.
-    const SUFFIXES: [&str; 3] = ["(error 40401)", "(error 40402)", "(error 40403)"];
-    // Any further lines contain advice.
-    let summary = message.lines().next().unwrap_or_default();
-    PREFIXES.iter().any(|prefix| summary.starts_with(prefix))
-        || SUFFIXES.iter().any(|suffix| summary.ends_with(suffix))
+pub(super) fn failed(fallback: StatusCode, error: &CliError) -> Response {
+    let status = match error.kind() {
+        ErrorKind::NotFound => StatusCode::NOT_FOUND,
+        ErrorKind::Denied => StatusCode::FORBIDDEN,
+        ErrorKind::Usage => StatusCode::BAD_REQUEST,
+        ErrorKind::Failure | ErrorKind::OutputClosed => fallback,
+    };
+    refused(status, &error.to_string())
 }
 
 /// Why there is none.

@@ -4,6 +4,7 @@ use super::live::View;
 use super::shared::{Seen, next};
 use super::viewer::Viewer;
 use highwater_core::security::{Operation, Resource};
+use highwater_operations::CliError;
 use highwater_operations::mirrors::{self, MirrorView};
 use serde::Serialize;
 use std::cmp::Reverse;
@@ -31,7 +32,7 @@ struct Shown {
 }
 
 /// Takes the next look, while the node runs.
-pub(super) async fn look(viewer: Weak<Viewer>) -> Option<Result<Look, String>> {
+pub(super) async fn look(viewer: Weak<Viewer>) -> Option<Result<Look, CliError>> {
     let viewer = viewer.upgrade()?;
     // A cluster without mirrors needs no controller for this, and may have one of an older release.
     if viewer.node().ok()?.image().mirrors().is_empty() {
@@ -40,8 +41,9 @@ pub(super) async fn look(viewer: Weak<Viewer>) -> Option<Result<Look, String>> {
     let client = viewer.client();
     drop(viewer);
     let looked = async {
-        let all =
-            mirrors::ask_all(&client?).await.map_err(|error| format!("no controller answers: {error}"))?;
+        let all = mirrors::ask_all(&client?)
+            .await
+            .map_err(|error| CliError::new(format!("no controller answers: {error}")))?;
         Ok(Look { mirrors: all.into_iter().map(shown).collect() })
     };
     Some(looked.await)
@@ -67,7 +69,7 @@ fn shown(mut mirror: MirrorView) -> Shown {
 
 #[derive(Debug)]
 pub(super) struct Mirrors {
-    all: Seen<Result<Look, String>>,
+    all: Seen<Result<Look, CliError>>,
     viewer: Arc<Viewer>,
 }
 
@@ -80,8 +82,8 @@ impl Mirrors {
 impl View for Mirrors {
     type Look = Look;
 
-    async fn next(&mut self) -> Result<Look, String> {
-        let all = next(&mut self.all).await.ok_or("the node stops")?;
+    async fn next(&mut self) -> Result<Look, CliError> {
+        let all = next(&mut self.all).await.ok_or_else(super::node_stopping)?;
         self.viewer.require(Operation::Describe, Resource::CLUSTER)?;
         all.as_ref().clone()
     }

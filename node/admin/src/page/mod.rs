@@ -50,6 +50,7 @@ use axum::routing::{get, post};
 use axum::{Extension, Json, Router, middleware};
 use guard::Guard;
 use highwater_core::security::{Operation, Resource};
+use highwater_operations::CliError;
 use login::Logins;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
@@ -236,7 +237,7 @@ async fn record_list(
 ) -> Response {
     let asked = match records::Asked::of_query(asked) {
         Ok(asked) => asked,
-        Err(why) => return live::failed(StatusCode::BAD_REQUEST, &why.to_string()),
+        Err(why) => return live::failed(StatusCode::BAD_REQUEST, &why),
     };
     if !live::wants_events(&headers) {
         return answer(records::find(&viewer, &asked).await);
@@ -260,7 +261,7 @@ async fn letter_list(
 ) -> Response {
     match records::Asked::of_query(asked) {
         Ok(asked) => live::show(&headers, letters::Letters::new(&viewer, asked, of)).await,
-        Err(error) => live::failed(StatusCode::BAD_REQUEST, &error.to_string()),
+        Err(error) => live::failed(StatusCode::BAD_REQUEST, &error),
     }
 }
 
@@ -289,9 +290,13 @@ async fn send_again(Acting(viewer): Acting, Query(at): Query<At>) -> Response {
     answer(sending::again(&viewer, &at.topic, at.partition, at.offset).await)
 }
 
-fn answer(found: Result<impl Serialize, impl ToString>) -> Response {
+fn answer(found: Result<impl Serialize, CliError>) -> Response {
     match found {
         Ok(found) => live::json(&found),
-        Err(why) => live::failed(StatusCode::BAD_REQUEST, &why.to_string()),
+        Err(why) => live::failed(StatusCode::BAD_REQUEST, &why),
     }
+}
+
+fn node_stopping() -> CliError {
+    CliError::new("the node stops")
 }

@@ -10,6 +10,7 @@ use super::viewer::Viewer;
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::BrokerState;
 use highwater_core::sorted::SortedSet;
+use highwater_operations::CliError;
 use serde::Serialize;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -123,8 +124,8 @@ impl Overview {
 impl View for Overview {
     type Look = Look;
 
-    async fn next(&mut self) -> Result<Look, String> {
-        let cluster = next(&mut self.cluster).await.ok_or("the node stops")?;
+    async fn next(&mut self) -> Result<Look, CliError> {
+        let cluster = next(&mut self.cluster).await.ok_or_else(super::node_stopping)?;
         let groups = self.groups.borrow().clone();
         let groups = groups.map(|groups| groups.seen_by(&self.viewer));
         let own_sums = self

@@ -124,7 +124,7 @@ pub(super) struct Search {
 }
 
 /// Looks for records up to the present end.
-pub(super) async fn find(viewer: &Viewer, asked: &Asked) -> Result<Found, String> {
+pub(super) async fn find(viewer: &Viewer, asked: &Asked) -> Result<Found, CliError> {
     let Search { records, read, next, notes } =
         search(viewer, asked, |record| Some(record.timestamp)).await?;
     Ok(Found {
@@ -157,14 +157,13 @@ pub(super) async fn search(
     viewer: &Viewer,
     asked: &Asked,
     time_of: impl Fn(&ConsumedRecord) -> Option<Timestamp>,
-) -> Result<Search, String> {
+) -> Result<Search, CliError> {
     let client = viewer.client()?;
     let schemas = viewer.schemas()?;
-    let (places, gap) = places(viewer, asked).await.map_err(|error| error.to_string())?;
+    let (places, gap) = places(viewer, asked).await?;
     let notes = Mutex::new(Vec::from_iter(gap));
     let tell = |note| notes.lock().push(note);
-    let (begins, ends, newest) =
-        begins(&client, &places, asked, &tell).await.map_err(|error| error.to_string())?;
+    let (begins, ends, newest) = begins(&client, &places, asked, &tell).await?;
     let count = asked.count();
     let mut consumer = consumer(client.clone(), &begins);
     let deadline = Instant::now() + SEARCH_MAX;
@@ -174,7 +173,7 @@ pub(super) async fn search(
     };
     while (newest || found.len() < count) && !is_at_end(&consumer) {
         let Ok(polled) = timeout(deadline - Instant::now(), consumer.poll()).await else { break };
-        for record in polled.map_err(|error| CliError::call("records cannot be read", &error).to_string())? {
+        for record in polled.map_err(|error| CliError::call("records cannot be read", &error))? {
             if ends.get(&record.lane).is_some_and(|end| record.offset >= *end) {
                 continue;
             }
@@ -198,7 +197,7 @@ pub(super) async fn search(
         tell(unreadable(lane));
     }
     let is_filtered = !asked.filter.is_empty() || found.len() < read;
-    if newest && is_filtered && has_older(&client, &begins).await.map_err(|error| error.to_string())? {
+    if newest && is_filtered && has_older(&client, &begins).await? {
         tell(format!("Only the newest {read} records were searched. For older ones, begin at the earliest."));
     }
     found.sort_by_key(|record: &ConsumedRecord| (time_of(record), record.lane.partition, record.offset));
@@ -232,7 +231,7 @@ pub(super) struct Span {
 /// All of the topic, unless `asked` names a beginning, an end or a partition.
 pub(super) async fn span(viewer: &Viewer, asked: &Asked, isolation: Isolation) -> Result<Span, CliError> {
     let (places, gap) = places(viewer, asked).await?;
-    let client = viewer.client().map_err(CliError::new)?;
+    let client = viewer.client()?;
     let topic = client.topic(&asked.topic).await.map_err(|error| CliError::of_topic(&asked.topic, &error))?;
     let from = filled(asked.from.as_deref());
     let whole = Asked { from: Some(from.unwrap_or("earliest").to_owned()), at: None, ..asked.clone() };
@@ -277,7 +276,7 @@ fn require_partition(topic: &Topic, name: &str, partition: i32) -> Result<(), Cl
         return Ok(());
     }
     let last = topic.partitions.len().saturating_sub(1);
-    Err(CliError::new(format!(
+    Err(CliError::not_found(format!(
         "there is no partition {partition} in topic {name}; choose one from 0 to {last}"
     )))
 }
@@ -390,7 +389,7 @@ pub(super) async fn one(
 ) -> Result<Value, CliError> {
     let record = read_one(viewer, topic, partition, offset).await?;
     let mut json = serde_json::to_value(RecordJson::new(&record)).unwrap_or_default();
-    decoding::add_to(&mut json, &viewer.schemas().map_err(CliError::new)?.decode(&record).await, usize::MAX);
+    decoding::add_to(&mut json, &viewer.schemas()?.decode(&record).await, usize::MAX);
     Ok(json)
 }
 
@@ -404,8 +403,7 @@ pub(super) async fn read_one(
     let metadata = viewer.require_topic(Operation::Read, topic).await?;
     require_partition(&metadata, topic, partition)?;
     let lane = lane(topic, PartitionIndex(partition));
-    let mut consumer =
-        consumer(viewer.client().map_err(CliError::new)?, &SortedMap::from([(lane, Offset(offset))]));
+    let mut consumer = consumer(viewer.client()?, &SortedMap::from([(lane, Offset(offset))]));
     let gone = || format!("{topic}-{partition} has no record at offset {offset} any more");
     let read = async {
         loop {
@@ -444,14 +442,13 @@ pub(super) struct TailLook {
 }
 
 impl Tail {
-    pub(super) async fn new(viewer: &Viewer, asked: Asked) -> Result<Self, String> {
+    pub(super) async fn new(viewer: &Viewer, asked: Asked) -> Result<Self, CliError> {
         let client = viewer.client()?;
         let latest = asked.from.clone().unwrap_or_else(|| "latest".to_owned());
         let asked = Asked { from: Some(latest), until: None, ..asked };
-        let (places, gap) = places(viewer, &asked).await.map_err(|error| error.to_string())?;
-        gap.map_or(Ok(()), Err)?;
-        let (mut begins, ends, _) =
-            begins(&client, &places, &asked, &|_| {}).await.map_err(|error| error.to_string())?;
+        let (places, gap) = places(viewer, &asked).await?;
+        gap.map(CliError::new).map_or(Ok(()), Err)?;
+        let (mut begins, ends, _) = begins(&client, &places, &asked, &|_| {}).await?;
         let mut skipped = 0;
         // Whoever comes back after hours gets the latest of what came meanwhile.
         for (lane, offset) in begins.iter_mut().filter(|_| asked.at.is_some()) {
@@ -467,11 +464,10 @@ impl Tail {
 impl View for Tail {
     type Look = TailLook;
 
-    async fn next(&mut self) -> Result<TailLook, String> {
+    async fn next(&mut self) -> Result<TailLook, CliError> {
         loop {
             let polled = self.consumer.poll().await;
-            let polled =
-                polled.map_err(|error| CliError::call("records cannot be read", &error).to_string())?;
+            let polled = polled.map_err(|error| CliError::call("records cannot be read", &error))?;
             let mut records = Vec::new();
             for record in polled {
                 if passes(&self.filter, &record, &self.schemas).await {
@@ -507,13 +503,7 @@ pub(super) async fn subject_of(viewer: &Viewer, named: &NamedSchema) -> Result<O
     let id = id.ok_or_else(|| {
         CliError::usage(format!("'{}' is neither the id nor the GUID of a schema", named.id))
     })?;
-    let places = viewer
-        .schemas()
-        .map_err(CliError::new)?
-        .registry
-        .places(id, &named.usual)
-        .await
-        .map_err(CliError::new)?;
+    let places = viewer.schemas()?.registry.places(id, &named.usual).await?;
     let shown = places.into_iter().filter(|place| viewer.shows_subject(&place.subject));
     let best = shown.max_by_key(|place| (place.subject == named.usual, place.version));
     Ok(best.map(|place| serde_json::json!({ "subject": place.subject, "version": place.version })))

@@ -8,6 +8,7 @@ use super::topics::Window;
 use super::viewer::Viewer;
 use highwater_core::security::Operation;
 use highwater_core::sorted::SortedMap;
+use highwater_operations::CliError;
 use highwater_records::codec::{Decoded, RecordPart};
 use highwater_registry_client::detail::{Detail, Wanted};
 use highwater_registry_client::summary::{Summary, summaries};
@@ -64,35 +65,31 @@ struct Carried {
     versions: Vec<SubjectVersion>,
 }
 
-fn text(error: RegistryError) -> String {
-    error.to_string()
-}
-
-pub(super) async fn subjects(viewer: &Viewer, window: &Window) -> Result<Subjects, String> {
+pub(super) async fn subjects(viewer: &Viewer, window: &Window) -> Result<Subjects, CliError> {
     let registry = viewer.schemas()?.registry.clone();
-    let mut names = registry.subjects(Deleted::Hidden).await.map_err(text)?;
+    let mut names = registry.subjects(Deleted::Hidden).await?;
     names.retain(|name| window.finds(name) && viewer.shows_subject(name));
     let total = names.len();
-    let subjects = summaries(&registry, &window.of(names)).await.map_err(text)?;
+    let subjects = summaries(&registry, &window.of(names)).await?;
     Ok(Subjects { total, from: window.from(), subjects })
 }
 
-pub(super) async fn subject(viewer: &Viewer, chosen: &Chosen) -> Result<Detail, String> {
+pub(super) async fn subject(viewer: &Viewer, chosen: &Chosen) -> Result<Detail, CliError> {
     if !viewer.shows_subject(&chosen.name) {
-        return Err(format!("your ACLs do not let you see subject {}", chosen.name));
+        return Err(CliError::denied(format!("your ACLs do not let you see subject {}", chosen.name)));
     }
     let wanted = Wanted { version: chosen.version, compares: true, earlier: chosen.earlier };
-    Detail::of(&viewer.schemas()?.registry, &chosen.name, wanted).await.map_err(text)
+    Ok(Detail::of(&viewer.schemas()?.registry, &chosen.name, wanted).await?)
 }
 
-pub(super) async fn sample(viewer: &Viewer, topic: &str) -> Result<Sample, String> {
-    let metadata = viewer.require_topic(Operation::Read, topic).await.map_err(|error| error.to_string())?;
+pub(super) async fn sample(viewer: &Viewer, topic: &str) -> Result<Sample, CliError> {
+    let metadata = viewer.require_topic(Operation::Read, topic).await?;
     let schemas = viewer.schemas()?;
     match schemas.registry.has_subjects().await {
         Ok(true) => {}
         // With 422, a cluster says that its feature level has no registry yet.
         Ok(false) | Err(RegistryError::Refused { status: 422, .. }) => return Ok(Sample::default()),
-        Err(error) => return Err(text(error)),
+        Err(error) => return Err(error.into()),
     }
     let partitions = metadata.partitions.len();
     // A topic of a thousand partitions must not cost a thousand times as much.
@@ -116,7 +113,7 @@ pub(super) async fn sample(viewer: &Viewer, topic: &str) -> Result<Sample, Strin
             let own_subject = part.subject(topic);
             carried.versions = match schemas.registry.places(id, &own_subject).await {
                 Err(error) if error.is_not_found() => Vec::new(),
-                places => places.map_err(text)?,
+                places => places?,
             };
             carried.versions.retain(|it| viewer.shows_subject(&it.subject));
             if carried.versions.iter().any(|it| it.subject == own_subject) {

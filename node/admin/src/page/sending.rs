@@ -11,7 +11,6 @@ use highwater_core::ids::PartitionIndex;
 use highwater_core::security::{Operation, Resource};
 use highwater_core::sorted::SortedMap;
 use highwater_operations::CliError;
-use highwater_operations::error::send_error_text;
 use highwater_records::codec::{Encoder, Encoders, RecordPart};
 use highwater_registry_client::{Deleted, RegistryError};
 use serde::{Deserialize, Serialize};
@@ -69,8 +68,7 @@ pub(super) struct Receipt {
 pub(super) async fn send(viewer: &Viewer, sent: Sent) -> Result<Receipt, CliError> {
     viewer
         .require(Operation::Write, Resource::topic(&sent.topic))
-        .inspect_err(|why| viewer.audit_denial("/api/records", why))
-        .map_err(CliError::new)?;
+        .inspect_err(|why| viewer.audit_denial("/api/records", why))?;
     if sent.value.is_none()
         && let Some(name) = sent.unknown.keys().next()
     {
@@ -115,8 +113,7 @@ pub(super) async fn again(
     for operation in [Operation::Write, Operation::Read] {
         viewer
             .require(operation, Resource::topic(topic))
-            .inspect_err(|why| viewer.audit_denial("/api/send-again", why))
-            .map_err(CliError::new)?;
+            .inspect_err(|why| viewer.audit_denial("/api/send-again", why))?;
     }
     let ConsumedRecord { key, value, headers, .. } =
         records::read_one(viewer, topic, partition, offset).await?;
@@ -138,7 +135,7 @@ async fn encoder(
     if content.is_none() || subject.is_empty() {
         return Ok(None);
     }
-    let schemas = viewer.schemas().map_err(CliError::new)?;
+    let schemas = viewer.schemas()?;
     let latest = if viewer.shows_subject(&subject) {
         schemas.registry.version(&subject, None, Deleted::Hidden).await
     } else {
@@ -156,7 +153,7 @@ async fn encoder(
             let encoder = Encoder::fetch(&schemas.registry, &subject, version, message.clone()).await;
             encoder.map(Some)
         }
-        Err(error) if chosen.is_some() => Err(CliError::new(format!("subject {subject}: {error}"))),
+        Err(error) if chosen.is_some() => Err(CliError::from(error).context(format!("subject {subject}"))),
         Err(error) if error.is_not_found() || error == RegistryError::Absent => Ok(None),
         // Whoever may write to the topic may do so with any client.
         Err(error) if !error.concerns_all_calls() || !sent.usual_schemas => {
@@ -179,12 +176,10 @@ async fn produce(
     let codec = if is_long { Codec::Gzip } else { Codec::None };
     let settings = Settings { compression: codec.into(), delivery_max: DELIVERY_MAX, ..Settings::default() };
     let options = ProducerOptions { settings, ..ProducerOptions::default() };
-    let producer = Producer::new(viewer.client().map_err(CliError::new)?, options).await;
+    let producer = Producer::new(viewer.client()?, options).await;
     let producer = producer.map_err(|error| CliError::call("the record was not sent", &error))?;
     let sending =
         async { producer.send(topic, partition.map(PartitionIndex), record).await?.delivered().await };
-    let at = sending.await.map_err(|error| {
-        CliError::new(format!("sending the record has failed: {}", send_error_text(&error)))
-    })?;
+    let at = sending.await.map_err(|error| CliError::send("sending the record has failed", &error))?;
     Ok(Receipt { partition: at.partition.0, offset: at.offset.0, ..Receipt::default() })
 }

@@ -11,6 +11,7 @@ use highwater_core::ids::{BrokerId, PartitionIndex, TopicPartition};
 use highwater_core::metadata::{ConfigResource, MetadataImage, PartitionState, Topic};
 use highwater_core::security::{Operation, Resource};
 use highwater_core::sorted::{SortedMap, SortedSet};
+use highwater_operations::CliError;
 use highwater_operations::groups::lag::Lag;
 use highwater_operations::tiers::{StoreUse, Tiers};
 use highwater_records::filter::Sought;
@@ -121,8 +122,8 @@ impl Topics {
 impl View for Topics {
     type Look = TopicsLook;
 
-    async fn next(&mut self) -> Result<TopicsLook, String> {
-        let cluster = next(&mut self.cluster).await.ok_or("the node stops")?;
+    async fn next(&mut self) -> Result<TopicsLook, CliError> {
+        let cluster = next(&mut self.cluster).await.ok_or_else(super::node_stopping)?;
         let starts = Starts::latest(&mut self.starts).await;
         let viewer = &*self.viewer;
         let shows_sizes = viewer.shows_cluster();
@@ -291,8 +292,8 @@ impl Partitions {
 impl View for Partitions {
     type Look = PartitionsLook;
 
-    async fn next(&mut self) -> Result<PartitionsLook, String> {
-        let cluster = next(&mut self.cluster).await.ok_or("the node stops")?;
+    async fn next(&mut self) -> Result<PartitionsLook, CliError> {
+        let cluster = next(&mut self.cluster).await.ok_or_else(super::node_stopping)?;
         let starts = Starts::latest(&mut self.starts).await;
         let viewer = &*self.viewer;
         let shows_sizes = viewer.shows_cluster();
@@ -300,7 +301,9 @@ impl View for Partitions {
         let groups = groups.map(|groups| groups.seen_by(viewer));
         viewer.require(Operation::Describe, Resource::topic(&self.topic))?;
         let image = &cluster.image;
-        let topic = image.topic(&self.topic).ok_or_else(|| format!("there is no topic {}", self.topic))?;
+        let topic = image
+            .topic(&self.topic)
+            .ok_or_else(|| CliError::not_found(format!("there is no topic {}", self.topic)))?;
         let none = Flow::default();
         let flow = cluster.flows.get(&topic.id).unwrap_or(&none);
         let of_topic = topic.partitions.values().flat_map(|state| &state.replicas).copied();

@@ -5,6 +5,7 @@ use super::shared::{Seen, next};
 use super::viewer::Viewer;
 use highwater_core::security::{Operation, Resource, ResourceType};
 use highwater_core::sorted::SortedSet;
+use highwater_operations::CliError;
 use highwater_operations::transactions::holds::{self, Hold};
 use highwater_operations::transactions::{Transaction, listing};
 use serde::Serialize;
@@ -24,15 +25,13 @@ pub(super) struct Look {
 }
 
 /// Takes the next look, while the node runs.
-pub(super) async fn look(viewer: Weak<Viewer>) -> Option<Result<Look, String>> {
+pub(super) async fn look(viewer: Weak<Viewer>) -> Option<Result<Look, CliError>> {
     let client = viewer.upgrade()?.client();
     let looked = async {
         let client = client?;
-        let transactions = listing(&client, false).await.map_err(|error| error.to_string())?;
+        let transactions = listing(&client, false).await?;
         let total = transactions.len();
-        let holds = holds::of(&client, &transactions[..total.min(ASKED_MAX)])
-            .await
-            .map_err(|error| error.to_string())?;
+        let holds = holds::of(&client, &transactions[..total.min(ASKED_MAX)]).await?;
         Ok(Look { total, transactions, holds })
     };
     Some(looked.await)
@@ -66,7 +65,7 @@ impl Look {
 
 #[derive(Debug)]
 pub(super) struct Transactions {
-    all: Seen<Result<Look, String>>,
+    all: Seen<Result<Look, CliError>>,
     viewer: Arc<Viewer>,
 }
 
@@ -79,11 +78,11 @@ impl Transactions {
 impl View for Transactions {
     type Look = Look;
 
-    async fn next(&mut self) -> Result<Look, String> {
-        let all = next(&mut self.all).await.ok_or("the node stops")?;
+    async fn next(&mut self) -> Result<Look, CliError> {
+        let all = next(&mut self.all).await.ok_or_else(super::node_stopping)?;
         match &*all {
             Ok(all) => Ok(all.seen_by(&self.viewer)),
-            Err(why) => Err(self.viewer.shown_trouble(why)),
+            Err(why) => Err(CliError::new(self.viewer.shown_trouble(&why.to_string()))),
         }
     }
 }

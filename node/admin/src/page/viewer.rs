@@ -63,9 +63,9 @@ pub(crate) struct Viewer {
     pub(super) starts: Arc<Shared<Starts>>,
     pub(super) cluster: Arc<Shared<Snapshot>>,
     pub(super) groups: Arc<Shared<Groups>>,
-    pub(super) transactions: Arc<Shared<Result<transactions::Look, String>>>,
+    pub(super) transactions: Arc<Shared<Result<transactions::Look, CliError>>>,
     pub(super) healing: Arc<Shared<healing::HealingSnapshot>>,
-    pub(super) mirrors: Arc<Shared<Result<mirrors::Look, String>>>,
+    pub(super) mirrors: Arc<Shared<Result<mirrors::Look, CliError>>>,
 }
 
 /// What remembers topics and schemas that a person was allowed to see.
@@ -167,14 +167,15 @@ impl Viewer {
     }
 
     /// Checks a permission on something that the person has named. A denial is logged.
-    pub(super) fn require(&self, operation: Operation, resource: Resource<'_>) -> Result<(), String> {
+    pub(super) fn require(&self, operation: Operation, resource: Resource<'_>) -> Result<(), CliError> {
         if self.allows(operation, resource) {
             return Ok(());
         }
         self.permissions.report_ui_denial(operation, resource);
         let person = self.person.as_ref().expect("the node's own viewer may do everything");
         let lacks = format!("the {} permission on {resource}", operation.name());
-        Err(format!("{} lacks {lacks}; `highwater acl allow` grants it", person.user().unwrap_or_default()))
+        let user = person.user().unwrap_or_default();
+        Err(CliError::denied(format!("{user} lacks {lacks}; `highwater acl allow` grants it")))
     }
 
     /// Checks a permission on a topic, then fetches the topic's metadata. Fails if the topic does not exist.
@@ -186,8 +187,8 @@ impl Viewer {
         operation: Operation,
         name: &str,
     ) -> Result<Arc<Topic>, CliError> {
-        self.require(operation, Resource::topic(name)).map_err(CliError::new)?;
-        let client = self.client().map_err(CliError::new)?;
+        self.require(operation, Resource::topic(name))?;
+        let client = self.client()?;
         match named_topic(&client, name).await {
             Ok(topic) => Ok(topic),
             Err(error) => Err(CliError::of_topic(name, &error).with_nearest_topic(&client).await),
@@ -195,9 +196,12 @@ impl Viewer {
     }
 
     /// Writes the audit line of a change that [`Self::require`] has stopped before any broker heard of it.
-    pub(super) fn audit_denial(&self, route: &str, why: &str) {
+    pub(super) fn audit_denial(&self, route: &str, error: &CliError) {
         if let Some(person) = &self.person {
-            audit::log_web_ui_denial(person, &serde_json::json!({ "route": route, "why": why }));
+            audit::log_web_ui_denial(
+                person,
+                &serde_json::json!({ "route": route, "why": error.to_string() }),
+            );
         }
     }
 
@@ -231,12 +235,12 @@ impl Viewer {
     }
 
     /// The node, while it runs.
-    pub(crate) fn node(&self) -> Result<Arc<Node>, String> {
-        self.node.upgrade().ok_or_else(|| "the node stops".to_owned())
+    pub(crate) fn node(&self) -> Result<Arc<Node>, CliError> {
+        self.node.upgrade().ok_or_else(super::node_stopping)
     }
 
     /// The schema registry. It is first asked when a view needs it.
-    pub(super) fn schemas(&self) -> Result<Arc<Schemas>, String> {
+    pub(super) fn schemas(&self) -> Result<Arc<Schemas>, CliError> {
         let registry = match &self.other_registry {
             Some(remote) => Registry::at(remote.clone()),
             None => Registry::of_cluster(self.client()?),
@@ -249,7 +253,7 @@ impl Viewer {
     }
 
     /// A client with the person's permissions. It connects when it is first used.
-    pub(crate) fn client(&self) -> Result<Client, String> {
+    pub(crate) fn client(&self) -> Result<Client, CliError> {
         let mut caches = self.caches(&*self.node()?);
         if let Some(client) = &caches.client {
             return Ok(client.clone());
@@ -258,7 +262,7 @@ impl Viewer {
     }
 
     /// The same with connections of its own.
-    pub(crate) fn new_client(&self) -> Result<Client, String> {
+    pub(crate) fn new_client(&self) -> Result<Client, CliError> {
         let (bootstrap, route) = match &self.entrance {
             Entrance::PeerPort(port) => {
                 let dial = InternalDial::new(self.node()?.view().clone(), *port, self.keys.clone())
@@ -274,6 +278,7 @@ impl Viewer {
             ..ClientOptions::default()
         };
         let options = ClusterOptions { client, call_max: CALL_MAX, ..ClusterOptions::default() };
-        Cluster::new(route, &bootstrap, options).map_err(|error| format!("{bootstrap}: {error}"))
+        Cluster::new(route, &bootstrap, options)
+            .map_err(|error| CliError::new(format!("{bootstrap}: {error}")))
     }
 }

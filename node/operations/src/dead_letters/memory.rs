@@ -10,7 +10,6 @@ use super::reading::{places_of, topic_of};
 use super::sent::Sent;
 use crate::CliError;
 use crate::client::{Client, Route};
-use crate::error::send_error_text;
 use crate::groups::commit::commit;
 use crate::groups::committed::positions;
 use crate::offsets::{self, Place};
@@ -202,7 +201,7 @@ impl Pen {
             self.producer.flush().await;
             sent.delivered().await
         };
-        let unwritten = |error| CliError::new(format!("{UNWRITTEN}: {}", send_error_text(&error)));
+        let unwritten = |error| CliError::send(UNWRITTEN, &error);
         written.await.map(drop).map_err(unwritten)
     }
 

@@ -162,7 +162,7 @@ struct NodeLook {
 impl View for Riding {
     type Look = Look;
 
-    async fn next(&mut self) -> Result<Look, String> {
+    async fn next(&mut self) -> Result<Look, CliError> {
         if std::mem::replace(&mut self.has_looked, true) {
             sleep(LOOK_INTERVAL).await;
         }

@@ -113,7 +113,7 @@ impl Action for Delete {
         }
         let standing = Standing::of(&cluster, group).await?;
         if standing.kind.is_none() {
-            return Err(CliError::new(format!("there is no group {group}")));
+            return Err(CliError::not_found(format!("there is no group {group}")));
         }
         if standing.has_members() {
             return Err(CliError::new(format!("group {group} has members: stop its consumers first")));

@@ -126,12 +126,12 @@ async fn acls(Looking(viewer): Looking) -> Response {
 }
 
 fn client(viewer: &Viewer) -> Result<Client, CliError> {
-    viewer.client().map_err(CliError::new)
+    viewer.client()
 }
 
 /// Commands take many names and go on after a failure. An action has one name.
-fn unless_failed<T>((done, failures): (T, Vec<String>)) -> Result<T, CliError> {
-    if failures.is_empty() { Ok(done) } else { Err(CliError::new(failures.join("\n"))) }
+fn unless_failed<T>((done, failures): (T, Vec<CliError>)) -> Result<T, CliError> {
+    CliError::combine(failures).map(|()| done)
 }
 
 /// An error loses its advice about flags, which a form does not have.

@@ -20,7 +20,7 @@ fn own_registry(viewer: &Viewer) -> Result<Registry, CliError> {
             "the web UI only reads another registry: use `highwater schema` with your own login",
         ));
     }
-    Ok(viewer.schemas().map_err(CliError::new)?.registry.clone())
+    Ok(viewer.schemas()?.registry.clone())
 }
 
 #[derive(Deserialize)]

@@ -153,7 +153,7 @@ impl Action for Empty {
         if order.execute {
             return Ok(Outcome::of(format!("deleted {}", trimmed.loss())));
         }
-        let image = viewer.node().map_err(CliError::new)?.image();
+        let image = viewer.node()?.image();
         if image.topic(&self.topic).is_some_and(|topic| image.mirrors().role_of(topic.id).is_some()) {
             return Err(CliError::new(
                 "a mirror writes this topic, so it cannot be emptied before `highwater mirror promote`",

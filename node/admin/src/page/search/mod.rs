@@ -89,7 +89,7 @@ async fn search(
     let prepared = async { prepare(&viewer, Asked::of_query(asked)?, &wanted).await };
     let (job, response) = match prepared.await {
         Ok(prepared) => prepared,
-        Err(why) => return live::failed(StatusCode::BAD_REQUEST, &why.to_string()),
+        Err(why) => return live::failed(StatusCode::BAD_REQUEST, &why),
     };
     if let Err(why) = thread.start(job).await {
         return live::refused(StatusCode::SERVICE_UNAVAILABLE, &why.to_string());
@@ -120,8 +120,8 @@ async fn prepare(
     let plan = Plan::new(span.ranges.clone(), order, span.source);
     let listing = hits::Listing::new(span, plan.offsets(), asked.count());
     // Connections belong to the thread that first uses them, so these carry the records past the admin port's.
-    let client = viewer.new_client().map_err(CliError::new)?;
-    let schemas = viewer.schemas().map_err(CliError::new)?;
+    let client = viewer.new_client()?;
+    let schemas = viewer.schemas()?;
     let (teller, news) = mpsc::channel(1);
     let (reader, written) = mpsc::channel(1);
     let (complete, is_complete) = oneshot::channel();
