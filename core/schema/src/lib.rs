@@ -15,9 +15,11 @@ pub mod json;
 pub mod json_schema;
 pub mod limits;
 pub mod protobuf;
+pub mod rules;
 mod schema;
 mod schema_type;
 mod tags;
+pub mod typed_json;
 
 pub use compatibility::{
     CompatibilityDirection, CompatibilityFinding, CompatibilityLevel, CompatibilityPolicy, check,

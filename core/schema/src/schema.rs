@@ -269,6 +269,15 @@ impl Schema {
         }
     }
 
+    /// Like [`Schema::decode_with_zeros`], but marks Avro's unions, decimals and times for a filter. See
+    /// [`typed_json`](crate::typed_json).
+    pub fn decode_typed(&self, payload: &[u8]) -> Result<String, RecordDecodeError> {
+        match &self.0 {
+            ParsedSchema::Avro(schema) => schema.decode_typed(payload),
+            ParsedSchema::Protobuf(_) | ParsedSchema::Json(_) => self.decode_with_zeros(payload),
+        }
+    }
+
     /// Like [`Schema::decode`], but uses the JSON encoding of the Avro and Protobuf specifications, as
     /// Confluent's REST Proxy does.
     pub fn decode_standard(&self, payload: &[u8]) -> Result<String, RecordDecodeError> {

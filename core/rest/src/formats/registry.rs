@@ -9,6 +9,7 @@ use highwater_registry::RegistryResponse;
 use highwater_schema::frame::SchemaId;
 use highwater_schema::json::{self, Json, write_string};
 use highwater_schema::limits::{REFERENCES_BYTES_MAX, REFERENCES_MAX};
+use highwater_schema::rules::{WriteRule, write_rules};
 use highwater_schema::{ResolvedReference, Schema, SchemaType};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
 use std::collections::VecDeque;
@@ -293,11 +294,7 @@ impl ReferenceResolver {
 }
 
 fn encryption_rule(rule_set: &Json) -> Option<String> {
-    let encrypts = |rule: &&Json| {
-        text(rule, "type").is_some_and(|kind| kind.starts_with("ENCRYPT")) && !is_set(rule, "disabled")
-    };
-    let rule = list(rule_set, "domainRules").iter().chain(list(rule_set, "encodingRules")).find(encrypts)?;
-    Some(text(rule, "name").unwrap_or_default().to_owned())
+    write_rules(rule_set).find(WriteRule::is_encryption).map(|rule| rule.name.to_owned())
 }
 
 fn escaped(subject: &str) -> PercentEncode<'_> {

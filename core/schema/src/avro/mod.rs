@@ -138,6 +138,10 @@ impl AvroSchema {
         record::encode(&self.types, self.root, json, branch, JsonDialect::Readable)
     }
 
+    pub(crate) fn decode_typed(&self, payload: &[u8]) -> Result<String, RecordDecodeError> {
+        record::decode(&self.types, self.root, payload, JsonDialect::Typed)
+    }
+
     pub(crate) fn decode_standard(&self, payload: &[u8]) -> Result<String, RecordDecodeError> {
         record::decode(&self.types, self.root, payload, JsonDialect::Standard)
     }

@@ -8,6 +8,7 @@ use crate::avro::model::{AvroTypes, Primitive, RecordType, TypeId, TypeShape};
 use crate::avro::path::FieldPath;
 use crate::json::write_string;
 use crate::limits::{AVRO_VALUE_DEPTH_MAX, BudgetExhausted, RECORD_BYTES_MAX, WorkBudget};
+use crate::typed_json::BRANCH_PREFIX;
 
 /// The bytes of JSON that any record may decode to. Each payload byte adds `JSON_BYTES_PER_BYTE` to this limit,
 /// up to `RECORD_BYTES_MAX` in total. Nulls and empty records occupy no payload bytes, so without a limit a
@@ -93,6 +94,9 @@ impl RecordDecoder<'_> {
                 let index = self.read_index(enumeration.symbols.len(), "the enum has no symbol", path)?;
                 write_string(&mut self.out, &enumeration.symbols[index]);
             }
+            _ if self.dialect == JsonDialect::Typed => {
+                scalar::decode_typed(leaf, &mut self.reader, &mut self.out).map_err(map_malformed(path))?;
+            }
             _ => {
                 let logical =
                     if self.dialect == JsonDialect::Readable { LogicalType::from_type(leaf) } else { None };
@@ -149,6 +153,12 @@ impl RecordDecoder<'_> {
             JsonDialect::Readable => union::needs_tag(types, branches, branch, self.reader, &mut self.budget)
                 .map_err(map_exhausted(path))?
                 .then(|| union::branch_tag(types, branches, branch)),
+            JsonDialect::Typed => {
+                let is_value = |id: &TypeId| !types[*id].is(Primitive::Null);
+                let has_alternative = branches.iter().any(|other| *other != branch && is_value(other));
+                (is_value(&branch) && has_alternative)
+                    .then(|| format!("{BRANCH_PREFIX}{}", union::branch_tag(types, branches, branch)).into())
+            }
             // Confluent prints a value according to its own type, so a top-level union has no branch tag.
             JsonDialect::Standard if matches!(path, FieldPath::Root) || types[branch].is(Primitive::Null) => {
                 None

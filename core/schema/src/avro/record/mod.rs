@@ -41,6 +41,8 @@ pub(super) enum JsonDialect {
     /// appears as its underlying value. As in Confluent, `decode` omits the branch of a top-level union.
     /// `encode` also accepts the human-readable forms of [`JsonDialect::Readable`] where they are unambiguous.
     Standard,
+    /// [`JsonDialect::Readable`] with the markers of [`typed_json`](crate::typed_json). Only `decode` uses it.
+    Typed,
 }
 
 /// Whether the entire schema is the primitive `bytes`, in which case Confluent's serializers write the payload

@@ -7,6 +7,7 @@ use crate::avro::format_names;
 use crate::avro::logical::LogicalType;
 use crate::avro::model::{AvroType, Primitive, TypeShape};
 use crate::json::{Json, JsonValue, java_double, write_string};
+use crate::typed_json::{NUMERIC_END, NUMERIC_START};
 use crate::{format_guid, parse_guid};
 
 /// Reads an int, long, float, double, string, bytes or fixed value, and appends it to `out` as JSON. Formats
@@ -36,6 +37,32 @@ pub(super) fn decode(
         TypeShape::Primitive(Primitive::Bytes) => print_bytes(reader.read_bytes()?, logical, out),
         TypeShape::Fixed(size) => print_bytes(reader.read_slice(size)?, logical, out),
         _ => unreachable!("the record decoder handles type {} directly", scalar.keyword()),
+    }
+    Ok(())
+}
+
+/// Like [`decode`], but prints a decimal, date or time together with its numeric value.
+pub(super) fn decode_typed(
+    scalar: &AvroType,
+    reader: &mut WireReader<'_>,
+    out: &mut String,
+) -> Result<(), WireError> {
+    let logical = LogicalType::from_type(scalar);
+    if matches!(logical, None | Some(LogicalType::Uuid | LogicalType::Duration)) {
+        return decode(scalar, logical, reader, out);
+    }
+    let mut stored = *reader;
+    let mut text = String::new();
+    decode(scalar, logical, reader, &mut text)?;
+    let number = match logical {
+        Some(LogicalType::Decimal { .. } | LogicalType::BigDecimal) => text.trim_matches('"').to_owned(),
+        _ => stored.read_long()?.to_string(),
+    };
+    // An invalid decimal is printed as its bytes.
+    if number.parse::<f64>().is_ok_and(f64::is_finite) {
+        out.extend([NUMERIC_START, &text, ",", &number, NUMERIC_END]);
+    } else {
+        out.push_str(&text);
     }
     Ok(())
 }
