@@ -4,7 +4,7 @@
 //! This module uses no connection and no clock. Consumers use the classic group protocol of
 //! [`highwater_protocol::messages`].
 
-use crate::batch::{self, BatchError, Record};
+use crate::batch::{self, BatchError, BatchHeader, Record};
 use crate::ids::{LeaderEpoch, Offset, PartitionIndex, ProducerId};
 use crate::sorted::{SortedMap, SortedSet};
 use bytes::Bytes;
@@ -99,47 +99,85 @@ pub fn read_committed(
 pub fn read_committed_within(
     data: Bytes,
     position: Position,
-    mut aborted: SortedSet<(Offset, ProducerId)>,
+    aborted: SortedSet<(Offset, ProducerId)>,
     bytes_max: usize,
 ) -> Result<FetchedRecords, BatchError> {
     let mut bytes = 0;
-    let mut aborted_producers = SortedSet::new();
     let mut fetched = FetchedRecords { records: Vec::new(), position };
-    for (header, batch) in batch::complete_batches(data) {
+    for batch in split_batches(data, position.offset, aborted) {
+        let batch = batch?;
+        if batch.has_visible_records() {
+            for record in batch::records(&batch.bytes)? {
+                let record = record?;
+                if record.offset < fetched.position.offset {
+                    continue;
+                }
+                let next = record.offset.plus(1);
+                bytes += memory_size(&record);
+                fetched.records.push(record);
+                if bytes >= bytes_max {
+                    fetched.position = Position { offset: next, leader_epoch: batch.header.leader_epoch };
+                    return Ok(fetched);
+                }
+            }
+        }
+        fetched.position = batch.next_position();
+    }
+    Ok(fetched)
+}
+
+/// A complete batch of a fetch response. Its CRC is valid, and its records are still encoded.
+#[derive(Clone, Debug)]
+pub struct FetchedBatch {
+    pub header: BatchHeader,
+    /// The entire batch, including the header.
+    pub bytes: Bytes,
+    /// Whether the response lists the batch's transaction as aborted. Only `read_committed` fetches get that list.
+    pub is_aborted: bool,
+}
+
+impl FetchedBatch {
+    /// Whether a consumer returns the records of this batch.
+    pub fn has_visible_records(&self) -> bool {
+        !self.header.attributes.is_control() && !self.is_aborted
+    }
+
+    /// Returns the position after this batch.
+    pub fn next_position(&self) -> Position {
+        Position { offset: self.header.next_offset(), leader_epoch: self.header.leader_epoch }
+    }
+}
+
+/// Iterates over the batches of a fetch response that end after `start`, without decoding their records. Treats
+/// incomplete and corrupt batches as [`read`] does.
+pub fn split_batches(
+    data: Bytes,
+    start: Offset,
+    mut aborted: SortedSet<(Offset, ProducerId)>,
+) -> impl Iterator<Item = Result<FetchedBatch, BatchError>> {
+    let mut aborted_producers = SortedSet::new();
+    let mut next = start;
+    let batches = batch::complete_batches(data).filter_map(move |(header, bytes)| {
         while aborted.first().is_some_and(|(first, _)| *first <= header.last_offset()) {
             aborted_producers.extend(aborted.pop_first().map(|(_, producer)| producer));
         }
         if header.attributes.is_control() {
             aborted_producers.remove(&header.producer_id);
         }
+        if header.last_offset() < next {
+            return None;
+        }
+        next = header.next_offset();
         let is_aborted =
             header.attributes.is_transactional() && aborted_producers.contains(&header.producer_id);
-
-        let last = header.base_offset.plus(i64::from(header.last_offset_delta));
-        if last >= fetched.position.offset {
-            if !batch::is_crc_valid(&batch) {
-                let has_advanced = fetched.position.offset > position.offset;
-                return if has_advanced { Ok(fetched) } else { Err(BatchError::Crc { stated: header.crc }) };
-            }
-            if !header.attributes.is_control() && !is_aborted {
-                for record in batch::records(&batch)? {
-                    let record = record?;
-                    if record.offset < fetched.position.offset {
-                        continue;
-                    }
-                    let next = record.offset.plus(1);
-                    bytes += memory_size(&record);
-                    fetched.records.push(record);
-                    if bytes >= bytes_max {
-                        fetched.position = Position { offset: next, leader_epoch: header.leader_epoch };
-                        return Ok(fetched);
-                    }
-                }
-            }
-            fetched.position = Position { offset: last.plus(1), leader_epoch: header.leader_epoch };
+        Some(FetchedBatch { header, bytes, is_aborted })
+    });
+    batches.enumerate().map_while(|(index, fetched)| {
+        if batch::is_crc_valid(&fetched.bytes) {
+            return Some(Ok(fetched));
         }
-    }
-    Ok(fetched)
+        (index == 0).then_some(Err(BatchError::Crc { stated: fetched.header.crc }))
+    })
 }
 
 /// Estimates the memory that a decoded record occupies, in bytes.

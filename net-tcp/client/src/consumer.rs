@@ -4,12 +4,13 @@
 //! position is the offset of the next record to read.
 
 use super::cluster::ClusterClient;
+use super::fetched::{PartitionBatches, PollOutput};
 use super::membership::{GroupMembership, MembershipOptions};
 use super::{ClientError, ClientFuture, Cluster, Dial, GroupOffsets, LostRecords, Topic, offsets};
 use highwater_core::batch::Header;
-use highwater_core::client::consumer::{self, Position};
+use highwater_core::client::consumer::Position;
 use highwater_core::client::producer::Lane;
-use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex, ProducerId};
+use highwater_core::ids::{BrokerId, LeaderEpoch, Offset, PartitionIndex};
 use highwater_core::replica::Isolation;
 use highwater_core::time::Timestamp;
 use highwater_protocol::ErrorCode;
@@ -249,7 +250,25 @@ impl<D: Dial> Consumer<D> {
     /// A group's consumer joins on the first poll, and rejoins after each rebalance. Not cancel-safe: positions
     /// may have advanced past records that a dropped call would have returned.
     pub async fn poll(&mut self) -> Result<Vec<ConsumedRecord>, ClientError> {
-        self.core.poll().await
+        let mut records = Vec::new();
+        self.core.poll(PollOutput::Records(&mut records)).await?;
+        Ok(records)
+    }
+
+    /// Like [`Consumer::poll`], but leaves the batches encoded, so that the fetch size bounds the memory. Internal.
+    #[doc(hidden)]
+    pub async fn poll_batches(&mut self) -> Result<Vec<PartitionBatches>, ClientError> {
+        let mut partitions = Vec::new();
+        self.core.poll(PollOutput::Batches(&mut partitions)).await?;
+        Ok(partitions)
+    }
+
+    /// Adds a partition to a consumer without a group, unless it is assigned already. The partition starts
+    /// according to [`Reset`]. Internal.
+    #[doc(hidden)]
+    pub fn add_partition(&mut self, topic_partition: Lane) {
+        assert!(self.core.group.is_none(), "a group assigns its members' partitions");
+        self.core.positions.entry(topic_partition).or_default();
     }
 
     /// Commits the positions of a group's consumer. All records that [`Consumer::poll`] has returned count as
@@ -288,16 +307,16 @@ impl ConsumerCore {
         }
     }
 
-    fn poll(&mut self) -> ClientFuture<'_, Vec<ConsumedRecord>> {
+    fn poll<'a>(&'a mut self, mut output: PollOutput<'a>) -> ClientFuture<'a, ()> {
         Box::pin(async move {
-            match self.try_poll().await {
+            match self.try_poll(&mut output).await {
                 Err(error) if error.is_retriable() && !self.is_persistent_corruption(&error) => {
                     tracing::debug!(%error, "poll failed");
                     for topic_partition in self.positions.keys() {
                         self.cluster.forget(&topic_partition.topic);
                     }
                     sleep(self.cluster.options().retry_backoff).await;
-                    Ok(Vec::new())
+                    Ok(())
                 }
                 result => result,
             }
@@ -345,14 +364,14 @@ impl ConsumerCore {
         })
     }
 
-    async fn try_poll(&mut self) -> Result<Vec<ConsumedRecord>, ClientError> {
+    async fn try_poll(&mut self, output: &mut PollOutput<'_>) -> Result<(), ClientError> {
         self.maintain_membership().await?;
         self.find_positions().await?;
         if self.positions.keys().all(|topic_partition| self.paused.contains(topic_partition)) {
             sleep(self.options.fetch_wait_max).await;
-            return Ok(Vec::new());
+            return Ok(());
         }
-        self.fetch().await
+        self.fetch(output).await
     }
 
     async fn maintain_membership(&mut self) -> Result<(), ClientError> {
@@ -436,24 +455,23 @@ impl ConsumerCore {
 
     /// Sends one fetch request to each leader concurrently, and collects the records. An error in awaiting or
     /// processing a response is returned only if no leader returned records.
-    async fn fetch(&mut self) -> Result<Vec<ConsumedRecord>, ClientError> {
+    async fn fetch(&mut self, output: &mut PollOutput<'_>) -> Result<(), ClientError> {
         let mut in_flight = Vec::new();
         for (leader, request) in self.fetch_requests().await? {
             in_flight.push(self.cluster.broker(leader).await?.begin(&request).await?);
         }
-        let mut records = Vec::new();
         let mut failure = None;
         for pending in in_flight {
             let result = match pending.answer().await {
-                Ok(response) => self.handle_fetch_response(response, &mut records),
+                Ok(response) => self.handle_fetch_response(response, output),
                 Err(error) => Err(error),
             };
             // Return the records from the other leaders even if this fetch failed.
             failure = result.err().or(failure);
         }
         match failure {
-            Some(error) if records.is_empty() => Err(error),
-            _ => Ok(records),
+            Some(error) if output.is_empty() => Err(error),
+            _ => Ok(()),
         }
     }
 
@@ -514,7 +532,7 @@ impl ConsumerCore {
     fn handle_fetch_response(
         &mut self,
         response: FetchResponse,
-        records: &mut Vec<ConsumedRecord>,
+        output: &mut PollOutput<'_>,
     ) -> Result<(), ClientError> {
         if response.error_code.is_error() {
             return Err(ClientError::kafka(response.error_code));
@@ -530,7 +548,7 @@ impl ConsumerCore {
             for partition in topic.partitions {
                 let topic_partition =
                     Lane { topic: name.clone(), partition: PartitionIndex(partition.partition_index) };
-                let error = self.handle_partition_data(topic_partition.clone(), partition, records).err();
+                let error = self.handle_partition_data(topic_partition.clone(), partition, output).err();
                 if error.as_ref().is_some_and(is_corruption) {
                     self.corrupt.entry(topic_partition).or_insert_with(Instant::now);
                 } else {
@@ -546,7 +564,7 @@ impl ConsumerCore {
         &mut self,
         topic_partition: Lane,
         data: PartitionData,
-        records: &mut Vec<ConsumedRecord>,
+        output: &mut PollOutput<'_>,
     ) -> Result<(), ClientError> {
         let Some(current) = self.positions.get_mut(&topic_partition) else { return Ok(()) };
         let Some(position) = *current else { return Ok(()) };
@@ -592,22 +610,8 @@ impl ConsumerCore {
             *current = Some(Position { offset, leader_epoch: LeaderEpoch::NONE });
             return Ok(());
         }
-        let aborted = data
-            .aborted_transactions
-            .iter()
-            .flatten()
-            .map(|aborted| (Offset(aborted.first_offset), ProducerId(aborted.producer_id)));
-        let fetched = consumer::read_committed(data.records.unwrap_or_default(), position, aborted.collect())
-            .map_err(|error| corruption_error(&topic_partition, position, &error))?;
-        *current = Some(fetched.position);
-        records.extend(fetched.records.into_iter().map(|record| ConsumedRecord {
-            lane: topic_partition.clone(),
-            offset: record.offset,
-            timestamp: record.timestamp,
-            key: record.key,
-            value: record.value,
-            headers: record.headers,
-        }));
+        let next = output.add(&topic_partition, position, data);
+        *current = Some(next.map_err(|error| corruption_error(&topic_partition, position, &error))?);
         Ok(())
     }
 }

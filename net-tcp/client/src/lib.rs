@@ -19,6 +19,7 @@ mod cluster;
 mod connection;
 mod consumer;
 mod error;
+mod fetched;
 mod frames;
 mod login;
 mod membership;
@@ -33,6 +34,8 @@ pub use cluster::{BrokerAddress, Cluster, ClusterOptions, Partition, Topic};
 pub use connection::{ClientOptions, Connection, Pending};
 pub use consumer::{ConsumedRecord, Consumer, ConsumerOptions, Reset};
 pub use error::{ClientError, LostRecords};
+#[doc(hidden)]
+pub use fetched::PartitionBatches;
 pub use login::{Login, TokenSource, random_text};
 pub use membership::MembershipOptions;
 pub use producer::{Acks, InFlight, Producer, ProducerOptions, RecordMetadata, SendError};
