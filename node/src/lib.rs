@@ -15,10 +15,11 @@ pub use highwater_broker::broker;
 pub use {
     highwater_admin as admin,
     highwater_broker::config::text,
+    highwater_broker::forward::creation,
     highwater_broker::maintenance::{checkpoints, worker},
     highwater_broker::partition::settings,
     highwater_broker::registration::producer_ids,
-    highwater_broker::requests::{caller, creation, fetches, throttle},
+    highwater_broker::requests::{caller, fetches, throttle},
     highwater_broker::runtime::{background, cell, clock, counters, jobs, os, timers},
     highwater_broker::start::{features, setup},
     highwater_broker::storage::{disk, flusher, integrity, log, region},

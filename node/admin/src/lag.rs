@@ -2,8 +2,8 @@
 //! left.
 
 use highwater_broker::node::Node;
-use highwater_broker::requests::backlog::query_backlogs;
 use highwater_broker::runtime::clock::Clock;
+use highwater_broker::share::query_backlogs;
 use highwater_core::coordinator::internal_topics::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 use highwater_core::coordinator::share_state::{ShareStateCoordinator, collect_progress};
 use highwater_core::ids::{Offset, TopicPartition};

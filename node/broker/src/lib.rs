@@ -16,8 +16,6 @@ pub mod config;
 pub mod controller;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod forward;
-#[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
-pub mod healing;
 mod lingering;
 #[cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 pub mod maintenance;

@@ -15,18 +15,19 @@ pub use crate::start::setup::{ExternalConnectors, NodeSetup, OpenMetaStore, Plat
 use crate::config::Roles;
 use crate::controller::{ControllerCell, ControllerHost};
 use crate::forward::Forwarder;
-use crate::maintenance::checkpoints::Checkpoints;
+use crate::forward::creation::AutoTopicCreator;
 use crate::maintenance::disk_monitor::DiskMonitor;
 use crate::maintenance::stall_watchdog::StallWatchdog;
 use crate::mirrors::{MirrorService, NodeMirrors};
 use crate::partition::PartitionShell;
+use crate::partition::checkpoints::Checkpoints;
 use crate::partition_table::PartitionTable;
 use crate::peers::Peers;
 use crate::peers::calls::PeerCalls;
-use crate::registration::{BrokerMembership, BrokerRegistrar, peer_address};
+use crate::peers::peer_address;
+use crate::registration::{BrokerMembership, BrokerRegistrar};
 use crate::replicas::LocalReplicas;
 use crate::replication::Replication;
-use crate::requests::creation::AutoTopicCreator;
 use crate::requests::fetches::FetchSessionRegistry;
 use crate::requests::presence::BrokerPresence;
 use crate::requests::scratch_pool::ScratchPool;
@@ -288,7 +289,7 @@ impl Node {
     }
 
     /// Returns the service that restores the redundancy of partitions.
-    pub fn healing(&self) -> &Arc<crate::healing::HealingService> {
+    pub fn healing(&self) -> &Arc<crate::registration::healing::HealingService> {
         self.registrar.healing()
     }
 
@@ -542,7 +543,7 @@ impl ControllerHost for Node {
     /// rechecks who owns the object store, and refreshes the mirrors.
     fn on_elected(&self) {
         let cluster_id = self.data_dir.cluster_id().unwrap_or_else(|| new_cluster_id(&self.config.seed));
-        let features = crate::start::features::FINALIZED;
+        let features = crate::controller::features::FINALIZED;
         self.controller.submit(move |controller| controller.plan_cluster(&cluster_id, features), |_| {});
         if self.static_config().contains_key(highwater_core::security::first_users::SETTING) {
             self.controller.submit(

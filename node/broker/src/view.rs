@@ -3,10 +3,11 @@
 //!
 //! Components that need nothing else depend on [`NodeView`] instead of the entire node.
 
+use crate::partition::{Partition, PartitionLocator};
 use crate::partition_table::PartitionTable;
 use crate::runtime::clock::Clock;
 use highwater_core::config::{BrokerConfig, ConfigMap, ShareGroupConfig, TopicConfig};
-use highwater_core::ids::{BrokerEpoch, BrokerId, TopicId};
+use highwater_core::ids::{BrokerEpoch, BrokerId, TopicId, TopicPartition};
 use highwater_core::metadata::{MetadataImage, PlanContext};
 use highwater_core::sync::RwLock;
 use std::sync::Arc;
@@ -131,5 +132,19 @@ impl NodeView {
     /// Stores the broker epoch that the controller assigned when this process registered.
     pub(crate) fn set_broker_epoch(&self, epoch: BrokerEpoch) {
         self.epoch.store(epoch.0, Ordering::Release);
+    }
+}
+
+impl PartitionLocator for NodeView {
+    fn node_id(&self) -> BrokerId {
+        self.id
+    }
+
+    fn metadata(&self) -> Arc<MetadataImage> {
+        self.image()
+    }
+
+    fn local_partition(&self, id: TopicPartition) -> Option<Arc<Partition>> {
+        self.partition_table.get(id)
     }
 }

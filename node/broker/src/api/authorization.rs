@@ -9,10 +9,9 @@ use super::log_dir;
 use super::{RequestCall, Responder};
 use crate::audit;
 use crate::controller::ControllerCell;
+use crate::forward::creation::CreationRequester;
 use crate::node::Node;
 use crate::partition::Partition;
-use crate::requests::backlog::query_backlogs;
-use crate::requests::creation::CreationRequester;
 use crate::requests::fetches::FetchSessionRegistry;
 use crate::requests::presence::BrokerPresence;
 use crate::requests::scratch_pool::ScratchPool;
@@ -23,6 +22,7 @@ use crate::runtime::time_slicing::TimeSlicedPool;
 use crate::runtime::timers::Timers;
 use crate::security::{ConnectionPermissions, UiUser};
 use crate::share::ShareService;
+use crate::share::query_backlogs;
 use crate::start::features::TRANSACTION_VERSION;
 use crate::storage::log::DataDir;
 use crate::tiering::Bucket;
@@ -618,7 +618,7 @@ impl CoordinatorAccess<'_> {
 pub(super) struct ClusterAccess<'a>(&'a Node);
 
 impl<'a> ClusterAccess<'a> {
-    pub(super) fn healing(self) -> &'a crate::healing::HealingService {
+    pub(super) fn healing(self) -> &'a crate::registration::healing::HealingService {
         self.0.healing()
     }
 

@@ -19,7 +19,7 @@
 //! on the version.
 
 use crate::partition::PartitionShell;
-use crate::requests::awaited_offsets::AwaitedCommit;
+use crate::partition::awaited_offsets::AwaitedCommit;
 use crate::requests::presence::BrokerPresence;
 use crate::runtime::timers::{DeadlineHandler, Timers};
 use highwater_core::coordinator::internal_topics::key_type;

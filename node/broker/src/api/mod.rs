@@ -145,7 +145,7 @@ impl ConnState {
     /// otherwise the connection's client.
     fn actor(&self, conn: &ConnInfo, header: &RequestHeader) -> AuditActor {
         match &self.ui_user {
-            Some(ui_user) => ui_user.actor(),
+            Some(ui_user) => AuditActor::for_ui_user(ui_user),
             None => AuditActor::for_client(self.principal.clone(), conn, header),
         }
     }

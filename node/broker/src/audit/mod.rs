@@ -11,6 +11,7 @@ mod transcript;
 
 pub(crate) use requests::{ConnectionAuditState, PendingAuditLine};
 
+use crate::security::{UiIdentity, UiUser};
 use highwater_net_tcp::{ConnInfo, RequestHeader};
 use std::fmt::Write;
 use std::net::IpAddr;
@@ -37,6 +38,16 @@ pub(crate) struct AuditActor {
 }
 
 impl AuditActor {
+    pub(crate) fn for_ui_user(ui_user: &UiUser) -> Self {
+        let user = match &ui_user.identity {
+            UiIdentity::User(principal) | UiIdentity::OverHttp(principal) => principal,
+            UiIdentity::Admin => "WebUI:admin",
+            UiIdentity::Local => "WebUI:local",
+        };
+        let via = if ui_user.is_in_web_ui() { "web UI" } else { "HTTP" };
+        Self { user: user.into(), address: ui_user.host, via: via.into(), client_id: None }
+    }
+
     pub(crate) fn for_client(user: Arc<str>, conn: &ConnInfo, header: &RequestHeader) -> Self {
         Self {
             user,
@@ -127,8 +138,8 @@ impl Drop for AuditLine {
 
 /// Writes the audit line for a change request that the web UI itself denies, and that therefore reaches no
 /// broker.
-pub fn log_web_ui_denial(user: &crate::security::UiUser, request: &serde_json::Value) {
-    let mut line = AuditLine::new(user.actor(), "WebUI", request.to_string());
+pub fn log_web_ui_denial(user: &UiUser, request: &serde_json::Value) {
+    let mut line = AuditLine::new(AuditActor::for_ui_user(user), "WebUI", request.to_string());
     line.outcome = Some(AuditOutcome::Denied);
 }
 

@@ -2,7 +2,7 @@
 
 use super::transcript::MessageTranscript;
 use super::{AuditActor, AuditLine, AuditOutcome, commands};
-use crate::forward::RawRequest;
+use crate::requests::RawRequest;
 use bytes::Bytes;
 use highwater_core::metadata::MetadataImage;
 use highwater_core::time::Instant;

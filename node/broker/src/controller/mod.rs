@@ -30,6 +30,7 @@ mod continuity;
 mod disk_worker;
 mod error;
 mod event_log;
+pub(crate) mod features;
 mod files;
 mod inputs;
 mod metadata_copy;
@@ -49,7 +50,7 @@ pub use bootstrap::{InitialController, InitialControllerError};
 pub(crate) use disk_worker::QuorumDiskWorker;
 pub use error::MetadataError;
 pub use highwater_core::cell::quorum::NotController;
-pub(crate) use snapshot_schedule::SnapshotConfig;
+pub(crate) use snapshot_schedule::{SnapshotConfig, snapshot_config};
 pub(crate) use vote_file::QUORUM_STATE_FILE;
 
 use crate::partition::PartitionShell;

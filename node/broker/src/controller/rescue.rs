@@ -5,10 +5,10 @@
 //! voter. The next startup resets the log to that snapshot, as it does for a fetched snapshot. An interruption
 //! therefore leaves either the old quorum or the new one.
 
+use super::features::FINALIZED;
 use super::salvage::{self, SalvagedMetadata};
 use super::vote_file::{self, VoteState};
 use super::{InitialController, MetadataError, continuity, recovery, repair, snapshot};
-use crate::start::features::FINALIZED;
 use crate::storage::disk::{Disk, OpenMode};
 use crate::storage::log::{DataDir, LogError, METADATA_FILE, dir_name};
 use highwater_core::cell::quorum::SnapshotToWrite;

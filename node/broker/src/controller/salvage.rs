@@ -3,7 +3,7 @@
 
 use super::bootstrap::to_peer_address;
 use super::{MetadataError, repair, snapshot};
-use crate::registration::peer_address;
+use crate::peers::peer_address;
 use crate::storage::disk::{Disk, OpenMode, read_all, read_exact_at};
 use crate::storage::log::{DataDir, LogError};
 use bytes::Bytes;

@@ -3,6 +3,7 @@
 //!
 //! The `snapshot` module reads and writes the files.
 
+use highwater_core::config::{BROKER, ConfigMap};
 use highwater_core::time::Instant;
 use std::time::Duration;
 
@@ -21,9 +22,24 @@ pub(crate) struct SnapshotConfig {
     pub(crate) interval: Option<Duration>,
 }
 
+/// Builds the thresholds that trigger metadata snapshots. Only the static configuration (file, environment and
+/// command line) can set them.
+pub(crate) fn snapshot_config(static_config: &ConfigMap) -> SnapshotConfig {
+    let value = |name: &str| {
+        let default = BROKER.definition(name).and_then(|definition| definition.default);
+        let text = static_config.get(name).map(String::as_str).or(default);
+        text.and_then(|text| text.trim().parse::<u64>().ok())
+    };
+    let interval_ms = value("metadata.log.max.snapshot.interval.ms").filter(|ms| *ms > 0);
+    SnapshotConfig {
+        bytes_max: value("metadata.log.max.record.bytes.between.snapshots").unwrap_or(u64::MAX),
+        interval: interval_ms.map(Duration::from_millis),
+    }
+}
+
 impl Default for SnapshotConfig {
     fn default() -> Self {
-        crate::partition::settings::snapshot_config(&highwater_core::config::ConfigMap::new())
+        snapshot_config(&ConfigMap::new())
     }
 }
 
@@ -162,7 +178,7 @@ mod tests {
     fn snapshot_config_uses_kafka_settings_and_defaults() {
         let set = |pairs: &[(&str, &str)]| {
             let pairs = pairs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-            crate::partition::settings::snapshot_config(&pairs.collect())
+            snapshot_config(&pairs.collect())
         };
         let defaults = SnapshotConfig { bytes_max: 20 << 20, interval: Some(Duration::from_secs(3600)) };
         assert_eq!(set(&[]), defaults);

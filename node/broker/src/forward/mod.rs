@@ -16,11 +16,13 @@
 //! The forwarder sends the response to the client only after this node has applied the metadata that the
 //! response reflects, so that the client's next request to this node sees the change.
 
+pub mod creation;
 mod deadline;
 mod peer_responder;
 mod rejection;
 mod responder;
 
+pub use crate::requests::RawRequest;
 pub(crate) use rejection::RequestRejection;
 pub use responder::Responder;
 pub(crate) use responder::{InternalRequestError, LENGTH_BYTES, ResponseCallback};
@@ -147,14 +149,6 @@ pub(crate) fn responder_api_key(api_key: i16) -> Option<ApiKey> {
     let is_highwater_api =
         [RestoreRequest::KEY, MirrorRequest::KEY, ClusterControlRequest::KEY].contains(&api_key);
     if is_highwater_api { Some(ApiKey::Envelope) } else { ApiKey::from_code(api_key) }
-}
-
-/// A client's request with its header parsed and its body still encoded.
-#[derive(Clone, Debug)]
-pub struct RawRequest {
-    pub header: RequestHeader,
-    /// The encoded request body, without the header.
-    pub body: Bytes,
 }
 
 /// Executes requests that were forwarded to this node, as if their clients were connected to it directly.

@@ -1,6 +1,5 @@
 //! Background maintenance of logs: retention, compaction, checkpoints, scrubbing, and monitoring of the disk.
 
-pub mod checkpoints;
 pub(crate) mod cleaning;
 mod clock_jumps;
 pub(crate) mod disk_monitor;
@@ -10,3 +9,5 @@ mod recovery_points;
 pub(crate) mod scrubbing;
 pub mod stall_watchdog;
 pub mod worker;
+
+pub use crate::partition::checkpoints;

@@ -5,10 +5,10 @@
 //! per `log.retention.check.interval.ms` (five minutes by default). In between, the worker handles the
 //! partitions that have work pending.
 
-use crate::maintenance::checkpoints::Checkpoints;
 use crate::maintenance::cleaning::LogCleaner;
 use crate::maintenance::clock_jumps::{ClockJumpMonitor, store_time};
 use crate::maintenance::recovery_points::RecoveryPointAdvancer;
+use crate::partition::checkpoints::Checkpoints;
 use crate::partition::{Partition, PartitionShell};
 use crate::registration::BrokerMembership;
 use crate::runtime::background::BackgroundWorker;

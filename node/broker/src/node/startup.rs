@@ -5,7 +5,7 @@
 
 use super::{ExternalConnectors, Node, NodeSetup, Platform, StartError};
 use crate::forward::Forwarder;
-use crate::healing::HealingService;
+use crate::forward::creation::AutoTopicCreator;
 use crate::maintenance::disk_monitor::DiskMonitor;
 use crate::maintenance::journal::JournalCheckpointWorker;
 use crate::maintenance::scrubbing::Scrubber;
@@ -13,10 +13,10 @@ use crate::maintenance::worker::{MaintenanceContext, MaintenanceWorker};
 use crate::mirrors::{self, NodeMirrors};
 use crate::partition::{GrownPartitions, PartitionShell, RecheckWorker, RolledPartitions, TransactionRouter};
 use crate::peers::calls::PeerCalls;
+use crate::registration::healing::HealingService;
 use crate::registration::{BrokerMembership, BrokerRegistrar};
 use crate::replicas::LocalReplicas;
 use crate::replication::Replication;
-use crate::requests::creation::AutoTopicCreator;
 use crate::requests::fetches::FetchSessionRegistry;
 use crate::requests::scratch_pool::ScratchPool;
 use crate::requests::throttle::ClientThrottles;
@@ -135,7 +135,7 @@ impl Node {
         let rolled = RolledPartitions::new();
         let shell = Arc::new(PartitionShell {
             replication: replication.clone(),
-            transactions: TransactionRouter::new(Arc::downgrade(&view), peers.clone()),
+            transactions: TransactionRouter::new(Arc::<NodeView>::downgrade(&view), peers.clone()),
             clock: clock.clone(),
             workers,
             timers: Arc::new(Timers::new(clock.clone())),

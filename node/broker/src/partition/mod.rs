@@ -6,6 +6,8 @@
 //! accesses the log inline ([`storage`]). The method delivers replies and wake-ups only after it has released
 //! the lock. The cell makes all decisions, not this module.
 
+pub(crate) mod awaited_offsets;
+pub mod checkpoints;
 mod damage;
 mod grown;
 mod open;
@@ -34,6 +36,7 @@ pub use replicate::ReplicationStats;
 pub use rolled::RolledPartitions;
 pub use tier::UploadBacklog;
 pub(crate) use tier::UploaderEnvironment;
+pub(crate) use transactions::PartitionLocator;
 pub use transactions::TransactionRouter;
 pub use waiter::{PartitionWaiter, WakeTarget};
 

@@ -3,10 +3,9 @@
 //!
 //! The sources of settings and their precedence are handled in `highwater_core::config`.
 
-use crate::controller::SnapshotConfig;
 use crate::storage::log::LogConfig;
 use highwater_core::batch::{self, ValidationRules};
-use highwater_core::config::{BROKER, BrokerConfig, ConfigMap, TopicConfig};
+use highwater_core::config::{BrokerConfig, ConfigMap, TopicConfig};
 use highwater_core::coordinator::CoordinatorConfig;
 use highwater_core::coordinator::group::GroupConfig;
 use highwater_core::coordinator::transaction::TransactionConfig;
@@ -50,21 +49,6 @@ pub fn quorum_config(static_config: &ConfigMap) -> QuorumConfig {
             defaults.snapshot_chunk_bytes_max,
         ),
         ..defaults
-    }
-}
-
-/// Builds the thresholds that trigger metadata snapshots. Only the static configuration (file, environment and
-/// command line) can set them.
-pub(crate) fn snapshot_config(static_config: &ConfigMap) -> SnapshotConfig {
-    let value = |name: &str| {
-        let default = BROKER.definition(name).and_then(|definition| definition.default);
-        let text = static_config.get(name).map(String::as_str).or(default);
-        text.and_then(|text| text.trim().parse::<u64>().ok())
-    };
-    let interval_ms = value("metadata.log.max.snapshot.interval.ms").filter(|ms| *ms > 0);
-    SnapshotConfig {
-        bytes_max: value("metadata.log.max.record.bytes.between.snapshots").unwrap_or(u64::MAX),
-        interval: interval_ms.map(Duration::from_millis),
     }
 }
 

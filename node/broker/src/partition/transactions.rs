@@ -2,16 +2,16 @@
 //! coordinators.
 
 use super::{Partition, PartitionWaiter};
+use crate::partition::awaited_offsets::AwaitedOffsets;
 use crate::peers::{FrameHandler, Peers};
-use crate::requests::awaited_offsets::AwaitedOffsets;
 use crate::runtime::cell::CellPoisoned;
-use crate::view::NodeView;
 use highwater_core::batch::{TransactionMarker, TransactionNumber, ValidBatch};
 use highwater_core::cell::TransactionContext;
 use highwater_core::coordinator::group::requests::TxnOffsetCommit;
 use highwater_core::coordinator::transaction::{RoutedTxnMessage, TxnMessage};
 use highwater_core::coordinator::{CoordinatorRequest, ProducerIdAndEpoch};
-use highwater_core::ids::Offset;
+use highwater_core::ids::{BrokerId, Offset, TopicPartition};
+use highwater_core::metadata::MetadataImage;
 use highwater_core::replica::{Acks, ProduceError, ProduceResult, ReplicaInput};
 use highwater_core::sorted::SortedSet;
 use highwater_core::transport::{Frame, FrameKind, PeerIdentity, TrafficClass};
@@ -83,11 +83,18 @@ impl Partition {
     }
 }
 
+/// Finds the destination of a transaction message, on this node or another.
+pub(crate) trait PartitionLocator: Send + Sync {
+    fn node_id(&self) -> BrokerId;
+    fn metadata(&self) -> Arc<MetadataImage>;
+    fn local_partition(&self, id: TopicPartition) -> Option<Arc<Partition>>;
+}
+
 /// Routes messages between transaction coordinators and the partitions in their transactions, on this node or
 /// on other nodes. Delivery is unreliable, so senders retry.
 #[derive(Debug)]
 pub struct TransactionRouter {
-    view: Weak<NodeView>,
+    view: Weak<dyn PartitionLocator>,
     peers: Arc<Peers>,
     /// The transactional ids of the producers from which a connection expects a TxnOffsetCommit. The broker
     /// disconnects a producer that appears stuck before that request (librdkafka#5511). The router marks an id
@@ -98,7 +105,7 @@ pub struct TransactionRouter {
 
 impl TransactionRouter {
     /// Creates the router and registers it as the handler of transaction frames from other brokers.
-    pub fn new(view: Weak<NodeView>, peers: Arc<Peers>) -> Arc<Self> {
+    pub(crate) fn new(view: Weak<dyn PartitionLocator>, peers: Arc<Peers>) -> Arc<Self> {
         let router = Arc::new(Self { view, peers, awaited_offsets: Arc::default() });
         router.peers.register_handler(FrameKind::Transaction, Arc::<Self>::downgrade(&router));
         router
@@ -108,8 +115,8 @@ impl TransactionRouter {
     /// called without any partition's lock, because a local destination handles the message synchronously.
     pub(super) fn send(&self, message: TxnMessage) {
         let Some(view) = self.view.upgrade() else { return };
-        let Some((leader, routed)) = message.route(&view.image()) else { return };
-        if leader == view.id() {
+        let Some((leader, routed)) = message.route(&view.metadata()) else { return };
+        if leader == view.node_id() {
             return self.deliver(routed);
         }
         let _ = self.peers.send(
@@ -123,8 +130,7 @@ impl TransactionRouter {
         if let Some(transactional_id) = message.offset_commit_transactional_id() {
             self.awaited_offsets.mark_arrived(transactional_id);
         }
-        if let Some(partition) = self.view.upgrade().and_then(|view| view.partition_table().get(destination))
-        {
+        if let Some(partition) = self.view.upgrade().and_then(|view| view.local_partition(destination)) {
             // A partition that has panicked is about to get another leader.
             let _ = partition.step(|state, now| state.cell.handle_transaction_message(now, message));
         }

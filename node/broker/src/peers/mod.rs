@@ -26,12 +26,13 @@ pub use network::{over, over_with};
 use crate::runtime::clock::Clock;
 use clocks::ClockSkewMonitor;
 use highwater_core::ids::BrokerId;
+use highwater_core::metadata::BrokerRegistration;
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::{Mutex, MutexGuard, RwLock};
 use highwater_core::time::{Instant, Timestamp};
 use highwater_core::transport::{
-    ClusterCall, Frame, FrameKind, LinkEvent, LocalPeer, PayloadPart, PeerAddress, PeerHandler, PeerIdentity,
-    PeerStatus, PeerTransport, SendError, TrafficClass,
+    ClusterCall, Frame, FrameKind, LinkEvent, LocalPeer, PEER_LISTENER, PayloadPart, PeerAddress,
+    PeerHandler, PeerIdentity, PeerStatus, PeerTransport, SendError, TrafficClass,
 };
 use highwater_net_tcp::peer::PeerCounters;
 use serde::de::DeserializeOwned;
@@ -392,6 +393,12 @@ impl PeerDispatcher {
         drop(handlers);
         watchers.into_iter().filter_map(|watcher| watcher.upgrade())
     }
+}
+
+/// Returns the address of a broker's peer listener, or `None` if its registration has no such endpoint.
+pub(crate) fn peer_address(registration: &BrokerRegistration) -> Option<PeerAddress> {
+    let endpoint = registration.endpoint(PEER_LISTENER)?;
+    Some(PeerAddress { host: endpoint.host.clone(), port: endpoint.port })
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@
 //! The only node of a cluster needs no messages: it registers itself by writing to the metadata log at startup,
 //! and both cells stay idle until another broker registers.
 
+pub mod healing;
 mod membership;
 pub mod producer_ids;
 mod registrar;
@@ -25,14 +26,7 @@ pub(crate) use registrar::BrokerRegistrar;
 pub use registrar::{rebalance_interval, session_limits};
 
 use highwater_core::ids::BrokerId;
-use highwater_core::metadata::{BrokerRegistration, MetadataImage};
-use highwater_core::transport::{PEER_LISTENER, PeerAddress};
-
-/// Returns the address of a broker's peer listener, or `None` if its registration has no such endpoint.
-pub(crate) fn peer_address(registration: &BrokerRegistration) -> Option<PeerAddress> {
-    let endpoint = registration.endpoint(PEER_LISTENER)?;
-    Some(PeerAddress { host: endpoint.host.clone(), port: endpoint.port })
-}
+use highwater_core::metadata::MetadataImage;
 
 /// Whether the metadata contain no broker other than `node`.
 pub(crate) fn is_only_broker(image: &MetadataImage, node: BrokerId) -> bool {

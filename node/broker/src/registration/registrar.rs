@@ -5,12 +5,12 @@
 //! image waits for the disk, so it may still show a fenced broker as active, and that broker would then be
 //! granted a lease.
 
+use super::is_only_broker;
 use super::report;
-use super::{is_only_broker, peer_address};
 use crate::controller::ControllerCell;
-use crate::healing::HealingService;
 use crate::partition::PartitionShell;
-use crate::peers::{FrameHandler, LinkWatcher};
+use crate::peers::{FrameHandler, LinkWatcher, peer_address};
+use crate::registration::healing::HealingService;
 use crate::runtime::cell::CellLock;
 use crate::runtime::counters::NodeCounters;
 use crate::runtime::timers::DeadlineHandler;

@@ -5,7 +5,7 @@ mod reopening;
 mod repair;
 mod updater;
 
-use crate::maintenance::checkpoints::Checkpoints;
+use crate::partition::checkpoints::Checkpoints;
 use crate::partition::{OpenedPartition, PartitionOpenError, PartitionOpener, PartitionShell};
 use crate::partition_table::PartitionEntry;
 use crate::registration::BrokerMembership;

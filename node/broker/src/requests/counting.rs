@@ -2,7 +2,7 @@
 //! compaction has left gaps, or where transactions have left markers and aborted records.
 
 use crate::partition::Partition;
-use crate::share::BatchHeaderReader;
+use crate::storage::log::BatchHeaderReader;
 use crate::storage::log::ReadPlan;
 use highwater_core::batch::BatchHeader;
 use highwater_core::ids::Offset;

@@ -1,11 +1,9 @@
-//! Components that the request handlers share: the caller's identity, quotas, fetch sessions, automatic topic
-//! creation, and responses that are assembled from parts.
+//! Components that the request handlers share: the caller's identity, quotas, fetch sessions, and responses
+//! that are assembled from parts.
 
-pub(crate) mod awaited_offsets;
 pub mod backlog;
 pub mod caller;
 mod counting;
-pub mod creation;
 pub mod fetches;
 pub(crate) mod listing;
 pub mod pauses;
@@ -13,3 +11,14 @@ pub(crate) mod presence;
 pub(crate) mod response_collector;
 pub(crate) mod scratch_pool;
 pub mod throttle;
+
+use bytes::Bytes;
+use highwater_net_tcp::RequestHeader;
+
+/// A client's request with its header parsed and its body still encoded.
+#[derive(Clone, Debug)]
+pub struct RawRequest {
+    pub header: RequestHeader,
+    /// The encoded request body, without the header.
+    pub body: Bytes,
+}

@@ -5,7 +5,6 @@
 //! Earlier releases respond with ILLEGAL_SASL_STATE.
 
 use super::{ConnectionPermissions, NodeSecurity};
-use crate::audit::AuditActor;
 use bytes::Bytes;
 use highwater_core::security::{NODE, Operation, Resource};
 use highwater_protocol::messages::SaslAuthenticateRequest;
@@ -86,16 +85,6 @@ impl UiUser {
 
     pub(crate) const fn is_in_web_ui(&self) -> bool {
         !matches!(self.identity, UiIdentity::OverHttp(_))
-    }
-
-    pub(crate) fn actor(&self) -> AuditActor {
-        let user = match &self.identity {
-            UiIdentity::User(principal) | UiIdentity::OverHttp(principal) => principal,
-            UiIdentity::Admin => "WebUI:admin",
-            UiIdentity::Local => "WebUI:local",
-        };
-        let via = if self.is_in_web_ui() { "web UI" } else { "HTTP" };
-        AuditActor { user: user.into(), address: self.host, via: via.into(), client_id: None }
     }
 }
 

@@ -1,17 +1,14 @@
 //! Finds the batches from which a share group can acquire records, with their offsets and storage locations.
 
 use crate::partition::{Partition, PlannedFetch};
-use crate::storage::log::FileRegion;
+use crate::storage::log::{BatchHeaderReader, FileRegion};
 use bytes::Bytes;
-use highwater_core::batch::{BatchHeader, HEADER_BYTES, complete_batches};
+use highwater_core::batch::{BatchHeader, complete_batches};
 use highwater_core::ids::Offset;
 use highwater_core::replica::{AbortedBatches, AbortedTxn};
 use highwater_core::share::AcquiredRange;
 use highwater_tier::cold::ColdBatches;
 use std::io;
-
-/// The number of bytes read at a time while scanning headers, so that one read covers many small batches.
-const PEEK_BYTES: usize = 4096;
 
 /// The location of one or more complete record batches.
 #[derive(Clone, Debug)]
@@ -183,48 +180,5 @@ pub(super) fn locations_of_acquired(
 impl FileRegion {
     fn is_followed_by(&self, next: &Self) -> bool {
         std::sync::Arc::ptr_eq(&self.file, &next.file) && self.from + self.len as u64 == next.from
-    }
-}
-
-/// Iterates over the batch headers in a file region, reading a small window at a time.
-pub(crate) struct BatchHeaderReader<'a> {
-    region: &'a FileRegion,
-    position: usize,
-    window: Vec<u8>,
-    window_position: usize,
-}
-
-impl<'a> BatchHeaderReader<'a> {
-    pub(crate) const fn new(region: &'a FileRegion) -> Self {
-        Self { region, position: 0, window: Vec::new(), window_position: 0 }
-    }
-
-    /// Whether the next header is outside the buffered window and requires a disk read.
-    pub(crate) const fn needs_read(&self) -> bool {
-        let end = self.position + HEADER_BYTES;
-        end <= self.region.len && end > self.window_position + self.window.len()
-    }
-
-    /// Returns the next batch's header and file region, or `None` after the last complete batch.
-    pub(crate) fn next(&mut self) -> io::Result<Option<(BatchHeader, FileRegion)>> {
-        let remaining = self.region.len.saturating_sub(self.position);
-        if remaining < HEADER_BYTES {
-            return Ok(None);
-        }
-        if self.needs_read() {
-            self.window.resize(remaining.min(PEEK_BYTES), 0);
-            self.window_position = self.position;
-            let window = self.region.slice(self.position, self.window.len());
-            window.read_into(&mut self.window)?;
-        }
-        let header = BatchHeader::parse(&self.window[self.position - self.window_position..]);
-        let header = header.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error.to_string()))?;
-        // The region may end in the middle of its last batch.
-        if header.size_bytes() > remaining {
-            return Ok(None);
-        }
-        let batch = self.region.slice(self.position, header.size_bytes());
-        self.position += header.size_bytes();
-        Ok(Some((header, batch)))
     }
 }

@@ -5,18 +5,20 @@
 //! coordinator that persists each group's state. The request handlers are in `api/share`, and the group
 //! coordinator manages membership.
 
+mod backlog;
 mod batches;
 mod cell;
 mod dead_letters;
 mod state_client;
 
-pub(crate) use batches::{BatchHeaderReader, BatchLocation};
+pub use backlog::query_backlogs;
+pub(crate) use batches::BatchLocation;
 pub(crate) use cell::{AvailableBatches, ShareCell};
 pub(crate) use highwater_core::share::stats_to_message;
 pub(crate) use state_client::ShareStateClient;
 
+use crate::forward::creation::AutoTopicCreator;
 use crate::partition::PartitionShell;
-use crate::requests::creation::AutoTopicCreator;
 use crate::runtime::counters::NodeCounters;
 use crate::view::NodeView;
 use highwater_core::config::ShareGroupConfig;

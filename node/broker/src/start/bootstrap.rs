@@ -5,7 +5,7 @@
 //! other node. The registration and quorum modules decide whether an existing cluster admits a node.
 
 use crate::controller::{ControllerSetup, InitialController, MetadataError, StartingController};
-use crate::maintenance::checkpoints::Checkpoints;
+use crate::partition::checkpoints::Checkpoints;
 use crate::peers::{MoveDoor, OpenPeers, Peers};
 use crate::registration::{MembershipSetup, is_only_broker, persist_broker_epoch, session_limits};
 use crate::runtime::background::Workers;
@@ -72,7 +72,7 @@ impl StartupResources {
             has_bootstrap_servers: !config.bootstrap_servers.is_empty(),
             peer_endpoints: peer_endpoint(&config).into_iter().collect(),
             config: crate::partition::settings::quorum_config(&config.fixed),
-            snapshots: crate::partition::settings::snapshot_config(&config.fixed),
+            snapshots: crate::controller::snapshot_config(&config.fixed),
             seed,
             now,
         })
@@ -477,7 +477,7 @@ fn bootstrap_cluster(
              stop this node, empty its directory, and name the others with --initial-controllers"
         );
     }
-    let features = crate::start::features::FINALIZED;
+    let features = crate::controller::features::FINALIZED;
     starting_controller.append(now, |controller| controller.plan_cluster(&cluster_id, features))?;
     if config.fixed.contains_key(highwater_core::security::first_users::SETTING) {
         starting_controller

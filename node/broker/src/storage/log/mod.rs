@@ -45,6 +45,7 @@ mod error;
 mod file;
 mod flush;
 mod gaps;
+mod header_reader;
 mod identity;
 mod index;
 mod journal;
@@ -86,6 +87,7 @@ pub use error::{Corruption, LogError};
 pub use file::{FileRegion, OpenFiles, SegmentFile};
 pub use flush::{FlushJob, FlushScope, FlushTicket, LogStartTicket, SyncTarget};
 pub use gaps::SegmentLoss;
+pub(crate) use header_reader::BatchHeaderReader;
 pub use journal::{Journal, JournalCheckpointer, JournalConfig, JournaledLog, ReplayError, verify_journal};
 pub(crate) use markers::CleanerTransactionState;
 // This export is for the command line, which is not part of a simulated node.
