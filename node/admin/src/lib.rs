@@ -19,6 +19,7 @@ mod risks;
 mod scrape;
 
 pub use page::PageSettings;
+pub use port::serve_router;
 
 use axum::Router;
 use axum::extract::{Request, State};
@@ -209,7 +210,9 @@ impl Admin {
             .merge(page)
             .layer(middleware::from_fn(page::errors_as_json))
             .layer(middleware::from_fn_with_state(self.clone(), on_node_runtime));
-        port::serve(TlsListen(listener, self.keys.admin.clone()), router, connections_max).await
+        let listener = TlsListen(listener, self.keys.admin.clone());
+        serve_router("the admin port", listener, router, connections_max).await;
+        Ok(())
     }
 
     /// Everything that is measured, in Prometheus' text form.

@@ -1,73 +1,87 @@
-//! The connections of the admin port: how many there may be, and for how long.
-//!
-//! A probe has no password and must always get in. So no connection keeps its place for good: at the limit a new one
-//! [replaces another](PendingConnections). A browser whose stream of events ends that way connects again.
+//! Connects an axum router to the HTTP server of `highwater-http`.
 
 use crate::page::Caller;
 use axum::Router;
 use axum::extract::ConnectInfo;
-use highwater_net_tcp::{AcceptLogLimiter, Listen, PendingConnections, Stream};
-use hyper::body::Incoming;
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use axum::http::{Extensions, Request};
+use futures_util::TryFutureExt;
+use highwater_broker::security::HttpClient;
+use highwater_net_tcp::Listen;
 use std::net::SocketAddr;
-use std::time::Duration;
-use tokio::sync::Notify;
-use tokio::time::{Instant, timeout_at};
 use tower_service::Service;
 
-/// How long a new connection may take for TLS and the head of its first request.
-const FIRST_REQUEST_MAX: Duration = Duration::from_secs(10);
-/// How long it may then be idle. This is longer than the usual interval of Prometheus, which keeps its connection.
-const IDLE_MAX: Duration = Duration::from_secs(75);
-/// The longest head of a request.
-const HEAD_BYTES_MAX: usize = 64 << 10;
-
-/// Serves `router` until the task is aborted.
-pub(crate) async fn serve(mut listener: impl Listen, router: Router, connections_max: usize) -> ! {
-    let lobby = PendingConnections::new("the admin port", connections_max);
-    let mut failures = AcceptLogLimiter::default();
-    loop {
-        let (stream, from, seat) = lobby.accept(&mut listener, &mut failures).await;
-        let router = router.clone();
-        tokio::spawn(async move { seat.run_until_evicted(converse(stream, from, router)).await });
-    }
+/// Serves `router` until the task is aborted. `title` names the port in the log.
+pub async fn serve_router(
+    title: &'static str,
+    listener: impl Listen,
+    router: Router,
+    connections_max: usize,
+) {
+    // A router is always ready.
+    let handler =
+        move |request: Request<_>| router.clone().call(request).unwrap_or_else(|never| match never {});
+    highwater_http::serve_web(title, listener, connections_max, identify_caller, handler).await;
 }
 
-async fn converse(mut stream: impl Stream, from: SocketAddr, router: Router) {
-    let deadline = Instant::now() + FIRST_REQUEST_MAX;
-    let caller = match timeout_at(deadline, std::future::poll_fn(|cx| stream.poll_handshake(cx))).await {
-        Ok(Ok(certified)) => Caller::new(from, certified),
-        failed => {
-            tracing::debug!(%from, ?failed, "a connection to the admin port has not completed TLS");
-            return;
-        }
-    };
-    let asked = Notify::new();
-    let service = service_fn(|mut request: hyper::Request<Incoming>| {
-        asked.notify_one();
-        request.extensions_mut().insert(ConnectInfo(caller.clone()));
-        // A router is always ready.
-        router.clone().call(request)
-    });
-    let mut http = http1::Builder::new();
-    http.timer(TokioTimer::new()).header_read_timeout(IDLE_MAX).max_buf_size(HEAD_BYTES_MAX);
-    let connection = http.serve_connection(TokioIo::new(stream), service);
-    tokio::select! {
-        biased;
-        ended = connection => {
-            if let Err(error) = ended {
-                tracing::debug!(%from, %error, "a connection to the admin port has ended");
-            }
-        }
-        () = no_request(&asked, deadline) => tracing::debug!(%from, "a connection to the admin port has sent no request"),
-    }
+fn identify_caller(peer: SocketAddr, client: &HttpClient) -> Extensions {
+    let mut extensions = Extensions::new();
+    extensions.insert(ConnectInfo(Caller::new(peer, client.certificate_user.clone())));
+    extensions
 }
 
-/// Returns only if the first request is overdue.
-async fn no_request(asked: &Notify, deadline: Instant) {
-    if timeout_at(deadline, asked.notified()).await.is_ok() {
-        std::future::pending::<()>().await;
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use axum::body::Body;
+    use futures_util::stream;
+    use highwater_net_tcp::{SocketOptions, TcpListen};
+    use std::io;
+    use std::time::Duration;
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    use tokio::net::TcpStream;
+    use tokio::sync::mpsc;
+    use tokio::time::timeout;
+
+    const TIMEOUT: Duration = Duration::from_secs(8);
+
+    /// Requests a streamed response and reads its head. Returns the connection and the sender of the body's chunks.
+    async fn open_stream() -> (TcpStream, mpsc::Sender<io::Result<String>>) {
+        let (senders, mut opened) = mpsc::unbounded_channel();
+        let router = Router::new().fallback(move || {
+            let (sender, mut chunks) = mpsc::channel::<io::Result<String>>(1);
+            senders.send(sender).unwrap();
+            std::future::ready(Body::from_stream(stream::poll_fn(move |cx| chunks.poll_recv(cx))))
+        });
+        let listener = TcpListen::bind(([127, 0, 0, 1], 0).into(), SocketOptions::default()).await.unwrap();
+        let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        tokio::spawn(serve_router("a test port", listener, router, 1));
+        client.write_all(b"GET / HTTP/1.1\r\nHost: test\r\n\r\n").await.unwrap();
+        let mut head = String::new();
+        while !head.ends_with("\r\n\r\n") {
+            head.push(client.read_u8().await.unwrap().into());
+        }
+        assert!(head.contains("transfer-encoding: chunked"), "{head}");
+        (client, opened.recv().await.unwrap())
+    }
+
+    #[tokio::test]
+    async fn a_failed_body_ends_without_its_last_chunk() {
+        let (mut client, body) = open_stream().await;
+        body.send(Err(io::ErrorKind::Other.into())).await.unwrap();
+        assert_eq!(timeout(TIMEOUT, client.read(&mut [0])).await.unwrap().unwrap(), 0);
+    }
+
+    #[tokio::test]
+    async fn an_idle_stream_is_dropped_when_its_client_leaves() {
+        let (client, body) = open_stream().await;
+        drop(client);
+        timeout(TIMEOUT, body.closed()).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_new_connection_evicts_a_stream_from_a_full_port() {
+        let (client, body) = open_stream().await;
+        let _probe = TcpStream::connect(client.peer_addr().unwrap()).await.unwrap();
+        timeout(TIMEOUT, body.closed()).await.unwrap();
     }
 }

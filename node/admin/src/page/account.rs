@@ -3,13 +3,10 @@
 //!
 //! Where the system does not tell the account, as on macOS, only a request's headers can reveal a proxy.
 
-use axum::extract::connect_info::Connected;
-use axum::serve::IncomingStream;
 use highwater_os::os;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
-use tokio::net::TcpListener;
 use tokio::sync::OnceCell;
 
 const SOCKET_TABLES: &str = "/proc/self/net";
@@ -48,12 +45,6 @@ impl Caller {
         // The kernel takes a while to write many rows.
         let looked = || async { tokio::task::spawn_blocking(look).await.ok().flatten() };
         *self.service.get_or_init(looked).await
-    }
-}
-
-impl Connected<IncomingStream<'_, TcpListener>> for Caller {
-    fn connect_info(stream: IncomingStream<'_, TcpListener>) -> Self {
-        Self::new(*stream.remote_addr(), None)
     }
 }
 
@@ -105,7 +96,7 @@ mod tests {
 
     #[tokio::test]
     async fn our_own_programs_are_no_services() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let ours = listener.local_addr().unwrap();
         let client = tokio::net::TcpStream::connect(ours).await.unwrap();
         let caller = Caller::new(client.local_addr().unwrap(), None);

@@ -3,6 +3,7 @@
 use super::Visit;
 use bytes::Bytes;
 use http_body_util::BodyExt;
+use http_body_util::combinators::UnsyncBoxBody;
 use hyper::body::{Body, Incoming};
 use std::error::Error;
 use std::fmt;
@@ -31,7 +32,11 @@ pub(crate) enum Content {
     Streamed(Box<dyn Chunks>),
     /// The last response of its connection. It is ended when the port stops.
     Endless(Box<dyn Chunks>),
+    /// An error aborts the connection, so that the client does not take a truncated body for a complete one.
+    Fallible(UnsyncBoxBody<Bytes, BoxError>),
 }
+
+pub(super) type BoxError = Box<dyn Error + Send + Sync>;
 
 /// Why the body of a request was not read.
 #[derive(Debug)]

@@ -1,10 +1,10 @@
 //! The life of a connection: requests through hyper, perhaps one endless response, and a close that loses no response.
 
-use super::body::Content;
+use super::body::{BoxError, Content};
 use super::relay::relay;
 use super::visit::Endless;
 use super::wire::Wire;
-use super::{Socket, Visit};
+use super::{Profile, Socket, Visit};
 use bytes::Bytes;
 use hyper::Version;
 use hyper::body::{Body, Frame, Incoming, SizeHint};
@@ -39,6 +39,10 @@ pub(super) async fn converse(visit: Arc<Visit>, socket: Box<dyn Socket>) {
         tracing::debug!(host = %visit.client.host, %error, "a stream of {} has ended", port.title);
         return;
     }
+    // An orderly TLS shutdown would hide a failed body from an HTTP/1.0 client.
+    if port.profile == Profile::Web {
+        return;
+    }
     drop(delays_stop);
     visit.unsettle();
     // Closing a socket with unread bytes resets it, and the client would see that in the place of a refusal.
@@ -52,8 +56,9 @@ pub(super) async fn converse(visit: Arc<Visit>, socket: Box<dyn Socket>) {
 
 /// Returns when the connection takes no more requests, with the body that is still to be sent.
 async fn answer_requests(visit: &Arc<Visit>, wire: Wire) -> (Wire, Option<Endless>) {
-    let service = service_fn(|request: hyper::Request<Incoming>| {
+    let service = service_fn(|mut request: hyper::Request<Incoming>| {
         visit.note_request();
+        request.extensions_mut().extend(visit.extensions.clone());
         let is_chunked = request.version() == Version::HTTP_11;
         let exchange = visit.service.clone().exchange(visit.clone(), request);
         let visit = visit.clone();
@@ -65,12 +70,13 @@ async fn answer_requests(visit: &Arc<Visit>, wire: Wire) -> (Wire, Option<Endles
             }))
         }
     });
+    let is_api = visit.port().profile != Profile::Web;
     let mut http = http1::Builder::new();
     http.timer(TokioTimer::new())
         .header_read_timeout(IDLE_MAX)
         .max_buf_size(HEAD_BYTES_MAX)
-        .half_close(true)
-        .title_case_headers(true);
+        .half_close(is_api)
+        .title_case_headers(is_api);
     let socket = wire.watch();
     let is_abandoned = |cx: &mut Context<'_>| visit.ends_at_hang_up() && socket.lock().has_ended(cx);
     let mut connection = http.serve_connection(TokioIo::new(wire), service);
@@ -111,15 +117,16 @@ struct Outgoing {
 
 impl Body for Outgoing {
     type Data = Bytes;
-    type Error = Infallible;
+    type Error = BoxError;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
         let chunk = match &mut self.content {
             Some(Content::Whole(bytes)) => (!bytes.is_empty()).then(|| std::mem::take(bytes)),
             Some(Content::Streamed(chunks)) => ready!(chunks.poll_chunk(cx)),
+            Some(Content::Fallible(body)) => return Pin::new(body).poll_frame(cx),
             Some(Content::Endless(_)) | None => {
                 if let Some(Content::Endless(chunks)) = self.content.take() {
                     self.visit.note_buffered(Some(Endless { chunks, is_chunked: self.is_chunked }));
@@ -138,6 +145,7 @@ impl Body for Outgoing {
     fn size_hint(&self) -> SizeHint {
         match &self.content {
             Some(Content::Whole(bytes)) => SizeHint::with_exact(bytes.len() as u64),
+            Some(Content::Fallible(body)) => body.size_hint(),
             _ => SizeHint::default(),
         }
     }

@@ -7,9 +7,11 @@ mod connection;
 pub(crate) mod headers;
 mod relay;
 mod visit;
+mod web;
 mod wire;
 
 pub(crate) use visit::Visit;
+pub use web::serve_web;
 
 use body::Content;
 use highwater_broker::config::HttpAccess;
@@ -19,9 +21,10 @@ use highwater_net_tcp::{
     AcceptLogLimiter, Listen, PendingConnectionPermit, PendingConnections, Stream, contain_task,
 };
 use hyper::body::Incoming;
+use hyper::http::Extensions;
 use std::fmt;
 use std::future::poll_fn;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
@@ -30,7 +33,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-/// How long a handshake of TLS may take.
+/// How long a TLS handshake may take. With [`Profile::Web`], this includes the head of the first request.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 
 pub(crate) type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -60,6 +63,11 @@ pub(crate) trait Service: Send + Sync {
         Ok(())
     }
 
+    /// Returns the values to attach to every request of a new connection.
+    fn extensions(&self, _peer: SocketAddr, _client: &HttpClient) -> Extensions {
+        Extensions::new()
+    }
+
     /// The gauge of open connections, if the service has one.
     fn connections(&self) -> Option<&AtomicU64> {
         None
@@ -71,12 +79,21 @@ pub(crate) trait Socket: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Socket for S {}
 
+/// The connection handling that differs between ports.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Profile {
+    /// For Confluent's APIs. Header names are in title case, and a half-closed connection still gets its response.
+    /// A client may read nothing of a response, which holds memory meanwhile, for at most `stall_max`.
+    Api { stall_max: Duration },
+    /// For browsers and probes. Header names are in lower case, and a client that closes its side cancels its request.
+    Web,
+}
+
 /// What the connections of one port share.
 pub(crate) struct Port {
     /// What the log calls it.
     title: &'static str,
-    /// How long a client may take no byte of a response, which holds memory meanwhile.
-    stall_max: Duration,
+    profile: Profile,
     /// The connections that cannot be evicted.
     settled: AtomicUsize,
     /// Each connection holds a receiver.
@@ -85,10 +102,10 @@ pub(crate) struct Port {
 }
 
 impl Port {
-    pub(crate) fn new(title: &'static str, stall_max: Duration) -> Self {
+    pub(crate) fn new(title: &'static str, profile: Profile) -> Self {
         Self {
             title,
-            stall_max,
+            profile,
             settled: AtomicUsize::new(0),
             is_stopping: watch::Sender::new(false),
             handshakes: Mutex::default(),
@@ -121,7 +138,10 @@ impl Port {
     }
 
     fn tell_failed_handshake(&self, host: IpAddr, error: &dyn fmt::Display) {
-        if let Some(before) = self.handshakes.lock().record_failure(Instant::now()) {
+        if self.profile == Profile::Web {
+            // TCP probes fail the handshake routinely.
+            tracing::debug!(%host, %error, "a connection to {} has not completed TLS", self.title);
+        } else if let Some(before) = self.handshakes.lock().record_failure(Instant::now()) {
             tracing::warn!(before, "a handshake of TLS from {host} has failed at {}: {error}", self.title);
         }
     }
@@ -135,7 +155,7 @@ pub(crate) async fn serve(service: Arc<dyn Service>, mut listener: impl Listen, 
     let accepting = async {
         loop {
             let (stream, peer, seat) = lobby.accept(&mut listener, &mut failures).await;
-            spawn(service.clone(), Box::new(stream), peer.ip().to_canonical(), seat);
+            spawn(service.clone(), Box::new(stream), peer, seat);
         }
     };
     tokio::select! {
@@ -145,37 +165,55 @@ pub(crate) async fn serve(service: Arc<dyn Service>, mut listener: impl Listen, 
     }
 }
 
-fn spawn(service: Arc<dyn Service>, stream: Box<dyn Stream>, host: IpAddr, seat: PendingConnectionPermit) {
+fn spawn(
+    service: Arc<dyn Service>,
+    stream: Box<dyn Stream>,
+    peer: SocketAddr,
+    seat: PendingConnectionPermit,
+) {
     let seat = Arc::new(seat);
-    let meeting = Box::pin(meet(service, stream, host, seat.clone()));
+    let meeting = Box::pin(meet(service, stream, peer, seat.clone()));
     tokio::spawn(async move { seat.run_until_evicted(meeting).await });
 }
 
 async fn meet(
     service: Arc<dyn Service>,
     mut stream: Box<dyn Stream>,
-    host: IpAddr,
+    peer: SocketAddr,
     seat: Arc<PendingConnectionPermit>,
 ) {
+    let host = peer.ip().to_canonical();
     if let Err(pause) = service.admit(host) {
         return sleep(pause).await;
     }
-    match timeout(HANDSHAKE_MAX, poll_fn(|cx| stream.poll_handshake(cx))).await {
-        Ok(Ok(certificate_user)) => {
-            attend(service, Box::new(stream), HttpClient { host, certificate_user }, Some(seat)).await;
+    let deadline = Instant::now() + HANDSHAKE_MAX;
+    let client = match timeout(HANDSHAKE_MAX, poll_fn(|cx| stream.poll_handshake(cx))).await {
+        Ok(Ok(certificate_user)) => HttpClient { host, certificate_user },
+        Ok(Err(error)) => return service.port().tell_failed_handshake(host, &error),
+        Err(error) => return service.port().tell_failed_handshake(host, &error),
+    };
+    let extensions = service.extensions(peer, &client);
+    let visit = Visit::begin(service, client, extensions, Some(seat));
+    let mut connection = run_contained(visit.clone(), Box::new(stream));
+    if visit.port().profile == Profile::Web {
+        let remaining = deadline.saturating_duration_since(Instant::now());
+        let has_ended = timeout(remaining, &mut connection).await.is_ok();
+        if has_ended || !visit.has_received_request() {
+            return;
         }
-        Ok(Err(error)) => service.port().tell_failed_handshake(host, &error),
-        Err(error) => service.port().tell_failed_handshake(host, &error),
     }
+    connection.await;
 }
 
-/// Serves one connection to its end.
+/// Serves a connection that the caller has accepted, to its end.
 pub(crate) fn attend(
     service: Arc<dyn Service>,
     socket: Box<dyn Socket>,
     client: HttpClient,
-    seat: Option<Arc<PendingConnectionPermit>>,
 ) -> Boxed<'static, ()> {
-    let visit = Visit::begin(service, client, seat);
+    run_contained(Visit::begin(service, client, Extensions::new(), None), socket)
+}
+
+fn run_contained(visit: Arc<Visit>, socket: Box<dyn Socket>) -> Boxed<'static, ()> {
     Box::pin(contain_task("an HTTP connection", connection::converse(visit, socket)))
 }

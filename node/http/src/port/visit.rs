@@ -5,12 +5,14 @@ use super::{Port, Service};
 use highwater_broker::security::HttpClient;
 use highwater_core::sync::Mutex;
 use highwater_net_tcp::PendingConnectionPermit;
+use hyper::http::Extensions;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 /// One connection.
 pub(crate) struct Visit {
     pub(crate) client: HttpClient,
+    pub(super) extensions: Extensions,
     pub(super) service: Arc<dyn Service>,
     seat: Option<Arc<PendingConnectionPermit>>,
     state: Mutex<State>,
@@ -23,6 +25,7 @@ struct State {
     awaits_flush: bool,
     endless: Option<Endless>,
     ends_at_hang_up: bool,
+    requests: u64,
 }
 
 /// A body that the connection sends without hyper.
@@ -36,12 +39,13 @@ impl Visit {
     pub(super) fn begin(
         service: Arc<dyn Service>,
         client: HttpClient,
+        extensions: Extensions,
         seat: Option<Arc<PendingConnectionPermit>>,
     ) -> Arc<Self> {
         if let Some(connections) = service.connections() {
             connections.fetch_add(1, Relaxed);
         }
-        Arc::new(Self { client, service, seat, state: Mutex::default() })
+        Arc::new(Self { client, extensions, service, seat, state: Mutex::default() })
     }
 
     pub(super) fn port(&self) -> &Port {
@@ -82,7 +86,13 @@ impl Visit {
     }
 
     pub(super) fn note_request(&self) {
-        self.state.lock().ends_at_hang_up = false;
+        let mut state = self.state.lock();
+        state.ends_at_hang_up = false;
+        state.requests += 1;
+    }
+
+    pub(super) fn has_received_request(&self) -> bool {
+        self.state.lock().requests > 0
     }
 
     /// hyper has buffered all of a response, or the head of an endless one.

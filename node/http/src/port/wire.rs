@@ -1,6 +1,6 @@
 //! A socket whose writes fail once the client has stopped reading.
 
-use super::{Socket, Visit};
+use super::{Profile, Socket, Visit};
 use highwater_core::sync::Mutex;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -78,11 +78,12 @@ impl Wire {
         cx: &mut Context<'_>,
         outcome: Poll<io::Result<T>>,
     ) -> Poll<io::Result<T>> {
+        let Profile::Api { stall_max } = self.visit.port().profile else { return outcome };
         if outcome.is_ready() {
             self.stall = None;
             return outcome;
         }
-        let stall = self.stall.get_or_insert_with(|| Box::pin(sleep(self.visit.port().stall_max)));
+        let stall = self.stall.get_or_insert_with(|| Box::pin(sleep(stall_max)));
         ready!(stall.as_mut().poll(cx));
         Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, "the client does not read its response")))
     }
@@ -96,8 +97,9 @@ impl AsyncRead for Wire {
         // Most clients read nothing until they have sent their whole request.
         if let Some(stall) = &mut wire.stall
             && buf.filled().len() > before
+            && let Profile::Api { stall_max } = wire.visit.port().profile
         {
-            stall.as_mut().reset(Instant::now() + wire.visit.port().stall_max);
+            stall.as_mut().reset(Instant::now() + stall_max);
         }
         Poll::Ready(Ok(()))
     }

@@ -140,7 +140,7 @@ impl Gateway {
                 streams: events::Streams::new(&setup),
                 instances: instances::Instances::new(&setup),
                 formats: formats::Formats::default(),
-                port: Port::new("the HTTP port", STALL_MAX),
+                port: Port::new("the HTTP port", port::Profile::Api { stall_max: STALL_MAX }),
                 bodies: BodyMemory::new(setup.settings.request_bytes_max),
                 workers: Workers::new(Handle::current()),
                 node: setup.node,
@@ -168,7 +168,7 @@ impl Gateway {
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         client: HttpClient,
     ) {
-        port::attend(self, Box::new(stream), client, None).await;
+        port::attend(self, Box::new(stream), client).await;
     }
 
     /// Ends streams and consumer instances, and lets the requests under way finish. The broker must still run.

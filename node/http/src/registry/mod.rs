@@ -62,7 +62,7 @@ impl Service for RegistryPort {
 impl RegistryPort {
     /// A port in front of the registry that `find` returns for each request.
     pub fn new(find: FindRegistry, entry: Entry) -> Arc<Self> {
-        let port = Port::new("the schema registry", STALL_MAX);
+        let port = Port::new("the schema registry", port::Profile::Api { stall_max: STALL_MAX });
         Arc::new(Self { port, find, entry, bodies: Semaphore::new(BODIES_BYTES_MAX) })
     }
 
@@ -77,7 +77,7 @@ impl RegistryPort {
         stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
         client: HttpClient,
     ) {
-        port::attend(self, Box::new(stream), client, None).await;
+        port::attend(self, Box::new(stream), client).await;
     }
 
     async fn respond(&self, visit: &Visit, request: hyper::Request<Incoming>) -> hyper::Response<Content> {

@@ -11,8 +11,10 @@ use axum::extract::{Path, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use highwater_admin::page::{Caller, View, asset, guarded, json, refused, secured, show};
+use highwater_admin::page::{View, asset, guarded, json, refused, secured, show};
+use highwater_admin::serve_router;
 use highwater_core::sync::Mutex;
+use highwater_net_tcp::{SocketOptions, TcpListen};
 use highwater_operations::CliError;
 use serde::Serialize;
 use std::net::SocketAddr;
@@ -87,8 +89,8 @@ pub(super) fn serve(demo: Arc<Demo>, listener: TcpListener, address: SocketAddr)
         .route("/api/consumer/{name}/{verb}", post(consumer))
         .route("/api/orders/redrive", post(redrive))
         .with_state(demo);
-    let pages = guarded(pages, None, address).into_make_service_with_connect_info::<Caller>();
-    tokio::spawn(async move { axum::serve(listener, pages).await });
+    let listener = TcpListen::new(listener, SocketOptions::default());
+    tokio::spawn(serve_router("the demo's web UI", listener, guarded(pages, None, address), usize::MAX));
 }
 
 fn file(kind: &'static str, text: &'static str) -> Response {

@@ -7,8 +7,10 @@ use axum::response::{Html, IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use bytes::Bytes;
+use highwater_admin::serve_router;
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::Mutex;
+use highwater_net_tcp::{Listen, SocketOptions, TcpListen};
 use highwater_operations::random::random;
 use highwater_test::sweep::Report;
 use highwater_test::timeline::{self, Heading};
@@ -18,7 +20,6 @@ use serde_json::{Value, json};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::net::TcpListener;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "kebab-case", deny_unknown_fields)]
@@ -67,9 +68,14 @@ pub(super) fn serve<T>(
         .route("/{command}", post(command))
         .with_state(Arc::new(Control { cluster: cluster.clone(), services: Mutex::default() }));
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
-        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
+        let listener = TcpListen::bind((Ipv4Addr::LOCALHOST, 0).into(), SocketOptions::default()).await?;
         let url = format!("http://{}{path}", listener.local_addr()?);
-        tokio::spawn(axum::serve(listener, Router::new().nest(&path, routes)).into_future());
+        tokio::spawn(serve_router(
+            "the control port",
+            listener,
+            Router::new().nest(&path, routes),
+            usize::MAX,
+        ));
         work(url).await
     })
 }
