@@ -9,6 +9,9 @@
 #[allow(dead_code, reason = "shared with the tests of one broker")]
 mod harness;
 mod lab;
+#[path = "../node/launcher.rs"]
+#[allow(dead_code, reason = "shared with the `node` tests")]
+mod launcher;
 mod nodes;
 #[path = "../node/retry.rs"]
 #[allow(dead_code, reason = "shared with the `node` tests")]

@@ -2,6 +2,7 @@
 
 use crate::harness::{Broker, Serve};
 use crate::lab::{Lab, NODES};
+use crate::launcher::program;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -113,7 +114,7 @@ impl Nodes {
     /// The batches of a log, each as text, whatever segment they are in.
     fn batches(&self, node: u8, topic: &str, partition: i32) -> Vec<String> {
         let dir = self.data_dir(node).join(format!("{topic}-{partition}"));
-        let dumped = Command::new(env!("CARGO_BIN_EXE_highwater"))
+        let dumped = program()
             .args(["log", "dump", "--records", "--json"])
             .arg(&dir)
             .output()

@@ -1,28 +1,15 @@
 //! The `highwater` command from outside: what it prints for people and for machines, and how it fails.
 
+use crate::broker::harness::PATIENCE;
+use crate::launcher::{self, Server, command};
 use serde_json::Value;
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Child, Command, Output, Stdio};
-
-const BINARY: &str = env!("CARGO_BIN_EXE_highwater");
-
-/// A command without the settings of whoever runs the tests.
-fn command(args: &[&str]) -> Command {
-    let mut command = Command::new(BINARY);
-    for (name, _) in std::env::vars_os() {
-        let text = name.to_string_lossy().into_owned();
-        if text.starts_with("HIGHWATER_") || text.starts_with("KAFKA_") {
-            command.env_remove(name);
-        }
-    }
-    command.args(args);
-    command
-}
+use std::process::{Command, Stdio};
 
 /// A broker that ends with its guard.
 struct Broker {
-    child: Child,
+    server: Server,
     address: String,
 }
 
@@ -35,14 +22,8 @@ impl Broker {
         let dir = dir.display().to_string();
         let listen = if flags.contains(&"--listen") { &[][..] } else { &["--listen", "127.0.0.1:0"] };
         let serve = [&["serve", "--data-dir", &dir], listen, flags].concat();
-        let mut child =
-            command(&serve).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("the binary runs");
-        let mut line = String::new();
-        let stdout = child.stdout.take().expect("it is piped");
-        BufReader::new(stdout).read_line(&mut line).expect("the ready line can be read");
-        let address = line.split_whitespace().find_map(|word| word.strip_prefix("listen="));
-        let address = address.expect("the ready line tells the address").to_owned();
-        Self { child, address }
+        let server = Server::start(&mut command(&serve), PATIENCE);
+        Self { address: server.address().to_string(), server }
     }
 
     /// Runs a command against it.
@@ -62,38 +43,21 @@ impl Broker {
     }
 
     /// Ends it in order.
-    fn stop(mut self) {
-        let pid = self.child.id().to_string();
-        Command::new("kill").arg(&pid).status().expect("kill runs");
-        assert!(self.child.wait().expect("it can be waited for").success());
+    fn stop(self) {
+        self.server.stop_cleanly();
     }
 }
 
-impl Drop for Broker {
-    fn drop(&mut self) {
-        // After `stop` there is nothing left to kill.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
-}
-
-/// What a command printed, and how it ended.
+/// Like [`launcher::Ran`], but a successful command must also leave standard error empty.
 struct Ran {
     out: String,
     err: String,
     code: Option<i32>,
 }
 
-fn ran(mut command: Command, input: &[u8]) -> Ran {
-    let command = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = command.spawn().expect("the binary runs");
-    let mut stdin = child.stdin.take().expect("it is piped");
-    // A command that does not read its input may be gone already.
-    let _ = stdin.write_all(input);
-    drop(stdin);
-    let Output { status, stdout, stderr } = child.wait_with_output().expect("it can be waited for");
-    let text = |bytes| String::from_utf8(bytes).expect("what is printed is text");
-    Ran { out: text(stdout), err: text(stderr), code: status.code() }
+fn ran(command: Command, input: &[u8]) -> Ran {
+    let launcher::Ran { out, err, code } = launcher::ran(command, input);
+    Ran { out, err, code }
 }
 
 fn run(line: &str) -> Ran {
@@ -442,7 +406,7 @@ fn a_bench_measures_every_row_and_leaves_nothing_behind() {
     let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let (broker, other) = (Broker::at(dir.path()), Broker::at(other.path()));
     let floor = tempfile::tempdir().unwrap();
-    let (pid, floor_dir) = (broker.child.id(), floor.path().display());
+    let (pid, floor_dir) = (broker.server.pid(), floor.path().display());
     let report =
         broker.json(&format!("bench --seconds 1 --rounds 1 --pid {pid} --floor --floor-dir {floor_dir}"));
     let rows = report["rows"].as_array().unwrap();

@@ -1,11 +1,12 @@
 //! The files of `deploy/`: a node that starts as they say is found by the health check that they name.
 
+use crate::broker::harness::PATIENCE;
+use crate::launcher::{Server, program};
 use std::collections::BTreeMap;
 use std::fs;
-use std::io::{BufRead, BufReader};
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 
 fn deploy(file: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy").join(file)
@@ -42,16 +43,6 @@ fn variables(compose: &str, service: &str) -> BTreeMap<String, String> {
     variables
 }
 
-struct Running(Child);
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        // It may have ended already.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 /// A port that nobody has now.
 fn free() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
@@ -59,11 +50,7 @@ fn free() -> String {
 }
 
 fn command(words: &[String], variables: &BTreeMap<String, String>) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_highwater"));
-    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("HIGHWATER_"))
-    {
-        command.env_remove(name);
-    }
+    let mut command = program();
     command.args(words).envs(variables);
     command
 }
@@ -98,11 +85,7 @@ fn the_containers_of_a_cluster_find_themselves_healthy() {
         let data = dir.path().join(service).display().to_string();
         variables.insert("HIGHWATER_LOG_DIRS".to_owned(), data);
         assert_eq!(check(&variables).0, Some(1), "nobody is there yet");
-        let serving = command(&serve, &variables).stdout(Stdio::piped()).stderr(Stdio::null()).spawn();
-        let mut node = Running(serving.expect("it starts"));
-        let mut ready = String::new();
-        BufReader::new(node.0.stdout.take().expect("a pipe")).read_line(&mut ready).expect("text");
-        assert!(ready.starts_with("ready "), "{ready}");
+        let _node = Server::start(&mut command(&serve, &variables), PATIENCE);
         assert_eq!(check(&variables), (Some(0), String::new()), "{service}");
     }
 }

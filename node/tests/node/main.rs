@@ -8,6 +8,7 @@ mod docs;
 mod drills;
 mod http;
 mod input;
+mod launcher;
 mod mirror;
 mod page;
 mod ports;

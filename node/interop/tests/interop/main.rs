@@ -8,6 +8,9 @@ mod differential;
 #[path = "../../../tests/node/cluster/harness.rs"]
 #[allow(dead_code, reason = "the cluster's own tests need more of it")]
 mod harness;
+#[path = "../../../tests/node/launcher.rs"]
+#[allow(dead_code, reason = "shared with the `node` tests")]
+mod launcher;
 mod librdkafka;
 #[path = "../../../tests/node/ports.rs"]
 #[allow(dead_code, reason = "the node's own tests need more of it")]

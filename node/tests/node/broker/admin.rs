@@ -2,6 +2,7 @@
 
 use super::client::Client;
 use super::harness::{Broker, PATIENCE, Serve, http_page, http_page_at};
+use crate::launcher::program;
 use crate::ports::lasting_addresses;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest};
@@ -122,9 +123,8 @@ async fn lag_is_measured_in_records_and_in_seconds() {
     client.append("words", 0, &[b"one"]).await.unwrap();
     let bootstrap = broker.address().to_string();
     let run = |words: &[&str]| {
-        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_highwater"));
         let output =
-            command.args(words).args(["--bootstrap", &bootstrap]).output().expect("the command runs");
+            program().args(words).args(["--bootstrap", &bootstrap]).output().expect("the command runs");
         assert!(output.status.success(), "{output:?}");
         String::from_utf8(output.stdout).expect("text")
     };

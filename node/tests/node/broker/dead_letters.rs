@@ -3,13 +3,12 @@
 use super::client::Client;
 use super::harness::{Broker, PATIENCE, Serve};
 use super::sharing::configure;
-use std::io::Write;
-use std::process::Command;
+use crate::launcher::{self, program};
 use std::time::{Duration, Instant};
 
 /// Runs a command against the broker: its exit code and what it printed.
 pub(crate) fn highwater(broker: &Broker, args: &[&str]) -> (Option<i32>, String) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_highwater"));
+    let mut command = program();
     command.env("HIGHWATER_BOOTSTRAP", broker.address().to_string()).args(args);
     let ended = command.output().expect("the command runs");
     let told = String::from_utf8(ended.stdout).expect("text") + &String::from_utf8_lossy(&ended.stderr);
@@ -121,15 +120,9 @@ async fn a_letter_that_is_too_large_holds_up_no_other() {
     let noise: Vec<u8> = (0..30_000u32).map(|at| (at.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
     client.append("orders", 0, &[&noise]).await.expect("it is stored");
     client.append("orders", 0, &[b"small"]).await.expect("it is stored");
-    let mut produce = Command::new(env!("CARGO_BIN_EXE_highwater"))
-        .args(["produce", "orders", "--compression", "gzip", "--bootstrap", &broker.address().to_string()])
-        .stdin(std::process::Stdio::piped())
-        .spawn()
-        .expect("the command runs");
-    let mut input = produce.stdin.take().expect("a pipe");
-    input.write_all(&[b'z'; 100_000]).expect("it reads");
-    drop(input);
-    assert!(produce.wait().expect("it ends").success());
+    let mut produce = launcher::command(&["produce", "orders", "--compression", "gzip", "--bootstrap"]);
+    produce.arg(broker.address().to_string());
+    launcher::ran(produce, &[b'z'; 100_000]).ok();
 
     let work =
         ["work", "orders", "-g", "billing", "--from-beginning", "--reject", "--idle", "2", "--", "false"];

@@ -3,22 +3,18 @@
 use super::client::Client;
 use super::harness::{Broker, Serve};
 use super::quorum::{done, until, voters};
+use crate::launcher::program;
 use crate::ports::lasting_addresses;
 use highwater_protocol::messages::{AddRaftVoterRequest, Listener, RemoveRaftVoterRequest};
 use highwater_protocol::{ErrorCode, Uuid};
 use serde_json::Value;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::Output;
 
 /// Runs a command that needs no broker.
 fn run(words: &[&str]) -> Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_highwater"));
-    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("HIGHWATER_"))
-    {
-        command.env_remove(name);
-    }
-    command.args(words).output().expect("the command starts")
+    program().args(words).output().expect("the command starts")
 }
 
 fn format(dir: &Path, words: &[&str]) -> Output {

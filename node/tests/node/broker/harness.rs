@@ -1,14 +1,12 @@
 //! Starts and stops brokers. Each is a process of its own on a port of its own, and dies with its guard.
 
+use crate::launcher::{Server, isolated, program};
 use crate::retry::{Retry, ensure};
-use std::fs::File;
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
-use std::process::{Child, Command, ExitStatus, Stdio};
-use std::sync::mpsc;
+use std::process::Command;
 use std::time::Duration;
-use tempfile::NamedTempFile;
 
 /// Long enough for a loaded machine: whoever waits that long has failed.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
@@ -53,10 +51,10 @@ impl Serve {
         self
     }
 
-    fn command(&self, log: &NamedTempFile) -> Command {
+    fn command(&self) -> Command {
         let binary = env!("CARGO_BIN_EXE_highwater");
         let mut words = self.wrapper.iter().map(String::as_str).chain([binary, "serve"]);
-        let mut command = Command::new(words.next().expect("there is the binary at least"));
+        let mut command = isolated(words.next().expect("there is the binary at least"));
         command.args(words).args(&self.args);
         match self.listen.as_deref() {
             Some("") => {}
@@ -64,29 +62,17 @@ impl Serve {
                 command.args(["--listen", address.unwrap_or("127.0.0.1:0")]);
             }
         }
-        // Settings of whoever runs the tests are not ours.
-        for (name, _) in
-            std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("HIGHWATER_"))
-        {
-            command.env_remove(name);
-        }
-        let log = log.reopen().expect("the log file can be opened again");
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log);
         command
     }
 
     /// Starts it, and waits until it serves.
     pub(crate) fn start(&self) -> Broker {
-        let mut broker = self.spawn();
-        broker.wait_ready();
-        broker
+        Server::start(&mut self.command(), PATIENCE)
     }
 
     /// Starts it, and does not wait.
     pub(crate) fn spawn(&self) -> Broker {
-        let log = NamedTempFile::new().expect("a temporary file");
-        let child = self.command(&log).spawn().expect("the command starts");
-        Broker { child, log, ready: String::new() }
+        Server::spawn(&mut self.command(), PATIENCE)
     }
 
     /// Starts one that cannot serve; answers its exit code and what it said.
@@ -94,61 +80,20 @@ impl Serve {
         let mut broker = self.spawn();
         let status = broker.wait_end();
         let mut said = String::new();
-        let stdout = broker.child.stdout.as_mut().expect("standard output is a pipe");
-        stdout.read_to_string(&mut said).expect("standard output is text");
+        broker.take_stdout().read_to_string(&mut said).expect("standard output is text");
         assert_eq!(said, "", "nothing is ready");
         (status.code(), broker.log())
     }
 }
 
 /// A running broker. Killed when dropped.
-#[derive(Debug)]
-pub(crate) struct Broker {
-    child: Child,
-    log: NamedTempFile,
-    ready: String,
-}
+pub(crate) type Broker = Server;
 
 impl Broker {
-    /// Waits for the ready line.
-    pub(crate) fn wait_ready(&mut self) {
-        let stdout = self.child.stdout.take().expect("standard output is a pipe");
-        let (tell, told) = mpsc::channel();
-        std::thread::spawn(move || {
-            let mut line = String::new();
-            let read = BufReader::new(stdout).read_line(&mut line);
-            // Nobody listens any more: the test is over.
-            let _ = tell.send(read.map(|_| line));
-        });
-        match told.recv_timeout(PATIENCE) {
-            Ok(Ok(line)) if line.starts_with("ready ") => self.ready = line,
-            outcome => panic!("the broker is not ready: {outcome:?}\n{}", self.log()),
-        }
-    }
-
-    /// The ready line.
-    pub(crate) fn ready(&self) -> &str {
-        &self.ready
-    }
-
-    /// A value of the ready line.
-    pub(crate) fn told(&self, key: &str) -> Option<&str> {
-        let pairs = self.ready.split_whitespace().filter_map(|word| word.split_once('='));
-        pairs.filter(|(k, _)| *k == key).map(|(_, value)| value).next()
-    }
-
     /// Where it listens.
     pub(crate) fn address(&self) -> SocketAddr {
-        let told = self.told("listen").unwrap_or_else(|| panic!("no listen= in {:?}", self.ready));
+        let told = self.told("listen").unwrap_or_else(|| panic!("no listen= in {:?}", self.ready()));
         told.parse().expect("an address")
-    }
-
-    /// What it has logged so far.
-    pub(crate) fn log(&self) -> String {
-        let mut text = String::new();
-        let mut file = File::open(self.log.path()).expect("the log file is there");
-        file.read_to_string(&mut text).expect("the log is text");
-        text
     }
 
     /// Waits for a line in the log: a broker does not wait until it is written.
@@ -160,49 +105,9 @@ impl Broker {
         });
     }
 
-    pub(crate) fn pid(&self) -> u32 {
-        self.child.id()
-    }
-
-    /// SIGKILL: no chance to do anything.
-    pub(crate) fn kill(mut self) {
-        self.child.kill().expect("it was running");
-        self.child.wait().expect("it is our child");
-    }
-
-    /// SIGTERM, without waiting.
-    pub(crate) fn terminate(&self) {
-        let pid = self.pid().to_string();
-        let sent = Command::new("kill").args(["-TERM", &pid]).status().expect("kill is there");
-        assert!(sent.success());
-    }
-
-    /// SIGTERM, and the exit code with everything that was logged.
-    pub(crate) fn stop(mut self) -> (Option<i32>, String) {
-        self.terminate();
-        let status = self.wait_end();
-        (status.code(), self.log())
-    }
-
-    /// SIGTERM, which must end it in order.
-    pub(crate) fn stop_cleanly(self) -> String {
-        let (code, log) = self.stop();
-        assert_eq!(code, Some(0), "{log}");
-        log
-    }
-
-    /// Waits until it has ended by itself.
-    pub(crate) fn wait_end(&mut self) -> ExitStatus {
-        Retry::within(PATIENCE)
-            .interval_ms(5)
-            .try_run(|| self.child.try_wait().expect("it is our child").ok_or(()))
-            .unwrap_or_else(|()| panic!("the broker does not end\n{}", self.log()))
-    }
-
     /// Runs a command against it. Answers what it printed, on both outputs.
     pub(crate) fn command(&self, words: &str) -> String {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_highwater"));
-        let ran = command
+        let ran = program()
             .args(words.split(' '))
             .env("HIGHWATER_BOOTSTRAP", self.address().to_string())
             .output()
@@ -214,17 +119,6 @@ impl Broker {
     pub(crate) fn page(&self, path: &str) -> (u16, String) {
         let address: SocketAddr = self.told("admin").expect("an admin port").parse().expect("an address");
         http_page(address, path)
-    }
-}
-
-impl Drop for Broker {
-    fn drop(&mut self) {
-        // It may have ended already.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-        if std::thread::panicking() {
-            eprintln!("--- log of the broker {}\n{}---", self.child.id(), self.log());
-        }
     }
 }
 

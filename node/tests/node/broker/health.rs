@@ -2,19 +2,18 @@
 
 use super::harness::{Broker, PATIENCE, Serve, http_page_at};
 use super::quorum::{done, until};
+use crate::launcher::program;
 use crate::ports::lasting_addresses;
 use crate::retry::{Retry, ensure};
 use serde_json::{Value, json};
-use std::process::Command;
 
 /// Runs `highwater health` until it exits with `code`, and prints `text`.
 #[track_caller]
 fn expect_health(node: &Broker, flags: &[&str], code: i32, text: &str) {
     let admin = node.told("admin").expect("an admin port");
     Retry::within(PATIENCE).run(|| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_highwater"));
         let output =
-            command.args(["health", "--admin", admin]).args(flags).output().expect("the command starts");
+            program().args(["health", "--admin", admin]).args(flags).output().expect("the command starts");
         let has_text = String::from_utf8_lossy(&output.stdout).contains(text);
         ensure(output.status.code() == Some(code) && has_text, || format!("{output:?}"))
     });

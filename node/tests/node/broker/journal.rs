@@ -2,6 +2,7 @@
 
 use super::client::Client;
 use super::harness::Serve;
+use crate::launcher::program;
 use highwater_core::journal::BLOCK_BYTES;
 use std::fs;
 use std::path::PathBuf;
@@ -130,8 +131,7 @@ async fn verify_reports_the_journal_and_its_damage() {
         fs::write(node.path(file), "").unwrap();
     }
     let assert_verdict = |code, expected: &str| {
-        let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_highwater"));
-        let output = command.args(["log", "verify"]).arg(node.root.path()).output().unwrap();
+        let output = program().args(["log", "verify"]).arg(node.root.path()).output().unwrap();
         let text = String::from_utf8_lossy(&output.stdout);
         assert!(output.status.code() == Some(code) && text.contains(expected), "{text}");
     };

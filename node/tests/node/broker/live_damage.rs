@@ -4,6 +4,7 @@ use super::client::Client;
 use super::dead_letters::highwater;
 use super::harness::{Broker, PATIENCE, Serve};
 use super::sharing::{Member, REJECT, configure};
+use crate::launcher::program;
 use crate::retry::Retry;
 use highwater_core::batch::{BatchBuilder, Codec};
 use highwater_core::time::Timestamp;
@@ -142,8 +143,7 @@ async fn create_three_segments(serve: Serve) -> Serve {
 
 /// Returns whether `log verify` reports the loss of the second segment. Panics if it fails for another reason.
 fn verify_reports_loss(data: &Path, flags: &[&str]) -> bool {
-    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_highwater"));
-    let output = command.args(["log", "verify"]).args(flags).arg(data).output().unwrap();
+    let output = program().args(["log", "verify"]).args(flags).arg(data).output().unwrap();
     let text = String::from_utf8_lossy(&output.stdout);
     let is_reported = text.contains("the records before offset 2 are lost");
     assert_ne!(output.status.success(), is_reported, "{text}");

@@ -2,12 +2,11 @@
 
 use super::harness::{Broker, PATIENCE, Serve};
 use super::quorum::{done, until, voters};
+use crate::launcher::{self, program};
 use crate::ports::lasting_addresses;
 use crate::retry::{Retry, ensure};
 use std::fs;
-use std::io::Write;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
 use tempfile::TempDir;
 
 /// The directories and addresses of three voters.
@@ -49,12 +48,9 @@ impl Three {
 }
 
 pub(super) fn write(at: &Broker, topic: &str, line: &str) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_highwater"));
+    let mut command = program();
     command.args(["produce", topic, "--bootstrap", &at.address().to_string()]);
-    let mut child = command.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("the command starts");
-    writeln!(child.stdin.take().expect("a pipe"), "{line}").expect("it reads");
-    let ran = child.wait_with_output().expect("it ends");
-    assert!(ran.status.success(), "{}", String::from_utf8_lossy(&ran.stderr));
+    launcher::ran(command, format!("{line}\n").as_bytes()).ok();
 }
 
 pub(super) fn has_records(at: &Broker, topic: &str, lines: &str) {
@@ -74,8 +70,7 @@ fn in_sync(nodes: &[&Broker]) {
 
 /// What `cluster recover-quorum` printed, or why it refused.
 fn recover(dir: &Path, flags: &[&str]) -> Result<String, String> {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_highwater"));
-    let ran = command.args(["cluster", "recover-quorum", "--data-dir"]).arg(dir).args(flags).output();
+    let ran = program().args(["cluster", "recover-quorum", "--data-dir"]).arg(dir).args(flags).output();
     let ran = ran.expect("the command starts");
     let text = |bytes| String::from_utf8(bytes).expect("text");
     if ran.status.success() { Ok(text(ran.stdout)) } else { Err(text(ran.stderr)) }
@@ -86,8 +81,7 @@ fn truncated_records(log_dir: &Path) -> String {
     let mut files = fs::read_dir(log_dir).expect("a directory").flatten().map(|entry| entry.path());
     let copy =
         files.find(|file| file.extension().is_some_and(|it| it == "truncated")).expect("a copy exists");
-    let dump =
-        Command::new(env!("CARGO_BIN_EXE_highwater")).args(["log", "dump", "--records"]).arg(copy).output();
+    let dump = program().args(["log", "dump", "--records"]).arg(copy).output();
     String::from_utf8(dump.expect("the command starts").stdout).expect("text")
 }
 

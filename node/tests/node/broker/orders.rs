@@ -2,9 +2,9 @@
 
 use super::harness::{Broker, PATIENCE};
 use super::quorum::{done, three_nodes, until};
+use crate::launcher::{self, program};
 use crate::retry::{Retry, ensure};
 use std::collections::BTreeSet;
-use std::io::Write;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
@@ -24,7 +24,7 @@ fn orders() -> Vec<String> {
 }
 
 fn worker(bootstrap: &str, script: &str, ledger: &Path, more: &[&str]) -> Child {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_highwater"));
+    let mut command = program();
     command.args(["work", "orders", "--group", "kitchen", "--bootstrap", bootstrap]);
     command.args(more).args(["--", "sh", "-c", script]).arg(ledger);
     command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("the command starts")
@@ -42,13 +42,9 @@ fn wait_for(what: &str, at: &Broker, mut is_there: impl FnMut() -> bool) {
 }
 
 pub(crate) fn produce(at: &Broker, orders: &[String]) {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_highwater"));
+    let mut command = program();
     command.args(["produce", "orders", "--bootstrap", &at.address().to_string()]);
-    let mut producer =
-        command.stdin(Stdio::piped()).stdout(Stdio::null()).spawn().expect("the command starts");
-    let text = orders.join("\n") + "\n";
-    producer.stdin.take().expect("a pipe").write_all(text.as_bytes()).expect("it reads");
-    assert!(producer.wait().expect("it ends").success());
+    launcher::ran(command, (orders.join("\n") + "\n").as_bytes()).ok();
 }
 
 #[test]

@@ -2,12 +2,12 @@
 
 use super::client::Client;
 use super::harness::{Broker, PATIENCE, Serve};
+use crate::launcher::program;
 use crate::retry::{Retry, ensure};
 use std::path::Path;
-use std::process::Command;
 
 pub(crate) fn cli(at: &Broker, words: &[&str]) -> Result<String, String> {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_highwater"));
+    let mut command = program();
     command.args(words).args(["--bootstrap", &at.address().to_string()]);
     let done = command.output().expect("the command starts");
     let said = String::from_utf8_lossy(&done.stdout).into_owned();

@@ -4,6 +4,7 @@ use super::client::{Client, batch_of};
 use super::dead_letters::highwater;
 use super::harness::{Broker, PATIENCE, Serve};
 use super::sharing::configure;
+use crate::launcher::program;
 use crate::retry::Retry;
 use highwater_client::{
     AcknowledgeType, Cluster, ClusterOptions, FailureReason, ShareConsumer, ShareOptions, TcpDial,
@@ -12,7 +13,7 @@ use highwater_core::batch::{BatchBuilder, Codec};
 use highwater_core::time::Timestamp;
 use highwater_protocol::messages::*;
 use serde_json::Value;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 const LETTERS: &str = "dlq.billing";
@@ -145,7 +146,7 @@ async fn redrives_at_the_same_time_send_each_letter_once() {
 }
 
 fn redrive(broker: &Broker, more: &[&str]) -> std::process::Child {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_highwater"));
+    let mut command = program();
     command.env("HIGHWATER_BOOTSTRAP", broker.address().to_string());
     command.args(["dlq", "redrive", LETTERS]).args(more).stdout(Stdio::null());
     command.spawn().expect("the command runs")

@@ -3,9 +3,10 @@
 use super::client::Client;
 use super::harness::{Broker, PATIENCE, Serve};
 use super::quorum::{cli, done, three_nodes, until, voters};
+use crate::launcher::program;
 use crate::retry::{Retry, ensure};
 use serde_json::{Value, json};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Stdio};
 use std::time::Duration;
 
 /// At this rate the records of [`heavy`] do not arrive while a test runs.
@@ -28,7 +29,7 @@ fn shows(at: &Broker, line: &str, is_so: impl Fn(&Value) -> bool) {
 }
 
 fn begin(at: &Broker, line: &str) -> Child {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_highwater"));
+    let mut command = program();
     command.args(line.split(' ')).args(["--bootstrap", &at.address().to_string()]);
     command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("the command starts")
 }
@@ -226,7 +227,7 @@ async fn a_node_leaves(one: &Broker, three: Broker) {
 fn a_wait_for_replicas_outlasts_the_restart_of_its_broker() {
     let dir = tempfile::tempdir().expect("a directory");
     let address = crate::ports::lasting_address();
-    let mut gate = Command::new(env!("CARGO_BIN_EXE_highwater"));
+    let mut gate = program();
     gate.args(["cluster", "under-replicated", "--wait", "100", "--bootstrap", &address]);
     let mut gate = gate.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("the command starts");
     let mut said = std::io::BufRead::lines(std::io::BufReader::new(gate.stderr.as_mut().expect("a pipe")));

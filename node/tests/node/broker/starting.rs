@@ -3,6 +3,7 @@
 use super::client::Client;
 use super::harness::{PATIENCE, Serve};
 use super::quorum::done;
+use crate::launcher::program;
 use crate::ports::lasting_addresses;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
@@ -11,7 +12,6 @@ use highwater_protocol::messages::{
     TxnOffsetCommitRequestTopic,
 };
 use std::net::SocketAddr;
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// Node 1, which is the only controller, and broker 2 with its address.
@@ -107,8 +107,8 @@ async fn a_broker_serves_no_client_before_it_is_let_in() {
     let answer = Client::connect(address).await.connection.send(&with_age).await.expect("an answer");
     assert_eq!(answer.topics[0].error_code, ErrorCode::LeaderNotAvailable);
     for words in [["topic", "list"], ["group", "list"]] {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_highwater"));
-        let ran = command.args(words).args(["--bootstrap", &address.to_string()]).output().expect("it runs");
+        let ran =
+            program().args(words).args(["--bootstrap", &address.to_string()]).output().expect("it runs");
         let said = String::from_utf8_lossy(&ran.stderr);
         assert!(!ran.status.success() && said.contains("is starting"), "{words:?}: {said}");
     }

@@ -2,6 +2,7 @@
 
 use super::client::Client;
 use super::harness::{Broker, PATIENCE, Serve};
+use crate::launcher::program;
 use crate::retry::Retry;
 use serde_json::Value;
 use std::fs;
@@ -87,7 +88,7 @@ async fn a_new_cluster_with_the_old_id_leaves_the_store_alone() {
     const ID: &str = "MkU3OEVBNTcwNTJENDM2Qg";
     let root = tempfile::tempdir().unwrap();
     let start = |data: &str| {
-        let mut format = std::process::Command::new(env!("CARGO_BIN_EXE_highwater"));
+        let mut format = program();
         format.args(["format", "--standalone", "--node-id", "1", "--cluster-id", ID, "--data-dir"]);
         let formatted = format.arg(root.path().join(data)).output().unwrap();
         assert!(formatted.status.success(), "{formatted:?}");

@@ -2,9 +2,10 @@
 
 use super::harness::{Broker, PATIENCE, Serve, http_page_at};
 use super::quorum::{cli, done};
+use crate::launcher::program;
 use crate::ports::lasting_addresses;
 use std::io::{BufRead, BufReader};
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 #[test]
@@ -15,7 +16,7 @@ fn whoever_waits_hears_that_no_broker_answers_and_that_one_does_again() {
     let broker = serve.start();
     super::quorum::done(&broker, &["topic", "create", "orders"]);
     super::orders::produce(&broker, &["one".to_owned()]);
-    let mut consumer = Command::new(env!("CARGO_BIN_EXE_highwater"))
+    let mut consumer = program()
         .args(["consume", "orders", "--from-beginning", "--follow", "--bootstrap", &address])
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
@@ -39,7 +40,7 @@ fn told(child: &mut std::process::Child) -> impl Iterator<Item = String> + use<>
 }
 
 fn command(at: &Broker, words: &[&str]) -> std::process::Child {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_highwater"));
+    let mut command = program();
     command.args(words).args(["--bootstrap", &at.address().to_string()]);
     command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().expect("the command starts")
 }

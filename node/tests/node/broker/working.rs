@@ -4,6 +4,7 @@ use super::client::Client;
 use super::dead_letters::highwater;
 use super::harness::{Broker, PATIENCE, Serve};
 use super::sharing::configure;
+use crate::launcher::program;
 use crate::retry::Retry;
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -23,7 +24,7 @@ async fn broker_with_orders(count: usize) -> Broker {
 }
 
 fn worker(broker: &Broker, args: &[&str]) -> Child {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_highwater"));
+    let mut command = program();
     command.env("HIGHWATER_BOOTSTRAP", broker.address().to_string());
     command.args(["work", "orders", "-g", "billing", "--from-beginning"]).args(args);
     command.stderr(Stdio::piped()).spawn().expect("the command starts")

@@ -1,12 +1,12 @@
 //! A local cluster of the binary under test, on ports of its own, which goes with its guard.
 
+use crate::launcher::{Server, program};
 use crate::ports::cluster_ports;
 use std::fs::File;
-use std::io::{BufRead, BufReader, Read};
+use std::io::Read;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::sync::mpsc;
-use std::time::{Duration, Instant};
+use std::process::{Command, Stdio};
+use std::time::Duration;
 use tempfile::TempDir;
 
 /// Long enough for a loaded machine: whoever waits that long has failed.
@@ -17,10 +17,9 @@ const NODES: u16 = 3;
 /// A running cluster of three nodes.
 #[derive(Debug)]
 pub(crate) struct DevCluster {
-    dev: Child,
+    dev: Server,
     dir: Option<TempDir>,
     port: u16,
-    ready: String,
 }
 
 impl DevCluster {
@@ -37,34 +36,18 @@ impl DevCluster {
     }
 
     fn spawn(dir: TempDir, port: u16, args: &[&str]) -> Self {
-        let said = File::create(dir.path().join("said")).expect("a file for what it says");
-        let mut dev = command(dir.path(), "dev")
-            .args(["--port", &port.to_string()])
-            .args(args)
-            .stdout(Stdio::piped())
-            .stderr(said)
-            .spawn()
-            .expect("the binary starts");
-        let stdout = dev.stdout.take().expect("standard output is a pipe");
-        let mut cluster = Self { dev, dir: Some(dir), port, ready: String::new() };
-        let (tell, told) = mpsc::channel();
-        std::thread::spawn(move || {
-            let mut line = String::new();
-            let read = BufReader::new(stdout).read_line(&mut line);
-            // Nobody listens any more: the test is over.
-            let _ = tell.send(read.map(|_| line));
-        });
-        match told.recv_timeout(PATIENCE) {
-            Ok(Ok(line)) if line.starts_with("ready bootstrap=127.0.0.1:") => cluster.ready = line,
-            outcome => panic!("the cluster is not ready: {outcome:?}\n{}", cluster.said()),
-        }
+        let mut dev = command(dir.path(), "dev");
+        dev.args(["--port", &port.to_string()]).args(args);
+        let mut cluster = Self { dev: Server::spawn(&mut dev, PATIENCE), dir: Some(dir), port };
+        cluster.dev.wait_ready();
+        assert!(cluster.ready().starts_with("ready bootstrap=127.0.0.1:"), "{}", cluster.ready());
         cluster
     }
 
     /// The line that says where everything is.
     #[allow(dead_code, reason = "not every test that shares this reads it")]
     pub(crate) fn ready(&self) -> &str {
-        &self.ready
+        self.dev.ready()
     }
 
     fn dir(&self) -> &Path {
@@ -79,7 +62,7 @@ impl DevCluster {
 
     /// What `highwater dev` has told on standard error.
     pub(crate) fn said(&self) -> String {
-        text(&self.dir().join("said"))
+        self.dev.log()
     }
 
     /// Runs a verb of `dev-node`, which must succeed; what it printed.
@@ -143,16 +126,8 @@ impl DevCluster {
 
     /// Stops it as Ctrl-C does, which must end in order; its directory and bootstrap line.
     pub(crate) fn stop(mut self) -> (TempDir, String) {
-        let sent = Command::new("kill").args(["-TERM", &self.dev.id().to_string()]).status();
-        assert!(sent.expect("kill is there").success());
-        let deadline = Instant::now() + PATIENCE;
-        let status = loop {
-            if let Some(status) = self.dev.try_wait().expect("it is our child") {
-                break status;
-            }
-            assert!(Instant::now() < deadline, "the cluster does not stop\n{}", self.said());
-            std::thread::sleep(Duration::from_millis(20));
-        };
+        self.dev.terminate();
+        let status = self.dev.wait_end();
         assert_eq!(status.code(), Some(0), "{}", self.said());
         assert!(!self.said().contains("is killed"), "every node stopped in order: {}", self.said());
         let bootstrap = self.bootstrap();
@@ -175,10 +150,9 @@ impl Drop for DevCluster {
             return;
         }
         if std::thread::panicking() {
-            eprintln!("--- highwater dev said\n{}{}", self.said(), self.logs());
+            eprintln!("{}", self.logs());
         }
-        let _ = self.dev.kill();
-        let _ = self.dev.wait();
+        self.dev.kill_if_running();
         for id in 1..=NODES {
             // One that is not there any more is dead enough.
             let _ = command(self.dir(), "dev-node").args(["kill", &id.to_string()]).status();
@@ -186,21 +160,9 @@ impl Drop for DevCluster {
     }
 }
 
-/// Cargo names the binary to the tests of its own package only. Those of others find it above their own directory.
-fn binary() -> PathBuf {
-    let above = || std::env::current_exe().expect("a test is a file").with_file_name("../highwater");
-    let binary = option_env!("CARGO_BIN_EXE_highwater").map_or_else(above, PathBuf::from);
-    assert!(binary.exists(), "{} is not built: run `cargo build` first", binary.display());
-    binary
-}
-
 /// A command of the binary, free of the settings of whoever runs the tests.
 pub(crate) fn plain() -> Command {
-    let mut command = Command::new(binary());
-    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("HIGHWATER_"))
-    {
-        command.env_remove(name);
-    }
+    let mut command = program();
     command.stdin(Stdio::null());
     command
 }

@@ -5,6 +5,7 @@ use super::subjects::{Subjects, subject};
 use crate::broker::harness::{PATIENCE, Serve};
 use crate::broker::schemas::register_one;
 use crate::http::client::Http;
+use crate::launcher::program;
 use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::path::Path;
@@ -240,7 +241,7 @@ fn page() -> String {
 
 /// A command of the program that runs in this directory.
 fn command(dir: &Path, words: &str) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_highwater"));
+    let mut command = program();
     command.args(words.split(' ')).current_dir(dir).stdin(Stdio::null()).stdout(Stdio::null());
     command
 }

@@ -1,11 +1,12 @@
 //! The settings of the object store, right and wrong, at a node's start and while it runs.
 
 use super::harness::{Broker, command, ran, run_words};
+use crate::broker::harness::PATIENCE;
+use crate::launcher::Server;
 use crate::retry::Retry;
 use std::fs;
-use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 use tempfile::tempdir;
 
@@ -122,14 +123,8 @@ fn a_node_with_data_ends_only_for_a_malformed_url_and_only_if_the_cluster_has_no
     };
     // Runs one command against a node, if it gets ready.
     let while_serving = |store: &Path, words: &[&str]| {
-        let mut node =
-            serve(store).stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("the binary runs");
-        let mut ready = String::new();
-        let read = BufReader::new(node.stdout.take().expect("it is piped")).read_line(&mut ready);
-        let address = ready.split_whitespace().find_map(|word| word.strip_prefix("listen="));
-        let outcome = address.map(|address| run_words(&[words, &["--bootstrap", address]].concat()));
-        node.kill().and_then(|()| node.wait()).and(read).expect("the node is ours");
-        outcome.expect("the node gets ready").ok();
+        let node = Server::start(&mut serve(store), PATIENCE);
+        run_words(&[words, &["--bootstrap", &node.address().to_string()]].concat()).ok();
     };
     let store = dir.path().join("store");
     while_serving(&store, &["topic", "list"]);

@@ -6,6 +6,7 @@ mod live_damage;
 mod lost_metadata;
 
 use crate::broker::harness::{Broker, PATIENCE, Serve};
+use crate::launcher::{self, Ran, ran};
 use crate::ports::cluster_ports;
 use crate::retry::{Retry, ensure};
 use highwater_client::{Cluster as Client, ClusterOptions, Connection, TcpDial};
@@ -15,9 +16,7 @@ use highwater_protocol::messages::{
     CreatableTopic, CreateTopicsRequest, ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
     MetadataRequest, MetadataRequestTopic,
 };
-use std::io::Write;
 use std::path::Path;
-use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 /// ListOffsets' word for the first offset.
@@ -99,22 +98,10 @@ impl Cluster {
     fn try_run(&self, args: &[&str], input: &str) -> Result<String, String> {
         let up = self.nodes.iter().zip(&self.addresses).filter(|(node, _)| node.is_some());
         let bootstrap: Vec<_> = up.map(|(_, (listen, _))| listen.as_str()).collect();
-        let mut child = Command::new(env!("CARGO_BIN_EXE_highwater"))
-            .args(args)
-            .env("HIGHWATER_BOOTSTRAP", bootstrap.join(","))
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .expect("the command starts");
-        let mut stdin = child.stdin.take().expect("standard input is a pipe");
-        stdin.write_all(input.as_bytes()).expect("it reads its input");
-        drop(stdin);
-        let output = child.wait_with_output().expect("it ends");
-        if !output.status.success() {
-            return Err(format!("{args:?}: {output:?}"));
-        }
-        Ok(String::from_utf8(output.stdout).expect("text"))
+        let mut command = launcher::command(args);
+        command.env("HIGHWATER_BOOTSTRAP", bootstrap.join(","));
+        let Ran { out, err, code } = ran(command, input.as_bytes());
+        if code == Some(0) { Ok(out) } else { Err(format!("{args:?} exited with {code:?}: {out}{err}")) }
     }
 
     fn produce(&self, topic: &str, numbers: std::ops::Range<u32>) {

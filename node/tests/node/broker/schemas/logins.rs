@@ -2,10 +2,10 @@
 
 use super::super::harness::Serve;
 use super::*;
+use crate::launcher::program;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use highwater_security::SecureDial;
 use std::path::Path;
-use std::process::Command;
 
 fn basic(user: &str, password: &str) -> String {
     format!("Authorization: Basic {}", BASE64_STANDARD.encode(format!("{user}:{password}")))
@@ -13,11 +13,7 @@ fn basic(user: &str, password: &str) -> String {
 
 #[track_caller]
 fn run(dir: &Path, words: &str) {
-    let ran = Command::new(env!("CARGO_BIN_EXE_highwater"))
-        .args(words.split(' '))
-        .current_dir(dir)
-        .output()
-        .unwrap();
+    let ran = program().args(words.split(' ')).current_dir(dir).output().unwrap();
     assert!(ran.status.success(), "{words}: {ran:?}");
 }
 
@@ -77,7 +73,7 @@ async fn users_log_in_with_their_passwords_and_keep_their_rights_on_every_node()
         .send("POST /subjects/orders-key/versions", &json!({ "schema": "[\"R\"]", "references": references }))
         .await;
     as_admin("acl allow -u ada -o describe-configs --cluster");
-    let export = Command::new(env!("CARGO_BIN_EXE_highwater"))
+    let export = program()
         .args(["schema", "export", "--config", "ada.properties", "-b", &broker.address().to_string()])
         .current_dir(dir)
         .output()

@@ -2,6 +2,7 @@
 
 use super::super::harness::Serve;
 use super::*;
+use crate::launcher::program;
 use crate::ports::lasting_addresses;
 use highwater_protocol::messages::{MetadataRequest, MetadataRequestTopic};
 
@@ -70,7 +71,7 @@ async fn a_test_cluster_keeps_its_address_when_a_node_dies() {
 
 #[test]
 fn the_command_of_a_test_is_told_the_address() {
-    let mut test = std::process::Command::new(env!("CARGO_BIN_EXE_highwater"));
+    let mut test = program();
     let script = "echo $SCHEMA_REGISTRY_URL $SCHEMA_REGISTRY_BASIC_AUTH_USER_INFO";
     let ran = test.args(["test", "--tls", "--login", "ada:a", "--", "sh", "-c", script]).output().unwrap();
     let said = String::from_utf8_lossy(&ran.stdout);

@@ -2,10 +2,10 @@
 
 use super::super::harness::{Broker, PATIENCE, Serve};
 use super::has;
+use crate::launcher::program;
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::process::Command;
 use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
@@ -15,11 +15,7 @@ struct Closed {
 }
 
 fn run(dir: &TempDir, words: &str) -> String {
-    let ran = Command::new(env!("CARGO_BIN_EXE_highwater"))
-        .args(words.split(' '))
-        .current_dir(dir)
-        .output()
-        .unwrap();
+    let ran = program().args(words.split(' ')).current_dir(dir).output().unwrap();
     String::from_utf8([ran.stdout, ran.stderr].concat()).unwrap()
 }
 

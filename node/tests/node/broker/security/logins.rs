@@ -2,6 +2,7 @@
 
 use super::super::harness::{Broker, PATIENCE, Serve};
 use super::has;
+use crate::launcher::program;
 use base64::prelude::{BASE64_STANDARD, Engine};
 use highwater_client::{ClientError, Connection, Login, TcpDial};
 use highwater_core::security::scram::Hash;
@@ -175,7 +176,7 @@ fn as_user(broker: &Broker, user: &str, words: &str) -> String {
 #[tokio::test]
 async fn a_first_user_is_added_once_and_loses_its_connections_when_it_is_removed() {
     let dir = tempfile::tempdir().unwrap();
-    let formatted = std::process::Command::new(env!("CARGO_BIN_EXE_highwater"))
+    let formatted = program()
         .args([
             "format",
             "--standalone",

@@ -3,6 +3,7 @@
 use super::next_record;
 use crate::cluster::harness::DevCluster;
 use crate::http::client::{AVRO, Http, JSON};
+use crate::launcher::program;
 use crate::ports::cluster_ports;
 use highwater_test::{Cluster, Options};
 
@@ -29,9 +30,10 @@ fn a_stream_of_a_test_cluster_resumes_at_the_same_address_when_its_node_dies() {
 
 #[test]
 fn the_command_of_a_test_is_told_the_address() {
-    let mut test = std::process::Command::new(env!("CARGO_BIN_EXE_highwater"));
-    let ran =
-        test.args(["test", "--", "sh", "-c", "echo $REST_PROXY_URL $SCHEMA_REGISTRY_URL"]).output().unwrap();
+    let ran = program()
+        .args(["test", "--", "sh", "-c", "echo $REST_PROXY_URL $SCHEMA_REGISTRY_URL"])
+        .output()
+        .unwrap();
     let said = String::from_utf8_lossy(&ran.stdout);
     let (records, schemas) = said.trim().split_once(' ').expect("two addresses");
     assert!(records.starts_with("http://127.0.0.1:") && records != schemas, "{ran:?}");
@@ -72,7 +74,7 @@ fn dev_refuses_ports_that_its_nodes_cannot_all_have() {
     let clients = cluster_ports();
     for (port, why) in [(clients + 2, "are for clients"), (65535, "the last port")] {
         let dir = tempfile::tempdir().unwrap();
-        let mut dev = std::process::Command::new(env!("CARGO_BIN_EXE_highwater"));
+        let mut dev = program();
         dev.args(format!("dev --port {clients} --set highwater.http.listener=127.0.0.1:{port}").split(' '));
         let ran = dev.current_dir(&dir).output().unwrap();
         assert!(!ran.status.success() && String::from_utf8_lossy(&ran.stderr).contains(why), "{ran:?}");

@@ -1,11 +1,11 @@
 //! A full port, a node that stops, TLS, and a node without the port.
 
 use super::{JSON, RECORD, Raw, Reply, Serve, post_head, serve, start};
+use crate::launcher::program;
 use highwater_client::Dial;
 use highwater_security::SecureDial;
 use std::io::BufRead;
 use std::net::Shutdown;
-use std::process::Command;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
@@ -99,7 +99,7 @@ fn a_node_that_stops_ends_its_streams_and_answers_what_is_under_way() {
 async fn a_certificate_writes_and_streams_over_tls() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
-    let mut init = Command::new(env!("CARGO_BIN_EXE_highwater"));
+    let mut init = program();
     assert!(
         init.args(["secure", "init", ".", "--client", "billing"])
             .current_dir(dir)

@@ -1,0 +1,203 @@
+//! Launches the program under test. The harnesses build on this module, which `netns` and `interop` also include.
+
+use serde_json::Value;
+use std::ffi::OsStr;
+use std::io::{BufRead, BufReader, Write};
+use std::path::PathBuf;
+use std::process::{Child, ChildStdout, Command, ExitStatus, Stdio};
+use std::sync::mpsc;
+use std::time::{Duration, Instant};
+use tempfile::NamedTempFile;
+
+/// Cargo names the binary to the tests of its own package only. Those of others find it above their own directory.
+pub(crate) fn binary() -> PathBuf {
+    let above = || std::env::current_exe().expect("a test is a file").with_file_name("../highwater");
+    let binary = option_env!("CARGO_BIN_EXE_highwater").map_or_else(above, PathBuf::from);
+    assert!(binary.exists(), "{} is not built: run `cargo build` first", binary.display());
+    binary
+}
+
+/// Returns a command that inherits no Highwater or Kafka settings from the environment.
+pub(crate) fn isolated(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
+    for (name, _) in std::env::vars_os() {
+        let text = name.to_string_lossy().into_owned();
+        if text.starts_with("HIGHWATER_") || text.starts_with("KAFKA_") || text == "SCHEMA_REGISTRY_URL" {
+            command.env_remove(name);
+        }
+    }
+    command
+}
+
+/// Returns an [`isolated`] command for the program under test.
+pub(crate) fn program() -> Command {
+    isolated(binary())
+}
+
+/// Returns [`program`] with these arguments.
+pub(crate) fn command<S: AsRef<OsStr>>(args: &[S]) -> Command {
+    let mut command = program();
+    command.args(args);
+    command
+}
+
+/// What a command printed, and how it ended.
+pub(crate) struct Ran {
+    pub(crate) out: String,
+    pub(crate) err: String,
+    pub(crate) code: Option<i32>,
+}
+
+pub(crate) fn ran(mut command: Command, input: &[u8]) -> Ran {
+    let command = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+    let mut child = command.spawn().expect("the binary runs");
+    let mut stdin = child.stdin.take().expect("it is piped");
+    // A command that does not read its input may be gone already.
+    let _ = stdin.write_all(input);
+    drop(stdin);
+    let output = child.wait_with_output().expect("it can be waited for");
+    let text = |bytes| String::from_utf8(bytes).expect("what is printed is text");
+    Ran { out: text(output.stdout), err: text(output.stderr), code: output.status.code() }
+}
+
+impl Ran {
+    #[track_caller]
+    pub(crate) fn ok(&self) -> &str {
+        assert_eq!(self.code, Some(0), "{}{}", self.out, self.err);
+        &self.out
+    }
+
+    #[track_caller]
+    pub(crate) fn json(&self) -> Value {
+        serde_json::from_str(self.ok()).expect("one JSON document")
+    }
+
+    /// Ended with `code`, and told `parts` on standard error.
+    #[track_caller]
+    pub(crate) fn tells(&self, code: i32, parts: &[&str]) {
+        assert_eq!(self.code, Some(code), "{}{}", self.out, self.err);
+        for part in parts {
+            assert!(self.err.contains(part), "{part:?} is not told in:\n{}", self.err);
+        }
+    }
+}
+
+/// A server process. Dropping it kills the process, and prints its log if the test has failed.
+#[derive(Debug)]
+pub(crate) struct Server {
+    child: Child,
+    log: NamedTempFile,
+    ready: String,
+    timeout: Duration,
+}
+
+impl Server {
+    /// Starts `command` without waiting. `timeout` limits each later wait for readiness or exit.
+    pub(crate) fn spawn(command: &mut Command, timeout: Duration) -> Self {
+        let log = NamedTempFile::new().expect("a temporary file");
+        let stderr = log.reopen().expect("the log file can be opened again");
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(stderr);
+        Self { child: command.spawn().expect("the command starts"), log, ready: String::new(), timeout }
+    }
+
+    /// Like [`Self::spawn`], but waits for the ready line.
+    pub(crate) fn start(command: &mut Command, timeout: Duration) -> Self {
+        let mut server = Self::spawn(command, timeout);
+        server.wait_ready();
+        server
+    }
+
+    pub(crate) fn take_stdout(&mut self) -> ChildStdout {
+        self.child.stdout.take().expect("standard output is a pipe")
+    }
+
+    /// Waits for the ready line.
+    pub(crate) fn wait_ready(&mut self) {
+        let stdout = self.take_stdout();
+        let (sender, receiver) = mpsc::channel();
+        std::thread::spawn(move || {
+            let mut line = String::new();
+            let read = BufReader::new(stdout).read_line(&mut line);
+            // Nobody listens any more: the test is over.
+            let _ = sender.send(read.map(|_| line));
+        });
+        match receiver.recv_timeout(self.timeout) {
+            Ok(Ok(line)) if line.starts_with("ready ") => self.ready = line,
+            outcome => panic!("the server is not ready: {outcome:?}\n{}", self.log()),
+        }
+    }
+
+    /// The ready line.
+    pub(crate) fn ready(&self) -> &str {
+        &self.ready
+    }
+
+    /// A value of the ready line.
+    pub(crate) fn told(&self, key: &str) -> Option<&str> {
+        let pairs = self.ready.split_whitespace().filter_map(|word| word.split_once('='));
+        pairs.filter(|(k, _)| *k == key).map(|(_, value)| value).next()
+    }
+
+    /// Returns the standard error so far.
+    pub(crate) fn log(&self) -> String {
+        String::from_utf8_lossy(&std::fs::read(&self.log).expect("the log file exists")).into_owned()
+    }
+
+    pub(crate) fn pid(&self) -> u32 {
+        self.child.id()
+    }
+
+    /// SIGKILL: no chance to do anything.
+    pub(crate) fn kill(mut self) {
+        self.child.kill().expect("it was running");
+        self.child.wait().expect("it is our child");
+    }
+
+    /// SIGTERM, without waiting.
+    pub(crate) fn terminate(&self) {
+        let pid = self.pid().to_string();
+        let sent = Command::new("kill").args(["-TERM", &pid]).status().expect("kill is there");
+        assert!(sent.success());
+    }
+
+    /// SIGTERM, and the exit code with everything that was logged.
+    pub(crate) fn stop(mut self) -> (Option<i32>, String) {
+        self.terminate();
+        let status = self.wait_end();
+        (status.code(), self.log())
+    }
+
+    /// SIGTERM, which must end it in order.
+    pub(crate) fn stop_cleanly(self) -> String {
+        let (code, log) = self.stop();
+        assert_eq!(code, Some(0), "{log}");
+        log
+    }
+
+    /// Waits until the process exits.
+    pub(crate) fn wait_end(&mut self) -> ExitStatus {
+        let deadline = Instant::now() + self.timeout;
+        loop {
+            if let Some(status) = self.child.try_wait().expect("it is our child") {
+                return status;
+            }
+            assert!(Instant::now() < deadline, "the server does not exit");
+            std::thread::sleep(Duration::from_millis(5));
+        }
+    }
+
+    /// Sends SIGKILL and waits, unless the process has already exited.
+    pub(crate) fn kill_if_running(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        self.kill_if_running();
+        if std::thread::panicking() {
+            eprintln!("--- log of the process {}\n{}---", self.pid(), self.log());
+        }
+    }
+}
