@@ -12,6 +12,7 @@ use super::tasks::StoreTasks;
 use super::{backups, is_uploaded, leasing};
 use crate::partition::Partition;
 use crate::peers::{FrameHandler, Peers};
+use highwater_core::coordinator::internal_topics::SCHEMAS_TOPIC_ID;
 use highwater_core::ids::{BrokerId, Offset, TopicId, TopicPartition};
 use highwater_core::metadata::{MetadataImage, Topic};
 use highwater_core::random::SplitMix64;
@@ -79,6 +80,15 @@ struct UploadCommand {
 }
 
 impl UploadCommand {
+    /// Adds the registry's topic to a selection of topics, because their latest records may use new schemas. A full upload
+    /// replaces the objects of all selected topics, so its selection stays as the operator gave it.
+    fn add_schemas(&mut self, image: &MetadataImage) {
+        let is_omitted = !self.topics.is_empty() && !self.topics.contains(&SCHEMAS_TOPIC_ID);
+        if is_omitted && !self.is_full_upload && image.topic_by_id(SCHEMAS_TOPIC_ID).is_some() {
+            self.topics.push(SCHEMAS_TOPIC_ID);
+        }
+    }
+
     fn add_repairs(&mut self, audits: &AuditResults, request: &BackupRequest) {
         for audit in audits.broken() {
             let manifest = audit.pointer.manifest.expect("only a pointer with records can lose objects");
@@ -308,7 +318,8 @@ impl BackupRequests {
         let limit = self.maintenance.view.broker_config().tiering.stop_timeout.min(DELETION_WAIT_MAX);
         let timeout =
             if self.can_back_up() { time_limit.unwrap_or(limit).min(limit) } else { Duration::ZERO };
-        let upload = UploadCommand { id: self.next_id(), topics, ..UploadCommand::default() };
+        let mut upload = UploadCommand { id: self.next_id(), topics, ..UploadCommand::default() };
+        upload.add_schemas(&self.maintenance.view.image());
         self.register_job(upload.id);
         let started_at = clock.mono();
         let shortfalls = self.upload_on_all_brokers(upload.id, &upload, started_at + timeout / 2).await;
@@ -382,6 +393,7 @@ impl BackupRequests {
             is_full_upload: request.reupload_all,
             ..UploadCommand::default()
         };
+        upload.add_schemas(&image);
         upload.add_repairs(&audits, request);
         let shortfalls = self.upload_on_all_brokers(request.id, &upload, deadline).await?;
         backups::await_pointers(&self.maintenance).await?;
