@@ -432,7 +432,10 @@ impl RestorePlanner<'_> {
         for topic in topics {
             let mut settings = topic.settings.clone();
             let factor = topic.replication_factor.min(factor_max);
-            if factor < topic.replication_factor {
+            // The command adds an empty schemas topic with the default factor to reserve a range of schema ids.
+            let is_placeholder =
+                topic.id == SCHEMAS_TOPIC_ID && topic.partitions.iter().all(|it| it.pointer.is_none());
+            if factor < topic.replication_factor && !is_placeholder {
                 fewer_replicas.push(topic.name.as_str());
                 let in_sync =
                     settings.get(MIN_INSYNC_REPLICAS).and_then(|text| text.trim().parse::<i32>().ok());
