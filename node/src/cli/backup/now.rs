@@ -16,6 +16,7 @@ use highwater_tier::control::{
     BackupControlReply, BackupControlRequest, BackupGaps, BackupRequest, MissingObject,
 };
 use highwater_tier::upload::UploadShortfall;
+use serde::Serialize;
 use std::cell::RefCell;
 use std::time::{Duration, Instant};
 
@@ -43,6 +44,9 @@ pub(in crate::cli) struct NowArgs {
     /// Succeed although the backup lacks records that the cluster had already lost
     #[arg(long)]
     skip_lost: bool,
+    /// Only show which topics would be uploaded
+    #[arg(long)]
+    dry_run: bool,
     /// Fail after this time; the uploads go on
     #[arg(long, value_name = "TIME", default_value = "10m", value_parser = parse_positive_duration)]
     timeout: Duration,
@@ -52,6 +56,9 @@ pub(in crate::cli) struct NowArgs {
 
 pub(super) fn run(args: &NowArgs, output: Output) -> Result<(), CliError> {
     args.connect.run(|client| async move {
+if args.dry_run {
+return preview(args, &client, output).await;
+}
         let reason = RefCell::new("the active controller has not answered yet".to_owned());
         let work = telling(|| reason.borrow().clone(), back_up(args, &client, &reason));
         let Ok(done) = tokio::time::timeout(args.timeout, work).await else {
@@ -68,6 +75,51 @@ pub(super) fn run(args: &NowArgs, output: Output) -> Result<(), CliError> {
         }
         check_uploaded_anew(&kept)
     })
+}
+
+/// The output of `--dry-run`.
+#[derive(Serialize)]
+struct BackupPreview {
+    #[serde(flatten)]
+    status: Report,
+    dry_run: bool,
+    would_upload: Vec<String>,
+    /// The partitions whose manifest is known to be lost, if `--force` is given.
+    would_give_up: Vec<String>,
+}
+
+impl BackupPreview {
+    fn text(&self) -> String {
+        let mut lines = vec![self.status.text()];
+        lines.push(match &self.would_upload[..] {
+            [] => "No topic has records to upload.".to_owned(),
+            topics => format!("A backup would upload records of {}.", format_name_list(topics)),
+        });
+        if !self.would_give_up.is_empty() {
+            let partitions = format_name_list(&self.would_give_up);
+            lines.push(format!("--force would give up the records of {partitions} that no disk has."));
+        }
+        lines.push("A dry run does not search the store for lost objects. Nothing was changed.".to_owned());
+        lines.join("\n")
+    }
+}
+
+async fn preview(args: &NowArgs, client: &Client, output: Output) -> Result<(), CliError> {
+    let overview = status(client, &args.topics).await?;
+    let status = Report::of(&overview, &logs(client, &overview).await);
+    let pending =
+        status.topics.iter().filter(|row| row.is_uploaded && (args.anew || row.unsaved_records != Some(0)));
+    let abandoned = overview.missing.iter().filter(|object| args.force && object.is_manifest);
+    let preview = BackupPreview {
+        would_upload: pending.map(|row| row.topic.clone()).collect(),
+        would_give_up: abandoned.map(|object| object.partition.clone()).collect(),
+        dry_run: true,
+        status,
+    };
+    output.print(&preview, BackupPreview::text)?;
+    preview.status.check_store()?;
+    preview.status.check_all_are_uploaded()?;
+    if args.skip_lost { Ok(()) } else { check_nothing_is_lost(&preview.status) }
 }
 
 /// Returns the backup, and the partitions that `--anew` has left as they were.
@@ -161,6 +213,7 @@ fn check_nothing_is_lost(report: &Report) -> Result<(), CliError> {
     Err(CliError::new(format!(
         "the backup lacks records of {}, because the cluster had already lost them; it has all other records\n  \
          --skip-lost accepts the loss; it is reported for as long as the backup has those offsets\n  \
+         if a restore with --skip-damaged left the gap, no disk has the records; otherwise, \
          after you have repaired the files and restarted the node, a tiered topic uploads the records by itself; \
          for a compacted or untiered one, run `highwater backup now TOPIC --anew`",
         format_name_list(&partitions)
@@ -204,7 +257,11 @@ fn check_missing(missing: &[MissingObject]) -> Result<(), CliError> {
     let way_out = if missing.iter().any(|it| it.is_manifest) {
         "--force gives their records up"
     } else {
-        "a shorter retention.ms or a DeleteRecords request gives their records up"
+        "a tiered topic still refers to them after a restore with --skip-damaged\n  \
+         to keep all other records, copy the topic with `highwater restore URL --topic TOPIC --as NEW --skip-damaged`, \
+         delete the original, and add --skip-lost here\n  \
+         or give up their records and all earlier ones with `highwater topic trim TOPIC:N --before-offset OFFSET`; \
+         `highwater restore URL --dry-run` shows the offsets"
     };
     Err(CliError::new(format!(
         "the store has lost objects whose records no disk has:{lines}\n  put them back; {way_out}"

@@ -19,6 +19,9 @@ const NOTICE_MAX: Duration = Duration::from_secs(60);
 /// Flags of `highwater backup reclaim`.
 #[derive(Debug, Args)]
 pub(in crate::cli) struct ReclaimArgs {
+    /// Only show who has the store; this is the default
+    #[arg(long, conflicts_with_all = ["execute", "force"])]
+    dry_run: bool,
     /// Take the store; without this flag the command only shows who has it
     #[arg(long)]
     execute: bool,

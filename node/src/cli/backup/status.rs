@@ -191,6 +191,11 @@ impl Report {
                 datetime::format(Timestamp(newest)),
                 span(self.newest_age_ms)
             ),
+            None if self.fault.is_some() => format!(
+                "{0} has no current backup of this cluster. `highwater backup list {0}` shows any earlier ones, and \
+                 those of other clusters.",
+                self.url
+            ),
             None => format!("{} has no backup of this cluster.", self.url),
         };
         let mut rows = table(["TOPIC", "UPLOADED", "A RESTORE WOULD LOSE", "LAST UPLOAD"]);
@@ -235,11 +240,17 @@ impl Report {
         late
     }
 
+    /// Fails if the controller cannot use the store normally.
+    pub(super) fn check_store(&self) -> Result<(), CliError> {
+        match &self.fault {
+            Some(fault) => Err(CliError::new(format!("the object store has a fault: {fault}"))),
+            None => Ok(()),
+        }
+    }
+
     /// What is unknown exceeds each limit.
     fn check(&self, args: &StatusArgs) -> Result<(), CliError> {
-        if let Some(fault) = &self.fault {
-            return Err(CliError::new(format!("the object store has a fault: {fault}")));
-        }
+        self.check_store()?;
         let fail =
             |why: String| Err(CliError::new(format!("{why}\n  `highwater backup now` backs up at once")));
         if self.backups == 0 {
@@ -247,7 +258,11 @@ impl Report {
         }
         if let Some(first) = self.missing_objects.first() {
             let objects = count(self.missing_objects.len() as u64, "object", "objects");
-            return fail(format!("the store has lost {objects}, such as {first}"));
+            return Err(CliError::new(format!(
+                "the store has lost {objects}, such as {first}\n  \
+                 `highwater backup now` uploads the records again if a disk has them; otherwise, as after a restore \
+                 with --skip-damaged, it shows how to give them up"
+            )));
         }
         self.check_all_are_uploaded()?;
         let lost: Option<u64> = self.topics.iter().map(|row| row.unsaved_records).sum();
