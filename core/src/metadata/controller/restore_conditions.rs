@@ -4,7 +4,7 @@
 
 use super::{ApiError, Controller, PlanContext};
 use crate::config::agreed::AGREED_SETTINGS;
-use crate::config::{ConfigMap, TopicConfig};
+use crate::config::{ConfigLayers, ConfigMap, TopicConfig, validate_topic};
 use crate::metadata::restoration::{RestoreConditions, RestorePayload, RestoredTopic};
 use crate::metadata::topic_name;
 use crate::tier::ManifestPointer;
@@ -125,6 +125,30 @@ impl SettingsComparison {
             }
         }
         added
+    }
+}
+
+impl RestoreConditions {
+    /// Whether a cluster with the backed-up cluster's defaults would immediately delete records of `topic`.
+    pub fn has_expired_records(&self, topic: &RestoredTopic) -> bool {
+        matches!(
+            self.predict_retention(topic),
+            Some(RetentionOutcome::ExpiresAsBefore | RetentionOutcome::ExpiresEntirely)
+        )
+    }
+
+    /// Whether a cluster with the backed-up cluster's defaults would immediately delete all records of `topic`.
+    pub fn has_only_expired_records(&self, topic: &RestoredTopic) -> bool {
+        self.predict_retention(topic) == Some(RetentionOutcome::ExpiresEntirely)
+    }
+
+    /// Returns `None` if the topic's settings are invalid.
+    fn predict_retention(&self, topic: &RestoredTopic) -> Option<RetentionOutcome> {
+        let empty = ConfigMap::new();
+        let layers =
+            ConfigLayers { dynamic: &empty, dynamic_default: &empty, static_config: &self.old_defaults };
+        validate_topic(&layers, &topic.settings).ok()?;
+        Some(retention_outcome(topic, &topic.settings, &TopicConfig::resolve(&layers, &topic.settings), self))
     }
 }
 

@@ -1,7 +1,8 @@
 //! Groups backups into branches, and determines which branches fit a request. These functions perform no I/O.
 
 use crate::backup::BackupName;
-use highwater_core::sorted::SortedMap;
+use highwater_core::ids::LeaderEpoch;
+use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::time::Timestamp;
 
 /// The relation of a generation's first backup to an earlier backup, its parent. The parent of any other backup is the
@@ -56,6 +57,8 @@ pub struct History {
     /// The branches that have backups, ordered by id.
     pub branches: Vec<Branch>,
     origins: SortedMap<u32, Origin>,
+    /// For each generation that a restore has started, the first leader epoch of its schemas topic.
+    pub(crate) schemas_epochs: SortedMap<u32, LeaderEpoch>,
 }
 
 impl History {
@@ -86,7 +89,7 @@ impl History {
             branch_indexes.insert(generation, index);
         }
         branches.retain(|branch| !branch.backups.is_empty());
-        Self { branches, origins }
+        Self { branches, origins, schemas_epochs: SortedMap::new() }
     }
 
     /// Returns the branches among which a request for the time `at` and the branch `id` must choose.
@@ -112,6 +115,11 @@ impl History {
     /// Returns the branch that contains `backup`.
     pub fn branch_of(&self, backup: BackupName) -> Option<&Branch> {
         self.branches.iter().find(|branch| branch.backups.contains(&backup))
+    }
+
+    /// Returns the generations of `backup` and its [successors](Self::successors).
+    pub(crate) fn generations_from(&self, backup: BackupName) -> SortedSet<u32> {
+        self.successors(backup).iter().chain([&backup]).map(|name| name.generation).collect()
     }
 
     /// Returns the backups that the cluster which wrote `backup` has written afterwards on the same branch, oldest first.

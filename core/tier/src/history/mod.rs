@@ -39,7 +39,13 @@ pub async fn load(store: &dyn Store) -> Result<History, StoreError> {
         }
         last_backups.extend(generation.last());
     }
-    Ok(History::new(&backups, origins))
+    let mut history = History::new(&backups, origins);
+    history.schemas_epochs.extend(
+        receipts
+            .iter()
+            .filter_map(|(generation, receipt)| Some((*generation, receipt.details.schemas_epoch?))),
+    );
+    Ok(history)
 }
 
 /// Determines whether `first` certainly continues one of `last_backups`, the final backups of the earlier generations.

@@ -23,9 +23,11 @@
 //! is not restored; it is only read to report transactions that may be torn (restored in only some of their
 //! partitions).
 
+mod access;
 pub mod command;
 mod coordinators;
 mod copy;
+mod later_uploads;
 mod partition;
 mod point_in_time;
 mod reader;
@@ -34,8 +36,10 @@ mod schemas;
 mod tests;
 mod torn;
 
+pub use access::AclChanges;
 pub use copy::CopyParams;
 pub use highwater_core::coordinator::group::LoweredOffset;
+pub use later_uploads::LaterUpload;
 pub use point_in_time::cut::ChunkExcerpt;
 pub use point_in_time::{CutReason, PartitionCut, PointInTime, RestoreState};
 pub use reader::DamagedObject;
@@ -218,6 +222,12 @@ pub struct RestorePlan {
     pub transactional_ids: SortedMap<ProducerId, String>,
     /// Whether the original of a restored topic has records that its cluster could not upload.
     pub may_lack_latest_records: bool,
+    /// The records that a restore without a time omits, because they were uploaded after the backup.
+    pub later_uploads: Vec<LaterUpload>,
+    /// The ACLs that may or may not have applied to the restored records.
+    pub acl_changes: AclChanges,
+    /// The subjects of a restored topic's original that the backup has only as deleted ones.
+    pub deleted_subjects: Vec<String>,
     /// The subjects of the schemas that a restored topic has in the registry.
     pub subjects: Vec<String>,
     /// The ids of permanently deleted schemas that a restored topic's records use, and that the backup no longer has.
@@ -240,6 +250,13 @@ impl RestorePlan {
         let puts =
             Vec::from_iter(self.repairs.iter().map(|(name, object)| Box::pin(object.write(store, *name))));
         parallel::try_join_all(parallel::LARGE_OBJECTS, puts).await.map(drop)
+    }
+
+    /// Whether every log is cut before a record of the store, so that further uploads would add nothing.
+    fn is_cut_everywhere(&self) -> bool {
+        self.partitions
+            .iter()
+            .all(|end| end.cut.as_ref().is_some_and(|cut| cut.reason == CutReason::LaterRecord))
     }
 
     /// Adds those of the damaged objects that are not listed yet.
@@ -274,7 +291,11 @@ pub async fn plan(
     }
     let examined = parallel::try_join_all(parallel::LARGE_OBJECTS, examinations).await?;
 
-    let mut plan = RestorePlan { repairs: state.objects.clone(), ..RestorePlan::default() };
+    let mut plan = RestorePlan {
+        repairs: state.objects.clone(),
+        acl_changes: state.acl_changes.clone(),
+        ..RestorePlan::default()
+    };
     let mut torn_detector = torn::TornTransactionDetector::default();
     let mut partitions: SortedMap<TopicId, Vec<RestoredPartition>> = SortedMap::new();
     for (job, examined) in jobs.iter().zip(examined) {

@@ -2,7 +2,7 @@
 
 use super::reader::PartitionObjectReader;
 use super::{DamagedObject, RestorePlan, RestoreProgress, RestoreState};
-use crate::history::RestoreReceipt;
+use crate::history::History;
 use crate::names::{ObjectName, partition_prefix};
 use crate::store::{Store, StoreError, list_parsed};
 use bytes::Bytes;
@@ -80,6 +80,10 @@ pub(super) fn find_used_schemas(catalog: &Catalog, batches: &Bytes) -> SortedSet
     references.iter().filter_map(resolve).filter(|id| catalog.is_assigned(id)).collect()
 }
 
+fn is_own_subject(subject: &Subject, topic: &str) -> bool {
+    [true, false].into_iter().any(|is_key| frame::is_subject_of(&subject.name, topic, is_key))
+}
+
 impl BackupSchemas {
     /// Applies batches of the schemas topic. Returns `false` if a record is malformed.
     fn replay(&mut self, batches: &Bytes) -> bool {
@@ -106,6 +110,17 @@ impl BackupSchemas {
             .collect()
     }
 
+    /// Returns the subjects of `topic` whose versions are all deleted, softly or permanently.
+    pub(super) fn deleted_subjects(&self, topic: &str) -> Vec<String> {
+        let live = self.all_versions().into_iter().filter(|version| !version.is_deleted);
+        let live = SortedSet::from_iter(live.map(|version| version.subject));
+        let subjects = self.with_purged.subjects_from(&Subject::new("", "")).map(|(subject, _)| subject);
+        subjects
+            .filter(|subject| is_own_subject(subject, topic) && !live.contains(*subject))
+            .map(ToString::to_string)
+            .collect()
+    }
+
     /// Returns a version that has the schema `id`, preferably a live one.
     pub(super) fn version_with(&self, id: &SchemaId) -> Option<ExportedVersion> {
         [&self.current, &self.with_purged].into_iter().find_map(|catalog| {
@@ -125,9 +140,7 @@ impl BackupSchemas {
         new_name: &str,
         used: &SortedSet<SchemaId>,
     ) -> Vec<ExportedVersion> {
-        let is_own = |version: &ExportedVersion| {
-            [true, false].into_iter().any(|is_key| frame::is_subject_of(&version.subject.name, name, is_key))
-        };
+        let is_own = |version: &ExportedVersion| is_own_subject(&version.subject, name);
         let mut pending = self.all_versions();
         pending.retain(is_own);
         // A deserializer searches the contexts of the topic's own subjects first.
@@ -157,11 +170,11 @@ impl BackupSchemas {
 /// the range of schema ids. Receipts outlive garbage collection, and object names cover clusters that no restore created.
 pub(super) async fn highest_schemas_epoch(
     store: &dyn Store,
+    history: &History,
     generation: u32,
 ) -> Result<Option<LeaderEpoch>, StoreError> {
     let objects = list_parsed(store, &partition_prefix(SCHEMAS_PARTITION), ObjectName::parse).await?;
-    let receipts = RestoreReceipt::read_all(store).await?;
-    let restored = receipts.range(..generation).filter_map(|(_, receipt)| receipt.details.schemas_epoch);
+    let restored = history.schemas_epochs.range(..generation).map(|(_, epoch)| *epoch);
     Ok(objects.iter().map(|object| object.id.leader_epoch).chain(restored).max())
 }
 

@@ -6,11 +6,16 @@ use highwater_core::metadata::restoration::RESTORATION_BYTES_MAX;
 use highwater_input::datetime;
 use highwater_operations::CliError;
 use highwater_tier::history::Branch;
-use highwater_tier::restore::command::{BackupSearch, Candidate, ReceiptDifference, RestoreError};
+use highwater_tier::restore::command::{
+    BackupSearch, Candidate, ReceiptDifference, RestoreError, TopicPresence,
+};
 use std::fmt::Display;
 
 const USE_NEW_NAME: &str = "--as NEW brings the topic back under another name";
-const REPLACE_TOPIC: &str = "delete the restored topic and try again, or choose another name with --as NEW";
+pub(super) const REPLACE_TOPIC: &str = "restore under another name with --as NEW, and delete the earlier copy only \
+    after that has succeeded";
+const REPAIR_OBJECTS: &str = "if the cluster's disks still have the records, `highwater backup now TOPIC --anew` uploads \
+    them again; if --at still fails then, choose a time after that repair";
 const START_EMPTY: &str = "to restore once more, start the nodes with empty data directories";
 
 /// Returns the error that the command prints for `error`.
@@ -39,7 +44,8 @@ pub(super) fn describe(error: RestoreError) -> CliError {
         ),
         DamagedObjects(damage) => refusal(format!(
             "{} damaged or missing:{}\n  \
-             put them back, try another backup with --at, or go on without their records with --skip-damaged",
+             put them back, try another backup with --at, or go on without their records with --skip-damaged\n  \
+             {REPAIR_OBJECTS}",
             count(damage.len() as u64, "object is", "objects are"),
             indented(damage.iter())
         )),
@@ -51,9 +57,15 @@ pub(super) fn describe(error: RestoreError) -> CliError {
         LossDuringCopy(loss) => describe(*loss).context(
             "the copy has stopped; if the owner's retention has deleted objects meanwhile, run the command again",
         ),
-        VerificationFailed { objects } => {
-            CliError::new(format!("{} damaged or missing", count(objects as u64, "object is", "objects are")))
-        }
+        VerificationFailed { objects } => CliError::new(format!(
+            "{} damaged or missing\n  {REPAIR_OBJECTS}",
+            count(objects as u64, "object is", "objects are")
+        )),
+        InvalidSettings { reason } => CliError::new(format!("a restore would refuse --set: {reason}")),
+        AllRecordsExpired => CliError::new(
+            "all records of the topic are older than its retention, and would be deleted at once\n  \
+             keep them with --set retention.ms=-1, or accept that with --allow-weaker-settings",
+        ),
         MetadataTooLarge { bytes } => CliError::new(format!(
             "the metadata of a restore can have {RESTORATION_BYTES_MAX} bytes, and these have {bytes}"
         )),
@@ -97,6 +109,7 @@ pub(super) fn describe(error: RestoreError) -> CliError {
         TopicRestoredDifferently(difference) => describe_difference(difference, REPLACE_TOPIC),
         NotOwner { url } => CliError::new(format!(
             "{url} belongs to another cluster, or this one has not finished its restore\n  \
+             if another cluster has taken the store from this one, `highwater backup reclaim` takes it back\n  \
              without --topic this one takes the whole backup; --read-only copies a topic into a cluster with its own store"
         )),
         NoLease { fault } => refusal(format!(
@@ -123,7 +136,7 @@ fn indented(items: impl Iterator<Item = impl Display>) -> String {
 /// Lists the branches or topics that fit the request, each with the flags that select it.
 fn describe_choice(topic: Option<&str>, candidates: &[Candidate], current_branch: Option<u32>) -> CliError {
     let has_several_branches = candidates.iter().any(|candidate| candidate.branch != candidates[0].branch);
-    let lines = candidates.iter().map(|Candidate { branch, summary, is_deleted }| {
+    let lines = candidates.iter().map(|Candidate { branch, summary, presence }| {
         let time = datetime::format(summary.backup.time);
         let in_branch = || candidates.iter().filter(|other| other.branch == *branch);
         let mut flags = Vec::from_iter(has_several_branches.then(|| format!("--branch {branch}")));
@@ -135,10 +148,11 @@ fn describe_choice(topic: Option<&str>, candidates: &[Candidate], current_branch
         }
         let current =
             if has_several_branches && current_branch == Some(*branch) { " (current branch)" } else { "" };
-        let state = match topic {
-            None => format!(" in {}", count(summary.topics as u64, "topic", "topics")),
-            Some(_) if *is_deleted => ", deleted since".to_owned(),
-            Some(_) => ", not deleted".to_owned(),
+        let state = match presence {
+            _ if topic.is_none() => format!(" in {}", count(summary.topics as u64, "topic", "topics")),
+            TopicPresence::Deleted => ", deleted since".to_owned(),
+            TopicPresence::Exists => ", not deleted".to_owned(),
+            TopicPresence::Unknown => String::new(),
         };
         format!(
             "{}  backup of {time}: {}{state}{current}",

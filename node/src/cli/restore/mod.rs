@@ -6,6 +6,7 @@
 mod errors;
 mod host;
 mod leaders;
+mod omissions;
 mod position;
 mod report;
 pub(super) mod source;
@@ -89,7 +90,7 @@ pub(super) struct RestoreArgs {
     #[arg(long = "set", value_name = "NAME=VALUE", value_parser = parse_setting)]
     settings: Vec<(String, String)>,
     /// Continue although this cluster protects the records less than the original, or expires offsets sooner
-    #[arg(long, conflicts_with = "dry_run")]
+    #[arg(long)]
     allow_weaker_settings: bool,
     /// Read and check every object, and change nothing
     #[arg(long)]
@@ -159,8 +160,8 @@ pub(super) fn run(args: &RestoreArgs, output: Output) -> Result<(), CliError> {
     if args.dry_run {
         return block_on(async {
             let dry_run = command.dry_run().await.map_err(errors::describe)?;
-            let report =
-                Report::of(source, &dry_run.selection, &dry_run.plan, Outcome::Rehearsed, Vec::new());
+            let notes = omissions::notes_on_dry_run(&dry_run.plan);
+            let report = Report::of(source, &dry_run.selection, &dry_run.plan, Outcome::Rehearsed, notes);
             output.print(&report, Report::text)?;
             dry_run.verdict.map_err(errors::describe)
         });
@@ -220,7 +221,7 @@ async fn finish(
                 state_time.map(|time| format!(" That restore selected the time {}.", datetime::format(time))),
             );
             if topic.is_some() {
-                text.push_str(" For a newer state, delete the topic first or use --as.");
+                text.push_str(&format!(" For a newer state, {}.", errors::REPLACE_TOPIC));
             }
             print_done_before(output, source, &text)?;
             leaders::wait_for_topics(client, topic.map(String::as_str)).await

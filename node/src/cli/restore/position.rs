@@ -147,6 +147,7 @@ pub(super) fn notes_on_time(selection: &Selection, plan: &RestorePlan) -> Vec<St
     let is_cluster = plan.restoration.generation.is_some();
     if is_cluster && let Some(next) = &point.next {
         notes.extend(warning_on_topics(plan, next));
+        notes.extend(notes_on_namesakes(plan, &selection.selected.backup.image));
     }
     let settings = if is_cluster { "Settings and ACLs" } else { "The topic's settings" };
     let mut moments =
@@ -202,6 +203,19 @@ fn warning_on_topics(plan: &RestorePlan, next: &MetadataImage) -> Option<String>
             format_name_list(&changes)
         )
     })
+}
+
+/// Names the topics of the `saved` backup that the restore replaces with newer topics of the same name.
+fn notes_on_namesakes(plan: &RestorePlan, saved: &MetadataImage) -> Vec<String> {
+    let topics = plan.restoration.topics.iter().filter(|topic| !is_internal(&topic.name));
+    let replaced = topics.filter_map(|topic| saved.topic(&topic.name).filter(|old| old.id != topic.id));
+    Vec::from_iter(replaced.map(|old| {
+        format!(
+            "The topic {0} was deleted and created again before that time. `--topic {0} --topic-id {1} --as NEW` \
+             restores the deleted one.",
+            old.name, old.id
+        )
+    }))
 }
 
 /// Returns the note on the branches that a cluster restore leaves behind in its store, if there are any.

@@ -1,6 +1,7 @@
 //! What a restore prints: where each partition ends, and what is lost or may be.
 
 use super::now;
+use super::omissions::{LaterUploads, notes_on_omissions};
 use super::position::{Position, notes_on_time};
 use highwater_command_support::Output;
 use highwater_command_support::output::{align_right, bytes, count, table, text};
@@ -54,6 +55,7 @@ pub(super) struct Report {
     damage: Vec<DamageRow>,
     lost_before_backup: Vec<LostOffsetRange>,
     unreadable_backups: Vec<String>,
+    later_uploads: Option<LaterUploads>,
     #[serde(flatten)]
     position: Position,
     notes: Vec<String>,
@@ -216,8 +218,15 @@ impl Report {
             damage: damage.collect(),
             lost_before_backup: plan.partitions.iter().flat_map(PartitionEnd::lost_ranges).collect(),
             unreadable_backups: chosen.unreadable.clone(),
+            later_uploads: LaterUploads::new(selection, plan),
             position: Position::new(selection, plan),
-            notes: [notes_on_time(selection, plan), notes_of(plan, outcome), notes].concat(),
+            notes: [
+                notes_on_time(selection, plan),
+                notes_of(plan, outcome),
+                notes,
+                notes_on_omissions(selection, plan),
+            ]
+            .concat(),
         }
     }
 

@@ -1,6 +1,7 @@
 //! `highwater restore` with real processes and a directory for a store.
 
 mod backups;
+mod omissions;
 mod topics;
 
 use crate::broker::harness::{Broker, PATIENCE, Serve};

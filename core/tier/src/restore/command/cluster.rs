@@ -16,7 +16,6 @@ use super::{
     POLL_INTERVAL, RestoreActivity, RestoreCommand, RestoreError, RestoreHost, RestoreOutcome, RestoreStore,
     RestoreTarget, Verification,
 };
-use crate::backup;
 use crate::history::{self, RestoreReceipt};
 use crate::ownership::{self, OwnershipMarker, OwnershipStatus, StoreOwner};
 use highwater_core::metadata::restoration::RestorePayload;
@@ -56,7 +55,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         }
         let owner_activity = self.observe_owner(home, &marker).await?;
         let options = self.options(generation, &summary, Verification::Downloads);
-        let selection = self.select(options).await?;
+        let selection = self.select(options, None).await?;
         let (mut plan, _) = self.plan(&selection, options).await?;
         self.check_losses(&plan)?;
         let leaves_other_branches = !selection.is_newest || !selection.other_branches.is_empty();
@@ -64,6 +63,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             self.keep_delete_delay(home, &mut plan.restoration.records).await?;
         }
         target.validate(&plan.restoration).await?;
+        self.host.announce_plan(&selection, &plan);
 
         if self.params.is_read_only {
             // Garbage collection spares the objects of a generation that has no marker yet.
@@ -90,7 +90,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         home: &RestoreStore,
         records: &mut Vec<Record>,
     ) -> Result<(), RestoreError> {
-        let names = self.request(home, "listing the backups", backup::list(&*home.store)).await?;
+        let names = self.list_backups(home).await?;
         let reading = history::newest_backup(&*home.store, &names);
         let is_delay = |record: &Record| match record {
             Record::Config { resource: ConfigResource::BrokerDefault, name, .. } => name == DELETE_DELAY,

@@ -37,6 +37,10 @@ pub enum RestoreError {
     VerificationFailed { objects: usize },
     /// A dry run found that the encoded metadata exceed the controller's limit.
     MetadataTooLarge { bytes: usize },
+    /// A dry run found that the operator's topic settings are invalid.
+    InvalidSettings { reason: String },
+    /// A dry run found that retention would immediately delete all records of the topic.
+    AllRecordsExpired,
     /// The cluster has no store, and needs the one at `url`.
     NoStore { url: String },
     /// A read-only restore needs a store to copy into, and the cluster has none.
@@ -81,8 +85,16 @@ pub enum RestoreError {
 pub struct Candidate {
     pub branch: u32,
     pub summary: BackupSummary,
-    /// Whether the topic was deleted after that backup.
-    pub is_deleted: bool,
+    pub presence: TopicPresence,
+}
+
+/// Whether a backed-up topic still exists.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TopicPresence {
+    Exists,
+    Deleted,
+    /// No backup that the command has read records a deletion, and the command cannot query the topic's cluster.
+    Unknown,
 }
 
 /// A search for a backup that found none.

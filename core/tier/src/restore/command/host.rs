@@ -1,8 +1,9 @@
 //! The interfaces through which a [`RestoreCommand`](super::RestoreCommand) reaches the clock, the operator and
 //! the cluster.
 
-use super::{RestoreError, RestoreStore};
+use super::{RestoreError, RestoreStore, Selection};
 use crate::control::BackupOverview;
+use crate::restore::RestorePlan;
 use highwater_core::coordinator::schemas::ExportedVersion;
 use highwater_core::metadata::restoration::{RestorePayload, RestoreTargetSummary};
 use highwater_core::time::{Instant, Now};
@@ -51,6 +52,9 @@ pub trait RestoreHost {
 
     /// Warns the operator that the restore skips a newer backup, which is unreadable for `reason`.
     fn warn_skipped_backup(&self, reason: &str);
+
+    /// Receives the plan of a cluster restore while the operator can still interrupt it without consequences.
+    fn announce_plan(&self, _selection: &Selection, _plan: &RestorePlan) {}
 }
 
 /// The cluster that receives a restore. An implementation repeats each request until the active controller

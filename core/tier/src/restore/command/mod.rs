@@ -16,13 +16,14 @@ mod target;
 mod topic;
 mod watch;
 
-pub use error::{BackupSearch, Candidate, ReceiptDifference, RestoreError};
+pub use error::{BackupSearch, Candidate, ReceiptDifference, RestoreError, TopicPresence};
 pub use host::{ImportMode, RestoreActivity, RestoreHost, RestoreTarget};
 pub use select::Selection;
 
 use super::{RestoreOptions, RestorePlan, RestoreProgress};
 use crate::history::SelectedBackup;
 use crate::store::Store;
+use highwater_core::config::{ConfigLayers, ConfigMap, validate_topic};
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::restoration::{RESTORATION_BYTES_MAX, RestoreTargetSummary};
 use highwater_core::time::Timestamp;
@@ -146,9 +147,10 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
 
     /// Plans the restore and verifies every object. Needs no cluster, and writes nothing.
     pub async fn dry_run(&self) -> Result<DryRun, RestoreError> {
+        self.check_settings()?;
         let generation = self.identify_owner(self.source).await?.marker.generation.saturating_add(1);
         let options = self.options(generation, &RestoreTargetSummary::default(), Verification::AllObjects);
-        let selection = self.select(options).await?;
+        let selection = self.select(options, None).await?;
         let (plan, _) = self.plan(&selection, options).await?;
         let verdict = self.check_dry_run(&selection.selected, &plan);
         Ok(DryRun { selection, plan, verdict })
@@ -163,7 +165,23 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         if objects > 0 && !self.params.skip_damaged {
             return Err(RestoreError::VerificationFailed { objects });
         }
-        self.check_losses(plan)
+        self.check_losses(plan)?;
+        let payload = &plan.restoration;
+        if self.params.topic.is_some()
+            && !self.params.allow_weaker_settings
+            && payload.topics.iter().any(|topic| payload.conditions.has_only_expired_records(topic))
+        {
+            return Err(RestoreError::AllRecordsExpired);
+        }
+        Ok(())
+    }
+
+    /// Validates the operator's topic settings as a cluster with default settings would.
+    fn check_settings(&self) -> Result<(), RestoreError> {
+        let empty = ConfigMap::new();
+        let layers = ConfigLayers { dynamic: &empty, dynamic_default: &empty, static_config: &empty };
+        validate_topic(&layers, &self.params.settings.iter().cloned().collect())
+            .map_err(|error| RestoreError::InvalidSettings { reason: error.to_string() })
     }
 
     /// Rejects a plan that loses records, unless the operator has allowed that.

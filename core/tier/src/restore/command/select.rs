@@ -1,11 +1,11 @@
 //! Selects the branch, backup and topic that the operator's request refers to. If several fit, the command lists them.
 
-use super::{BackupSearch, Candidate, RestoreCommand, RestoreError, RestoreHost};
+use super::{BackupSearch, Candidate, RestoreCommand, RestoreError, RestoreHost, TopicPresence};
 use crate::backup::BackupName;
 use crate::history::{self, BackupSummary, Branch, History, SelectedBackup};
 use crate::restore::{PointInTime, RestoreOptions, RestorePlan, RestoreScope, RestoreState};
 use highwater_core::ids::TopicId;
-use highwater_core::sorted::SortedSet;
+use highwater_core::metadata::restoration::ExistingTopic;
 use highwater_core::time::Timestamp;
 
 /// The position in a store's history that a restore brings back.
@@ -22,6 +22,9 @@ pub struct Selection {
     pub point: Option<PointInTime>,
     /// The original's id, for the restore of a topic.
     pub topic_id: Option<TopicId>,
+    /// Whether that original still exists.
+    pub presence: TopicPresence,
+    pub(super) history: History,
 }
 
 impl Selection {
@@ -32,8 +35,13 @@ impl Selection {
 }
 
 impl<H: RestoreHost> RestoreCommand<'_, H> {
-    /// Returns the only position in the source's history that fits the request.
-    pub(super) async fn select(&self, options: RestoreOptions) -> Result<Selection, RestoreError> {
+    /// Returns the only position in the source's history that fits the request. `existing` are the current topics of
+    /// the source's owner, if they are known.
+    pub(super) async fn select(
+        &self,
+        options: RestoreOptions,
+        existing: Option<&[ExistingTopic]>,
+    ) -> Result<Selection, RestoreError> {
         let history =
             self.request(self.source, "listing the backups", history::load(&*self.source.store)).await?;
         let mut candidates = Vec::new();
@@ -51,16 +59,19 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
                 None => candidates.push(Candidate {
                     branch: branch.id,
                     summary: BackupSummary::of_cluster(&selection.selected.backup),
-                    is_deleted: false,
+                    presence: TopicPresence::Unknown,
                 }),
             }
             newest.push(selection);
         }
         candidates
             .retain(|candidate| self.params.topic_id.is_none_or(|id| candidate.summary.topic_id == Some(id)));
-        let summary = match &candidates[..] {
+        if let Some(existing) = existing {
+            resolve_presence(&mut candidates, existing, history.current_branch());
+        }
+        let Candidate { summary, presence, .. } = match &candidates[..] {
             [] => return Err(self.failed_search(&history, &newest)),
-            [only] => only.summary,
+            [only] => *only,
             _ => {
                 return Err(RestoreError::Ambiguous {
                     topic: self.params.topic.clone(),
@@ -75,7 +86,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
                 None => self.read_last_with_topic(&history, summary.backup).await?,
             };
         selection.selected.unreadable.iter().for_each(|reason| self.host.warn_skipped_backup(reason));
-        Ok(Selection { topic_id: summary.topic_id, ..selection })
+        Ok(Selection { topic_id: summary.topic_id, presence, ..selection })
     }
 
     /// Reads the newest readable one of `backups`, which belong to `branch`.
@@ -106,6 +117,8 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
                 .collect(),
             point,
             topic_id: None,
+            presence: TopicPresence::Unknown,
+            history: history.clone(),
         }))
     }
 
@@ -136,20 +149,14 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         backup: BackupName,
         at: Timestamp,
     ) -> Result<PointInTime, RestoreError> {
-        let successors = history.successors(backup);
-        let generations = successors.iter().chain([&backup]).map(|name| name.generation).collect();
-        for name in successors {
+        let generations = history.generations_from(backup);
+        for name in history.successors(backup) {
             let reading = history::load_backup(&*self.source.store, name);
             if let Ok(next) = self.request(self.source, "reading the next backup", reading).await? {
-                return Ok(PointInTime {
-                    at,
-                    generations,
-                    next: Some(next.image),
-                    damaged: SortedSet::new(),
-                });
+                return Ok(PointInTime { at, generations, next: Some(next.image) });
             }
         }
-        Ok(PointInTime { at, generations, next: None, damaged: SortedSet::new() })
+        Ok(PointInTime { at, generations, next: None })
     }
 
     /// Returns the topics of `branch` that `name` may refer to. With a time, these are the topics that had the name
@@ -185,7 +192,7 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             .map(|summary| Candidate {
                 branch: branch.id,
                 summary: *summary,
-                is_deleted: is_deleted(summary),
+                presence: if is_deleted(summary) { TopicPresence::Deleted } else { TopicPresence::Unknown },
             })
             .collect())
     }
@@ -216,5 +223,16 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             branches: history.branches.clone(),
             other_topics: topics.map(|topic| topic.name.to_string()).collect(),
         }))
+    }
+}
+
+/// Compares `candidates` with the `existing` topics of the cluster, whose backups may not record a recent deletion.
+fn resolve_presence(candidates: &mut [Candidate], existing: &[ExistingTopic], current_branch: Option<u32>) {
+    for candidate in candidates.iter_mut().filter(|candidate| candidate.presence == TopicPresence::Unknown) {
+        if existing.iter().any(|topic| Some(topic.id) == candidate.summary.topic_id) {
+            candidate.presence = TopicPresence::Exists;
+        } else if current_branch == Some(candidate.branch) {
+            candidate.presence = TopicPresence::Deleted;
+        }
     }
 }

@@ -1,8 +1,12 @@
 //! The steps of a restore that need only the stores: identifying the owner, planning, and copying.
 
-use super::{RestoreActivity, RestoreCommand, RestoreError, RestoreHost, RestoreStore, Selection};
+use super::{
+    RestoreActivity, RestoreCommand, RestoreError, RestoreHost, RestoreStore, Selection, TopicPresence,
+};
 use crate::backup::{self, BackupName, MetadataBackup};
 use crate::ownership::{self, IdentifiedOwner, OwnershipMarker};
+use crate::restore::access::find_earlier_denials;
+use crate::restore::later_uploads::find_later_uploads;
 use crate::restore::schemas::BackupSchemas;
 use crate::restore::{
     self, CopyParams, PointInTime, RestoreOptions, RestorePlan, RestoreScope, RestoreState, schemas,
@@ -10,6 +14,7 @@ use crate::restore::{
 use crate::store::StoreError;
 use highwater_core::coordinator::schemas::{Catalog, SchemaId};
 use highwater_core::metadata::is_internal;
+use highwater_core::metadata::restoration::DefaultAccess;
 use highwater_core::sorted::SortedSet;
 use std::fmt::Display;
 
@@ -101,24 +106,21 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             None => RestoreScope::Cluster,
         };
         let backup = &selection.selected.backup;
-        let mut state = self.read_state(backup, selection.point.as_ref(), scope, options).await?;
+        let state = self.read_state(backup, selection.point.as_ref(), scope, options).await?;
         let mut plan = self.read_source(restore::plan(store, &state, scope, options, progress)).await?;
-        if let Some(point) = &selection.point
-            && !plan.damage.is_empty()
-        {
-            let point = PointInTime {
-                damaged: plan.damage.iter().map(|damage| damage.object).collect(),
-                ..point.clone()
-            };
-            state = self.read_state(backup, Some(&point), scope, options).await?;
-            plan = self.read_source(restore::plan(store, &state, scope, options, progress)).await?;
+        if self.params.at.is_none() {
+            let generations = selection.history.generations_from(backup.name);
+            plan.later_uploads =
+                self.read_source(find_later_uploads(store, backup, &generations, &plan.partitions)).await?;
         }
+        self.add_earlier_denials(selection, &mut plan).await?;
         let mut registry = BackupSchemas::default();
         if matches!(scope, RestoreScope::Cluster) {
             // The receipt of an interrupted run has not used its range. Another store's generations are unrelated.
             let generation = if self.params.is_read_only { u32::MAX } else { options.generation };
             plan.start_new_schema_ids(
-                self.read_source(schemas::highest_schemas_epoch(store, generation)).await?,
+                self.read_source(schemas::highest_schemas_epoch(store, &selection.history, generation))
+                    .await?,
             );
         } else if !self.params.skip_schemas {
             let (schemas, damage) = self.read_source(schemas::read_schemas(store, &state, progress)).await?;
@@ -127,12 +129,40 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         }
         if let Some(original) = &mut plan.restoration.protection.topic {
             original.is_foreign = self.params.is_read_only;
+            plan.deleted_subjects = registry.deleted_subjects(&original.name);
         }
         plan.restoration.conditions.allow_weaker_settings = self.params.allow_weaker_settings;
         for topic in plan.restoration.topics.iter_mut().filter(|topic| !is_internal(&topic.name)) {
             topic.settings.extend(self.params.settings.iter().cloned());
         }
         Ok((plan, registry))
+    }
+
+    /// Finds the denials that a topic lost before the selected backup, and restores them if the topic was deleted too.
+    async fn add_earlier_denials(
+        &self,
+        selection: &Selection,
+        plan: &mut RestorePlan,
+    ) -> Result<(), RestoreError> {
+        let protection = &mut plan.restoration.protection;
+        let Some(original) = &mut protection.topic else { return Ok(()) };
+        if selection.presence == TopicPresence::Exists
+            || protection.default_access == DefaultAccess::Unchecked
+        {
+            return Ok(());
+        }
+        let search = find_earlier_denials(
+            &*self.source.store,
+            &selection.history,
+            selection.selected.backup.name,
+            original,
+        );
+        let denials = self.read_source(search).await?;
+        if selection.presence == TopicPresence::Deleted {
+            original.acls.extend_from_slice(&denials);
+        }
+        plan.acl_changes.earlier_denials = denials;
+        Ok(())
     }
 
     /// Copies the objects of `plan` into `target`. Fails if that finds a loss which the operator has not allowed.

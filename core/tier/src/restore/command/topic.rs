@@ -7,13 +7,13 @@
 use super::target::IdentifiedCluster;
 use super::{
     ImportMode, POLL_INTERVAL, RestoreActivity, RestoreCommand, RestoreError, RestoreHost, RestoreOutcome,
-    RestoreStore, RestoreTarget, Verification,
+    RestoreStore, RestoreTarget, Selection, Verification,
 };
 use crate::backup::BackupName;
 use crate::garbage::RestoreHold;
 use crate::history::RestoreReceipt;
 use crate::restore::schemas::BackupSchemas;
-use crate::restore::{RestoreOptions, RestorePlan};
+use crate::restore::{AclChanges, RestoreOptions, RestorePlan};
 use highwater_core::coordinator::schemas::ExportedVersion;
 use highwater_core::ids::TopicId;
 use highwater_core::metadata::restoration::{DefaultAccess, RestoreTargetSummary};
@@ -58,13 +58,8 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
         if let Some(existing) = summary.topics.iter().find(|topic| topic.name == new_name) {
             return Ok(self.find_earlier_topic_restore(home, new_name, existing.id).await?);
         }
-        // The latest records of a topic that still exists may be waiting for their upload.
-        let live = summary.topics.iter().find(|topic| !self.params.is_read_only && topic.name == name);
-        let is_saved = live.is_none() || target.back_up(name).await;
         let options = self.options(generation, &summary, Verification::Downloads);
-        let selection = self.select(options).await?;
-        let (mut plan, schemas) = self.plan(&selection, options).await?;
-        plan.may_lack_latest_records = !is_saved && selection.topic_id == live.map(|topic| topic.id);
+        let (selection, mut plan, schemas) = self.plan_topic(target, &summary, name, options).await?;
         self.check_losses(&plan)?;
         self.check_protection_is_supported(&plan, &summary)?;
         plan.rename_topic_id(self.copy_id);
@@ -98,6 +93,31 @@ impl<H: RestoreHost> RestoreCommand<'_, H> {
             self.write_hold(&hold).await?;
         }
         self.commit(target, home, selection, plan).await
+    }
+
+    /// Selects and plans the topic `name`. If it still exists, the cluster first uploads its latest records.
+    async fn plan_topic(
+        &self,
+        target: &impl RestoreTarget,
+        summary: &RestoreTargetSummary,
+        name: &str,
+        options: RestoreOptions,
+    ) -> Result<(Selection, RestorePlan, BackupSchemas), RestoreError> {
+        let existing = (!self.params.is_read_only).then_some(&summary.topics[..]);
+        let live = existing.into_iter().flatten().find(|topic| topic.name == name);
+        let is_saved = live.is_none() || target.back_up(name).await;
+        let selection = self.select(options, existing).await?;
+        let (mut plan, schemas) = self.plan(&selection, options).await?;
+        if selection.topic_id == live.map(|topic| topic.id) {
+            let is_exact_backup = self.params.at.is_some() && selection.point.is_none();
+            plan.may_lack_latest_records = !is_saved && !is_exact_backup && !plan.is_cut_everywhere();
+            // The copy receives the original's current ACLs.
+            plan.acl_changes = AclChanges::default();
+        } else if existing.is_some() {
+            // The controller omits and reports the grants that the cluster no longer has.
+            plan.acl_changes.revoked_grants.clear();
+        }
+        Ok((selection, plan, schemas))
     }
 
     /// Copies the topic's objects, and imports the schemas that it needs. Inspects the records only if the cluster's

@@ -4,11 +4,11 @@ use super::cut::{ChunkExcerpt, find_cut, slice_batches};
 use super::{CutReason, PartitionCut, PointInTime};
 use crate::chunk::AbortedRange;
 use crate::manifest::{Manifest, ManifestEntry};
-use crate::names::{ObjectKind, ObjectName, partition_prefix};
+use crate::names::ObjectName;
 use crate::restore::partition::PAGE_ENTRIES;
 use crate::restore::reader::PartitionObjectReader;
-use crate::restore::{DamagedObject, PlannedObject, RepairObjects, RestoreOptions, VERSION_LEAP};
-use crate::store::{StoreError, list_parsed};
+use crate::restore::{DamagedObject, PlannedObject, RepairObjects, RestoreOptions};
+use crate::store::StoreError;
 use bytes::Bytes;
 use highwater_core::batch::{
     BatchContent, BatchHeader, TimestampType, TransactionMarker, TransactionNumber, complete_batches,
@@ -89,7 +89,7 @@ impl<'a> LogExtension<'a> {
             commits: Vec::new(),
             next_commits: SortedMap::new(),
         };
-        let later = log.later_manifests(leader_epoch).await?;
+        let later = log.reader.later_manifests(&saved, leader_epoch, &point.generations).await?;
         let Some(&newest) = later.last() else { return Ok(log) };
         let is_rebuilt = !log.read_backup().await?;
         if is_rebuilt {
@@ -127,27 +127,6 @@ impl<'a> LogExtension<'a> {
             && !self.cut.was_compacted
     }
 
-    /// Lists the manifests that the backup's cluster wrote after it, in order.
-    ///
-    /// A manifest need not be in any backup, because leaders upload only committed records. The earliest ones come
-    /// first, because retention and compaction remove records from the later ones.
-    async fn later_manifests(&self, leader_epoch: LeaderEpoch) -> Result<Vec<ObjectId>, StoreError> {
-        let prefix = partition_prefix(self.reader.partition);
-        let parse = |name: &str| {
-            ObjectName::parse(name).filter(|name| name.kind == ObjectKind::Manifest).map(|name| name.id)
-        };
-        let mut ids = list_parsed(self.reader.store, &prefix, parse).await?;
-        // A leap in the version marks a topic that an earlier release has restored under the same id.
-        let versions = self.saved.version + 1..self.saved.version + VERSION_LEAP / 2;
-        ids.retain(|id| {
-            self.point.generations.contains(&id.generation)
-                && versions.contains(&id.version)
-                && id.leader_epoch >= leader_epoch
-        });
-        ids.sort_unstable();
-        Ok(ids)
-    }
-
     /// Loads the chunks of the backup. Returns `false` if their manifest or one of its pages is unreadable.
     async fn read_backup(&mut self) -> Result<bool, StoreError> {
         let Some(id) = self.saved.manifest else { return Ok(true) };
@@ -159,13 +138,25 @@ impl<'a> LogExtension<'a> {
     }
 
     /// Replaces the backup's damaged chunks with the same records from the manifest `newest`, where it has them.
+    ///
+    /// Verifies each chunk whose offsets were uploaded again, because damage may have been the reason, and the plan of a
+    /// tiered partition reads no chunks.
     async fn replace_damaged_chunks(&mut self, newest: ObjectId) -> Result<(), StoreError> {
+        let Some(start) = self.chunks.first().map(|chunk| chunk.offsets.start) else { return Ok(()) };
         // The plan reports each chunk that stays, so the failures of this attempt add nothing.
         let known_damage = self.reader.damage.len();
+        let current = match self.reader.unreferenced_manifest(newest, start).await? {
+            Some(manifest) => self.reader.flatten(&manifest.entries, start).await?,
+            None => Vec::new(),
+        };
         for chunk in std::mem::take(&mut self.chunks) {
-            let is_damaged = self.point.damaged.contains(&chunk.source.name(self.reader.partition));
+            let saved = chunk.source;
+            let candidates = &current[current.partition_point(|entry| entry.end <= saved.start)..];
+            let is_superseded =
+                candidates.first().is_some_and(|entry| entry.start <= saved.start && entry.id != saved.id);
+            let is_damaged = is_superseded && self.reader.verified_batches(&saved).await?.is_none();
             let replacement =
-                if is_damaged { self.find_replacement(&chunk.source, newest).await? } else { None };
+                if is_damaged { self.find_replacement(&saved, candidates).await? } else { None };
             self.has_replaced_chunks |= replacement.is_some();
             self.chunks.extend(replacement.unwrap_or(vec![chunk]));
         }
@@ -173,17 +164,15 @@ impl<'a> LogExtension<'a> {
         Ok(())
     }
 
+    /// Returns the excerpts of the leading `candidates` that have exactly the records of `damaged`.
     async fn find_replacement(
         &mut self,
         damaged: &ManifestEntry,
-        newest: ObjectId,
+        candidates: &[ManifestEntry],
     ) -> Result<Option<Vec<ChunkExcerpt>>, StoreError> {
-        let Some(manifest) = self.reader.unreferenced_manifest(newest, damaged.start).await? else {
-            return Ok(None);
-        };
         let mut excerpts = Vec::new();
         let mut bytes = 0;
-        for entry in self.reader.flatten(&manifest.entries, damaged.start).await? {
+        for &entry in candidates {
             let offsets = entry.start.max(damaged.start)..entry.end.min(damaged.end);
             if offsets.is_empty() || !entry.is_chunk() {
                 break;

@@ -12,10 +12,12 @@ pub(super) mod cut;
 mod log;
 
 use super::reader::PartitionObjectReader;
-use super::{DamagedObject, LEADER_EPOCH_LEAP, RepairObjects, RestoreOptions, RestoreProgress, RestoreScope};
+use super::{
+    AclChanges, DamagedObject, LEADER_EPOCH_LEAP, RepairObjects, RestoreOptions, RestoreProgress,
+    RestoreScope,
+};
 use crate::backup::MetadataBackup;
 use crate::history::partitions_of;
-use crate::names::ObjectName;
 use crate::parallel;
 use crate::store::{Store, StoreError};
 use highwater_core::coordinator::internal_topics::SCHEMAS_TOPIC_ID;
@@ -35,8 +37,6 @@ pub struct PointInTime {
     pub generations: SortedSet<u32>,
     /// The metadata of that cluster's next backup, which define the topics and partitions that were created in between.
     pub next: Option<MetadataImage>,
-    /// The backup's unreadable objects, whose records a later repair may have uploaded again.
-    pub damaged: SortedSet<ObjectName>,
 }
 
 /// The reason why an extended log ends where it does.
@@ -77,6 +77,7 @@ pub struct RestoreState {
     pub(super) objects: RepairObjects,
     pub(super) cuts: SortedMap<TopicPartition, PartitionCut>,
     pub(super) damage: Vec<DamagedObject>,
+    pub(super) acl_changes: AclChanges,
 }
 
 impl RestoreState {
@@ -110,16 +111,40 @@ impl RestoreState {
         let logs = parallel::try_join_all(parallel::LARGE_OBJECTS, reads).await?;
         let commits = SortedSet::from_iter(logs.iter().flat_map(|log| &log.commits).copied());
         let finishing = Vec::from_iter(logs.into_iter().map(|log| Box::pin(log.finish(&commits, options))));
-        let mut logs = parallel::try_join_all(parallel::LARGE_OBJECTS, finishing).await?.into_iter();
+        let logs = parallel::try_join_all(parallel::LARGE_OBJECTS, finishing).await?;
 
-        for topic in topics {
-            let logs = Vec::from_iter(logs.by_ref().take(topic.partitions.len()));
-            if logs.iter().any(|log| log.pointer.is_some() && saved.partition(log.partition).is_none()) {
-                self.add_new_partitions(next, topic, scope);
+        self.add_later_denials(next, scope);
+        // A record after the time shows that its topic still had the name, whatever a namesake's timestamps claim.
+        let continued = logs.iter().filter(|log| log.cut.reason == CutReason::LaterRecord);
+        let continued = SortedSet::from_iter(continued.map(|log| log.partition.topic_id));
+        let grown =
+            logs.iter().filter(|log| log.pointer.is_some() && saved.partition(log.partition).is_none());
+        let grown = SortedSet::from_iter(grown.map(|log| log.partition.topic_id));
+        for topic in topics.into_iter().filter(|topic| grown.contains(&topic.id)) {
+            if saved.topic(&topic.name).is_none_or(|old| old.id == topic.id || !continued.contains(&old.id)) {
+                self.add_new_partitions(next, topic);
             }
-            logs.into_iter().for_each(|log| self.apply(log));
+        }
+        for log in logs {
+            let is_replaced =
+                saved.partition(log.partition).is_some() && self.image.partition(log.partition).is_none();
+            if !is_replaced {
+                self.apply(log);
+            }
         }
         Ok(())
+    }
+
+    /// Adds the denials of the `next` backup, which may already have protected the records that extend the logs.
+    fn add_later_denials(&mut self, next: &MetadataImage, scope: RestoreScope<'_>) {
+        let topic = match scope {
+            RestoreScope::Cluster => None,
+            RestoreScope::Topic(id, _) => self.image.topic_by_id(id).or(next.topic_by_id(id)),
+        };
+        self.acl_changes = AclChanges::between(&self.image, next, topic.map(|topic| &*topic.name));
+        for denial in &self.acl_changes.later_denials {
+            self.image.replay(&Record::Security(SecurityRecord::Acl(denial.clone(), true)));
+        }
     }
 
     /// Returns the topics that `scope` needs, each with all partitions that it has in either backup.
@@ -144,12 +169,11 @@ impl RestoreState {
     }
 
     /// Adds the partitions of `topic` that only the `next` backup has, and the topic itself if it is new.
-    fn add_new_partitions(&mut self, next: &MetadataImage, topic: &Topic, scope: RestoreScope<'_>) {
+    /// A new topic replaces its deleted namesake.
+    fn add_new_partitions(&mut self, next: &MetadataImage, topic: &Topic) {
         if self.image.topic_by_id(topic.id).is_none() {
-            match self.image.topic(&topic.name).map(|namesake| namesake.id) {
-                Some(_) if matches!(scope, RestoreScope::Cluster) => return,
-                Some(id) => self.image.replay(&Record::RemoveTopic { id }),
-                None => {}
+            if let Some(id) = self.image.topic(&topic.name).map(|namesake| namesake.id) {
+                self.image.replay(&Record::RemoveTopic { id });
             }
             self.add_topic(next, topic);
         }

@@ -111,12 +111,7 @@ impl LostCluster {
                 self.save(partition, &batches, uploaded);
             }
         }
-        let point = PointInTime {
-            at: Timestamp(at),
-            generations: [0].into_iter().collect(),
-            next: None,
-            damaged: Default::default(),
-        };
+        let point = PointInTime { at: Timestamp(at), generations: [0].into_iter().collect(), next: None };
         let (scope, progress) =
             (RestoreScope::Topic(partitions[0].topic_id, "copy"), RestoreProgress::default());
         run_ready(state.advance(&self.store, &point, scope, options, &progress)).unwrap();
@@ -209,4 +204,41 @@ fn a_time_between_the_markers_of_a_transaction_does_not_tear_it() {
         let plan = lost.plan_at(&logs, 0, at, OPTIONS);
         assert_eq!([0, 1].map(|index| lost.read_committed(&plan, index).0), [expected; 2], "at {at}");
     }
+}
+
+#[test]
+fn a_recreated_topic_replaces_its_namesake_unless_that_has_a_later_record() {
+    let log = |time| [Write::Records { producer: None, times: vec![time] }.to_batch(0)];
+    for (old_time, expected) in [(10, 1), (40, 0)] {
+        let mut lost = LostCluster::default();
+        let old = lost.topic("orders", 1, &[])[0];
+        let mut state = RestoreState { image: lost.image.clone(), ..RestoreState::default() };
+        lost.save(old, &log(old_time), 1);
+        // The fixture derives ids from the number of topics.
+        lost.topic("empty", 1, &[]);
+        let spare = lost.topic("spare", 1, &[])[0];
+        lost.topic("other", 1, &[]);
+        [old, spare].iter().for_each(|it| lost.replay(&Record::RemoveTopic { id: it.topic_id }));
+        let new = lost.topic("orders", 1, &[])[0];
+        lost.save(new, &log(20), 1);
+
+        let point =
+            PointInTime { at: Timestamp(30), generations: [0].into_iter().collect(), next: Some(lost.image) };
+        run_ready(state.advance(
+            &lost.store,
+            &point,
+            RestoreScope::Cluster,
+            OPTIONS,
+            &RestoreProgress::default(),
+        ))
+        .unwrap();
+        assert_eq!(state.image.topic("orders").unwrap().id, [old, new][expected].topic_id);
+    }
+}
+
+#[test]
+fn further_uploads_matter_only_if_a_log_reaches_the_end_of_the_store() {
+    let logs = [20, 30].map(|time| vec![Write::Records { producer: None, times: vec![10, time] }]);
+    assert!(LostCluster::default().plan_at(&logs, 0, 15, OPTIONS).is_cut_everywhere());
+    assert!(!LostCluster::default().plan_at(&logs, 0, 25, OPTIONS).is_cut_everywhere());
 }

@@ -1,0 +1,127 @@
+//! Reports the records, subjects and ACLs that an operator may expect of a restore, and how to get them.
+
+use highwater_command_support::waiting::format_name_list;
+use highwater_core::security::Acl;
+use highwater_input::datetime;
+use highwater_tier::restore::command::{Selection, TopicPresence};
+use highwater_tier::restore::{AclChanges, RestorePlan};
+use serde::Serialize;
+
+/// The records that were uploaded after the restored backup.
+#[derive(Serialize)]
+pub(super) struct LaterUploads {
+    /// The flags with which a restore includes them.
+    flags: String,
+    partitions: Vec<LaterUploadRow>,
+}
+
+#[derive(Serialize)]
+struct LaterUploadRow {
+    topic: String,
+    partition: i32,
+    first_offset: i64,
+    last_offset: i64,
+}
+
+impl LaterUploads {
+    /// Returns `None` if `plan` omits no upload.
+    pub(super) fn new(selection: &Selection, plan: &RestorePlan) -> Option<Self> {
+        let at = plan.later_uploads.iter().map(|upload| upload.included_at).max()?;
+        let mut flags = vec![format!("--at {}", datetime::format(at))];
+        if !selection.other_branches.is_empty() {
+            flags.push(format!("--branch {}", selection.branch));
+        }
+        flags.extend(selection.topic_id.map(|id| format!("--topic-id {id}")));
+        let mut partitions = Vec::from_iter(plan.later_uploads.iter().map(|upload| LaterUploadRow {
+            topic: upload.topic.clone(),
+            partition: upload.partition.0,
+            first_offset: upload.offsets.start.0,
+            last_offset: upload.offsets.end.0 - 1,
+        }));
+        // The text shows only the first rows.
+        partitions.sort_by_key(|row| highwater_core::metadata::is_internal(&row.topic));
+        Some(Self { flags: flags.join(" "), partitions })
+    }
+
+    /// Describes the records and the flags, as the text of a warning.
+    pub(super) fn describe(&self) -> String {
+        let ranges = self.partitions.iter().map(|row| {
+            format!("{}-{} (offsets {} to {})", row.topic, row.partition, row.first_offset, row.last_offset)
+        });
+        format!(
+            "this restore omits records that were uploaded after the backup: {}. A restore with `{}` includes them.",
+            format_name_list(&Vec::from_iter(ranges)),
+            self.flags
+        )
+    }
+}
+
+/// Returns the warnings on later uploads, deleted subjects and changed ACLs.
+pub(super) fn notes_on_omissions(selection: &Selection, plan: &RestorePlan) -> Vec<String> {
+    let mut notes = notes_on_acls(&plan.acl_changes, selection.presence);
+    if !plan.deleted_subjects.is_empty() {
+        notes.push(format!(
+            "Warning: these subjects of the original were deleted, and the restore does not undelete them: {}. If \
+             producers need them, run `highwater schema register SUBJECT FILE`, or restore with an --at before their \
+             deletion.",
+            format_name_list(&plan.deleted_subjects)
+        ));
+    }
+    if let Some(later) = LaterUploads::new(selection, plan) {
+        let requirement = if selection.topic_id.is_some() {
+            "a free name (--as NEW)"
+        } else {
+            "nodes with empty data directories"
+        };
+        notes.push(format!("Warning: {} It needs {requirement}.", later.describe()));
+    }
+    notes
+}
+
+fn notes_on_acls(changes: &AclChanges, presence: TopicPresence) -> Vec<String> {
+    let earlier = if presence == TopicPresence::Deleted {
+        "These denials were removed before the topic was deleted, and are restored; `highwater acl remove` lifts them"
+    } else {
+        "Warning: only earlier backups of the topic have these denials. They are restored only if the topic is known to \
+         be deleted; `highwater acl deny` adds them"
+    };
+    let groups = [
+        (
+            &changes.later_denials,
+            "These denials of the next backup may be older than that time, and are restored too; `highwater acl remove` \
+             lifts them",
+        ),
+        (
+            &changes.revoked_grants,
+            "Warning: the next backup no longer has these grants, so they may have been revoked before that time; \
+             `highwater acl remove` revokes them again",
+        ),
+        (&changes.earlier_denials, earlier),
+    ];
+    let groups = groups.into_iter().filter(|(acls, _)| !acls.is_empty());
+    groups
+        .map(|(acls, text)| {
+            format!("{text}: {}.", Vec::from_iter(acls.iter().map(Acl::to_string)).join(", "))
+        })
+        .collect()
+}
+
+/// Returns the notes that replace the controller's in a dry run.
+pub(super) fn notes_on_dry_run(plan: &RestorePlan) -> Vec<String> {
+    let payload = &plan.restoration;
+    let expiring = payload.topics.iter().filter(|topic| payload.conditions.has_expired_records(topic));
+    let expiring = Vec::from_iter(expiring.map(|topic| topic.name.clone()));
+    let mut notes = Vec::new();
+    if !expiring.is_empty() {
+        notes.push(format!(
+            "Warning: these topics have records beyond their retention: {}. To keep them, restore with \
+             --set retention.ms=-1 --set retention.bytes=-1.",
+            format_name_list(&expiring)
+        ));
+    }
+    notes.push(
+        "A dry run checks no cluster. The restore may still refuse because of the cluster's topics, schemas, ACLs or \
+         settings.".to_owned(),
+    );
+    notes
+}
