@@ -2,6 +2,7 @@
 
 pub use highwater_operations::configs::{BROKER, TOPIC, advice, alter, alter_one, resource, set, unset};
 
+use crate::dry_run::DryRunArgs;
 use clap::Args;
 use highwater_core::sorted::SortedMap;
 use highwater_protocol::messages::IncrementalAlterConfigsRequestAlterableConfig;
@@ -16,9 +17,9 @@ pub struct ChangeArgs {
     /// Take the broker's value of a setting again; may be repeated
     #[arg(short, long = "unset", value_name = "NAME")]
     unset: Vec<String>,
-    /// Only ask the cluster whether it would do this
-    #[arg(long)]
-    pub dry_run: bool,
+    /// Whether the cluster only validates the changes.
+    #[command(flatten)]
+    pub dry_run: DryRunArgs,
 }
 
 impl ChangeArgs {
@@ -36,7 +37,7 @@ impl ChangeArgs {
     /// The same changes, for the command's output.
     pub fn told(&self) -> Changes<'_> {
         let set = self.configs.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
-        Changes { dry_run: self.dry_run, set, unset: &self.unset }
+        Changes { dry_run: self.dry_run.is_set(), set, unset: &self.unset }
     }
 }
 

@@ -9,6 +9,7 @@ pub mod alter;
 pub mod client_settings;
 pub mod connect;
 pub mod dev_cluster;
+pub mod dry_run;
 pub mod escapes;
 pub mod hangup;
 pub mod output;

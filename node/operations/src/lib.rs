@@ -8,11 +8,13 @@
 #![cfg_attr(all(doc, not(internal_docs)), doc(hidden))]
 
 pub mod access;
+pub mod change;
 pub mod configs;
 pub mod dead_letters;
 pub mod groups;
 pub mod health;
 pub mod mirrors;
+pub mod permissions;
 pub mod quorum;
 pub mod random;
 pub mod tiers;

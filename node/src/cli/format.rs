@@ -10,8 +10,10 @@ use highwater_broker::start::bootstrap::avoid_leading_dash;
 use highwater_broker::storage::disk::RealDisk;
 use highwater_broker::storage::log::{DataDir, DataDirConfig, DataDirError, LogContext, read_owner};
 use highwater_command_support::Output;
+use highwater_command_support::dry_run::DryRunArgs;
 use highwater_core::ids::DirectoryId;
 use highwater_operations::CliError;
+use highwater_operations::change::{ChangeMode, after_applying};
 use highwater_operations::random::random;
 use highwater_protocol::Uuid;
 use serde::Serialize;
@@ -78,6 +80,8 @@ pub(super) struct FormatArgs {
     /// Change one setting; may be repeated
     #[arg(long = "set", value_name = "KEY=VALUE")]
     set: Vec<String>,
+    #[command(flatten)]
+    dry_run: DryRunArgs,
 }
 
 /// What was done.
@@ -107,17 +111,24 @@ pub(super) fn run(args: &FormatArgs, output: Output) -> Result<(), CliError> {
     check(args, &config)?;
     let controllers = controllers(args, &config)?;
     let users = first_users::of_flags(&args.add_scram)?;
-    let formatted = match format(args, &config, path, &controllers) {
+    let mode = args.dry_run.mode();
+    let result = match mode {
+        ChangeMode::Apply => format(args, &config, path, &controllers),
+        ChangeMode::DryRun => preview(args, &config, &controllers),
+    };
+    let formatted = match result {
         Err(DataDirError::Formatted(_)) if args.ignore_formatted => found(path)?,
         Err(error @ DataDirError::Formatted(_)) => {
             return Err(CliError::new(format!("{error}; --ignore-formatted leaves it as it is")));
         }
         result => result.map_err(CliError::new)?,
     };
-    if formatted.formatted && !users.is_empty() {
-        first_users::save(path, &users)?;
+    if mode == ChangeMode::Apply && formatted.formatted && !users.is_empty() {
+        let applied =
+            format!("{} is formatted, without users; empty it and repeat the command", path.display());
+        first_users::save(path, &users).map_err(|error| after_applying(error, [applied]))?;
     }
-    output.print(&formatted, human)
+    output.print_change(mode, &formatted, |formatted| human(formatted, mode))
 }
 
 /// Prints a new id.
@@ -215,6 +226,27 @@ fn format(
     })
 }
 
+/// Returns what formatting would do, without the ids that it would generate.
+fn preview(
+    args: &FormatArgs,
+    config: &NodeConfig,
+    controllers: &[InitialController],
+) -> Result<Formatted, DataDirError> {
+    if read_owner(&RealDisk, &config.data_dir)?.is_some() {
+        return Err(DataDirError::Formatted(config.data_dir.clone()));
+    }
+    let own = controllers.iter().find(|controller| controller.id == config.node_id);
+    Ok(Formatted {
+        data_dir: config.data_dir.display().to_string(),
+        formatted: true,
+        cluster_id: args.cluster_id.clone(),
+        node_id: Some(config.node_id.0),
+        directory_id: own.and_then(|own| own.directory_id).map(|id| id.to_string()),
+        initial_controllers: controllers.iter().map(ToString::to_string).collect(),
+        standalone: args.standalone,
+    })
+}
+
 /// What a directory that is formatted already says of itself.
 fn found(path: &Path) -> Result<Formatted, CliError> {
     let owner = read_owner(&RealDisk, path).map_err(CliError::new)?.unwrap_or_default();
@@ -229,7 +261,7 @@ fn found(path: &Path) -> Result<Formatted, CliError> {
     })
 }
 
-fn human(formatted: &Formatted) -> String {
+fn human(formatted: &Formatted, mode: ChangeMode) -> String {
     let text = |value: &Option<String>| value.clone().unwrap_or_else(|| "not known yet".to_owned());
     let node = formatted.node_id.map_or_else(|| "not known".to_owned(), |id| id.to_string());
     let Formatted { data_dir, cluster_id, directory_id, .. } = formatted;
@@ -246,5 +278,6 @@ fn human(formatted: &Formatted) -> String {
         (false, []) => "those of a cluster that runs; name them to `highwater serve`".to_owned(),
         (false, named) => named.join(", "),
     };
-    format!("formatted {data_dir}\n{whose}controllers  {controllers}\n")
+    let verb = mode.wording("formatted", "would format");
+    format!("{verb} {data_dir}\n{whose}controllers  {controllers}\n")
 }

@@ -6,12 +6,15 @@ use highwater_broker::config::text::{EncodingFallback, decode};
 use highwater_client::random_text;
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::dry_run::DryRunArgs;
 use highwater_command_support::output::{table, text};
 use highwater_core::security::sasl::Mechanism;
 use highwater_core::security::scram::{Hash, ITERATIONS};
 use highwater_operations::CliError;
 use highwater_operations::access::{User, users};
+use highwater_operations::change::{ChangeMode, after_applying};
 use highwater_operations::client::Client;
+use highwater_operations::permissions;
 use highwater_protocol::messages::{
     AlterUserScramCredentialsRequest, ScramCredentialDeletion, ScramCredentialUpsertion,
 };
@@ -20,6 +23,7 @@ use std::io::{IsTerminal, Read};
 use std::path::PathBuf;
 
 const PASSWORD_BYTES_MAX: u64 = 4096;
+const REPEAT: &str = "repeat the command with --replace";
 
 /// What to do with users.
 #[derive(Debug, Subcommand)]
@@ -59,6 +63,8 @@ pub(super) struct AddArgs {
     #[arg(long, value_name = "N", default_value_t = *ITERATIONS.start(), value_parser = clap::value_parser!(u32).range(4096..=16384))]
     iterations: u32,
     #[command(flatten)]
+    dry_run: DryRunArgs,
+    #[command(flatten)]
     connect: ConnectArgs,
 }
 
@@ -68,6 +74,8 @@ pub(super) struct AddArgs {
 pub(super) struct RemoveArgs {
     /// The user's name
     name: String,
+    #[command(flatten)]
+    dry_run: DryRunArgs,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -135,7 +143,9 @@ fn add(args: &AddArgs, output: Output) -> Result<(), CliError> {
         true => read_password().map_err(|why| CliError::usage(format!("--password-stdin: {why}")))?,
         false => random_text(),
     };
-    let folder = args.save.as_deref().map(Folder::open).transpose()?;
+    let mode = args.dry_run.mode();
+    let open_folder = |mode| args.save.as_deref().map(|dir| Folder::open(dir, mode)).transpose();
+    let folder = open_folder(ChangeMode::DryRun)?;
     let texts = files::of_client(
         user,
         args.connect.settings()?,
@@ -152,34 +162,49 @@ fn add(args: &AddArgs, output: Output) -> Result<(), CliError> {
         if !args.replace && users(&cluster).await?.contains_key(user) {
             return Err(CliError::new(format!("user {user} exists\n  --replace gives it a new password")));
         }
-        for hash in Hash::ALL {
-            let salt = random_text();
-            let salted_password =
-                hash.salted_password(password.as_bytes(), salt.as_bytes(), args.iterations).into();
-            let upsertion = ScramCredentialUpsertion {
-                name: user.to_owned(),
-                mechanism: hash as i8,
-                iterations: args.iterations.cast_signed(),
-                salt: salt.into(),
-                salted_password,
-            };
-            let request =
-                AlterUserScramCredentialsRequest { upsertions: vec![upsertion], deletions: Vec::new() };
-            alter(&cluster, &format!("user {user} cannot be added"), request).await?;
+        if mode.is_dry_run() {
+            return permissions::check_alter_cluster(&cluster).await;
         }
-        Ok(())
+        open_folder(mode)?;
+        set_password(&cluster, user, password, args.iterations).await
     })?;
+    if mode.is_dry_run() {
+        let writes = String::from_iter(files.iter().map(|file| format!("would write {file}\n")));
+        let added = Added { user, password: None, files };
+        return output.print_change(mode, &added, |_| format!("would add user {user}\n{writes}"));
+    }
     if let Some(folder) = &folder {
-        texts.iter().try_for_each(|(name, _, text)| folder.write(name, text))?;
+        let written = texts.iter().try_for_each(|(name, _, text)| folder.write(name, text));
+        written.map_err(|error| after_applying(error, [format!("the new password of {user}; {REPEAT}")]))?;
     }
     let password = Some(password.as_str()).filter(|_| !args.password_stdin && folder.is_none());
-    output.print(&Added { user, password, files }, |added| match password {
+    output.print_change(mode, &Added { user, password, files }, |added| match password {
         Some(password) => format!("added user {user} with the password {password}\nit is not shown again"),
         None => format!(
             "added user {user}\n{}",
             String::from_iter(added.files.iter().map(|file| format!("wrote {file}\n")))
         ),
     })
+}
+
+async fn set_password(cluster: &Client, user: &str, password: &str, iterations: u32) -> Result<(), CliError> {
+    let mut applied = Vec::new();
+    for hash in Hash::ALL {
+        let salt = random_text();
+        let salted_password = hash.salted_password(password.as_bytes(), salt.as_bytes(), iterations).into();
+        let upsertion = ScramCredentialUpsertion {
+            name: user.to_owned(),
+            mechanism: hash as i8,
+            iterations: iterations.cast_signed(),
+            salt: salt.into(),
+            salted_password,
+        };
+        let request = AlterUserScramCredentialsRequest { upsertions: vec![upsertion], deletions: Vec::new() };
+        let altered = alter(cluster, &format!("user {user} cannot be added"), request).await;
+        altered.map_err(|error| after_applying(error, &applied))?;
+        applied.push(format!("the password for {}; {REPEAT}", Mechanism::Scram(hash).name()));
+    }
+    Ok(())
 }
 
 fn list(connect: &ConnectArgs, output: Output) -> Result<(), CliError> {
@@ -199,11 +224,18 @@ fn list(connect: &ConnectArgs, output: Output) -> Result<(), CliError> {
 
 fn remove(args: &RemoveArgs, output: Output) -> Result<(), CliError> {
     let user = bare(&args.name);
+    let mode = args.dry_run.mode();
     let removed = args.connect.run(|cluster| async move {
         let found = users(&cluster).await?.remove_entry(user);
         let found = found.ok_or_else(|| {
-            CliError::new(format!("there is no user {user}\n  `highwater user list` shows who there is"))
+            CliError::not_found(format!(
+                "there is no user {user}\n  `highwater user list` shows who there is"
+            ))
         })?;
+        if mode.is_dry_run() {
+            return permissions::check_alter_cluster(&cluster).await.map(|()| User::of(found));
+        }
+        let mut applied = Vec::new();
         for hash in &found.1 {
             let deletions = vec![ScramCredentialDeletion { name: user.to_owned(), mechanism: *hash as i8 }];
             alter(
@@ -211,9 +243,14 @@ fn remove(args: &RemoveArgs, output: Output) -> Result<(), CliError> {
                 &format!("user {user} cannot be removed"),
                 AlterUserScramCredentialsRequest { deletions, upsertions: Vec::new() },
             )
-            .await?;
+            .await
+            .map_err(|error| after_applying(error, &applied))?;
+            applied.push(format!("the removal of the password for {}", Mechanism::Scram(*hash).name()));
         }
         Ok(User::of(found))
     })?;
-    output.print(&removed, |_| format!("removed user {user}\nits rules and tokens stay: `highwater acl remove --user {user}` revokes its permissions"))
+    let verb = mode.wording("removed", "would remove");
+    let advice = format!("`highwater acl remove --user {user}` revokes its permissions");
+    output
+        .print_change(mode, &removed, |_| format!("{verb} user {user}\nits rules and tokens stay: {advice}"))
 }

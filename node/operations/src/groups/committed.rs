@@ -38,8 +38,11 @@ pub async fn ask<R: Request + Sync>(
 
 /// The group as its coordinator sees it. A group that is not there is [`DEAD`].
 pub async fn describe(cluster: &Client, group: &str) -> Result<DescribedGroup, CliError> {
-    let request =
-        DescribeGroupsRequest { groups: vec![group.into()], include_rebalances: true, ..Default::default() };
+    let request = DescribeGroupsRequest {
+        groups: vec![group.into()],
+        include_rebalances: true,
+        include_authorized_operations: true,
+    };
     let failed = |error: &ClientError| CliError::call(format!("group {group} cannot be described"), error);
     let codes =
         |answer: &DescribeGroupsResponse| answer.groups.iter().map(|group| group.error_code).collect();

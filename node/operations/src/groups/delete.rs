@@ -1,10 +1,13 @@
 //! Deleting groups, or a group's offsets of one topic.
 
-use super::committed;
+use super::describe::owners;
 use super::reset::{Kind, Standing};
-use crate::CliError;
+use super::{committed, share};
+use crate::change::{ChangeMode, IfMissing, after_applying, distinct, with_note};
 use crate::client::Client;
 use crate::offsets::{Place, Scope};
+use crate::{CliError, permissions};
+use highwater_core::security::Operation;
 use highwater_core::sorted::SortedMap;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
@@ -14,6 +17,8 @@ use highwater_protocol::messages::{
 };
 use serde::Serialize;
 
+const STOP_READERS: &str = "first stop the members that read it";
+
 /// The groups that are gone.
 #[derive(Debug, Default, Serialize)]
 pub struct Deleted {
@@ -22,12 +27,19 @@ pub struct Deleted {
     pub missing: Vec<String>,
 }
 
+/// Deletes the groups, or none if one of them fails validation.
+///
 /// Returns those that are gone, and why each of the others is not. With `if_exists` a missing one is no failure.
 pub async fn delete(
     cluster: &Client,
     groups: &[String],
     if_exists: bool,
-) -> Result<(Deleted, Vec<String>), CliError> {
+) -> Result<(Deleted, Vec<CliError>), CliError> {
+    let groups = &distinct(groups);
+    if groups.len() > 1 {
+        let missing = if if_exists { IfMissing::Skip } else { IfMissing::Fail };
+        preview(cluster, groups, missing).await.map_err(|error| with_note(error, "no group was deleted"))?;
+    }
     let mut outcome = Deleted::default();
     let mut failures = Vec::new();
     for group in groups {
@@ -36,14 +48,39 @@ pub async fn delete(
         let codes =
             |answer: &DeleteGroupsResponse| answer.results.iter().map(|result| result.error_code).collect();
         let answer = committed::ask(cluster, group, &request, codes).await;
-        let answer = answer.map_err(|error| CliError::call(&what, &error))?;
+        let answer = answer.map_err(|error| {
+            let applied = outcome.deleted.iter().map(|group| format!("group {group} deleted"));
+            after_applying(CliError::call(&what, &error), applied)
+        })?;
         match codes(&answer).first().copied().unwrap_or(ErrorCode::UnknownServerError) {
             ErrorCode::None => outcome.deleted.push(group.clone()),
             ErrorCode::GroupIdNotFound if if_exists => outcome.missing.push(group.clone()),
-            code => failures.push(CliError::refused(what, code, None).to_string()),
+            code => failures.push(CliError::refused(what, code, None)),
         }
     }
     Ok((outcome, failures))
+}
+
+/// Returns what [`delete`] would do, and fails if a group cannot be deleted.
+pub async fn preview(cluster: &Client, groups: &[String], missing: IfMissing) -> Result<Deleted, CliError> {
+    let mut outcome = Deleted::default();
+    let mut failures = Vec::new();
+    for group in distinct(groups) {
+        let refusal = |code| CliError::refused(format!("group {group} cannot be deleted"), code, None);
+        let status = Standing::of(cluster, &group).await?;
+        if let Err(denial) = permissions::check_group(cluster, &group, Operation::Delete).await {
+            failures.push(denial);
+        } else if status.has_members() {
+            failures.push(refusal(ErrorCode::NonEmptyGroup));
+        } else if status.kind.is_some() {
+            outcome.deleted.push(group);
+        } else if missing == IfMissing::Skip {
+            outcome.missing.push(group);
+        } else {
+            failures.push(refusal(ErrorCode::GroupIdNotFound));
+        }
+    }
+    CliError::combine(failures).map(|()| outcome)
 }
 
 /// Deletes the group's offsets in this scope, and returns what they were.
@@ -51,6 +88,7 @@ pub async fn delete_offsets(
     cluster: &Client,
     group: &str,
     scope: &Scope,
+    mode: ChangeMode,
 ) -> Result<SortedMap<Place, i64>, CliError> {
     let Scope { topic, partitions } = scope;
     let what = format!("the offsets of group {group} in topic {topic} were not deleted");
@@ -68,13 +106,37 @@ pub async fn delete_offsets(
         )));
     }
     match kind {
-        Kind::Consumer => delete_committed(cluster, group, topic, &offsets, &what).await?,
-        Kind::Share if partitions.is_empty() => delete_shared(cluster, group, topic, &what).await?,
-        Kind::Share => {
+        Kind::Share if !partitions.is_empty() => {
             return Err(CliError::usage("a share group forgets only whole topics: leave out the partitions"));
         }
+        _ if mode.is_dry_run() => check_offset_deletion(cluster, group, topic, &what).await?,
+        Kind::Consumer => delete_committed(cluster, group, topic, &offsets, &what).await?,
+        Kind::Share => delete_shared(cluster, group, topic, &what).await?,
     }
     Ok(offsets)
+}
+
+/// Repeats the coordinator's checks of the permissions and of the group's members.
+async fn check_offset_deletion(
+    cluster: &Client,
+    group: &str,
+    topic: &str,
+    what: &str,
+) -> Result<(), CliError> {
+    permissions::check_group(cluster, group, Operation::Delete).await?;
+    permissions::check_topics(cluster, &[topic.to_owned()], Operation::Read).await?;
+    if share::describe(cluster, group).await?.is_some_and(|shared| !shared.members.is_empty()) {
+        return Err(CliError::refused(what, ErrorCode::NonEmptyGroup, None));
+    }
+    let described = committed::describe(cluster, group).await?;
+    if owners(&described, |member| &member.member_assignment).keys().any(|assigned| assigned.topic == topic) {
+        return Err(CliError::refused(
+            what,
+            ErrorCode::GroupSubscribedToTopic,
+            Some(STOP_READERS.to_owned()),
+        ));
+    }
+    Ok(())
 }
 
 /// OffsetDelete (KIP-496). The group may have members, if none of them subscribes to the topic.
@@ -99,7 +161,7 @@ async fn delete_committed(
     let answer = answer.map_err(|error| CliError::call(what, &error))?;
     codes(&answer).into_iter().try_for_each(|code| {
         let is_read = code == ErrorCode::GroupSubscribedToTopic;
-        CliError::unless_ok(what, code, is_read.then(|| "first stop the members that read it".to_owned()))
+        CliError::unless_ok(what, code, is_read.then(|| STOP_READERS.to_owned()))
     })
 }
 

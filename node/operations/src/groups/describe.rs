@@ -139,7 +139,7 @@ pub async fn describe(cluster: &Client, name: &str) -> Result<Group, CliError> {
             return Ok(Group { rebalances, ..describe_share::describe(cluster, group).await? });
         }
         let message = format!("there is no group {name}\n  `highwater group list` shows what there is");
-        return Err(CliError::new(message));
+        return Err(CliError::not_found(message));
     }
     let targets = owners(&described, |member| &member.target_assignment);
     let owners = owners(&described, |member| &member.member_assignment);
@@ -239,7 +239,10 @@ fn waits_for(group: &DescribedGroup, names: &[&str]) -> Vec<String> {
 }
 
 /// Which member reads which partition.
-fn owners(group: &DescribedGroup, of: fn(&DescribedGroupMember) -> &Bytes) -> SortedMap<Place, String> {
+pub(super) fn owners(
+    group: &DescribedGroup,
+    of: fn(&DescribedGroupMember) -> &Bytes,
+) -> SortedMap<Place, String> {
     let mut owners = SortedMap::new();
     for member in &group.members {
         for topic in assignment(of(member)).unwrap_or_default().assigned_partitions {

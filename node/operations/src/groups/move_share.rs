@@ -2,6 +2,7 @@
 
 use super::committed::ask;
 use crate::CliError;
+use crate::change::after_applying;
 use crate::client::Client;
 use crate::offsets::Place;
 use highwater_core::sorted::SortedMap;
@@ -48,11 +49,9 @@ pub(super) async fn move_to(
             .map(move |partition| (format!("{name}-{}", partition.partition_index), partition))
     });
     let failed = partitions.filter(|(_, partition)| partition.error_code != ErrorCode::None);
-    let failed: Vec<String> = failed
-        .map(|(name, partition)| {
-            let why = partition.error_message.unwrap_or_else(|| partition.error_code.name().to_owned());
-            format!("{name}: {why}")
-        })
-        .collect();
-    if failed.is_empty() { Ok(()) } else { Err(CliError::new(format!("{what}: {}", failed.join("; ")))) }
+    let failures = Vec::from_iter(failed.map(|(name, partition)| {
+        CliError::refused(format!("{what} in {name}"), partition.error_code, partition.error_message)
+    }));
+    let applied = (failures.len() < offsets.len()).then_some("the offsets in all other partitions");
+    CliError::combine(failures).map_err(|error| after_applying(error, applied))
 }

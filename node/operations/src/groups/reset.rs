@@ -4,10 +4,11 @@ use super::commit::commit;
 use super::committed::{self, DEAD, EMPTY};
 use super::destination::{Destination, Target};
 use super::{move_share, share};
-use crate::CliError;
 use crate::client::Client;
 use crate::offsets::{Place, Scope};
 use crate::topics::partitions::places;
+use crate::{CliError, permissions};
+use highwater_core::security::Operation;
 use highwater_core::sorted::SortedMap;
 use serde::Serialize;
 
@@ -40,6 +41,15 @@ pub struct Reset {
     pub notes: Vec<String>,
 }
 
+impl Reset {
+    /// Fails unless the caller may execute this reset.
+    pub async fn check_permissions(&self, cluster: &Client) -> Result<(), CliError> {
+        permissions::check_group(cluster, &self.group, Operation::Read).await?;
+        let topics = Vec::from_iter(self.partitions.iter().map(|partition| partition.topic.clone()));
+        permissions::check_topics(cluster, &topics, Operation::Read).await
+    }
+}
+
 /// The same in one partition.
 #[derive(Debug, Serialize)]
 pub struct ResetPartition {
@@ -68,6 +78,12 @@ pub async fn reset(wanted: &Move, cluster: &Client) -> Result<Reset, CliError> {
     let (kind, committed) = present(wanted, cluster).await?;
     let places = scope(wanted, cluster, &committed).await?;
     let targets = wanted.to.targets(cluster, &places, &committed).await?;
+    // The coordinator would move the offsets in the topics that the caller may read, and refuse the others.
+    if wanted.execute && places.windows(2).any(|pair| pair[0].topic != pair[1].topic) {
+        let topics = Vec::from_iter(places.iter().map(|place| place.topic.clone()));
+        let checked = permissions::check_topics(cluster, &topics, Operation::Read).await;
+        checked.map_err(|error| error.context(format!("the offsets of group {group} were not moved")))?;
+    }
     match kind {
         _ if !wanted.execute => {}
         Kind::Share => {

@@ -37,7 +37,8 @@ pub async fn describe(
     cluster: &Client,
     group: &str,
 ) -> Result<Option<ShareGroupDescribeResponseDescribedGroup>, CliError> {
-    let request = ShareGroupDescribeRequest { group_ids: vec![group.into()], ..Default::default() };
+    let request =
+        ShareGroupDescribeRequest { group_ids: vec![group.into()], include_authorized_operations: true };
     let codes = |answer: &ShareGroupDescribeResponse| answer.groups.iter().map(|g| g.error_code).collect();
     let what = format!("group {group} cannot be described");
     let answer = match ask(cluster, group, &request, codes).await {

@@ -2,6 +2,7 @@
 
 use super::TIMEOUT_MS;
 use crate::CliError;
+use crate::change::{ChangeMode, with_note};
 use crate::client::Client;
 use crate::configs::advice;
 use highwater_client::ClientError;
@@ -44,14 +45,32 @@ pub struct CreatedTopic {
 
 const UNKNOWN_OUTCOME: &str = "may or may not have been created (see `highwater topic list`)";
 
-/// Returns those that were created, and why each of the others was not.
+/// Creates the topics if all of them are valid. If the controller then creates only some, returns those, and an error
+/// for each of the others.
 pub async fn create(
     cluster: &Client,
     wanted: &NewTopics,
-) -> Result<(Vec<CreatedTopic>, Vec<String>), CliError> {
-    let answer = cluster.send_to_controller(&request(wanted)).await;
+) -> Result<(Vec<CreatedTopic>, Vec<CliError>), CliError> {
+    if !wanted.dry_run && wanted.topics.len() > 1 {
+        let (_, failures) = send(cluster, wanted, ChangeMode::DryRun).await?;
+        CliError::combine(failures).map_err(|error| with_note(error, "no topic was created"))?;
+    }
+    let mode = if wanted.dry_run { ChangeMode::DryRun } else { ChangeMode::Apply };
+    let (created, failures) = send(cluster, wanted, mode).await?;
+    if wanted.dry_run {
+        return CliError::combine(failures).map(|()| (created, Vec::new()));
+    }
+    Ok((created, failures))
+}
+
+async fn send(
+    cluster: &Client,
+    wanted: &NewTopics,
+    mode: ChangeMode,
+) -> Result<(Vec<CreatedTopic>, Vec<CliError>), CliError> {
+    let answer = cluster.send_to_controller(&request(wanted, mode)).await;
     let answer = answer.map_err(|error| match error {
-        ClientError::Io(_) | ClientError::TimedOut | ClientError::Closed => {
+        ClientError::Io(_) | ClientError::TimedOut | ClientError::Closed if !mode.is_dry_run() => {
             CliError::call(format!("the topics {UNKNOWN_OUTCOME}"), &error)
         }
         _ => CliError::call("no topic was created", &error),
@@ -67,17 +86,18 @@ pub async fn create(
             code => {
                 // A controller that times out or loses its leadership may still commit the records that it has appended.
                 let is_unknown = matches!(code, ErrorCode::RequestTimedOut | ErrorCode::NotController);
-                let outcome = if is_unknown { UNKNOWN_OUTCOME } else { "was not created" };
+                let outcome =
+                    if is_unknown && !mode.is_dry_run() { UNKNOWN_OUTCOME } else { "was not created" };
                 let what = format!("topic {} {outcome}", result.name);
                 let error = CliError::refused(what, code, result.error_message);
-                failures.push(format!("{error}{}", advice("topic", code)));
+                failures.push(error.with_suffix(advice("topic", code)));
             }
         }
     }
     Ok((created, failures))
 }
 
-fn request(wanted: &NewTopics) -> CreateTopicsRequest {
+fn request(wanted: &NewTopics, mode: ChangeMode) -> CreateTopicsRequest {
     let configs = wanted.configs.iter();
     let configs: Vec<_> = configs
         .map(|(name, value)| CreatableTopicConfig { name: name.clone(), value: Some(value.clone()) })
@@ -93,7 +113,7 @@ fn request(wanted: &NewTopics) -> CreateTopicsRequest {
     CreateTopicsRequest {
         topics: wanted.topics.iter().map(topic).collect(),
         timeout_ms: TIMEOUT_MS,
-        validate_only: wanted.dry_run,
+        validate_only: mode.is_dry_run(),
     }
 }
 

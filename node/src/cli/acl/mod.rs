@@ -6,13 +6,16 @@ mod selection;
 use clap::{Args, Subcommand};
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::dry_run::DryRunArgs;
 use highwater_command_support::output::{table, text};
 use highwater_core::security::{Acl, AclFilter, Permission};
 use highwater_operations::CliError;
 use highwater_operations::access::{document, rules};
+use highwater_operations::change::after_applying;
+use highwater_operations::permissions;
 use highwater_protocol::messages::{CreateAclsRequest, DeleteAclsRequest};
 use selection::Selection;
-use serde_json::json;
+use serde_json::{Value, json};
 use std::time::Duration;
 
 /// How long `allow` and `deny` wait for the list of existing ACLs, which affects only their output.
@@ -26,10 +29,10 @@ pub(super) enum AclCommand {
   highwater acl allow --user ada --operation write --topic orders
   highwater acl allow --user bob --operation read --topic orders --group billing
   highwater acl allow --user team-a --operation all --topic team-a. --group team-a. --prefix")]
-    Allow(AclArgs),
+    Allow(AddArgs),
     /// Forbid something, whatever other rules allow
     #[command(after_help = "Examples:\n  highwater acl deny --user '*' --operation delete --topic orders")]
-    Deny(AclArgs),
+    Deny(AddArgs),
     /// List all rules, or those that apply to a user or a resource
     #[command(alias = "ls", after_help = "Examples:\n  highwater acl list --topic orders")]
     List(AclArgs),
@@ -52,15 +55,23 @@ pub(super) struct AclArgs {
     connect: ConnectArgs,
 }
 
+/// Flags of `highwater acl allow` and `deny`.
+#[derive(Debug, Args)]
+pub(super) struct AddArgs {
+    #[command(flatten)]
+    dry_run: DryRunArgs,
+    #[command(flatten)]
+    rules: AclArgs,
+}
+
 /// Flags of `highwater acl remove`.
 #[derive(Debug, Args)]
 pub(super) struct RemoveArgs {
     /// Only rules of this kind
     #[arg(long, value_parser = ["allow", "deny"])]
     permission: Option<String>,
-    /// Show the rules, and leave them
-    #[arg(long)]
-    dry_run: bool,
+    #[command(flatten)]
+    dry_run: DryRunArgs,
     #[command(flatten)]
     rules: AclArgs,
 }
@@ -76,13 +87,35 @@ pub(super) fn run(command: &AclCommand, output: Output) -> Result<(), CliError> 
     }
 }
 
-fn print(output: Output, rules: &[Acl], human: String) -> Result<(), CliError> {
-    output.print(&json!({ "rules": Vec::from_iter(rules.iter().map(document)) }), |_| human)
+fn listing(rules: &[Acl]) -> Value {
+    json!({ "rules": Vec::from_iter(rules.iter().map(document)) })
 }
 
-fn add(args: &AclArgs, permission: Permission, output: Output) -> Result<(), CliError> {
+/// Fails if the controller has refused any of `acls`. The error names the others, after `verb`.
+fn check_results(
+    verb: &str,
+    acls: &[Acl],
+    results: impl Iterator<Item = Result<(), CliError>>,
+) -> Result<(), CliError> {
+    let mut applied = Vec::new();
+    let mut first_error = None;
+    for (acl, result) in acls.iter().zip(results) {
+        match result {
+            Ok(()) => applied.push(format!("{verb} {acl}")),
+            Err(error) => first_error = first_error.or(Some(error)),
+        }
+    }
+    first_error.map_or(Ok(()), |error| Err(after_applying(error, applied)))
+}
+
+fn add(
+    AddArgs { dry_run, rules: args }: &AddArgs,
+    permission: Permission,
+    output: Output,
+) -> Result<(), CliError> {
     const WHAT: &str = "a rule cannot be added";
-    let acls = args.selection.rules(permission)?;
+    let mode = dry_run.mode();
+    let acls = &args.selection.rules(permission)?;
     if let Some((acl, doubt)) = acls.iter().find_map(|acl| Some((acl, acl.warning()?))) {
         let advice = if doubt.starts_with('*') {
             "; for beginnings of names, leave it out and use --prefix"
@@ -92,33 +125,39 @@ fn add(args: &AclArgs, permission: Permission, output: Output) -> Result<(), Cli
         return Err(CliError::usage(format!("this rule would not apply: {acl}\n  {doubt}{advice}")));
     }
     let request = CreateAclsRequest { creations: acls.iter().map(Acl::to_creation).collect() };
-    let (existing, answer) = args.connect.run(|cluster| async move {
+    // The controller would add the valid ACLs of a request, and refuse the others.
+    for creation in &request.creations {
+        Acl::from_creation(creation.clone()).map_err(|reason| CliError::new(reason).context(WHAT))?;
+    }
+    let existing = args.connect.run(|cluster| async move {
         // CreateAcls does not report whether an ACL is new, so list the ACLs first. A failure is not fatal,
         // because a user may have permission to create ACLs but not to describe them.
         let existing =
             tokio::time::timeout(DESCRIBE_TIMEOUT, rules(&cluster)).await.ok().and_then(Result::ok);
+        if mode.is_dry_run() {
+            return permissions::check_alter_cluster(&cluster).await.map(|()| existing);
+        }
         let answer = cluster.send_to_controller(&request).await;
-        Ok((existing, answer.map_err(|error| CliError::call(WHAT, &error))?))
+        let results = answer.map_err(|error| CliError::call(WHAT, &error))?.results.into_iter();
+        let results =
+            results.map(|result| CliError::unless_ok(WHAT, result.error_code, result.error_message));
+        check_results("added", acls, results).map(|()| existing)
     })?;
-    answer
-        .results
-        .into_iter()
-        .try_for_each(|result| CliError::unless_ok(WHAT, result.error_code, result.error_message))?;
     let mut documents = Vec::new();
     let mut human = String::new();
-    for acl in &acls {
+    for acl in acls {
         let is_added = existing.as_ref().map(|existing| !existing.contains(acl));
         let outcome = match is_added {
-            Some(true) => "added",
+            Some(true) => mode.wording("added", "would add"),
             Some(false) => "already present",
-            None => "added or already present",
+            None => mode.wording("added or already present", "would add unless present"),
         };
         human += &format!("{outcome}: {acl}\n");
         let mut rule = document(acl);
         rule["added"] = json!(is_added);
         documents.push(rule);
     }
-    output.print(&json!({ "rules": documents }), |_| human)
+    output.print_change(mode, &json!({ "rules": documents }), |_| human)
 }
 
 fn list(args: &AclArgs, output: Output) -> Result<(), CliError> {
@@ -136,7 +175,7 @@ fn list(args: &AclArgs, output: Output) -> Result<(), CliError> {
             &acl.host,
         ]
     }));
-    print(output, &rules, if rules.is_empty() { "no rules".to_owned() } else { text(&table) })
+    output.print(&listing(&rules), |_| if rules.is_empty() { "no rules".to_owned() } else { text(&table) })
 }
 
 fn remove(
@@ -153,15 +192,17 @@ fn remove(
             args.selection.finds(acl, true)
                 && permission.as_ref().is_none_or(|word| word == acl.permission.name())
         });
-        if !dry_run {
+        if dry_run.is_set() {
+            permissions::check_alter_cluster(&cluster).await?;
+        } else {
             let request =
                 DeleteAclsRequest { filters: found.iter().map(AclFilter::delete_exactly).collect() };
             let answer =
                 cluster.send_to_controller(&request).await.map_err(|error| CliError::call(WHAT, &error))?;
-            answer
-                .filter_results
-                .into_iter()
-                .try_for_each(|result| CliError::unless_ok(WHAT, result.error_code, result.error_message))?;
+            let results = answer.filter_results.into_iter();
+            let results =
+                results.map(|result| CliError::unless_ok(WHAT, result.error_code, result.error_message));
+            check_results("removed", &found, results)?;
         }
         Ok(found)
     })?;
@@ -170,6 +211,8 @@ fn remove(
             "no rule names exactly that\n  `highwater acl list` shows what there is; a prefixed rule needs --prefix",
         ));
     }
-    let done = if *dry_run { "would remove" } else { "removed" };
-    print(output, &removed, removed.iter().map(|acl| format!("{done}: {acl}\n")).collect())
+    let done = dry_run.mode().wording("removed", "would remove");
+    output.print_change(dry_run.mode(), &listing(&removed), |_| {
+        removed.iter().map(|acl| format!("{done}: {acl}\n")).collect()
+    })
 }

@@ -9,14 +9,19 @@ use super::{NodeArg, hidden, leaders, reassign, strays, voters};
 use clap::Args;
 use highwater_client::ClientError;
 use highwater_command_support::Output;
+use highwater_command_support::alter;
 use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::dry_run::DryRunArgs;
 use highwater_command_support::output::{count, note};
 use highwater_core::ids::BrokerId;
 use highwater_core::sorted::SortedSet;
 use highwater_core::voters::{IsVoteMoving, MembershipAction};
+use highwater_input::datetime::parse_seconds;
 use highwater_operations::CliError;
+use highwater_operations::change::{ChangeMode, after_applying};
 use highwater_operations::client::Client;
 use highwater_operations::offsets::Place;
+use highwater_operations::permissions;
 use highwater_protocol::messages::UnregisterBrokerRequest;
 use serde::Serialize;
 use std::time::Duration;
@@ -35,8 +40,10 @@ pub(in crate::cli) struct DrainArgs {
     #[command(flatten)]
     node: NodeArg,
     /// Give up if it still leads partitions after this many seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = 60)]
+    #[arg(long, value_name = "SECONDS", value_parser = parse_seconds, default_value_t = 60)]
     wait: u64,
+    #[command(flatten)]
+    dry_run: DryRunArgs,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -48,6 +55,8 @@ pub(in crate::cli) struct DrainArgs {
 pub(in crate::cli) struct UndrainArgs {
     #[command(flatten)]
     node: NodeArg,
+    #[command(flatten)]
+    dry_run: DryRunArgs,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -66,9 +75,8 @@ pub(in crate::cli) struct DecommissionArgs {
     /// Limit the bytes per second that each broker sends and receives for these moves
     #[arg(long, value_name = "BYTES")]
     throttle: Option<u64>,
-    /// Show how many partitions would move, and do nothing
-    #[arg(long)]
-    dry_run: bool,
+    #[command(flatten)]
+    dry_run: DryRunArgs,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -94,19 +102,29 @@ struct Decommissioned {
 /// Takes the leaders away.
 pub(super) fn run_drain(args: &DrainArgs, output: Output) -> Result<(), CliError> {
     let node = args.node.id;
+    let mode = args.dry_run.mode();
     let drained = args.connect.run(|client| async move {
         check_known(&client, node).await?;
         warn_about_loss(&client, node).await;
+        if mode.is_dry_run() {
+            return preview_drain(&client, node).await;
+        }
         set_drained(&client, node, true).await?;
         hand_over(&client, node, Duration::from_secs(args.wait)).await;
         Ok(Drained { node, drained: true, leads: leads(&client, node).await? })
     })?;
-    output.print(&drained, |drained| match drained.leads {
+    output.print_change(mode, &drained, |drained| match drained.leads {
+        0 if mode.is_dry_run() => format!("node {node} would be drained, and would lead nothing\n"),
         0 => format!("node {node} is drained: it leads nothing\n"),
         _ => String::new(),
     })?;
     match drained.leads {
         0 => Ok(()),
+        left if mode.is_dry_run() => Err(CliError::new(format!(
+            "node {node} would still lead {}: no other replica is both in sync and not drained; \
+             `highwater topic describe` and `highwater cluster nodes` show the cause",
+            count(left as u64, "partition", "partitions")
+        ))),
         left => Err(CliError::new(format!(
             "node {node} still leads {}: no other replica is both in sync and not drained; \
              `highwater topic describe` and `highwater cluster nodes` show the cause. The node stays drained until \
@@ -116,20 +134,49 @@ pub(super) fn run_drain(args: &DrainArgs, output: Output) -> Result<(), CliError
     }
 }
 
+/// Counts the visible partitions that no other replica could take over from `node`.
+async fn preview_drain(client: &Client, node: i32) -> Result<Drained, CliError> {
+    check_configurable(client, node).await?;
+    let brokers = Vec::from_iter(client.brokers().into_keys().map(|id| id.0));
+    let drained = state::drained(client, &brokers).await;
+    let can_take_over = |id: &i32| *id != node && !drained.contains(id);
+    let mut partitions = state::partitions(client).await?;
+    partitions.retain(|partition| partition.leader == Some(node) && !partition.isr.iter().any(can_take_over));
+    Ok(Drained { node, drained: true, leads: partitions.len() })
+}
+
+/// Fails if the controller would refuse to change whether `node` is drained.
+async fn check_configurable(client: &Client, node: i32) -> Result<(), CliError> {
+    let what = format!("the settings of node {node} cannot be changed");
+    let resource = alter::resource(alter::BROKER, node.to_string(), vec![alter::set(DRAINED, "true")]);
+    let responses = alter::alter(client, &what, vec![resource], true).await?;
+    responses.into_iter().try_for_each(|response| accept(&what, response.error_code, response.error_message))
+}
+
 /// Gives them back.
 pub(super) fn run_undrain(args: &UndrainArgs, output: Output) -> Result<(), CliError> {
     let node = args.node.id;
+    let mode = args.dry_run.mode();
     let drained = args.connect.run(|client| async move {
         check_known(&client, node).await?;
+        permissions::check_alter_cluster(&client).await?;
+        if mode.is_dry_run() {
+            check_configurable(&client, node).await?;
+            let mut partitions = state::partitions(&client).await?;
+            partitions.retain(|partition| partition.leader_after_preferred_election() == Some(node));
+            return Ok(Drained { node, drained: false, leads: partitions.len() });
+        }
         set_drained(&client, node, false).await?;
-        alter_membership(&client, node, MembershipAction::CancelDecommission).await?;
+        let incomplete = |error| after_applying(error, [format!("node {node} is no longer drained")]);
+        alter_membership(&client, node, MembershipAction::CancelDecommission).await.map_err(incomplete)?;
         // The cluster would do so by itself a little later.
-        leaders::elect(&client, None).await?;
+        leaders::elect(&client, None).await.map_err(incomplete)?;
         Ok(Drained { node, drained: false, leads: leads(&client, node).await? })
     })?;
-    output.print(&drained, |drained| {
+    output.print_change(mode, &drained, |drained| {
         let leads = count(drained.leads as u64, "partition", "partitions");
-        format!("node {node} is no longer drained and leads {leads}\n")
+        let outcome = mode.wording("is no longer drained and leads", "would be undrained and lead");
+        format!("node {node} {outcome} {leads}\n")
     })
 }
 
@@ -172,14 +219,14 @@ async fn plan_evacuation(
 
 async fn decommission(client: &Client, args: &DecommissionArgs) -> Result<Decommissioned, CliError> {
     let node = args.node.id;
-    let dry_run = args.dry_run;
+    let dry_run = args.dry_run.is_set();
     let mut placement = Placement::read(client).await?;
     hidden::check_none_on(client, node).await?;
     let assigned = placement.partitions.iter().filter(|partition| placement.is_on(partition, node));
     let assigned: SortedSet<Place> = assigned.map(Partition::place).collect();
     let is_broker = state::brokers(client).await?.brokers.iter().any(|broker| broker.broker_id == node);
     if assigned.is_empty() && !is_broker {
-        return decommission_controller(client, node, dry_run).await;
+        return decommission_controller(client, node, args.dry_run.mode()).await;
     }
     if !is_broker {
         return Err(unknown_broker(node));
@@ -189,21 +236,38 @@ async fn decommission(client: &Client, args: &DecommissionArgs) -> Result<Decomm
     let moves = plan_evacuation(client, node, &mut placement, &assigned).await?;
     moving::check_no_empty_leader(client, &placement, &moves).await?;
     let done = Decommissioned { node, partitions: moves.len(), dry_run, unregistered: false };
+    permissions::check_alter_cluster(client).await?;
     if dry_run {
+        check_configurable(client, node).await?;
         return Ok(done);
     }
     let quorum = describe_quorum(client).await?;
-    let had_vote = has_vote(quorum.as_ref(), node);
     set_drained(client, node, true).await?;
-    alter_membership(client, node, MembershipAction::Decommission).await?;
+    let incomplete = |error| {
+        after_applying(error, [format!("node {node} is drained, until `highwater cluster undrain {node}`")])
+    };
+    alter_membership(client, node, MembershipAction::Decommission).await.map_err(incomplete)?;
     if !moves.is_empty() {
         note(format!(
             "moving {} away from node {node}",
             count(moves.len() as u64, "partition", "partitions")
         ));
         let pace = reassign::Pace { throttle: args.throttle, no_wait: false };
-        reassign::carry_out(client, pace, &placement, &moves, &Vec::from_iter(assigned)).await?;
+        reassign::carry_out(client, pace, &placement, &moves, &Vec::from_iter(assigned))
+            .await
+            .map_err(incomplete)?;
     }
+    retire(client, node, quorum.as_ref()).await.map_err(incomplete)?;
+    if !check_known(client, node).await? {
+        return Ok(done);
+    }
+    set_drained(client, node, false).await?;
+    unregister(client, node).await?;
+    Ok(Decommissioned { unregistered: true, ..done })
+}
+
+/// Confirms that `node` holds no replicas, and removes its vote. `quorum` is the state before the decommissioning.
+async fn retire(client: &Client, node: i32, quorum: Option<&Quorum>) -> Result<(), CliError> {
     // Another command may have cancelled a move, or created a topic before the node was marked.
     let now = state::partitions_of_controller(client).await?;
     if now.iter().any(|partition| partition.replicas.contains(&node)) {
@@ -218,23 +282,21 @@ async fn decommission(client: &Client, args: &DecommissionArgs) -> Result<Decomm
             ));
         })?;
     }
-    if had_vote {
+    if has_vote(quorum, node) {
         report_voters(client).await?;
     }
-    if !check_known(client, node).await? {
-        return Ok(done);
-    }
-    set_drained(client, node, false).await?;
-    unregister(client, node).await?;
-    Ok(Decommissioned { unregistered: true, ..done })
+    Ok(())
 }
 
 /// Decommissions a node that is not a broker: a dedicated controller, or a node that is already forgotten.
 async fn decommission_controller(
     client: &Client,
     node: i32,
-    dry_run: bool,
+    mode: ChangeMode,
 ) -> Result<Decommissioned, CliError> {
+    let dry_run = mode.is_dry_run();
+    permissions::check_alter_cluster(client).await?;
+
     let quorum = describe_quorum(client).await?;
     let had_vote = has_vote(quorum.as_ref(), node);
     if had_vote {

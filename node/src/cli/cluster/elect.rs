@@ -9,12 +9,15 @@ use clap::{ArgGroup, Args, ValueEnum};
 use highwater_client::ClientError;
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::dry_run::DryRunArgs;
 use highwater_command_support::output::{align_right, count, note, table, text};
 use highwater_core::coordinator::internal_topics::SCHEMAS_TOPIC;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_operations::CliError;
+use highwater_operations::change::ChangeMode;
 use highwater_operations::client::Client;
 use highwater_operations::offsets::{Place, Scope};
+use highwater_operations::permissions;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::{
     DescribeTopicPartitionsRequest, DescribeTopicPartitionsRequestTopicRequest,
@@ -63,8 +66,10 @@ pub(in crate::cli) struct ElectArgs {
     #[arg(long, value_name = "N", hide = true, conflicts_with = "all", value_parser = clap::value_parser!(i32).range(0..))]
     partition: Option<i32>,
     /// Elect with --unclean; without it the command shows what would be lost
-    #[arg(long)]
+    #[arg(long, conflicts_with = "dry_run")]
     execute: bool,
+    #[command(flatten)]
+    dry_run: DryRunArgs,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -100,7 +105,7 @@ struct Election {
     complete: Vec<i32>,
     /// Replicas that run, and could lead.
     candidates: Vec<i32>,
-    /// The replica that an unclean election would pick. Only a dry run sets it.
+    /// The replica that the election would pick. Only a dry run sets it.
     #[serde(skip_serializing_if = "Option::is_none")]
     would_lead: Option<i32>,
     /// The end of each replica's log. Only a dry run sets it.
@@ -120,13 +125,17 @@ pub(super) fn run(args: &ElectArgs, output: Output) -> Result<(), CliError> {
             "--execute is for --unclean: other elections lose nothing, and need no second word",
         ));
     }
+    let mode = if is_unclean && !args.execute { ChangeMode::DryRun } else { args.dry_run.mode() };
     let done = args.connect.run(|client| async move {
+        if mode.is_dry_run() {
+            permissions::check_alter_cluster(&client).await?;
+        }
         match is_unclean {
-            true => unclean(&client, &scopes, args.execute).await,
-            false => preferred(&client, &scopes).await,
+            true => unclean(&client, &scopes, mode).await,
+            false => preferred(&client, &scopes, mode).await,
         }
     })?;
-    output.print(&done, human)?;
+    output.print_change(mode, &done, human)?;
     let failed = done.partitions.iter().filter(|partition| partition.error.is_some()).count();
     if failed > 0 {
         let many = count(failed as u64, "partition stays", "partitions stay");
@@ -186,13 +195,35 @@ async fn wanted(client: &Client, scopes: &[Scope]) -> Result<Vec<Partition>, Cli
     Ok(partitions)
 }
 
-async fn preferred(client: &Client, scopes: &[Scope]) -> Result<Elections, CliError> {
+async fn preferred(client: &Client, scopes: &[Scope], mode: ChangeMode) -> Result<Elections, CliError> {
     let partitions = wanted(client, scopes).await?;
     let elsewhere = partitions.into_iter().filter(|p| p.leader != p.replicas.first().copied());
-    elect(client, Kind::Preferred, elsewhere.collect()).await
+    if mode == ChangeMode::Apply {
+        return elect(client, Kind::Preferred, elsewhere.collect()).await;
+    }
+    let running = running(client).await?;
+    let drained = Vec::from_iter(state::drained(client, &Vec::from_iter(running.iter().copied())).await);
+    let preview = |partition: Partition| {
+        let outcome = predict_preferred(&partition, &drained);
+        let error = outcome.as_ref().err().map(CliError::to_string);
+        Election { would_lead: outcome.ok(), error, ..Election::of(partition, &running) }
+    };
+    let partitions = elsewhere.map(preview).collect();
+    Ok(Elections { election: Kind::Preferred, executed: false, partitions, advice: Vec::new() })
 }
 
-async fn unclean(client: &Client, scopes: &[Scope], execute: bool) -> Result<Elections, CliError> {
+/// Returns the new leader that a preferred election would give a partition whose first replica does not lead.
+pub(super) fn predict_preferred(partition: &Partition, drained: &[i32]) -> Result<i32, CliError> {
+    let elected = partition.leader_after_preferred_election();
+    elected.filter(|id| Some(*id) != partition.leader && !drained.contains(id)).ok_or_else(|| {
+        CliError::new(format!(
+            "{} would stay until its first replica is in sync and not drained",
+            partition.place()
+        ))
+    })
+}
+
+async fn unclean(client: &Client, scopes: &[Scope], mode: ChangeMode) -> Result<Elections, CliError> {
     let mut partitions = wanted(client, scopes).await?;
     partitions.retain(|partition| partition.leader.is_none());
     let running = running(client).await?;
@@ -203,7 +234,7 @@ async fn unclean(client: &Client, scopes: &[Scope], execute: bool) -> Result<Ele
     }
     let places = Vec::from_iter(partitions.iter().map(|p| Place::new(&p.topic, p.index)));
     advice.extend(what_the_store_has(client, &places).await);
-    if !execute {
+    if mode.is_dry_run() {
         tell_complete(client, &mut partitions).await?;
         let mut partitions: Vec<_> =
             partitions.into_iter().map(|partition| Election::of(partition, &running)).collect();
@@ -401,10 +432,13 @@ fn human(elections: &Elections) -> String {
         [] => "-".to_owned(),
         ids => ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(","),
     };
-    let leader = |election: &Election| election.leader.map_or_else(|| "-".to_owned(), |id| id.to_string());
+    let leader = |election: &Election| {
+        election.would_lead.or(election.leader).map_or_else(|| "-".to_owned(), |id| id.to_string())
+    };
     let mut out = String::new();
-    if elections.executed {
-        let mut table = table(["TOPIC", "PARTITION", "LEADER"]);
+    if elections.executed || elections.election == Kind::Preferred {
+        let mut table =
+            table(["TOPIC", "PARTITION", if elections.executed { "LEADER" } else { "WOULD LEAD" }]);
         align_right(&mut table, &[1, 2]);
         for election in &elections.partitions {
             table.add_row([election.topic.clone(), election.partition.to_string(), leader(election)]);

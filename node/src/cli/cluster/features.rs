@@ -6,6 +6,7 @@ use clap::{Args, ValueEnum};
 use highwater_broker::start::features::{GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION, TRANSACTION_VERSION};
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::dry_run::DryRunArgs;
 use highwater_command_support::output::{align_right, note, table, text};
 use highwater_core::metadata::FORMAT_FEATURE;
 use highwater_core::sorted::SortedMap;
@@ -50,6 +51,7 @@ const BROUGHT: &[(&str, i16, &str)] = &[
 
 Nodes of an older release cannot join any more once a level is raised that they do not know. There is no way back from a \
 level of highwater.metadata.version.")]
+#[command(mut_arg("dry_run", |arg| arg.requires("change")))]
 pub(in crate::cli) struct FeaturesArgs {
     /// What to do with levels [default: show them]
     #[arg(value_enum, value_name = "CHANGE")]
@@ -57,9 +59,8 @@ pub(in crate::cli) struct FeaturesArgs {
     /// A feature with its new level, such as share.version=1; without any, `upgrade` means all
     #[arg(value_name = "FEATURE=LEVEL", value_parser = parse_level)]
     levels: Vec<(String, i16)>,
-    /// Only ask the cluster whether it would do this
-    #[arg(long, requires = "change")]
-    dry_run: bool,
+    #[command(flatten)]
+    dry_run: DryRunArgs,
     /// Lower a level although what needs it may get lost
     #[arg(long, requires = "change")]
     r#unsafe: bool,
@@ -150,7 +151,7 @@ pub(super) fn run(args: &FeaturesArgs, output: Output) -> Result<(), CliError> {
     let updated = args.connect.run(|client| async move {
         let present = features(&client).await?;
         let levels = if args.levels.is_empty() { newest(&present)? } else { args.levels.clone() };
-        update(&client, &levels, upgrade_type, args.dry_run).await?;
+        update(&client, &levels, upgrade_type, args.dry_run.is_set()).await?;
         let before = |name: &str| present.features.iter().find(|f| f.feature == name).map_or(0, |f| f.level);
         let changes = levels.into_iter().map(|(feature, level)| {
             let before = before(&feature);
@@ -158,7 +159,7 @@ pub(super) fn run(args: &FeaturesArgs, output: Output) -> Result<(), CliError> {
         });
         let changes = changes.filter(|c| c.before != c.level).collect();
         let held_back = if args.levels.is_empty() { held_back(&present) } else { Vec::new() };
-        Ok(Updated { dry_run: args.dry_run, changes, held_back })
+        Ok(Updated { dry_run: args.dry_run.is_set(), changes, held_back })
     })?;
     output.print(&updated, changed)
 }

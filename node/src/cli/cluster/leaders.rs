@@ -7,12 +7,15 @@ use super::{elect, reassign};
 use clap::Args;
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::dry_run::DryRunArgs;
 use highwater_command_support::output::{align_right, count, table, text};
 use highwater_core::healing::leaders::{self, LeaderChoice};
 use highwater_core::ids::BrokerId;
 use highwater_core::sorted::SortedMap;
 use highwater_operations::CliError;
+use highwater_operations::change::after_applying;
 use highwater_operations::client::Client;
+use highwater_operations::permissions;
 use serde::Serialize;
 
 /// Flags of `highwater cluster leaders`.
@@ -39,6 +42,8 @@ pub(in crate::cli) struct RebalanceArgs {
     /// Leave the order of the replicas as it is
     #[arg(long)]
     keep_order: bool,
+    #[command(flatten)]
+    dry_run: DryRunArgs,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -117,14 +122,24 @@ fn human(leaders: &Leaders) -> String {
 
 /// Spreads the leaders.
 pub(super) fn run_rebalance(args: &RebalanceArgs, output: Output) -> Result<(), CliError> {
+    let mode = args.dry_run.mode();
     let done = args.connect.run(|client| async move {
-        let reordered = if args.keep_order { 0 } else { spread_firsts(&client).await? };
-        Ok(Rebalanced { reordered, ..elect(&client, None).await? })
+        let moves = if args.keep_order { Vec::new() } else { plan_reordering(&client).await? };
+        if mode.is_dry_run() {
+            return preview(&client, &moves).await;
+        }
+        if !args.keep_order {
+            moving::carry_out(&client, &moves).await?;
+        }
+        let applied = (!moves.is_empty()).then_some("the new order of the replicas");
+        let elected = elect(&client, None).await.map_err(|error| after_applying(error, applied))?;
+        Ok(Rebalanced { reordered: moves.len(), ..elected })
     })?;
-    output.print(&done, |done| {
+    output.print_change(mode, &done, |done| {
+        let verb = mode.wording("moved", "would move");
         let mut out = match done.moved {
             0 if done.failures.is_empty() => "the leaders are spread already\n".to_owned(),
-            moved => format!("{} moved to another broker\n", count(moved as u64, "leader", "leaders")),
+            moved => format!("{} {verb} to another broker\n", count(moved as u64, "leader", "leaders")),
         };
         for failure in &done.failures {
             out.push_str(&format!("{failure}\n"));
@@ -133,8 +148,29 @@ pub(super) fn run_rebalance(args: &RebalanceArgs, output: Output) -> Result<(), 
     })
 }
 
-/// Lets other replicas come first where brokers lead more than their share; of how many partitions.
-async fn spread_firsts(client: &Client) -> Result<usize, CliError> {
+/// Predicts the preferred elections that would follow `moves`.
+async fn preview(client: &Client, moves: &[Move]) -> Result<Rebalanced, CliError> {
+    permissions::check_alter_cluster(client).await?;
+    let brokers = Vec::from_iter(client.brokers().into_keys().map(|id| id.0));
+    let drained = Vec::from_iter(state::drained(client, &brokers).await);
+    let orders: SortedMap<_, _> = moves.iter().map(|planned| (planned.place(), &planned.replicas)).collect();
+    let mut outcome = Rebalanced { moved: 0, reordered: moves.len(), failures: Vec::new() };
+    for mut partition in state::partitions(client).await? {
+        if let Some(replicas) = orders.get(&partition.place()) {
+            partition.replicas.clone_from(replicas);
+        }
+        if partition.leader != partition.replicas.first().copied() {
+            match elect::predict_preferred(&partition, &drained) {
+                Ok(_) => outcome.moved += 1,
+                Err(error) => outcome.failures.push(error.to_string()),
+            }
+        }
+    }
+    Ok(outcome)
+}
+
+/// Plans to put other replicas first where brokers lead more than their share.
+async fn plan_reordering(client: &Client) -> Result<Vec<Move>, CliError> {
     let placement = Placement::read(client).await?;
     let partitions = &placement.partitions;
     let usable = reassign::usable(client).await?;
@@ -165,8 +201,7 @@ async fn spread_firsts(client: &Client) -> Result<usize, CliError> {
             Move { topic: partition.topic.clone(), index: partition.index, replicas }
         })
         .collect();
-    moving::carry_out(client, &moves).await?;
-    Ok(moves.len())
+    Ok(moves)
 }
 
 /// Lets the first replicas lead, of these partitions or of all.

@@ -10,6 +10,7 @@ use highwater_command_support::output::note;
 use highwater_command_support::waiting::format_name_list;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_operations::CliError;
+use highwater_operations::change::after_applying;
 use highwater_operations::client::Client;
 use highwater_operations::offsets::Place;
 use highwater_protocol::ErrorCode;
@@ -227,14 +228,16 @@ async fn alter<'a>(
     let answer = client.send_to_controller(&request).await.map_err(failed)?;
     accept(what, answer.error_code, answer.error_message)?;
     let is_refusal = |code| !matches!(code, ErrorCode::None | ErrorCode::NoReassignmentInProgress);
+    let total: usize = answer.responses.iter().map(|topic| topic.partitions.len()).sum();
     let mut refused = Vec::new();
     for topic in answer.responses {
         for partition in topic.partitions.into_iter().filter(|p| is_refusal(p.error_code)) {
             let what = format!("{}-{} stays", topic.name, partition.partition_index);
-            refused.push(CliError::refused(what, partition.error_code, partition.error_message).to_string());
+            refused.push(CliError::refused(what, partition.error_code, partition.error_message));
         }
     }
-    if refused.is_empty() { Ok(()) } else { Err(CliError::new(refused.join("\n"))) }
+    let applied = (refused.len() < total).then_some("the changes of all other partitions");
+    CliError::combine(refused).map_err(|error| after_applying(error, applied))
 }
 
 /// Waits until the moves are over; false, with a word about it, if they are not within a day.

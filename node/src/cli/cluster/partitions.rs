@@ -10,6 +10,7 @@ use highwater_command_support::connect::ConnectArgs;
 use highwater_command_support::output::{align_right, count, note, table, text};
 use highwater_command_support::waiting::format_name_list;
 use highwater_core::metadata::METADATA_TOPIC;
+use highwater_input::datetime::parse_seconds;
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
 use highwater_operations::error::error_text;
@@ -29,7 +30,7 @@ const HINT_TIMEOUT: Duration = Duration::from_secs(2);
       between the steps of a rolling restart")]
 pub(in crate::cli) struct UnderReplicatedArgs {
     /// Wait so many seconds for every replica to be in sync; fail if one is not
-    #[arg(long, value_name = "SECONDS")]
+    #[arg(long, value_name = "SECONDS", value_parser = parse_seconds)]
     wait: Option<u64>,
     #[command(flatten)]
     connect: ConnectArgs,

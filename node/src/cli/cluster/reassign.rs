@@ -9,11 +9,13 @@ use super::{internal, leaders, plan};
 use clap::Args;
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::dry_run::DryRunArgs;
 use highwater_command_support::output::{align_right, count, note, table, text};
 use highwater_core::healing::assignment::{AssignmentGoal, TooFewBrokers};
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
 use highwater_operations::offsets::Place;
+use highwater_operations::permissions;
 use serde::Serialize;
 use std::path::{Path, PathBuf};
 
@@ -58,14 +60,13 @@ pub(in crate::cli) struct ReassignArgs {
     #[arg(long, conflicts_with_all = ["file", "to", "replication_factor"])]
     cancel: bool,
     /// The most bytes per second that a broker may give, and take, for these moves
-    #[arg(long, value_name = "BYTES", conflicts_with_all = ["list", "cancel", "dry_run"])]
+    #[arg(long, value_name = "BYTES", conflicts_with_all = ["list", "cancel"])]
     throttle: Option<u64>,
     /// Lift the throttle of these topics, or all: the moves that are under way go on at full speed
     #[arg(long, conflicts_with_all = ["file", "to", "replication_factor", "list", "cancel", "throttle"])]
     unthrottle: bool,
-    /// Show what would move, and move nothing
-    #[arg(long)]
-    dry_run: bool,
+    #[command(flatten)]
+    dry_run: DryRunArgs,
     /// Do not wait until everything has moved
     #[arg(long)]
     no_wait: bool,
@@ -125,8 +126,8 @@ pub(super) fn run(args: &ReassignArgs, output: Output) -> Result<(), CliError> {
     }
     if args.cancel {
         let cancelled = args.connect.run(|client| async move { cancel(&client, args).await })?;
-        let verb = if args.dry_run { "would be cancelled" } else { "cancelled" };
-        return output.print(&UnderWay { moves: cancelled }, |cancelled| {
+        let verb = if args.dry_run.is_set() { "would be cancelled" } else { "cancelled" };
+        return output.print_change(args.dry_run.mode(), &UnderWay { moves: cancelled }, |cancelled| {
             format!("{} {verb}\n", count(cancelled.moves.len() as u64, "move", "moves"))
         });
     }
@@ -165,11 +166,14 @@ async fn reassign(client: &Client, args: &ReassignArgs) -> Result<Moves, CliErro
     };
     let shown = moves.iter().map(|planned| ShownMove::of(planned, &placement)).collect();
     let pace = Pace { throttle: args.throttle, no_wait: args.no_wait };
-    if args.dry_run {
+    if args.dry_run.is_set() {
         moving::check_no_empty_leader(client, &placement, &moves).await?;
+        if !moves.is_empty() {
+            permissions::check_alter_cluster(client).await?;
+        }
     }
-    let done = !args.dry_run && carry_out(client, pace, &placement, &moves, &named).await?;
-    Ok(Moves { moves: shown, dry_run: args.dry_run, done })
+    let done = !args.dry_run.is_set() && carry_out(client, pace, &placement, &moves, &named).await?;
+    Ok(Moves { moves: shown, dry_run: args.dry_run.is_set(), done })
 }
 
 /// Whether replicas have moved, and all have arrived. `named` are the partitions that the command is about: an earlier run may
@@ -184,6 +188,7 @@ pub(super) async fn carry_out(
     moving::check_no_empty_leader(client, placement, moves).await?;
     let rates = match pace.throttle {
         Some(bytes_per_second) if !moves.is_empty() => {
+            permissions::check_alter_cluster(client).await?;
             let moves: Vec<_> = moves.iter().map(|planned| (placement.origin(planned), planned)).collect();
             throttle::limit(client, &moves, bytes_per_second).await?
         }
@@ -237,7 +242,10 @@ pub(super) async fn lift_if_any(client: &Client, partitions: &[Place]) {
 async fn cancel(client: &Client, args: &ReassignArgs) -> Result<Vec<Moving>, CliError> {
     let mut moves = moving::under_way(client).await?;
     moves.retain(|moving| args.names(&moving.topic, moving.partition));
-    if args.dry_run {
+    if args.dry_run.is_set() {
+        if !moves.is_empty() {
+            permissions::check_alter_cluster(client).await?;
+        }
         return Ok(moves);
     }
     let cancelled = moving::cancel(client, &moves).await;
@@ -247,17 +255,16 @@ async fn cancel(client: &Client, args: &ReassignArgs) -> Result<Vec<Moving>, Cli
 }
 
 fn unthrottle(args: &ReassignArgs, output: Output) -> Result<(), CliError> {
-    if args.dry_run {
-        return Err(CliError::usage(
-            "--unthrottle has no dry run; `highwater topic describe TOPIC` shows what is throttled",
-        ));
-    }
+    let mode = args.dry_run.mode();
     args.connect.run(|client| async move {
-        throttle::lift_now(&client, &args.named(&client).await?, args.partition.is_empty()).await
+        throttle::lift_now(&client, &args.named(&client).await?, args.partition.is_empty(), mode).await
     })?;
     let is_all = args.topics.is_empty() && args.partition.is_empty();
     let which = if is_all { "no move" } else { "no move of these partitions" };
-    output.print(&Unthrottled { throttled: false }, |_| format!("{which} is throttled any more\n"))
+    let verb = mode.wording("is", "would be");
+    output.print_change(mode, &Unthrottled { throttled: false }, |_| {
+        format!("{which} {verb} throttled any more\n")
+    })
 }
 
 /// The moves, and all partitions that were named.

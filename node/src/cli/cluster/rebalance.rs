@@ -9,12 +9,14 @@ use super::{internal, leaders};
 use clap::Args;
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::dry_run::ExecuteArgs;
 use highwater_command_support::output::{align_right, count, note, table, text};
 use highwater_command_support::waiting::format_name_list;
 use highwater_core::healing::assignment::TooFewBrokers;
 use highwater_core::sorted::SortedMap;
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
+use highwater_operations::permissions;
 use serde::Serialize;
 
 /// Flags of `highwater cluster rebalance-replicas`.
@@ -28,10 +30,10 @@ use serde::Serialize;
 Internal topics move, too. Every partition keeps its number of replicas, and racks come apart where they can. Nodes that are \
 drained, full or down keep what they have and get nothing. Replicas of nodes that the cluster has forgotten are made anew on the \
 others. After an interruption, run it again.")]
+#[command(mut_arg("execute", |arg| arg.help("Move the replicas; without it the command shows its plan")))]
 pub(in crate::cli) struct RebalanceReplicasArgs {
-    /// Move the replicas; without it the command shows its plan
-    #[arg(long)]
-    execute: bool,
+    #[command(flatten)]
+    execute: ExecuteArgs,
     /// The most bytes per second that a broker may give, and take, for these moves
     #[arg(long, value_name = "BYTES")]
     throttle: Option<u64>,
@@ -88,7 +90,7 @@ enum NodeState {
 /// Plans, and moves if that is asked for.
 pub(super) fn run(args: &RebalanceReplicasArgs, output: Output) -> Result<(), CliError> {
     let rebalanced = args.connect.run(|client| async move { rebalance(&client, args).await })?;
-    output.print(&rebalanced, human)?;
+    output.print_change(args.execute.mode(), &rebalanced, human)?;
     let placed = rebalanced.shortage.map_or(Ok(()), |shortage| Err(too_few(shortage, &rebalanced.unplaced)));
     if rebalanced.leaderless.is_empty() {
         return placed;
@@ -98,7 +100,7 @@ pub(super) fn run(args: &RebalanceReplicasArgs, output: Output) -> Result<(), Cl
          --all --unclean`",
         format_name_list(&rebalanced.leaderless)
     );
-    if args.execute && placed.is_ok() {
+    if args.execute.is_set() && placed.is_ok() {
         return Err(CliError::new(why));
     }
     note(why);
@@ -128,8 +130,11 @@ async fn rebalance(client: &Client, args: &RebalanceReplicasArgs) -> Result<Reba
     let copies =
         shown.iter().map(|moved| moved.to.iter().filter(|id| !moved.from.contains(id)).count()).sum();
 
+    if !args.execute.is_set() && !moves.is_empty() {
+        permissions::check_alter_cluster(client).await?;
+    }
     let mut has_arrived = moves.is_empty();
-    if args.execute {
+    if args.execute.is_set() {
         let named: Vec<_> = chosen.iter().map(Partition::place).collect();
         let pace = Pace { throttle: args.throttle, no_wait: args.no_wait };
         has_arrived |= reassign::carry_out(client, pace, &placement, &moves, &named).await?;
@@ -149,7 +154,7 @@ async fn rebalance(client: &Client, args: &RebalanceReplicasArgs) -> Result<Reba
         leaderless,
         unplaced,
         shortage,
-        executed: args.execute,
+        executed: args.execute.is_set(),
         done,
     })
 }

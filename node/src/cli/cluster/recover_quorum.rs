@@ -10,6 +10,7 @@ use highwater_broker::runtime::clock::Clock;
 use highwater_broker::storage::disk::RealDisk;
 use highwater_command_support::Output;
 use highwater_command_support::connect::block_on;
+use highwater_command_support::dry_run::ExecuteArgs;
 use highwater_command_support::output::note;
 use highwater_command_support::waiting::format_name_list;
 use highwater_core::ids::DirectoryId;
@@ -35,6 +36,7 @@ use std::sync::Arc;
 Use it only if most voters are gone for good, or if the only copy of the metadata is damaged. Leave the brokers that do not vote \
 running: the command fetches their metadata if those are newer. The former voters get their \
 votes back when they have caught up, with an empty disk or with their old one.")]
+#[command(mut_arg("execute", |arg| arg.help("Accept the loss, and make this node the only voter")))]
 pub(in crate::cli) struct RecoverQuorumArgs {
     /// The data directory of a stopped node
     #[arg(long, value_name = "DIR")]
@@ -45,11 +47,10 @@ pub(in crate::cli) struct RecoverQuorumArgs {
     /// Change one of those settings; may be repeated
     #[arg(long = "set", value_name = "KEY=VALUE")]
     set: Vec<String>,
-    /// Accept the loss, and make this node the only voter
-    #[arg(long)]
-    execute: bool,
+    #[command(flatten)]
+    execute: ExecuteArgs,
     /// Go on although a program answers at the address of another voter, or a running node has metadata that would be lost or cannot be read
-    #[arg(long, requires = "execute")]
+    #[arg(long, requires = "execute", conflicts_with = "dry_run")]
     force: bool,
 }
 
@@ -125,7 +126,7 @@ pub(super) fn run(args: &RecoverQuorumArgs, output: Output) -> Result<(), CliErr
     check_user(&args.data_dir)?;
     let mode = if args.force {
         RescueMode::Force
-    } else if args.execute {
+    } else if args.execute.is_set() {
         RescueMode::Execute
     } else {
         RescueMode::DryRun
@@ -149,7 +150,7 @@ pub(super) fn run(args: &RecoverQuorumArgs, output: Output) -> Result<(), CliErr
             note(format!("{node}: make sure that it does not run"));
         }
     }
-    output.print(&Recovery::from_report(&args.data_dir, report), human)
+    output.print_change(args.execute.mode(), &Recovery::from_report(&args.data_dir, report), human)
 }
 
 /// Returns a dialer with the node's credentials, if the flags or the environment secure the traffic between nodes.

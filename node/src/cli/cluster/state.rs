@@ -41,6 +41,15 @@ pub(super) struct Partition {
 }
 
 impl Partition {
+    /// The first replica if it is in sync, and otherwise the current leader.
+    pub(super) fn leader_after_preferred_election(&self) -> Option<i32> {
+        self.replicas
+            .first()
+            .copied()
+            .filter(|first| self.leader.is_some() && self.isr.contains(first))
+            .or(self.leader)
+    }
+
     pub(super) fn place(&self) -> Place {
         Place::new(&self.topic, self.index)
     }

@@ -7,6 +7,7 @@ use clap::{Args, ValueEnum};
 use highwater_client::ClientError;
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::dry_run::ExecuteArgs;
 use highwater_command_support::output::{align_right, bytes, note, table, text};
 use highwater_core::cluster_control::ControlOperation;
 use highwater_core::coordinator::internal_topics::TRANSACTIONS_TOPIC;
@@ -18,7 +19,9 @@ use highwater_core::metadata::strays::{
 };
 use highwater_core::sorted::SortedSet;
 use highwater_operations::CliError;
+use highwater_operations::change::{ChangeMode, with_note};
 use highwater_operations::client::Client;
+use highwater_operations::permissions;
 use highwater_protocol::ErrorCode;
 use serde::Serialize;
 use std::ops::Range;
@@ -50,6 +53,7 @@ const PREMATURE_ADOPTION: &str = "adopt or delete the other topics first, or the
 
 Start all brokers before you adopt: the copy with the highest leader epoch and then the longest log leads, and the other \
 copies follow it. An adopted topic has unlimited retention, because its settings are lost.")]
+#[command(mut_arg("execute", |arg| arg.help("Adopt or delete; without it the command shows what it would do")))]
 pub(in crate::cli) struct StraysArgs {
     /// What to do with the logs
     #[arg(value_enum, default_value = "list")]
@@ -66,9 +70,8 @@ pub(in crate::cli) struct StraysArgs {
     /// Continue although brokers do not respond; a partition without any log starts empty
     #[arg(long)]
     allow_incomplete: bool,
-    /// Adopt or delete; without it the command shows what it would do
-    #[arg(long)]
-    execute: bool,
+    #[command(flatten)]
+    execute: ExecuteArgs,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -112,12 +115,12 @@ type AffectedLogs = SortedSet<(BrokerId, StrayId)>;
 pub(super) fn run(args: &StraysArgs, output: Output) -> Result<(), CliError> {
     args.validate()?;
     let report = args.connect.run(|client| async move { args.apply(&client).await })?;
-    output.print(&report, human)?;
+    output.print_change(args.execute.mode(), &report, human)?;
     if !report.errors.is_empty() {
         return Err(CliError::new(report.errors.join("\n  ")));
     }
     if !output.is_json() && !report.logs.is_empty() {
-        match (args.action, args.execute) {
+        match (args.action, args.execute.is_set()) {
             (StrayAction::List, _) => {
                 note("`highwater cluster strays adopt` or `delete` resolves these logs");
             }
@@ -133,7 +136,7 @@ pub(super) fn run(args: &StraysArgs, output: Output) -> Result<(), CliError> {
 
 impl StraysArgs {
     fn validate(&self) -> Result<(), CliError> {
-        if self.action == StrayAction::List && self.execute {
+        if self.action == StrayAction::List && self.execute.is_set() {
             return Err(CliError::usage("--execute is for `adopt` and `delete`"));
         }
         if self.action != StrayAction::List && self.topics.is_empty() && !self.all {
@@ -157,8 +160,12 @@ impl StraysArgs {
                  continue without their logs with --allow-incomplete"
             )));
         }
-        let mut report =
-            StraysReport { executed: self.execute, logs: Vec::new(), unknown_nodes, errors: Vec::new() };
+        let mut report = StraysReport {
+            executed: self.execute.is_set(),
+            logs: Vec::new(),
+            unknown_nodes,
+            errors: Vec::new(),
+        };
         let has_hidden_logs = listings.answers.iter().any(|(_, listing)| listing.hidden_count > 0);
         if has_hidden_logs && self.topics.is_empty() {
             report.errors.push(HIDDEN_LOGS.to_owned());
@@ -167,6 +174,7 @@ impl StraysArgs {
             StrayTopic::group(listings.answers.into_iter().map(|(broker, listing)| (broker, listing.logs)));
         let topic_count = all_topics.len();
         let mut topics = self.select(all_topics)?;
+        self.check_changes(client, &topics).await?;
         let are_all_selected = topics.len() == topic_count && !has_hidden_logs;
         // A coordinator sends no marker to a topic that does not exist. The topic's open transactions would then
         // take the outcome of their producers' next ones.
@@ -177,13 +185,15 @@ impl StraysArgs {
             let (verb, outcome) = match self.action {
                 StrayAction::Adopt if is_premature => ("adopt", Err(CliError::new(PREMATURE_ADOPTION))),
                 StrayAction::List => ("keep", Ok(AffectedLogs::new())),
-                StrayAction::Adopt => ("adopt", self.adopt(client, &topic).await),
+                StrayAction::Adopt => ("adopt", self.adopt(client, &topic, self.execute.mode()).await),
                 StrayAction::Delete => ("delete", self.delete(client, &topic).await),
             };
             for (broker, log) in &topic.logs {
                 let action = match &outcome {
                     Ok(affected) if affected.contains(&(*broker, log.id)) => verb,
-                    Err(_) if self.execute && !(is_premature && self.action == StrayAction::Adopt) => {
+                    Err(_)
+                        if self.execute.is_set() && !(is_premature && self.action == StrayAction::Adopt) =>
+                    {
                         "unknown"
                     }
                     _ => "keep",
@@ -206,6 +216,24 @@ impl StraysArgs {
             }
         }
         Ok(report)
+    }
+
+    /// Validates all named topics before the first adoption. `--all` instead recovers as many topics as it can.
+    async fn check_changes(&self, client: &Client, topics: &[StrayTopic]) -> Result<(), CliError> {
+        match (self.action, self.execute.mode()) {
+            (StrayAction::Adopt, ChangeMode::Apply) if self.topics.len() > 1 => {
+                for topic in topics {
+                    let name = topic.name.clone().unwrap_or_else(|| topic.id.to_string());
+                    let checked = self.adopt(client, topic, ChangeMode::DryRun).await;
+                    checked.map_err(|error| with_note(error.context(name), "no topic was adopted"))?;
+                }
+                Ok(())
+            }
+            (StrayAction::Delete, ChangeMode::DryRun) if !topics.is_empty() => {
+                permissions::check_alter_cluster(client).await
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Returns the topics that the command names. Fails if a name matches no topic, or is ambiguous.
@@ -234,7 +262,7 @@ impl StraysArgs {
     }
 
     async fn delete(&self, client: &Client, topic: &StrayTopic) -> Result<AffectedLogs, CliError> {
-        if self.execute {
+        if self.execute.is_set() {
             for (broker, log) in &topic.logs {
                 send_to(client, *broker, &DeleteStrays { logs: vec![log.id] }).await?;
             }
@@ -242,7 +270,12 @@ impl StraysArgs {
         Ok(topic.logs.iter().map(|(broker, log)| (*broker, log.id)).collect())
     }
 
-    async fn adopt(&self, client: &Client, topic: &StrayTopic) -> Result<AffectedLogs, CliError> {
+    async fn adopt(
+        &self,
+        client: &Client,
+        topic: &StrayTopic,
+        mode: ChangeMode,
+    ) -> Result<AffectedLogs, CliError> {
         let name = self.new_name.as_ref().or(topic.name.as_ref());
         let name = name.ok_or_else(|| CliError::new("the topic's name is unknown: choose one with --as"))?;
         let request = AdoptStrays { allow_missing_partitions: self.allow_incomplete, ..topic.adoption(name) };
@@ -250,11 +283,11 @@ impl StraysArgs {
         let mut affected = AffectedLogs::new();
         for (broker, preparation) in topic.preparations(&partitions) {
             affected.extend(preparation.logs.iter().map(|id| (broker, *id)));
-            if self.execute {
+            if mode == ChangeMode::Apply {
                 send_to(client, broker, &preparation).await?;
             }
         }
-        if self.execute && !partitions.is_empty() {
+        if mode == ChangeMode::Apply && !partitions.is_empty() {
             send_adoption(client, &AdoptStrays { validate_only: false, ..request }).await?;
             let deadline = Instant::now() + ADOPTION_TIMEOUT;
             while !has_leaders(client, name, &partitions).await?

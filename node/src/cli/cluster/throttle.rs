@@ -10,6 +10,7 @@ use highwater_command_support::alter::{BROKER, TOPIC, alter, resource, set, unse
 use highwater_command_support::output::note;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_operations::CliError;
+use highwater_operations::change::{ChangeMode, after_applying};
 use highwater_operations::client::Client;
 use highwater_operations::offsets::Place;
 use highwater_protocol::ErrorCode;
@@ -120,7 +121,7 @@ pub(super) async fn limit(
     let of_topics = topics.iter().map(|topic| lists[*topic].change(topic));
     let both = RATES.map(|name| set(name, rates.rate.clone()));
     let of_brokers = rates.brokers.iter().map(|id| resource(BROKER, id.to_string(), both.to_vec()));
-    apply(NOT_LIMITED, client, of_topics.chain(of_brokers).collect()).await?;
+    apply(NOT_LIMITED, client, of_topics.chain(of_brokers).collect(), ChangeMode::Apply).await?;
     Ok(rates)
 }
 
@@ -150,12 +151,18 @@ pub(super) async fn lift(client: &Client, partitions: &[Place], rates: &Rates) -
             changes.push(resource(BROKER, id.to_string(), both.collect()));
         }
     }
-    apply(NOT_LIFTED, client, changes).await
+    // This cleans up after moves, so it lifts as much as it can.
+    send(NOT_LIFTED, client, changes, ChangeMode::Apply).await
 }
 
 /// Lifts the throttle of these partitions although they may move, and the rates that no other move needs. With `is_whole`,
 /// their topics lose their lists altogether.
-pub(super) async fn lift_now(client: &Client, partitions: &[Place], is_whole: bool) -> Result<(), CliError> {
+pub(super) async fn lift_now(
+    client: &Client,
+    partitions: &[Place],
+    is_whole: bool,
+    mode: ChangeMode,
+) -> Result<(), CliError> {
     let moving = under_way(client).await?;
     let chosen: SortedSet<&Place> = partitions.iter().collect();
     let topics: SortedSet<&str> = partitions.iter().map(|place| place.topic.as_str()).collect();
@@ -171,7 +178,7 @@ pub(super) async fn lift_now(client: &Client, partitions: &[Place], is_whole: bo
     }
     let brokers: SortedSet<i32> = state::brokers(client).await?.brokers.iter().map(|b| b.broker_id).collect();
     changes.extend(brokers.difference(&needed_by(&moving, &lists)).map(without_rates));
-    apply(NOT_LIFTED, client, changes).await
+    apply(NOT_LIFTED, client, changes, mode).await
 }
 
 /// Returns those of `partitions` that a list of throttled replicas names.
@@ -232,22 +239,37 @@ async fn read(
     Ok(found)
 }
 
+/// Validates the changes of all resources before it applies any, because the controller decides on each separately.
 async fn apply(
     what: &str,
     client: &Client,
     resources: Vec<IncrementalAlterConfigsRequestResource>,
+    mode: ChangeMode,
+) -> Result<(), CliError> {
+    if mode == ChangeMode::Apply {
+        send(what, client, resources.clone(), ChangeMode::DryRun).await?;
+    }
+    send(what, client, resources, mode).await
+}
+
+async fn send(
+    what: &str,
+    client: &Client,
+    resources: Vec<IncrementalAlterConfigsRequestResource>,
+    mode: ChangeMode,
 ) -> Result<(), CliError> {
     if resources.is_empty() {
         return Ok(());
     }
-    for response in alter(client, what, resources, false).await? {
-        accept(
-            format!("{what} for {}", response.resource_name),
-            response.error_code,
-            response.error_message,
-        )?;
-    }
-    Ok(())
+    let responses = alter(client, what, resources, mode.is_dry_run()).await?;
+    let is_partial =
+        mode == ChangeMode::Apply && responses.iter().any(|response| !response.error_code.is_error());
+    let failures = responses.into_iter().filter_map(|response| {
+        accept(format!("{what} for {}", response.resource_name), response.error_code, response.error_message)
+            .err()
+    });
+    let applied = is_partial.then_some("the throttle settings of the other topics and brokers");
+    CliError::combine(failures.collect()).map_err(|error| after_applying(error, applied))
 }
 
 #[cfg(test)]

@@ -10,14 +10,18 @@ use highwater_client::ClientError;
 use highwater_command_support::Output;
 use highwater_command_support::alter;
 use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::dry_run::DryRunArgs;
 use highwater_command_support::output::note;
 use highwater_command_support::waiting::{Rarely, format_name_list};
 use highwater_core::cluster_control::ControlOperation;
 use highwater_core::ids::BrokerId;
 use highwater_core::metadata::voting::REPLACING_SETTING;
 use highwater_core::voters::{AlterMembership, DISCOVERY_TIME, MembershipAction, VOTERS_MIN};
+use highwater_input::datetime::parse_seconds;
 use highwater_operations::CliError;
+use highwater_operations::change::{ChangeMode, after_applying};
 use highwater_operations::client::Client;
+use highwater_operations::permissions;
 use highwater_protocol::messages::{AddRaftVoterRequest, Listener, RemoveRaftVoterRequest};
 use highwater_protocol::{ErrorCode, Request, Uuid};
 use serde::Serialize;
@@ -53,6 +57,8 @@ pub(in crate::cli) struct AddVoterArgs {
     #[arg(long, value_name = "HOST:PORT")]
     address: Option<HostPort>,
     #[command(flatten)]
+    dry_run: DryRunArgs,
+    #[command(flatten)]
     connect: ConnectArgs,
 }
 
@@ -65,6 +71,8 @@ The cluster does not make the node a voter again until you run `add-voter`.")]
 pub(in crate::cli) struct RemoveVoterArgs {
     #[command(flatten)]
     node: NodeArg,
+    #[command(flatten)]
+    dry_run: DryRunArgs,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -81,8 +89,10 @@ pub(in crate::cli) struct ReplaceArgs {
     #[command(flatten)]
     node: NodeArg,
     /// Give up if its replicas are not in sync after this many seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = 86_400)]
+    #[arg(long, value_name = "SECONDS", value_parser = parse_seconds, default_value_t = 86_400)]
     wait: u64,
+    #[command(flatten)]
+    dry_run: DryRunArgs,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -102,7 +112,11 @@ struct Replaced {
 /// Makes a node a voter.
 pub(super) fn run_add(args: &AddVoterArgs, output: Output) -> Result<(), CliError> {
     let node = args.node.id;
+    let mode = args.dry_run.mode();
     let voters = args.connect.run(|client| async move {
+        if mode.is_dry_run() {
+            return preview_add(&client, node).await;
+        }
         if let Some(directory_id) = directory_to_add(&client, node).await? {
             add(&client, node, directory_id, args.address.as_ref()).await?;
             end_replacing(&client, node).await?;
@@ -110,10 +124,21 @@ pub(super) fn run_add(args: &AddVoterArgs, output: Output) -> Result<(), CliErro
             internal::remind(&client).await;
         }
         // The node may have voted already, in which case no request has stored the choice.
-        alter_membership(&client, node, MembershipAction::Pin).await?;
+        let pinned = alter_membership(&client, node, MembershipAction::Pin).await;
+        pinned.map_err(|error| after_applying(error, [format!("node {node} votes")]))?;
         voters(&client).await
     })?;
-    output.print(&voters, human)
+    output.print_change(mode, &voters, |voters| human(voters, mode))
+}
+
+async fn preview_add(client: &Client, node: i32) -> Result<Voters, CliError> {
+    permissions::check_alter_cluster(client).await?;
+    directory_to_add(client, node).await?;
+    let mut voters = voters(client).await?.voters;
+    voters.push(node);
+    voters.sort_unstable();
+    voters.dedup();
+    Ok(Voters { voters })
 }
 
 /// Returns the directory with which `node` follows the quorum, or `None` if the node votes already.
@@ -136,12 +161,30 @@ async fn directory_to_add(client: &Client, node: i32) -> Result<Option<Uuid>, Cl
 /// Takes a node's vote.
 pub(super) fn run_remove(args: &RemoveVoterArgs, output: Output) -> Result<(), CliError> {
     let node = args.node.id;
+    let mode = args.dry_run.mode();
     let voters = args.connect.run(|client| async move {
+        if mode.is_dry_run() {
+            return preview_remove(&client, node).await;
+        }
         take_vote(&client, node).await?;
         voters(&client).await
     })?;
     warn_if_too_few(&voters.voters);
-    output.print(&voters, human)
+    output.print_change(mode, &voters, |voters| human(voters, mode))
+}
+
+async fn preview_remove(client: &Client, node: i32) -> Result<Voters, CliError> {
+    permissions::check_alter_cluster(client).await?;
+    let quorum = quorum::describe(client).await?;
+    check_majority_without(&quorum, node)?;
+    let mut voters = voter_ids(&quorum);
+    voters.retain(|id| *id != node);
+    if voters.is_empty() {
+        return Err(CliError::new(format!(
+            "node {node} is the last voter; first run `highwater cluster add-voter NODE`"
+        )));
+    }
+    Ok(Voters { voters })
 }
 
 pub(super) fn warn_if_too_few(voters: &[i32]) {
@@ -156,7 +199,14 @@ pub(super) fn warn_if_too_few(voters: &[i32]) {
 /// Gives the vote of a lost disk to the new one of the same node.
 pub(super) fn run_replace(args: &ReplaceArgs, output: Output) -> Result<(), CliError> {
     let replaced = args.connect.run(|client| async move { replace(&client, args).await })?;
-    output.print(&replaced, |replaced| {
+    output.print_change(args.dry_run.mode(), &replaced, |replaced| {
+        if args.dry_run.is_set() {
+            let Replaced { node, votes, replicas } = replaced;
+            let vote = if *votes { "vote with its current disk" } else { "have no vote" };
+            return format!(
+                "node {node} would {vote}, and the command would wait for its {replicas} replicas\n"
+            );
+        }
         let vote = if replaced.votes { "votes again" } else { "has no vote" };
         format!(
             "node {} is back: it {vote}, and its {} replicas are in sync\n",
@@ -168,6 +218,9 @@ pub(super) fn run_replace(args: &ReplaceArgs, output: Output) -> Result<(), CliE
 async fn replace(client: &Client, args: &ReplaceArgs) -> Result<Replaced, CliError> {
     let node = args.node.id;
     until_let_in(client, node, Duration::from_secs(args.wait)).await?;
+    if args.dry_run.is_set() {
+        return preview_replace(client, node).await;
+    }
     let had_vote = move_vote(client, node).await?;
     let is_offline = |partition: &Partition| partition.leader.is_none() && partition.replicas.contains(&node);
     let mut incomplete = state::partitions(client).await?;
@@ -191,6 +244,16 @@ async fn replace(client: &Client, args: &ReplaceArgs) -> Result<Replaced, CliErr
     let partitions = state::partitions(client).await?;
     let replicas = partitions.iter().filter(|partition| partition.replicas.contains(&node)).count();
     Ok(Replaced { node, votes: had_vote, replicas })
+}
+
+async fn preview_replace(client: &Client, node: i32) -> Result<Replaced, CliError> {
+    let votes = voters(client).await?.voters.contains(&node) || is_replacing(client, node).await;
+    if votes && new_disk(client, node).await?.is_some() {
+        permissions::check_alter_cluster(client).await?;
+    }
+    let partitions = state::partitions(client).await?;
+    let replicas = partitions.iter().filter(|partition| partition.replicas.contains(&node)).count();
+    Ok(Replaced { node, votes, replicas })
 }
 
 /// Until the controller has let a broker's new process in, the metadata may say that the replicas of its lost disk are in sync.
@@ -251,7 +314,8 @@ async fn move_vote(client: &Client, node: i32) -> Result<bool, CliError> {
         // An interrupted run may just have given the new disk its vote, which stays.
         quorum.members.retain(|member| member.directory_id != directory);
         remove_all_of(client, &quorum, node).await?;
-        add(client, node, directory, None).await?;
+        let applied = "the lost disk no longer votes; repeat this command to finish";
+        add(client, node, directory, None).await.map_err(|error| after_applying(error, [applied]))?;
     }
     end_replacing(client, node).await?;
     Ok(true)
@@ -403,18 +467,25 @@ pub(super) async fn alter_membership(
     Ok(outcome.map_err(|error| CliError::call(&context, &error))? == Some(true))
 }
 
-/// Removes a node's vote, and keeps the controller from restoring it.
-pub(super) async fn take_vote(client: &Client, node: i32) -> Result<(), CliError> {
-    let quorum = quorum::describe(client).await?;
-    let has_vote = quorum.members.iter().any(|member| member.id == node && votes(member));
+fn check_majority_without(quorum: &Quorum, node: i32) -> Result<(), CliError> {
     let absent = quorum.absent_beside(node);
-    if has_vote && let Some(first) = absent.first() {
+    if voter_ids(quorum).contains(&node)
+        && let Some(first) = absent.first()
+    {
         return Err(CliError::new(format!(
             "node {node} keeps its vote: without it, the voters that take part would be no majority, and the cluster would lose \
              its controller. Wait until node {first} votes again, or if it is gone for good, first run `highwater cluster \
              remove-voter {first}`"
         )));
     }
+    Ok(())
+}
+
+/// Removes a node's vote, and keeps the controller from restoring it.
+pub(super) async fn take_vote(client: &Client, node: i32) -> Result<(), CliError> {
+    let quorum = quorum::describe(client).await?;
+    let has_vote = quorum.members.iter().any(|member| member.id == node && votes(member));
+    check_majority_without(&quorum, node)?;
     let is_last_voter = has_vote && voter_ids(&quorum).len() == 1;
     if !is_last_voter {
         alter_membership(client, node, MembershipAction::Exclude).await?;
@@ -461,6 +532,6 @@ pub(super) fn voter_ids(quorum: &Quorum) -> Vec<i32> {
     quorum.members.iter().filter(|member| votes(member)).map(|member| member.id).collect()
 }
 
-fn human(voters: &Voters) -> String {
-    format!("voters: {}\n", super::partitions::ids(&voters.voters))
+fn human(voters: &Voters, mode: ChangeMode) -> String {
+    format!("{}: {}\n", mode.wording("voters", "the voters would be"), super::partitions::ids(&voters.voters))
 }

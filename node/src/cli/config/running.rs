@@ -5,6 +5,7 @@ use clap::Args;
 use highwater_command_support::Output;
 use highwater_command_support::alter::{self, BROKER, TOPIC, parse_setting};
 use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::dry_run::DryRunArgs;
 use highwater_command_support::output::{note, table, text};
 use highwater_core::config::{
     self as known, ConfigSource, SettingDefinition, SupportLevel, UpdateMode, broker_synonyms, topic_synonyms,
@@ -12,6 +13,7 @@ use highwater_core::config::{
 use highwater_core::ids::BrokerId;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_operations::CliError;
+use highwater_operations::change::ChangeMode;
 use highwater_operations::client::Client;
 use highwater_operations::groups::settings::GROUP;
 use highwater_protocol::ErrorCode;
@@ -77,9 +79,8 @@ pub(in crate::cli) struct SetArgs {
     settings: Vec<String>,
     #[command(flatten)]
     whose: WhoseArgs,
-    /// Only ask the cluster whether it would do this
-    #[arg(long)]
-    dry_run: bool,
+    #[command(flatten)]
+    dry_run: DryRunArgs,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -96,9 +97,8 @@ pub(in crate::cli) struct UnsetArgs {
     settings: Vec<String>,
     #[command(flatten)]
     whose: WhoseArgs,
-    /// Only ask the cluster whether it would do this
-    #[arg(long)]
-    dry_run: bool,
+    #[command(flatten)]
+    dry_run: DryRunArgs,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -172,13 +172,13 @@ pub(super) fn run_set(args: &SetArgs, output: Output) -> Result<(), CliError> {
         }
     };
     let changes: Vec<_> = settings.iter().map(|(name, value)| alter::set(name, value.as_str())).collect();
-    change(&args.connect, &Whose::from(&args.whose), changes, args.dry_run, output)
+    change(&args.connect, &Whose::from(&args.whose), changes, args.dry_run.mode(), output)
 }
 
 /// Takes back.
 pub(super) fn run_unset(args: &UnsetArgs, output: Output) -> Result<(), CliError> {
     let changes = args.settings.iter().map(|name| alter::unset(name)).collect();
-    change(&args.connect, &Whose::from(&args.whose), changes, args.dry_run, output)
+    change(&args.connect, &Whose::from(&args.whose), changes, args.dry_run.mode(), output)
 }
 
 #[derive(Serialize)]
@@ -195,9 +195,10 @@ fn change(
     connect: &ConnectArgs,
     whose: &Whose,
     changes: Vec<IncrementalAlterConfigsRequestAlterableConfig>,
-    dry_run: bool,
+    mode: ChangeMode,
     output: Output,
 ) -> Result<(), CliError> {
+    let dry_run = mode.is_dry_run();
     let changed = connect.run(|client| async move {
         let (kind, name) = whose.resource();
         let what = format!("the settings of {whose} were not changed");
@@ -206,7 +207,7 @@ fn change(
         if let Some(refused) = answers.into_iter().find(|answer| answer.error_code.is_error()) {
             whose.check_known(refused.error_code)?;
             let error = CliError::refused(what, refused.error_code, refused.error_message);
-            return Err(CliError::new(format!("{error}{}", advice(whose, &changes, refused.error_code))));
+            return Err(error.with_suffix(advice(whose, &changes, refused.error_code)));
         }
         let names: Vec<&str> = changes.iter().map(|change| change.name.as_str()).collect();
         let notes = surprises(&client, whose, &names).await;

@@ -3,8 +3,10 @@
 use clap::Args;
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::dry_run::DryRunArgs;
 use highwater_operations::CliError;
-use highwater_operations::groups::delete::delete;
+use highwater_operations::change::IfMissing;
+use highwater_operations::groups::delete::{delete, preview};
 
 /// Flags of `highwater group delete`.
 #[derive(Debug, Args)]
@@ -19,20 +21,29 @@ pub(in crate::cli) struct DeleteArgs {
     #[arg(long)]
     if_exists: bool,
     #[command(flatten)]
+    dry_run: DryRunArgs,
+    #[command(flatten)]
     connect: ConnectArgs,
 }
 
-/// Deletes groups. Tells of all that could not be deleted; the others are.
+/// Deletes the groups, or none if one of them fails validation.
 pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
-    let (outcome, failures) =
-        args.connect.run(|cluster| async move { delete(&cluster, &args.groups, args.if_exists).await })?;
-    if failures.len() < args.groups.len() {
-        output.print(&outcome, |outcome| {
-            let deleted = outcome.deleted.iter().map(|name| format!("group {name} deleted\n"));
+    let mode = args.dry_run.mode();
+    let (outcome, failures) = args.connect.run(|cluster| async move {
+        if mode.is_dry_run() {
+            let missing = if args.if_exists { IfMissing::Skip } else { IfMissing::Fail };
+            return Ok((preview(&cluster, &args.groups, missing).await?, Vec::new()));
+        }
+        delete(&cluster, &args.groups, args.if_exists).await
+    })?;
+    if !outcome.deleted.is_empty() || !outcome.missing.is_empty() {
+        output.print_change(mode, &outcome, |outcome| {
+            let verb = mode.wording("deleted", "would be deleted");
+            let deleted = outcome.deleted.iter().map(|name| format!("group {name} {verb}\n"));
             deleted
                 .chain(outcome.missing.iter().map(|name| format!("group {name} does not exist\n")))
                 .collect()
         })?;
     }
-    if failures.is_empty() { Ok(()) } else { Err(CliError::new(failures.join("\n"))) }
+    CliError::combine(failures)
 }

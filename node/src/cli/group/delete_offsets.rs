@@ -3,6 +3,7 @@
 use clap::Args;
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::dry_run::DryRunArgs;
 use highwater_operations::CliError;
 use highwater_operations::groups::delete::delete_offsets;
 use highwater_operations::offsets::{Place, Scope};
@@ -21,6 +22,8 @@ pub(in crate::cli) struct DeleteOffsetsArgs {
     /// The topic, or some of its partitions
     #[arg(long, value_name = "TOPIC[:N,N]", value_parser = Scope::parse)]
     topic: Scope,
+    #[command(flatten)]
+    dry_run: DryRunArgs,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -41,10 +44,12 @@ struct DeletedOffset {
 /// Deletes the offsets, and prints them, so that they can be set again.
 pub(super) fn run(args: &DeleteOffsetsArgs, output: Output) -> Result<(), CliError> {
     let group = &args.group;
-    let offsets =
-        args.connect.run(|cluster| async move { delete_offsets(&cluster, group, &args.topic).await })?;
+    let mode = args.dry_run.mode();
+    let offsets = args
+        .connect
+        .run(|cluster| async move { delete_offsets(&cluster, group, &args.topic, mode).await })?;
     let deleted = offsets.into_iter().map(|(place, offset)| DeletedOffset { place, offset }).collect();
-    let line =
-        |it: &DeletedOffset| format!("offset {} of group {group} in {} deleted\n", it.offset, it.place);
-    output.print(&Deleted { group, deleted }, |all| all.deleted.iter().map(line).collect())
+    let verb = mode.wording("deleted", "would be deleted");
+    let line = |it: &DeletedOffset| format!("offset {} of group {group} in {} {verb}\n", it.offset, it.place);
+    output.print_change(mode, &Deleted { group, deleted }, |all| all.deleted.iter().map(line).collect())
 }

@@ -7,6 +7,7 @@ use highwater_command_support::connect::ConnectArgs;
 use highwater_command_support::output::{align_right, count, note, table, text};
 use highwater_core::time::Timestamp;
 use highwater_input::datetime;
+use highwater_input::datetime::parse_positive_seconds;
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
 use highwater_operations::groups::describe::{Group, describe, has_commits};
@@ -29,7 +30,7 @@ pub(in crate::cli) struct DescribeArgs {
     groups: Vec<String>,
     /// Show the groups again every 2 seconds, or every SECONDS
     #[arg(short, long, value_name = "SECONDS", num_args = 0..=1, require_equals = true, default_missing_value = "2",
-        value_parser = clap::value_parser!(u64).range(1..))]
+        value_parser = parse_positive_seconds)]
     watch: Option<u64>,
     #[command(flatten)]
     connect: ConnectArgs,

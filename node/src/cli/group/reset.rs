@@ -4,6 +4,7 @@ use super::targets::TargetArgs;
 use clap::{ArgGroup, Args};
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::dry_run::ExecuteArgs;
 use highwater_command_support::output::{align_right, note, table, text};
 use highwater_operations::CliError;
 use highwater_operations::groups::reset::{Kind, Move, Reset, ResetPartition, reset};
@@ -27,6 +28,7 @@ use highwater_operations::offsets::Scope;
 
 The group must have no members. An offset outside of the log becomes the nearest offset in the log. A share group gets \
 every record from its new offset on, those that it has done already included.")]
+#[command(mut_arg("execute", |arg| arg.help("Move the offsets")))]
 pub(in crate::cli) struct ResetArgs {
     /// Name of the group
     group: String,
@@ -44,12 +46,8 @@ pub(in crate::cli) struct ResetArgs {
     /// Only print the new offsets, as lines for --from-file
     #[arg(long, conflicts_with = "execute")]
     export: bool,
-    /// Only show what would change; this is the default
-    #[arg(long, conflicts_with = "execute")]
-    dry_run: bool,
-    /// Move the offsets
-    #[arg(long)]
-    execute: bool,
+    #[command(flatten)]
+    execute: ExecuteArgs,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -61,10 +59,16 @@ pub(super) fn run(args: &ResetArgs, output: Output) -> Result<(), CliError> {
         topics: if args.all_topics { None } else { Some(args.topics.clone()) },
         to: args.target.destination(&args.group)?,
         share: args.share,
-        execute: args.execute,
+        execute: args.execute.is_set(),
     };
-    let reset = args.connect.run(|cluster| async move { reset(wanted, &cluster).await })?;
-    output.print(&reset, if args.export { lines } else { human })?;
+    let reset = args.connect.run(|cluster| async move {
+        let reset = reset(wanted, &cluster).await?;
+        if !reset.executed && !args.export {
+            reset.check_permissions(&cluster).await?;
+        }
+        Ok(reset)
+    })?;
+    output.print_change(args.execute.mode(), &reset, if args.export { lines } else { human })?;
     if output.is_json() {
         return Ok(());
     }

@@ -41,7 +41,7 @@ pub(super) fn run(args: &AlterArgs, output: Output) -> Result<(), CliError> {
         return Err(CliError::usage("nothing to alter: give --config or --unset"));
     }
     connect.run(|cluster| async move {
-        alter_one(&cluster, (GROUP, group), changes.requested(), changes.dry_run).await
+        alter_one(&cluster, (GROUP, group), changes.requested(), changes.dry_run.is_set()).await
     })?;
     let altered = Altered { group, changes: changes.told() };
     output.print(&altered, |altered| altered.changes.line("group", altered.group, None))

@@ -3,7 +3,7 @@
 use super::offsets_file;
 use clap::Args;
 use highwater_core::time::Timestamp;
-use highwater_input::datetime;
+use highwater_input::{datetime, number};
 use highwater_operations::CliError;
 use highwater_operations::groups::destination::Destination;
 use std::path::PathBuf;
@@ -21,7 +21,7 @@ pub(super) struct TargetArgs {
     #[arg(long, group = "target")]
     to_current: bool,
     /// Move to this offset
-    #[arg(long, value_name = "OFFSET", group = "target", value_parser = clap::value_parser!(i64).range(0..))]
+    #[arg(long, value_name = "OFFSET", group = "target", value_parser = number::parse_offset)]
     to_offset: Option<i64>,
     /// Move to the first record from this time on, such as 2026-11-22T19:30:00Z, '1h ago' or @1763840000
     #[arg(long, value_name = "TIME", group = "target", allow_hyphen_values = true, value_parser = datetime::parse)]
@@ -30,7 +30,7 @@ pub(super) struct TargetArgs {
     #[arg(long, value_name = "DURATION", group = "target", value_parser = datetime::parse_ago)]
     by_duration: Option<Timestamp>,
     /// Move by N records; -N moves back
-    #[arg(long, value_name = "N", group = "target", allow_negative_numbers = true)]
+    #[arg(long, value_name = "N", group = "target", allow_hyphen_values = true, value_parser = number::parse_integer)]
     shift_by: Option<i64>,
     /// Move to the offsets in this file, with a line TOPIC,PARTITION,OFFSET for each partition, as --export writes it
     #[arg(long, value_name = "FILE", groups = ["target", "scope"])]

@@ -6,6 +6,7 @@ use clap::Args;
 use highwater_broker::config::text::{self, EncodingFallback};
 use highwater_command_support::Output;
 use highwater_command_support::connect::{ConnectArgs, block_on};
+use highwater_command_support::dry_run::DryRunArgs;
 use highwater_command_support::output::{count, note, progress};
 use highwater_command_support::registry;
 use highwater_operations::CliError;
@@ -38,9 +39,8 @@ pub(in crate::cli) struct ImportArgs {
     /// Put all subjects into this context, which has ids of its own
     #[arg(long, value_name = "NAME", value_parser = parse_context)]
     context: Option<String>,
-    /// Say what would change, and change nothing
-    #[arg(long)]
-    dry_run: bool,
+    #[command(flatten)]
+    dry_run: DryRunArgs,
     // Settings and variables that name a registry mostly name the source, so only this flag chooses another target.
     /// Import into the registry at this address [default: the cluster's own]
     #[arg(long, value_name = "URL")]
@@ -127,12 +127,15 @@ async fn once(
 ) -> Result<(), CliError> {
     let contents = placed(args, contents)?;
     let mut import = Import::new(target.clone());
-    let changes =
-        if args.dry_run { import.preview(&contents).await } else { copy(&mut import, &contents).await };
+    let changes = if args.dry_run.is_set() {
+        import.preview(&contents).await
+    } else {
+        copy(&mut import, &contents).await
+    };
     let changes =
         changes.map_err(|error| error.of_command("the import is not complete; run it again to go on"))?;
     tell(args, &contents, &changes, &target, output)?;
-    if let Some(mode) = contents.mode().filter(|mode| *mode != "READWRITE" && !args.dry_run) {
+    if let Some(mode) = contents.mode().filter(|mode| *mode != "READWRITE" && !args.dry_run.is_set()) {
         note(format!(
             "the registry has mode {mode}, as the source has; `highwater schema mode --set READWRITE` opens it"
         ));
@@ -225,7 +228,7 @@ fn tell(
     tell_settings(changes);
     for (context, floor) in &changes.new_ids_above {
         let place = if context.is_empty() { String::new() } else { format!(" in {context}") };
-        let get = if args.dry_run { "would get" } else { "get" };
+        let get = if args.dry_run.is_set() { "would get" } else { "get" };
         note(format!(
             "new schemas{place} {get} ids above {floor}, because the source has assigned ids that are not copied"
         ));
@@ -234,14 +237,14 @@ fn tell(
         subjects: contents.subject_count(),
         versions: contents.version_count(),
         changes,
-        is_dry_run: args.dry_run,
+        is_dry_run: args.dry_run.is_set(),
     };
-    output.print(&outcome, |_| {
+    output.print_change(args.dry_run.mode(), &outcome, |_| {
         let Changes { registered, deleted, configured, .. } = *changes;
         format!(
             "the source has {}; {}{}: {} added, {deleted} marked as deleted, {} set",
             size(contents),
-            if args.dry_run { "would be done" } else { "done" },
+            if args.dry_run.is_set() { "would be done" } else { "done" },
             at(target),
             count(registered, "version", "versions"),
             count(configured, "level", "levels"),

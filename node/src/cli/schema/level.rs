@@ -3,11 +3,16 @@
 use super::{TargetArgs, at};
 use clap::Args;
 use highwater_command_support::Output;
+use highwater_command_support::dry_run::DryRunArgs;
 use highwater_operations::CliError;
+use highwater_operations::change::ChangeMode;
 use highwater_registry_client::level::{level_of, parse_level, set_level};
 use highwater_registry_client::{Registry, RegistryError, subject};
 use highwater_schema::CompatibilityLevel;
 use serde_json::json;
+
+/// Confluent's code for an operation that the mode forbids.
+const NOT_PERMITTED: i32 = 42205;
 
 /// Flags of `highwater schema level`.
 #[derive(Debug, Args)]
@@ -29,6 +34,8 @@ pub(in crate::cli) struct LevelArgs {
     #[arg(long, conflicts_with = "set", requires = "subject")]
     unset: bool,
     #[command(flatten)]
+    dry_run: DryRunArgs,
+    #[command(flatten)]
     target: TargetArgs,
 }
 
@@ -47,6 +54,8 @@ pub(in crate::cli) struct ModeArgs {
     #[arg(long, conflicts_with = "set", requires = "subject")]
     unset: bool,
     #[command(flatten)]
+    dry_run: DryRunArgs,
+    #[command(flatten)]
     target: TargetArgs,
 }
 
@@ -63,7 +72,10 @@ pub(super) fn run(args: &LevelArgs, output: Output) -> Result<(), CliError> {
             level(args, scope, &registry).await.map_err(|error| error.of_command("the level"))?;
         let document =
             json!({ "subject": args.subject, "level": level.to_string(), "is_inherited": !is_own });
-        output.print(&document, |_| sentence(&registry, scope, &format!("level {level}"), is_own))
+        let change = args.dry_run.mode();
+        output.print_change(change, &document, |_| {
+            sentence(&registry, change, scope, &format!("level {level}"), is_own)
+        })
     })
 }
 
@@ -74,6 +86,13 @@ async fn level(
     registry: &Registry,
 ) -> Result<(CompatibilityLevel, bool), RegistryError> {
     if args.set.is_some() || args.unset {
+        if args.dry_run.is_set() {
+            check_writable(registry, scope).await?;
+            return Ok(match args.set {
+                Some(level) => (level, true),
+                None => (registry.level(parent(scope)).await?, false),
+            });
+        }
         set_level(registry, scope, args.set).await?;
     }
     match args.set {
@@ -90,14 +109,69 @@ pub(super) fn run_mode(args: &ModeArgs, output: Output) -> Result<(), CliError> 
         let (mode, is_own) =
             mode(args, scope, &registry).await.map_err(|error| error.of_command("the mode"))?;
         let document = json!({ "subject": args.subject, "mode": mode, "is_inherited": !is_own });
-        output.print(&document, |_| sentence(&registry, scope, &format!("mode {mode}"), is_own))
+        let change = args.dry_run.mode();
+        output.print_change(change, &document, |_| {
+            sentence(&registry, change, scope, &format!("mode {mode}"), is_own)
+        })
     })
 }
 
 async fn mode(args: &ModeArgs, scope: &str, registry: &Registry) -> Result<(String, bool), RegistryError> {
     if args.set.is_some() || args.unset {
+        if args.dry_run.is_set() {
+            return preview_mode(args, scope, registry).await;
+        }
         registry.set_mode(scope, args.set.as_ref().map(|mode| mode.to_ascii_uppercase()).as_deref()).await?;
     }
+    effective_mode(registry, scope).await
+}
+
+async fn preview_mode(
+    args: &ModeArgs,
+    scope: &str,
+    registry: &Registry,
+) -> Result<(String, bool), RegistryError> {
+    let (inherited, _) = effective_mode(registry, parent(scope)).await?;
+    Ok(match &args.set {
+        Some(mode) if scope.is_empty() || inherited != "READONLY_OVERRIDE" => {
+            (mode.to_ascii_uppercase(), true)
+        }
+        _ => (inherited, false),
+    })
+}
+
+/// The scope that `scope` inherits from: a subject's context, or else the whole registry.
+fn parent(scope: &str) -> &str {
+    match subject::split(scope) {
+        (_, "") => "",
+        (context, _) => context,
+    }
+}
+
+/// Fails if the mode of `scope` forbids changes of versions and settings.
+pub(super) async fn check_writable(registry: &Registry, scope: &str) -> Result<(), RegistryError> {
+    check_mode(registry, scope, |mode| !mode.starts_with("READONLY")).await
+}
+
+/// Fails as the registry would if the mode of `scope` is unsuitable. Passes if the registry does not reveal the mode.
+pub(super) async fn check_mode(
+    registry: &Registry,
+    scope: &str,
+    is_suitable: fn(&str) -> bool,
+) -> Result<(), RegistryError> {
+    match effective_mode(registry, scope).await {
+        Ok((mode, _)) if !is_suitable(&mode) => {
+            let message =
+                format!("mode {mode} forbids this change; see `highwater schema mode --set READWRITE`");
+            Err(RegistryError::Refused { status: 422, code: NOT_PERMITTED, message })
+        }
+        Err(error) if error.concerns_all_calls() => Err(error),
+        _ => Ok(()),
+    }
+}
+
+/// Returns the mode that applies to `scope`, and whether it is the scope's own.
+async fn effective_mode(registry: &Registry, scope: &str) -> Result<(String, bool), RegistryError> {
     let global = registry.mode("").await?.unwrap_or_else(|| "READWRITE".to_owned());
     if global != "READONLY_OVERRIDE" {
         for from in [scope, subject::split(scope).0] {
@@ -111,10 +185,12 @@ async fn mode(args: &ModeArgs, scope: &str, registry: &Registry) -> Result<(Stri
     Ok((global, scope.is_empty()))
 }
 
-fn sentence(registry: &Registry, scope: &str, setting: &str, is_own: bool) -> String {
+fn sentence(registry: &Registry, change: ChangeMode, scope: &str, setting: &str, is_own: bool) -> String {
+    let has = change.wording("has", "would have");
+    let inherits = change.wording("inherits", "would inherit");
     match scope {
-        "" => format!("the registry{} has {setting}", at(registry)),
-        _ if is_own => format!("{scope}{} has {setting}", at(registry)),
-        _ => format!("{scope}{} inherits {setting}", at(registry)),
+        "" => format!("the registry{} {has} {setting}", at(registry)),
+        _ if is_own => format!("{scope}{} {has} {setting}", at(registry)),
+        _ => format!("{scope}{} {inherits} {setting}", at(registry)),
     }
 }

@@ -2,15 +2,20 @@
 
 use super::draft::drafts;
 use super::file::FileArgs;
+use super::level::check_mode;
 use super::{TargetArgs, at};
 use clap::Args;
 use highwater_command_support::Output;
+use highwater_command_support::dry_run::DryRunArgs;
 use highwater_command_support::output::note;
 use highwater_operations::CliError;
+use highwater_operations::change::{ChangeMode, after_applying};
 use highwater_registry_client::draft::{Draft, Drafts};
 use highwater_registry_client::register::{Registered, register};
+use highwater_registry_client::review::Remark;
 use highwater_registry_client::verdict::Verdict;
 use highwater_registry_client::{Registry, RegistryError};
+use serde::Serialize;
 use std::path::PathBuf;
 
 /// Flags of `highwater schema register`.
@@ -33,11 +38,13 @@ pub(in crate::cli) struct RegisterArgs {
     #[command(flatten)]
     schema: FileArgs,
     #[command(flatten)]
+    dry_run: DryRunArgs,
+    #[command(flatten)]
     target: TargetArgs,
 }
 
 fn print(registered: &Registered, registry: &Registry, output: Output) -> Result<(), CliError> {
-    output.print(registered, |registered| registered.sentence(&at(registry)))?;
+    output.print_change(ChangeMode::Apply, registered, |registered| registered.sentence(&at(registry)))?;
     if !output.is_json() {
         registered.warnings.iter().for_each(|remark| note(format!("warning: {}", remark.text)));
     }
@@ -49,32 +56,96 @@ pub(super) fn run(args: &RegisterArgs, output: Output) -> Result<(), CliError> {
     let file = &args.schema.read(&args.file)?;
     args.target.run(|registry| async move {
         let drafts = drafts(&args.schema, file, &args.subject, args.normalize, &registry).await?;
-        if !drafts.imports.is_empty() {
-            check_first(&drafts, &registry).await?;
+        if args.dry_run.is_set() || !drafts.imports.is_empty() {
+            let preview = preview(args, &drafts, &registry).await?;
+            if args.dry_run.is_set() {
+                return output
+                    .print_change(ChangeMode::DryRun, &preview, |preview| preview.text(&at(&registry)));
+            }
         }
+        let incomplete = |error, imports: &[Registered]| {
+            after_applying(error, imports.iter().map(|import| import.sentence("")))
+        };
         let mut imports = Vec::new();
         for draft in drafts.imports {
-            let import = register(draft, args.normalize, &imports, &registry).await?;
+            let import = register(draft, args.normalize, &imports, &registry).await;
+            let import = import.map_err(|error| incomplete(error, &imports))?;
             if !output.is_json() {
                 print(&import, &registry, output)?;
             }
             imports.push(import);
         }
-        let main = register(drafts.main, args.normalize, &imports, &registry).await?;
+        let main = register(drafts.main, args.normalize, &imports, &registry).await;
+        let main = main.map_err(|error| incomplete(error, &imports))?;
         print(&Registered { imports, ..main }, &registry, output)
     })
 }
 
-/// Keeps a file that would be refused from leaving new versions of its imports behind.
-async fn check_first(drafts: &Drafts, registry: &Registry) -> Result<(), CliError> {
+/// What a registration would do.
+#[derive(Serialize)]
+struct RegistrationPreview<'a> {
+    #[serde(skip)]
+    file: &'a str,
+    subject: &'a str,
+    /// `None` for a new version, whose number the registry chooses.
+    version: Option<i32>,
+    is_new: bool,
+    warnings: Vec<Remark>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    imports: Vec<Self>,
+}
+
+impl<'a> RegistrationPreview<'a> {
+    async fn of(args: &RegisterArgs, draft: &'a Draft, registry: &Registry) -> Result<Self, CliError> {
+        let Draft { name: file, subject, .. } = draft;
+        let version = draft.registered_version(args.normalize, registry).await?;
+        let is_new = version.is_none();
+        if is_new {
+            let checked = check_mode(registry, subject, |mode| mode == "READWRITE").await;
+            checked.map_err(|error| error.of_command(format!("{file} was not registered")))?;
+        }
+        Ok(Self { file, subject, version, is_new, warnings: Vec::new(), imports: Vec::new() })
+    }
+
+    fn text(&self, at: &str) -> String {
+        let Self { file, subject, .. } = self;
+        let mut text = String::from_iter(self.imports.iter().map(|import| import.text(at)));
+        text += &match self.version {
+            Some(version) => format!("{file} already is version {version} of {subject}{at}\n"),
+            None => format!("{file} would be registered as a new version of {subject}{at}\n"),
+        };
+        text.extend(self.warnings.iter().map(|remark| format!("warning: {}\n", remark.text)));
+        text
+    }
+}
+
+/// Validates a file and its imports, so that a refused file leaves no new versions of its imports behind.
+async fn preview<'a>(
+    args: &RegisterArgs,
+    drafts: &'a Drafts,
+    registry: &Registry,
+) -> Result<RegistrationPreview<'a>, CliError> {
+    let mut preview = RegistrationPreview::of(args, &drafts.main, registry).await?;
+    for draft in &drafts.imports {
+        preview.imports.push(RegistrationPreview::of(args, draft, registry).await?);
+    }
+    if preview.is_new {
+        preview.warnings = check_compatibility(drafts, registry).await?;
+    }
+    Ok(preview)
+}
+
+/// Returns the warnings about the main file.
+async fn check_compatibility(drafts: &Drafts, registry: &Registry) -> Result<Vec<Remark>, CliError> {
     let Draft { name, subject, .. } = &drafts.main;
     match Verdict::of_all(registry, drafts, None).await {
         Ok(verdict) if !verdict.is_compatible => Err(CliError::new(format!(
             "nothing was registered\n{}",
             verdict.text(name, Some(subject)).trim_end()
         ))),
+        Ok(verdict) => Ok(verdict.review.warnings),
         // If we cannot parse an earlier version, the registry decides.
-        Ok(_) | Err(RegistryError::Invalid(_)) => Ok(()),
+        Err(RegistryError::Invalid(_)) => Ok(Vec::new()),
         Err(error) => Err(error.of_command(format!("{name} was not registered"))),
     }
 }

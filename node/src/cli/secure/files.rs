@@ -5,6 +5,7 @@ use highwater_core::config::ConfigMap;
 use highwater_core::security::jaas;
 use highwater_core::security::sasl::Mechanism;
 use highwater_operations::CliError;
+use highwater_operations::change::ChangeMode;
 use serde::Serialize;
 use std::fs::{DirBuilder, OpenOptions, Permissions};
 use std::io::{self, Write};
@@ -25,15 +26,25 @@ pub(in crate::cli) struct Listed {
 pub(in crate::cli) struct Folder {
     pub(super) dir: PathBuf,
     pub(super) files: Vec<Listed>,
+    #[serde(skip)]
+    mode: ChangeMode,
 }
 
 impl Folder {
-    pub(in crate::cli) fn open(dir: &Path) -> Result<Self, CliError> {
-        let made =
-            DirBuilder::new().recursive(true).mode(0o700).create(dir).and_then(|()| std::path::absolute(dir));
+    /// Creates the directory. In a dry run, neither this function nor [`Folder::keep`] writes anything.
+    pub(in crate::cli) fn open(dir: &Path, mode: ChangeMode) -> Result<Self, CliError> {
+        let made = match mode {
+            ChangeMode::Apply => DirBuilder::new().recursive(true).mode(0o700).create(dir),
+            ChangeMode::DryRun if dir.ancestors().any(Path::is_file) => {
+                Err(io::ErrorKind::NotADirectory.into())
+            }
+            ChangeMode::DryRun => Ok(()),
+        };
+        let made = made.and_then(|()| std::path::absolute(dir));
         Ok(Self {
             dir: made.map_err(|error| CliError::new(format!("{}: {error}", dir.display())))?,
             files: Vec::new(),
+            mode,
         })
     }
 
@@ -57,10 +68,13 @@ impl Folder {
     pub(super) fn keep(&mut self, name: &str, purpose: &str, text: &str) -> Result<String, CliError> {
         let path = self.dir.join(name);
         let is_new = !path.exists();
+        self.files.push(Listed { name: name.to_owned(), purpose: purpose.to_owned(), is_new });
         if is_new {
+            if self.mode.is_dry_run() {
+                return Ok(text.to_owned());
+            }
             self.write(name, text)?;
         }
-        self.files.push(Listed { name: name.to_owned(), purpose: purpose.to_owned(), is_new });
         text::read_file(&path, FILE_BYTES_MAX, EncodingFallback::Latin1)
             .map_err(|why| CliError::new(format!("{}: {why}", path.display())))
     }

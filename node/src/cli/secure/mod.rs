@@ -7,10 +7,12 @@ use files::{Folder, Identity, lines};
 use highwater_broker::config::{CLIENT_PORT, HostPort};
 use highwater_client::random_text;
 use highwater_command_support::Output;
+use highwater_command_support::dry_run::DryRunArgs;
 use highwater_command_support::output::{table, text};
 use highwater_core::config::ConfigMap;
 use highwater_core::security::sasl::Mechanism;
 use highwater_operations::CliError;
+use highwater_operations::change::{ChangeMode, with_note};
 use highwater_security::CertificateAuthority;
 use std::ops::Range;
 use std::path::PathBuf;
@@ -60,6 +62,8 @@ pub(super) struct InitArgs {
     /// Days for which the certificates of nodes and clients are valid
     #[arg(long, value_name = "N", default_value_t = 825, value_parser = clap::value_parser!(u32).range(1..=i64::from(AUTHORITY_DAYS)))]
     days: u32,
+    #[command(flatten)]
+    dry_run: DryRunArgs,
 }
 
 fn parse_node(text: &str) -> Result<HostPort, String> {
@@ -94,7 +98,25 @@ pub(super) fn run(SecureCommand::Init(args): &SecureCommand, output: Output) -> 
         )));
     }
     let owner = args.owner.as_deref().map(files::user_id).transpose()?;
-    let mut folder = Folder::open(&args.dir)?;
+    let mode = args.dry_run.mode();
+    let mut folder = populate(args, ChangeMode::DryRun)?;
+    if mode == ChangeMode::Apply {
+        let incomplete =
+            |error| with_note(error, "the files written so far stay; repeat the command to finish");
+        folder = populate(args, mode).map_err(incomplete)?;
+        if let Some(owner) = owner {
+            // The authority's key and the clients' files stay with whoever runs this command.
+            folder
+                .hand_over(owner, |name| name == "ca.pem" || name.starts_with("node-"))
+                .map_err(incomplete)?;
+        }
+    }
+    output.print_change(mode, &folder, |folder| human(folder, args))
+}
+
+/// Reads the files that exist, and generates the others.
+fn populate(args: &InitArgs, mode: ChangeMode) -> Result<Folder, CliError> {
+    let mut folder = Folder::open(&args.dir, mode)?;
     let authority = authority(&mut folder)?;
     let issue = |name: &str, hosts: &[String]| {
         authority
@@ -141,11 +163,7 @@ pub(super) fn run(SecureCommand::Init(args): &SecureCommand, output: Output) -> 
             folder.keep(&name, &purpose, &text)?;
         }
     }
-    if let Some(owner) = owner {
-        // The authority's key and the clients' files stay with whoever runs this command.
-        folder.hand_over(owner, |name| name == "ca.pem" || name.starts_with("node-"))?;
-    }
-    output.print(&folder, |folder| human(folder, args))
+    Ok(folder)
 }
 
 fn authority(folder: &mut Folder) -> Result<CertificateAuthority, CliError> {
@@ -207,6 +225,9 @@ fn human(folder: &Folder, args: &InitArgs) -> String {
         table.add_row([file.name.as_str(), if file.is_new { "new" } else { "kept" }, &file.purpose]);
     }
     let dir = args.dir.display();
+    if args.dry_run.is_set() {
+        return format!("{}the new files would be written to {dir}\n", text(&table));
+    }
     let start = match args.nodes.len() {
         1 => format!("Start the broker:\n  highwater serve {dir}/node-1.properties"),
         _ => format!(

@@ -5,6 +5,8 @@ use highwater_command_support::Output;
 use highwater_command_support::alter::{ChangeArgs, Changes, TOPIC, alter_one};
 use highwater_command_support::connect::ConnectArgs;
 use highwater_operations::CliError;
+use highwater_operations::change::{ChangeMode, after_applying};
+use highwater_operations::client::Client;
 use highwater_operations::topics::partitions::add_partitions;
 use serde::Serialize;
 
@@ -37,22 +39,31 @@ struct Altered<'a> {
     changes: Changes<'a>,
 }
 
-/// Changes settings first, then the number of partitions.
+/// Validates all changes, and then applies them.
 pub(super) fn run(args: &AlterArgs, output: Output) -> Result<(), CliError> {
     if args.partitions.is_none() && args.changes.is_empty() {
         return Err(CliError::usage("nothing to alter: give --partitions, --config or --unset"));
     }
     args.connect.run(|cluster| async move {
-        if !args.changes.is_empty() {
-            alter_one(&cluster, (TOPIC, &args.topic), args.changes.requested(), args.changes.dry_run).await?;
+        let mode = args.changes.dry_run.mode();
+        if mode == ChangeMode::Apply && args.partitions.is_some() && !args.changes.is_empty() {
+            alter(&cluster, args, ChangeMode::DryRun).await?;
         }
-        match args.partitions {
-            Some(partitions) => add_partitions(&cluster, &args.topic, partitions, args.changes.dry_run).await,
-            None => Ok(()),
-        }
+        alter(&cluster, args, mode).await
     })?;
     let altered = Altered { topic: &args.topic, partitions: args.partitions, changes: args.changes.told() };
     output.print(&altered, human)
+}
+
+async fn alter(cluster: &Client, args: &AlterArgs, mode: ChangeMode) -> Result<(), CliError> {
+    let mut applied = None;
+    if !args.changes.is_empty() {
+        alter_one(cluster, (TOPIC, &args.topic), args.changes.requested(), mode.is_dry_run()).await?;
+        applied = (mode == ChangeMode::Apply).then_some("the changes of the topic's settings");
+    }
+    let Some(partitions) = args.partitions else { return Ok(()) };
+    let added = add_partitions(cluster, &args.topic, partitions, mode.is_dry_run()).await;
+    added.map_err(|error| after_applying(error, applied))
 }
 
 fn human(altered: &Altered<'_>) -> String {

@@ -4,6 +4,7 @@ use clap::Args;
 use highwater_command_support::Output;
 use highwater_command_support::alter::parse_setting;
 use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::dry_run::DryRunArgs;
 use highwater_operations::CliError;
 use highwater_operations::topics::create::{CreatedTopic, NewTopics, create};
 use serde::Serialize;
@@ -30,9 +31,8 @@ pub(in crate::cli) struct CreateArgs {
     /// Succeed and change nothing if the topic exists
     #[arg(long)]
     if_not_exists: bool,
-    /// Only ask the cluster whether it would do this
-    #[arg(long)]
-    dry_run: bool,
+    #[command(flatten)]
+    dry_run: DryRunArgs,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -43,7 +43,7 @@ struct Created {
     dry_run: bool,
 }
 
-/// Creates topics. Tells of all that could not be created; the others are.
+/// Creates the topics, or none if one of them is invalid.
 pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
     let wanted = &NewTopics {
         topics: args.topics.clone(),
@@ -51,14 +51,14 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
         replication_factor: args.replication_factor,
         configs: args.configs.clone(),
         if_not_exists: args.if_not_exists,
-        dry_run: args.dry_run,
+        dry_run: args.dry_run.is_set(),
     };
     let (topics, failures) = args.connect.run(|cluster| async move { create(&cluster, wanted).await })?;
-    let created = Created { topics, dry_run: args.dry_run };
+    let created = Created { topics, dry_run: args.dry_run.is_set() };
     if !created.topics.is_empty() || failures.is_empty() {
         output.print(&created, |created| {
-            created.topics.iter().map(|topic| topic.line(args.dry_run)).collect()
+            created.topics.iter().map(|topic| topic.line(args.dry_run.is_set())).collect()
         })?;
     }
-    if failures.is_empty() { Ok(()) } else { Err(CliError::new(failures.join("\n"))) }
+    CliError::combine(failures)
 }

@@ -4,9 +4,11 @@ use crate::cli::mirror::unsaved_offsets;
 use clap::Args;
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::dry_run::DryRunArgs;
 use highwater_command_support::output::note;
 use highwater_operations::CliError;
-use highwater_operations::topics::delete::delete;
+use highwater_operations::change::IfMissing;
+use highwater_operations::topics::delete::{delete, preview};
 
 /// Flags of `highwater topic delete`.
 #[derive(Debug, Args)]
@@ -21,12 +23,19 @@ pub(in crate::cli) struct DeleteArgs {
     #[arg(long)]
     if_exists: bool,
     #[command(flatten)]
+    dry_run: DryRunArgs,
+    #[command(flatten)]
     connect: ConnectArgs,
 }
 
-/// Deletes topics. Tells of all that could not be deleted; the others are.
+/// Deletes the topics, or none if one of them fails validation.
 pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
+    let mode = args.dry_run.mode();
     let (outcome, failures) = args.connect.run(|cluster| async move {
+        if mode.is_dry_run() {
+            let missing = if args.if_exists { IfMissing::Skip } else { IfMissing::Fail };
+            return Ok((preview(&cluster, &args.topics, missing).await?, Vec::new()));
+        }
         let affected = unsaved_offsets::affected_topics(&cluster).await;
         let (outcome, failures) = delete(&cluster, &args.topics, args.if_exists).await?;
         if let Some(warning) = unsaved_offsets::warning(&affected, &outcome.deleted) {
@@ -34,13 +43,14 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
         }
         Ok((outcome, failures))
     })?;
-    if failures.len() < args.topics.len() {
-        output.print(&outcome, |outcome| {
-            let deleted = outcome.deleted.iter().map(|name| format!("topic {name} deleted\n"));
+    if !outcome.deleted.is_empty() || !outcome.missing.is_empty() {
+        output.print_change(mode, &outcome, |outcome| {
+            let verb = mode.wording("deleted", "would be deleted");
+            let deleted = outcome.deleted.iter().map(|name| format!("topic {name} {verb}\n"));
             deleted
                 .chain(outcome.missing.iter().map(|name| format!("topic {name} does not exist\n")))
                 .collect()
         })?;
     }
-    if failures.is_empty() { Ok(()) } else { Err(CliError::new(failures.join("\n"))) }
+    CliError::combine(failures)
 }

@@ -3,11 +3,14 @@
 use clap::{ArgGroup, Args};
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::dry_run::ExecuteArgs;
 use highwater_command_support::output::{align_right, note, table, text};
+use highwater_core::security::Operation;
 use highwater_core::time::Timestamp;
-use highwater_input::datetime;
+use highwater_input::{datetime, number};
 use highwater_operations::CliError;
 use highwater_operations::offsets::Scope;
+use highwater_operations::permissions;
 use highwater_operations::topics::trim::{Before, Trim, trim};
 
 /// Flags of `highwater topic trim`.
@@ -21,6 +24,7 @@ use highwater_operations::topics::trim::{Before, Trim, trim};
 
 The topic keeps its settings, and the other records keep their offsets. Records are counted by their offsets, so transaction \
 markers and the gaps of compaction count too.")]
+#[command(mut_arg("execute", |arg| arg.help("Delete the records")))]
 pub(in crate::cli) struct TrimArgs {
     /// The topic, or some of its partitions
     #[arg(value_name = "TOPIC[:N,N]", value_parser = Scope::parse)]
@@ -29,17 +33,13 @@ pub(in crate::cli) struct TrimArgs {
     #[arg(long, group = "before")]
     all: bool,
     /// Delete the records below this offset
-    #[arg(long, value_name = "OFFSET", group = "before", value_parser = clap::value_parser!(i64).range(0..))]
+    #[arg(long, value_name = "OFFSET", group = "before", value_parser = number::parse_offset)]
     before_offset: Option<i64>,
     /// Delete the records before the first one from this time on, such as 2026-11-22T19:30:00Z or '1h ago'
     #[arg(long, value_name = "TIME", group = "before", allow_hyphen_values = true, value_parser = datetime::parse)]
     before_time: Option<Timestamp>,
-    /// Only show what would be lost; this is the default
-    #[arg(long, conflicts_with = "execute")]
-    dry_run: bool,
-    /// Delete the records
-    #[arg(long)]
-    execute: bool,
+    #[command(flatten)]
+    execute: ExecuteArgs,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -54,9 +54,15 @@ pub(super) fn run(args: &TrimArgs, output: Output) -> Result<(), CliError> {
             Before::End
         }
     };
-    let trimmed =
-        args.connect.run(|cluster| async move { trim(&cluster, &args.topic, before, args.execute).await })?;
-    output.print(&trimmed, human)?;
+    let trimmed = args.connect.run(|cluster| async move {
+        let trimmed = trim(&cluster, &args.topic, before, args.execute.is_set()).await?;
+        if !trimmed.executed {
+            permissions::check_topics(&cluster, std::slice::from_ref(&trimmed.topic), Operation::Delete)
+                .await?;
+        }
+        Ok(trimmed)
+    })?;
+    output.print_change(args.execute.mode(), &trimmed, human)?;
     if !trimmed.executed && !output.is_json() {
         note("nothing is deleted yet; --execute deletes the records for good");
     }

@@ -4,9 +4,12 @@ use clap::Args;
 use highwater_client::ClientError;
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::dry_run::DryRunArgs;
 use highwater_operations::CliError;
+use highwater_operations::change::{ChangeMode, after_applying};
 use highwater_operations::client::Client;
 use highwater_operations::offsets::Scope;
+use highwater_operations::permissions;
 use highwater_operations::transactions::holds::{self, Hold};
 use highwater_operations::transactions::{Transaction, ask, describe, refused};
 use highwater_protocol::messages::{
@@ -29,6 +32,8 @@ pub(in crate::cli) struct AbortArgs {
     #[arg(long, value_name = "TOPIC[:N,N]", conflicts_with = "id", value_parser = Scope::parse)]
     hanging: Option<Scope>,
     #[command(flatten)]
+    dry_run: DryRunArgs,
+    #[command(flatten)]
     connect: ConnectArgs,
 }
 
@@ -40,35 +45,40 @@ struct Aborted {
 
 /// Aborts one transaction by its coordinator, or hanging ones by their partitions.
 pub(super) fn run(args: &AbortArgs, output: Output) -> Result<(), CliError> {
+    let mode = args.dry_run.mode();
     let done = args.connect.run(|cluster| async move {
         let mut done = Aborted::default();
         if let Some(id) = &args.id {
-            abort(&cluster, id).await?;
+            abort(&cluster, id, mode).await?;
             done.aborted.push(id.clone());
         }
         if let Some(scope) = &args.hanging {
-            done.hanging = abort_hanging(&cluster, scope).await?;
+            done.hanging = abort_hanging(&cluster, scope, mode).await?;
         }
         Ok(done)
     })?;
-    output.print(&done, |done| {
+    output.print_change(mode, &done, |done| {
+        let verb = mode.wording("is", "would be");
         let named = done
             .aborted
             .iter()
-            .map(|id| format!("transaction {id} is aborted, and its producer is fenced\n"));
+            .map(|id| format!("transaction {id} {verb} aborted, and its producer {verb} fenced\n"));
         let hanging = |hold: &Hold| {
-            format!("the transaction at offset {} of {} is aborted\n", hold.first_offset, hold.place)
+            format!("the transaction at offset {} of {} {verb} aborted\n", hold.first_offset, hold.place)
         };
         named.chain(done.hanging.iter().map(hanging)).collect()
     })
 }
 
-async fn abort(cluster: &Client, id: &str) -> Result<(), CliError> {
+async fn abort(cluster: &Client, id: &str, mode: ChangeMode) -> Result<(), CliError> {
     let Transaction { state, producer_id, producer_epoch, timeout_ms, .. } = describe(cluster, id).await?;
     if state != "Ongoing" {
         return Err(CliError::new(format!(
             "transaction {id} is {state}: only one that is Ongoing can be aborted"
         )));
+    }
+    if mode.is_dry_run() {
+        return Ok(());
     }
     // In the producer's name, so that it fails if the producer commits first.
     let end =
@@ -90,17 +100,23 @@ async fn abort(cluster: &Client, id: &str) -> Result<(), CliError> {
     })
 }
 
-async fn abort_hanging(cluster: &Client, scope: &Scope) -> Result<Vec<Hold>, CliError> {
+async fn abort_hanging(cluster: &Client, scope: &Scope, mode: ChangeMode) -> Result<Vec<Hold>, CliError> {
     let mut places = super::places(cluster, Some(&[&scope.topic])).await?;
     places.retain(|place| scope.partitions.is_empty() || scope.partitions.contains(&place.partition.0));
     let hanging = holds::hanging(cluster, &places).await?;
     if hanging.is_empty() {
         return Err(CliError::new("no transaction hangs there\n  `highwater txn list` shows the open ones"));
     }
-    for hold in &hanging {
-        write_marker(cluster, hold)
-            .await
-            .map_err(|error| CliError::call(format!("{} has not confirmed the abort", hold.place), &error))?;
+    if mode.is_dry_run() {
+        return permissions::check_alter_cluster(cluster).await.map(|()| hanging);
+    }
+    for (index, hold) in hanging.iter().enumerate() {
+        write_marker(cluster, hold).await.map_err(|error| {
+            let error = CliError::call(format!("{} has not confirmed the abort", hold.place), &error);
+            let describe =
+                |hold: &Hold| format!("the abort at offset {} of {}", hold.first_offset, hold.place);
+            after_applying(error, hanging[..index].iter().map(describe))
+        })?;
     }
     Ok(hanging)
 }

@@ -5,6 +5,7 @@ pub(crate) mod harness;
 mod administration;
 mod consuming;
 mod deleting;
+mod dry_runs;
 mod dumps;
 mod groups;
 mod habits;

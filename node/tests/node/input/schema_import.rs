@@ -114,6 +114,7 @@ fn import_as_previewed(target: &Broker, versions: &Value) -> Value {
         let mut told: Value = serde_json::from_str(&ran.out).expect(&ran.err);
         assert_eq!(ran.code == Some(0), told["failed"] == json!({}));
         told["is_dry_run"].take();
+        assert_eq!(told["dry_run"].take(), !flag.is_empty());
         told
     });
     assert_eq!(previewed, done);
