@@ -7,6 +7,8 @@
 
 use crate::finding::{FindingVerdict, MirrorFinding};
 use crate::message::{GroupOffsets, MirrorRejection};
+use crate::promotion::is_earlier_stage;
+use crate::rollback::{conflict_from_history, returned_groups};
 use crate::status::{CopyState, MirrorStop, PartitionReports};
 use highwater_core::coordinator::group::{MirroredGroupStatus, MirroredGroupTopic, REMOVED_OFFSET};
 use highwater_core::guard;
@@ -154,7 +156,7 @@ impl GroupOffsetTracker {
         before.target = target;
         if pair.group.has_members {
             before.late_commits = 0;
-        } else if has_committed_at_source && pair.mirror_topic.phase.is_writable() {
+        } else if has_committed_at_source && pair.is_writable() {
             before.late_commits = before.late_commits.saturating_add(1);
         }
         GroupActivity {
@@ -232,7 +234,8 @@ struct GroupTopicOffsets<'a> {
     group: &'a SourceGroup,
     topic_id: TopicId,
     topic_name: &'a str,
-    mirror_topic: &'a MirrorTopic,
+    /// `None` for a topic that a deleted mirror has promoted.
+    mirror_topic: Option<&'a MirrorTopic>,
     /// The offsets as the group committed them at the source.
     committed: PartitionOffsets,
     /// The group's offsets at the source, each clamped to the end of the records that the mirror has copied. An
@@ -255,6 +258,7 @@ impl<'a> TargetOffsets<'a> {
             conflicts: (*self.image.mirrors().offset_conflicts(self.mirror)).clone(),
             ..OffsetComparison::default()
         };
+        let returned = returned_groups(self.image, self.mirror, groups);
         for group in groups {
             let pairs = self.topic_offsets(group);
             comparison.conflicts.retain(|(id, topic), _| {
@@ -279,6 +283,12 @@ impl<'a> TargetOffsets<'a> {
             for pair in &pairs {
                 let activity = tracker.observe(pair);
                 if pair.target.is_active_locally {
+                    if let Some(conflict) = conflict_from_history(*self, group, pair.topic_id, &returned) {
+                        comparison
+                            .conflicts
+                            .entry((group.id.clone(), pair.topic_name.to_owned()))
+                            .or_insert(conflict);
+                    }
                     self.check_moved_group(pair, activity, &mut comparison);
                 } else {
                     changed.extend(self.follow_source(pair, &mut comparison));
@@ -309,9 +319,8 @@ impl<'a> TargetOffsets<'a> {
         let mut offsets = Vec::new();
         for pair in self.topic_offsets(group).iter().filter(|pair| pair.target.is_active_locally) {
             let has_conflict = conflicts.contains_key(&(id.clone(), pair.topic_name.to_owned()));
-            let has_moved_permanently = pair.mirror_topic.phase.is_writable()
-                && !group.has_members
-                && pair.first_lagging_partition().is_none();
+            let has_moved_permanently =
+                pair.is_writable() && !group.has_members && pair.first_lagging_partition().is_none();
             if has_conflict || (!pair.source.is_empty() && !has_moved_permanently) {
                 offsets.extend(pair.replacement_offsets());
             }
@@ -356,11 +365,10 @@ impl<'a> TargetOffsets<'a> {
             by_topic.entry(topic.id).or_default().insert(*partition, (*offset, metadata.clone()));
         }
         let pair = |(topic_id, committed): (TopicId, PartitionOffsets)| {
-            let mirror_topic = self
-                .image
-                .mirrors()
-                .topic(topic_id)
-                .filter(|mirror_topic| mirror_topic.mirror == self.mirror)?;
+            let mirror_topic = self.image.mirrors().topic(topic_id).filter(|it| it.mirror == self.mirror);
+            if mirror_topic.is_none() && !is_earlier_stage(self.image, self.mirror, topic_id) {
+                return None;
+            }
             // Below level 8, a share group that is active on any topic in the target counts as active on all topics.
             let is_active_share_group = !self.image.supports_redundancy()
                 && target_group
@@ -369,19 +377,24 @@ impl<'a> TargetOffsets<'a> {
                 if is_active_share_group { ACTIVE_WITHOUT_OFFSETS } else { FOLLOWING_WITHOUT_OFFSETS };
             let target =
                 target_group.and_then(|target_group| target_group.topics.get(&topic_id)).unwrap_or(fallback);
-            let is_failed_over =
-                matches!(mirror_topic.phase, MirrorPhase::FailingOver | MirrorPhase::FailedOver(_));
+            let is_failed_over = mirror_topic
+                .is_some_and(|it| matches!(it.phase, MirrorPhase::FailingOver | MirrorPhase::FailedOver(_)));
             (!is_failed_over).then_some(GroupTopicOffsets {
                 group,
                 topic_id,
                 topic_name: &self.image.topic_by_id(topic_id)?.name,
-                mirror_topic,
+                mirror_topic: mirror_topic.map(|topic| &**topic),
                 source: self.clamp_to_copied(topic_id, committed.clone()),
                 committed,
                 target,
             })
         };
-        by_topic.into_iter().filter_map(pair).collect()
+        let mut pairs = Vec::from_iter(by_topic.into_iter().filter_map(pair));
+        // A group that moved in an earlier stage matters only if it also consumes a topic of this one.
+        if pairs.iter().all(|pair| pair.mirror_topic.is_none()) {
+            pairs.retain(|pair| !pair.target.is_active_locally);
+        }
+        pairs
     }
 
     fn clamp_to_copied(&self, topic_id: TopicId, mut offsets: PartitionOffsets) -> PartitionOffsets {
@@ -400,9 +413,13 @@ impl<'a> TargetOffsets<'a> {
     /// Returns `None` once a failover has started. Before a promotion, also returns `None` unless the target
     /// leader reports that it is copying and knows how far its in-sync replicas have the log.
     fn common_end(&self, partition: TopicPartition) -> Option<Offset> {
-        match &self.image.mirrors().topic(partition.topic_id)?.phase {
+        let index = usize::try_from(partition.partition.0).ok()?;
+        let Some(topic) = self.image.mirrors().topic(partition.topic_id) else {
+            return self.image.mirrors().history().topic(partition.topic_id)?.ends.get(index).copied();
+        };
+        match &topic.phase {
             // Consumers may finish reading at the source after the producers have moved.
-            MirrorPhase::Promoted(ends) => ends.get(usize::try_from(partition.partition.0).ok()?).copied(),
+            MirrorPhase::Promoted(ends) => ends.get(index).copied(),
             MirrorPhase::Copying | MirrorPhase::Promoting => {
                 self.reports.get(&partition).filter(|report| report.state == CopyState::Copying)?.committed
             }
@@ -431,9 +448,9 @@ impl<'a> TargetOffsets<'a> {
         }
         // After a promotion the source may be decommissioned while groups have yet to start in the target, so
         // removals are not copied. An unstable offset is only hidden, not removed.
-        let skip_removals = pair.mirror_topic.phase.is_writable()
-            || group.unstable_topics.iter().any(|topic| topic == pair.topic_name);
-        let is_paused = pair.mirror_topic.is_paused
+        let skip_removals =
+            pair.is_writable() || group.unstable_topics.iter().any(|topic| topic == pair.topic_name);
+        let is_paused = pair.mirror_topic.is_some_and(|it| it.is_paused)
             || self.image.mirrors().get(self.mirror).is_none_or(|it| it.is_paused);
         let mut desired = pair.replacement_offsets();
         desired.retain(|(_, offset, _)| *offset != REMOVED_OFFSET || !skip_removals);
@@ -515,9 +532,9 @@ impl<'a> TargetOffsets<'a> {
             let text =
                 format!("the group {} has worked on it here, and has members at the source.", group.id);
             MirrorFinding::for_topic(FindingVerdict::Note, pair.topic_name, text)
-        } else if ahead.is_some() && !has_members && !pair.mirror_topic.phase.is_writable() {
+        } else if ahead.is_some() && !has_members && !pair.is_writable() {
             // `promote` shows this note once the topic is writable, when `attach` skips it.
-            let remedy = if pair.mirror_topic.phase == MirrorPhase::Promoting {
+            let remedy = if pair.mirror_topic.is_some_and(|it| it.phase == MirrorPhase::Promoting) {
                 format!(
                     "`highwater group reset-offsets {} --topic {}` sets its position.",
                     group.id, pair.topic_name
@@ -622,6 +639,10 @@ impl<'a> TargetOffsets<'a> {
 }
 
 impl GroupTopicOffsets<'_> {
+    fn is_writable(&self) -> bool {
+        self.mirror_topic.is_none_or(|topic| topic.phase.is_writable())
+    }
+
     /// Returns the commits that make the group's target offsets equal to its source offsets, as (partition,
     /// offset, commit metadata), sorted by partition. A partition without a source offset gets
     /// `REMOVED_OFFSET`, which deletes its offset in the target.

@@ -79,13 +79,27 @@ pub fn stop_findings(image: &MetadataImage, id: TopicId, reports: &PartitionRepo
     stopped_partitions(topic, reports).into_iter().map(finding).collect()
 }
 
+/// Returns the topics that deleted mirrors of a mirror's source have promoted. Groups may still consume them at the
+/// source, so the mirror compares their offsets whether or not it selects the topics.
+pub fn earlier_stage_topics(image: &MetadataImage, mirror: &str) -> Vec<TopicId> {
+    let Some(definition) = image.mirrors().get(mirror) else { return Vec::new() };
+    let topics = image.mirrors().history().topics_of(&definition.cluster_id);
+    topics.filter(|id| is_earlier_stage(image, mirror, *id)).collect()
+}
+
+pub(crate) fn is_earlier_stage(image: &MetadataImage, mirror: &str, id: TopicId) -> bool {
+    let mirrors = image.mirrors();
+    mirrors
+        .history()
+        .topic(id)
+        .zip(mirrors.get(mirror))
+        .is_some_and(|(origin, mirror)| origin.cluster_id == mirror.cluster_id && !origin.ends.is_empty())
+}
+
 /// Returns the names of the topics that a mirror selects, but that a deleted mirror of its source has promoted.
 pub fn earlier_promotions(image: &MetadataImage, mirror: &str, selection: &MirrorSelection) -> Vec<String> {
-    let Some(mirror) = image.mirrors().get(mirror) else { return Vec::new() };
-    let history = image.mirrors().history();
-    history
-        .topics_of(&mirror.cluster_id)
-        .filter(|id| history.topic(*id).is_some_and(|origin| !origin.ends.is_empty()))
+    earlier_stage_topics(image, mirror)
+        .into_iter()
         .filter_map(|id| Some(image.topic_by_id(id)?.name.to_string()))
         .filter(|name| selection.decide_topic(name, false) == TopicDecision::Copied)
         .collect()

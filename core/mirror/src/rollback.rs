@@ -13,8 +13,8 @@ use crate::status::{CopyState, MirrorStop};
 use highwater_core::coordinator::group::MirroredGroupStatus;
 use highwater_core::ids::{Offset, PartitionIndex, TopicId, TopicPartition};
 use highwater_core::metadata::{
-    CommitOrigin, CopiedRule, MetadataImage, MirrorPhase, Record, SavedOffsets, SavedOffsetsKey,
-    SavedOffsetsState, SourceRecord, Topic,
+    CommitOrigin, CopiedRule, MetadataImage, MirrorPhase, OffsetConflict, Record, SavedOffsets,
+    SavedOffsetsKey, SavedOffsetsState, SourceRecord, Topic,
 };
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_core::time::Timestamp;
@@ -93,7 +93,13 @@ pub fn save_source_offsets(
             let is_ahead = shared_offsets(image, copy_id, &target.offsets)
                 .iter()
                 .any(|(index, (offset, _))| *offset > offsets.get(index).map_or(Offset::ZERO, |it| it.0));
-            let is_saved = image.mirrors().history().offsets(&key).is_some_and(|it| it.offsets == offsets);
+            // In a topic of an earlier stage, the old entry is the only evidence of a return to the source.
+            let is_earlier_stage = image.mirrors().topic(copy_id).is_none();
+            let is_saved = image
+                .mirrors()
+                .history()
+                .offsets(&key)
+                .is_some_and(|it| is_earlier_stage || it.offsets == offsets);
             let is_needed = is_ahead || is_deletion_prepared(image, copy_id, &group.id);
             if is_needed && !is_saved && !offsets.is_empty() && !has_conflict(image, copy_id, &group.id) {
                 entries.push((
@@ -104,6 +110,82 @@ pub fn save_source_offsets(
         }
     }
     save_within_limit(image, &entries)
+}
+
+/// Plans to record the groups' positions at the source in promoted topics, before their mirror is deleted. A group
+/// that moves later would otherwise be indistinguishable from one that has returned to the source.
+pub fn save_last_copied_offsets(
+    image: &MetadataImage,
+    groups: &SortedMap<String, MirroredGroupStatus>,
+) -> Vec<Record> {
+    let mut entries = Vec::new();
+    for group in groups.values() {
+        for (&id, target) in group.topics.iter().filter(|(id, _)| image.mirrors().role_of(**id).is_none()) {
+            let key = key_for(image, id, &group.id, CommitOrigin::Source);
+            let Some((key, topic)) = key.zip(image.topic_by_id(id)) else { continue };
+            let offsets = shared_offsets(image, id, &target.offsets);
+            let has_moved_on = target.is_active_locally && offsets_left_at_source(image, &key).is_some();
+            if !has_moved_on && !offsets.is_empty() {
+                // The oldest possible time keeps these entries from evicting offsets that await a restore.
+                entries.push((
+                    key,
+                    SavedOffsets { is_share: group.is_share, offsets, ..empty_entry(topic, Timestamp(0)) },
+                ));
+            }
+        }
+    }
+    save_within_limit(image, &entries)
+}
+
+/// Plans to update the entries of topics outside the mirror, for groups that have committed at the source.
+pub fn record_source_commits(target: TargetOffsets<'_>, groups: &[SourceGroup]) -> Vec<Record> {
+    let image = target.image;
+    let returned = returned_groups(image, target.mirror, groups);
+    let mut records = Vec::new();
+    for (key, saved) in pending_of_source(image, target.mirror) {
+        if returned.contains(&key.group.as_str()) {
+            let entry = SavedOffsets {
+                state: SavedOffsetsState::GroupReturned,
+                offsets: PartitionOffsets::new(),
+                ..saved.clone()
+            };
+            records.push(source_record(SourceRecord::Offsets(key.clone(), Some(entry))));
+        }
+    }
+    // The commits of a group that still follows the source are no return.
+    for group in groups {
+        let topics = target.groups.get(&group.id).into_iter().flat_map(|it| it.topics.iter());
+        for (&id, _) in topics.filter(|(_, topic)| !topic.is_active_locally) {
+            records.extend(outdated_source_entry(image, group, id).as_ref().map(removal_record));
+        }
+    }
+    records
+}
+
+/// Returns the key of the group's source offsets in a topic of an earlier stage, if it has committed others since.
+fn outdated_source_entry(image: &MetadataImage, group: &SourceGroup, id: TopicId) -> Option<SavedOffsetsKey> {
+    image.mirrors().history().topic(id)?;
+    let key = key_for(image, id, &group.id, CommitOrigin::Source)?;
+    let left = offsets_left_at_source(image, &key)?;
+    has_returned(image, &key, left, std::slice::from_ref(group)).then_some(key)
+}
+
+/// Returns the conflict that only the history reveals for a group that has been active in the topic `id`.
+pub(crate) fn conflict_from_history(
+    target: TargetOffsets<'_>,
+    group: &SourceGroup,
+    id: TopicId,
+    returned: &SortedSet<&str>,
+) -> Option<OffsetConflict> {
+    if target.groups.get(&group.id)?.has_members {
+        return None;
+    }
+    let key = key_for(target.image, id, &group.id, CommitOrigin::Target)?;
+    let state = target.image.mirrors().history().offsets(&key).map(|saved| saved.state);
+    if state == Some(SavedOffsetsState::Restored) && returned.contains(&group.id.as_str()) {
+        return Some(OffsetConflict::Returned);
+    }
+    outdated_source_entry(target.image, group, id).map(|_| OffsetConflict::BothSides)
 }
 
 /// Plans to record the offsets that `groups` have committed in the target, in `topics` that are about to be deleted.
@@ -296,10 +378,13 @@ pub fn plan_restore<'a>(
     let returned = returned_groups(image, target.mirror, source_groups.unwrap_or_default());
     let mut restores = Vec::new();
     for (key, saved, topic) in entries_of(image, target.mirror) {
-        if !is_awaiting_restore(key, saved, topic) {
+        let has_returned_earlier =
+            saved.state == SavedOffsetsState::GroupReturned && saved.copy_id != topic.id;
+        if !has_returned_earlier && !is_awaiting_restore(key, saved, topic) {
             continue;
         }
         let action = match source_groups {
+            _ if has_returned_earlier => RestoreAction::Discard(SavedOffsetsState::GroupReturned),
             None => RestoreAction::Wait,
             Some(groups)
                 if returned.contains(&key.group.as_str()) || has_returned(image, key, saved, groups) =>
@@ -313,18 +398,32 @@ pub fn plan_restore<'a>(
     restores
 }
 
+/// Returns the pending entries from all deleted copies of a mirror's source, whichever topics the mirror selects.
+fn pending_of_source<'a>(
+    image: &'a MetadataImage,
+    mirror: &str,
+) -> Vec<(&'a SavedOffsetsKey, &'a SavedOffsets)> {
+    let Some(mirror) = image.mirrors().get(mirror) else { return Vec::new() };
+    let entries = image.mirrors().history().target_offsets();
+    entries
+        .filter(|(key, saved)| {
+            key.cluster_id == mirror.cluster_id
+                && saved.state == SavedOffsetsState::Pending
+                && image.topic_by_id(saved.copy_id).is_none()
+        })
+        .collect()
+}
+
 /// Returns the groups that have certainly committed at the source in a topic with saved offsets. Such a group has
 /// also returned in its quiet topics, in which it has had nothing to commit.
-fn returned_groups<'a>(
+pub(crate) fn returned_groups<'a>(
     image: &'a MetadataImage,
     mirror: &'a str,
     groups: &[SourceGroup],
 ) -> SortedSet<&'a str> {
     let mut returned = SortedSet::new();
-    for (key, saved, topic) in entries_of(image, mirror) {
-        let is_comparable =
-            is_awaiting_restore(key, saved, topic) && offsets_left_at_source(image, key).is_some();
-        if is_comparable && has_returned(image, key, saved, groups) {
+    for (key, saved) in pending_of_source(image, mirror) {
+        if offsets_left_at_source(image, key).is_some() && has_returned(image, key, saved, groups) {
             returned.insert(key.group.as_str());
         }
     }

@@ -5,6 +5,7 @@ use crate::finding::{FindingVerdict, MirrorFinding, RESTORE_PENDING};
 use crate::message::{AttachedOffset, MirrorRejection};
 use crate::offsets::{SourceGroup, TargetOffsets};
 use crate::plan::{MirrorPlanResult, format_name_list, mirrored_topics};
+use crate::promotion::earlier_stage_topics;
 use crate::rollback::{entries_of, is_awaiting_restore, removal_record, source_topic};
 use highwater_core::metadata::{
     CommitOrigin, MetadataImage, Record, SavedOffsets, SavedOffsetsKey, SavedOffsetsState, Topic,
@@ -108,7 +109,11 @@ pub(crate) fn deletion_notes(image: &MetadataImage, mirror: &str, cluster_id: &s
         ));
     }
     if !losses.is_empty() {
-        notes.push(format!("These offsets cannot be saved: {}.", format_name_list(&losses)));
+        notes.push(format!(
+            "These offsets cannot be saved, because the group has committed none here, or they could make it skip \
+             records: {}. The next copy gets the source's. {RESET_REMEDY}",
+            format_name_list(&losses)
+        ));
     }
     let unsaved = unsaved_topics(image, mirror).filter(|topic| is_copying(image, topic));
     let unsaved = Vec::from_iter(unsaved.map(|topic| &*topic.name));
@@ -140,8 +145,25 @@ fn entries_in_state<'a>(
         .collect()
 }
 
+fn check_known_source(image: &MetadataImage, cluster_id: &str) -> Result<(), MirrorRejection> {
+    let mut known = image.mirrors().history().cluster_ids();
+    known.extend(image.mirrors().iter().map(|(_, mirror)| mirror.cluster_id.as_str()));
+    if known.is_empty() || known.contains(&cluster_id) {
+        return Ok(());
+    }
+    let remedy = match image.mirrors().get(cluster_id) {
+        Some(mirror) => format!("a mirror's name. Give its source's cluster id: {}", mirror.cluster_id),
+        None => format!(
+            "no known source. Give one of these cluster ids: {}",
+            format_name_list(&Vec::from_iter(known))
+        ),
+    };
+    Err(MirrorRejection::invalid(format!("Nothing is forgotten, because that is {remedy}.")))
+}
+
 /// Plans `mirror forget --group`, which discards the offsets that await a restore, and no committed offset.
 pub fn forget_group(image: &MetadataImage, cluster_id: &str, group: &str) -> MirrorPlanResult {
+    check_known_source(image, cluster_id)?;
     let topics = |entries: &[(&SavedOffsetsKey, &SavedOffsets)]| {
         format_name_list(&Vec::from_iter(entries.iter().map(|(_, saved)| &saved.topic)))
     };
@@ -196,7 +218,10 @@ fn pending_entries<'a>(
 
 /// Plans to discard the saved offsets of `groups` for `mirror attach`.
 pub fn discard_attached(image: &MetadataImage, mirror: &str, groups: &[String]) -> Vec<Record> {
-    let own = entries_of(image, mirror).into_iter().map(|(key, ..)| key);
+    let earlier = SortedSet::from_iter(earlier_stage_topics(image, mirror));
+    let earlier =
+        image.mirrors().history().all_offsets().filter(|(_, saved)| earlier.contains(&saved.copy_id));
+    let own = entries_of(image, mirror).into_iter().map(|(key, ..)| key).chain(earlier.map(|(key, _)| key));
     let mut keys = SortedSet::from_iter(own.filter(|key| groups.contains(&key.group)));
     keys.extend(groups.iter().flat_map(|group| pending_entries(image, mirror, group)).map(|(key, _)| key));
     keys.into_iter().map(removal_record).collect()

@@ -8,7 +8,7 @@ use highwater_core::coordinator::internal_topics::{
     CoordinatorTopic, InternalTopicSettings, OFFSETS, SHARE_STATE,
 };
 use highwater_core::ids::{BrokerId, TopicId, TopicPartition};
-use highwater_core::metadata::{Controller, MirrorRecord, Record};
+use highwater_core::metadata::{Controller, MetadataImage, MirrorRecord, Record};
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_mirror::error::SourceError;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
@@ -18,6 +18,7 @@ use highwater_mirror::message::{
 };
 use highwater_mirror::offsets::{GroupOffsetTracker, OffsetComparison, SourceGroup, TargetOffsets};
 use highwater_mirror::plan;
+use highwater_mirror::promotion::earlier_stage_topics;
 use highwater_mirror::saved_offsets;
 use highwater_mirror::selection::MirrorSelection;
 use highwater_mirror::status::PartitionReports;
@@ -55,6 +56,20 @@ pub(crate) async fn read_target_groups(
     name: &str,
 ) -> Result<TargetGroups, TargetGroupsError> {
     query_coordinators(mirrors, |ids| MirrorBrokerRequest::GroupStatuses(name.to_owned(), ids)).await
+}
+
+/// Like `read_target_groups`, and includes the topics that earlier stages have promoted.
+pub(crate) async fn read_groups_of_all_stages(
+    mirrors: &Arc<MirrorService>,
+    name: &str,
+) -> Result<TargetGroups, TargetGroupsError> {
+    let image = mirrors.host.image();
+    let mut topics = earlier_stage_topics(&image, name);
+    if topics.is_empty() {
+        return read_target_groups(mirrors, name).await;
+    }
+    topics.extend(image.mirrors().topics_of(name).map(|(id, _)| id));
+    query_coordinators(mirrors, |ids| MirrorBrokerRequest::GroupStatusesIn(topics.clone(), ids)).await
 }
 
 /// Sends each broker the query that `make_request` builds for its partitions of `__consumer_offsets`.
@@ -106,11 +121,16 @@ pub(crate) fn following_groups<'a>(
 /// longer selects them. Such a group matches neither `--groups` nor `--exclude-groups`. It also has a mirrored
 /// topic that it has not started to consume on the target.
 fn deselected_groups<'a>(
+    image: &'a MetadataImage,
     target_groups: &'a TargetGroups,
     selection: &'a MirrorSelection,
 ) -> impl Iterator<Item = &'a MirroredGroupStatus> {
     target_groups.values().filter(|group| {
-        selection.is_group_unmatched(&group.id) && group.topics.values().any(|topic| !topic.is_active_locally)
+        selection.is_group_unmatched(&group.id)
+            && group
+                .topics
+                .iter()
+                .any(|(id, topic)| !topic.is_active_locally && image.mirrors().topic(*id).is_some())
     })
 }
 
@@ -131,7 +151,7 @@ pub(crate) async fn sync_offsets(
     promoting: &[String],
 ) -> Result<OffsetComparison, SourceError> {
     let (source, selection) = run.source()?;
-    let (target_groups, empty) = (read_target_groups(mirrors, &run.name).await, TargetGroups::new());
+    let (target_groups, empty) = (read_groups_of_all_stages(mirrors, &run.name).await, TargetGroups::new());
     let readable_groups = target_groups.as_ref().unwrap_or(&empty);
     let known = Vec::from_iter(
         following_groups(readable_groups, selection).map(|group| (group.id.clone(), group.is_share)),
@@ -181,7 +201,7 @@ pub(crate) async fn sync_offsets(
     );
     compared
         .unsettled_groups
-        .extend(deselected_groups(readable_groups, selection).map(|group| group.id.clone()));
+        .extend(deselected_groups(&image, readable_groups, selection).map(|group| group.id.clone()));
 
     commit_changes(mirrors, run, &mut compared, target_groups.is_ok()).await?;
     let source_groups = (is_all_read && target_groups.is_ok()).then_some(read.groups.as_slice());
@@ -287,7 +307,7 @@ async fn preserve_offsets_of_lost_topics(
     changes: &mut Vec<GroupOffsets>,
 ) -> Result<Vec<MirrorFinding>, SourceError> {
     let image = mirrors.host.image();
-    let is_promoted = |id| image.mirrors().topic(id).is_some_and(|copy| copy.phase.is_writable());
+    let is_promoted = |id| image.mirrors().topic(id).is_none_or(|copy| copy.phase.is_writable());
     let to_verify = changes
         .iter()
         .flat_map(|it| &it.offsets)
@@ -300,8 +320,11 @@ async fn preserve_offsets_of_lost_topics(
     let names = Vec::from_iter(lost.iter().filter_map(|id| Some(image.topic_by_id(*id)?.name.to_string())));
     for source_topic in run.source()?.0.metadata(Some(&names), false).await?.topics {
         let Some(topic) = source_topic.name.as_deref().and_then(|name| image.topic(name)) else { continue };
-        let Some(copy) = image.mirrors().topic(topic.id) else { continue };
-        let is_same = copy.source_id == TopicId(source_topic.topic_id.0) || copy.source_id == TopicId::ZERO;
+        let earlier = image.mirrors().history().topic(topic.id).map(|origin| origin.source_id);
+        let Some(source_id) = image.mirrors().topic(topic.id).map(|copy| copy.source_id).or(earlier) else {
+            continue;
+        };
+        let is_same = source_id == TopicId(source_topic.topic_id.0) || source_id == TopicId::ZERO;
         let reason = if source_topic.error_code.is_error() {
             "the source no longer shows it"
         } else if is_same {
@@ -335,7 +358,7 @@ impl MirrorService {
         let (source, selection) = run.source().map_err(unreadable_error)?;
         let mut state = run.syncing.round_state.lock().await;
         let reports = self.collect_reports(&run.name).await;
-        let target_groups = read_target_groups(self, &run.name)
+        let target_groups = read_groups_of_all_stages(self, &run.name)
             .await
             .map_err(|_| MirrorRejection::retriable("A coordinator of groups does not answer."))?;
         let named = Vec::from_iter(ids.iter().map(|id| (id.clone(), false)));
@@ -434,7 +457,7 @@ fn no_such_group_error(id: &str, is_selected: bool, findings: &[MirrorFinding]) 
         Some(finding) => finding.to_string(),
         None => format!(
             "The source has no offsets of the group {id}. `highwater group delete-offsets {id} --topic TOPIC` removes \
-             those here, and `highwater mirror forget CLUSTER_ID --group {id}` discards saved ones."
+             those here, and `highwater mirror forget CLUSTER_ID --group {id} --execute` discards saved ones."
         ),
     })
 }

@@ -1,7 +1,7 @@
 //! Saves the groups' offsets before a copy is deleted, and commits them in the next copy. Runs on the active
 //! controller, and executes the decisions of [`highwater_mirror::rollback`].
 
-use crate::groups::{TargetGroups, query_coordinators, send_to_coordinators};
+use crate::groups::{TargetGroups, query_coordinators, read_groups_of_all_stages, send_to_coordinators};
 use crate::syncing::{SyncRoundKind, run_round};
 use crate::{MirrorService, commit_error};
 use highwater_core::ids::TopicId;
@@ -39,6 +39,18 @@ impl MirrorService {
         if delete_topics {
             let topics = copies_to_save(&self.host.image(), name);
             self.save_offsets_before_deletion(&topics, None).await;
+        }
+        let image = self.host.image();
+        // Without a coordinator the deletion proceeds, and a later copy reports any offsets that it cannot restore.
+        if image.supports_redundancy()
+            && image.mirrors().is_add_only(name)
+            && let Ok(groups) = read_groups_of_all_stages(self, name).await
+        {
+            self.commit(|image| {
+                plan::delete(image, name, delete_topics)?;
+                Ok((rollback::save_last_copied_offsets(image, &groups), ()))
+            })
+            .await?;
         }
         self.commit(|image| plan::delete(image, name, delete_topics)).await.map(MirrorControlReply::Done)
     }
@@ -189,12 +201,14 @@ pub(crate) async fn sync_saved_offsets(
     // Planning inside a commit blocks the controller, so first check outside it whether anything has changed.
     if completed.is_empty()
         && reverted(target.image).is_empty()
+        && rollback::record_source_commits(target, source_groups).is_empty()
         && rollback::save_source_offsets(target.image, source_groups, target.groups, now).is_empty()
     {
         return Ok(());
     }
     let committed = mirrors.commit(|image| {
         let mut records = rollback::save_source_offsets(image, source_groups, target.groups, now);
+        records.extend(rollback::record_source_commits(TargetOffsets { image, ..target }, source_groups));
         records.extend(completed.iter().filter_map(|(restore, state)| restore.complete(image, *state)));
         records.extend(reverted(image));
         Ok((records, ()))
