@@ -19,6 +19,13 @@ pub(crate) const DELETED_AT_SOURCE: &str = "the source no longer has it. `highwa
 pub(crate) const RESTORE_PENDING: &str =
     "gets its offsets from the deleted copy back once this copy has caught up";
 
+/// The text of the finding for a selected topic that a deleted mirror has made writable.
+pub(crate) const MOVED_EARLIER: &str = "an earlier mirror has moved it here.";
+
+/// The end of the finding for a schema conflict that the operator has left unresolved.
+pub(crate) const SCHEMAS_MISSING: &str =
+    "--schemas none has left it so, and records that use it may not decode here.";
+
 /// How a difference between a mirror's source and target clusters affects a migration. The variants are ordered
 /// by increasing severity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -104,6 +111,16 @@ impl MirrorFinding {
         let first = sentences.next();
         let text = String::from_iter(first.into_iter().chain(sentences.filter(is_applicable)));
         Self { text: text.trim_end().to_owned(), ..self }
+    }
+
+    /// Whether this finding names selected topics that a deleted mirror has made writable.
+    pub fn is_moved_earlier(&self) -> bool {
+        self.text == MOVED_EARLIER
+    }
+
+    /// Whether this finding names a schema conflict that the operator has left unresolved.
+    pub fn is_missing_schema(&self) -> bool {
+        self.text.ends_with(SCHEMAS_MISSING)
     }
 
     /// Restricts the finding to the topics that `is_selected` accepts. Returns `None` if no affected topic

@@ -70,6 +70,11 @@ impl TargetTopics {
         for topic in catalog.topics.iter().filter(|topic| image.topic(&topic.name).is_none()) {
             topics.origins.insert(topic.name.clone(), TopicOrigin::Planned);
         }
+        // The history keeps a promoted topic's name until its new copy exists, but the rollback is complete now.
+        if image.mirrors().history().migrated_names(&catalog.cluster_id).next().is_some() {
+            let has_promoted_name = topics.names(TopicOrigin::Promoted).next().is_some();
+            topics.has_migrated = has_promoted_name || topics.has_unattributed_promotion;
+        }
         topics
     }
 
@@ -85,6 +90,26 @@ impl TargetTopics {
             Some(TopicOrigin::Planned | TopicOrigin::Copied) => true,
             Some(TopicOrigin::Promoted | TopicOrigin::Unrelated) => false,
             None => self.is_registry_following(),
+        }
+    }
+
+    /// Returns the copied or promoted topic that a subject names. `subject` has no context prefix.
+    pub fn topic_of_subject<'a>(&self, subject: &'a str) -> Option<&'a str> {
+        let (topic, _) = subject.rsplit_once('-')?;
+        matches!(self.origins.get(topic)?, TopicOrigin::Copied | TopicOrigin::Promoted).then_some(topic)
+    }
+
+    /// Returns the copied topics whose promotion must wait for a decision about a grant that may be revoked.
+    /// A grant on a group or transactional id is attributed to an earlier stage only while one has a topic.
+    pub(crate) fn exposed_by(&self, image: &MetadataImage, grant: &Acl) -> Vec<&str> {
+        let has_earlier_stage = || {
+            self.has_unattributed_promotion
+                || self.names(TopicOrigin::Promoted).any(|name| image.topic(name).is_some())
+        };
+        match grant.resource_type {
+            ResourceType::Topic => self.covered_by(grant, TopicOrigin::Copied),
+            other if other != ResourceType::Cluster && has_earlier_stage() => Vec::new(),
+            _ => self.names(TopicOrigin::Copied).collect(),
         }
     }
 

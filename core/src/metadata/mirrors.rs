@@ -180,6 +180,11 @@ pub enum CopiedRule {
     ExcludedAcls(String),
     /// The name of a copy that was deleted while its groups' offsets could not be read.
     UnsavedOffsets(String),
+    /// A copied grant that `mirror forget` has left to this cluster. No mirror removes it, but it blocks a promotion
+    /// if the source has revoked it.
+    ReleasedAcl(Acl),
+    /// The description of a schema conflict that remained when the operator ended the copying of schemas.
+    SchemaConflict(String),
 }
 
 /// The entity to which a quota or setting that a mirror copied belongs.

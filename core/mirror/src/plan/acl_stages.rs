@@ -2,12 +2,13 @@
 
 use super::follow::SyncDraft;
 use super::format_name_list;
+use crate::catalog::SourceCatalog;
 use crate::finding::{FindingVerdict, MirrorFinding};
-use crate::ownership::{AclOwner, TargetTopics, TopicOrigin};
+use crate::ownership::{AclOwner, TargetTopics};
 use crate::selection::matches_acl;
 use highwater_core::metadata::CopiedRule;
 use highwater_core::pattern::{Pattern, PatternLimits};
-use highwater_core::security::{Acl, Permission, ResourceType};
+use highwater_core::security::{Acl, Authorizer, Permission, ResourceType};
 use highwater_core::sorted::{SortedMap, SortedSet};
 
 /// Compiles an `--exclude-acls` pattern, which `mirror create` has validated. Returns `None` if it is empty.
@@ -90,10 +91,7 @@ impl SyncDraft<'_> {
 
     /// A revoked grant that still gives access to copied topics blocks their promotion.
     fn withheld_removal_finding(&self, acl: &Acl, topics: &TargetTopics) -> MirrorFinding {
-        let exposed = match acl.resource_type {
-            ResourceType::Cluster => topics.names(TopicOrigin::Copied).collect(),
-            _ => topics.covered_by(acl, TopicOrigin::Copied),
-        };
+        let exposed = topics.exposed_by(self.image(), acl);
         let sentence = format!(
             "The source has removed this ACL, and it stays for the applications here: {acl}. \
              `highwater acl remove` ends it."
@@ -109,16 +107,69 @@ impl SyncDraft<'_> {
         MirrorFinding::new(FindingVerdict::Differs, sentence).with_topics(exposed)
     }
 
+    /// Whether `report_leftover_grants` reports `acl` if the source lacks it.
+    pub(super) fn is_undecided_release(&self, acl: &Acl, topics: &TargetTopics) -> bool {
+        self.inherited_rules.contains(&CopiedRule::ReleasedAcl(acl.clone()))
+            && self.needs_decision(acl, topics)
+    }
+
+    /// Without an authorizer, an ACL has no effect and cannot be removed.
+    fn needs_decision(&self, acl: &Acl, topics: &TargetTopics) -> bool {
+        acl.permission == Permission::Allow
+            && self.image().security().acls.contains(acl)
+            && !topics.exposed_by(self.image(), acl).is_empty()
+            && Authorizer::from_config(self.context.static_config).is_some()
+            && !compile_exclusion(&self.options.excluded_acls).is_some_and(|it| matches_acl(&it, acl))
+    }
+
+    /// Reports the grants of deleted mirrors that no longer follow the source, after `forget` or with `--no-acls`.
+    pub(super) fn report_leftover_grants(&mut self, catalog: &SourceCatalog, topics: &TargetTopics) {
+        let mirrors = self.image().mirrors();
+        let is_unchecked =
+            !mirrors.iter().any(|(_, it)| it.cluster_id == catalog.cluster_id && it.should_copy_rules);
+        for rule in &self.inherited_rules {
+            let (acl, reason) = match (rule, &catalog.acls) {
+                (CopiedRule::ReleasedAcl(acl), _) if !self.image().security().acls.contains(acl) => {
+                    if !self.is_full() && !self.mirror.is_paused {
+                        self.records.push(self.rule_record(rule.clone(), false));
+                    }
+                    continue;
+                }
+                (CopiedRule::ReleasedAcl(acl), Some(acls)) if !acls.contains(acl) => {
+                    (acl, "the source has removed it")
+                }
+                (CopiedRule::ReleasedAcl(acl) | CopiedRule::Acl(acl), None) if is_unchecked => {
+                    (acl, "only a mirror with --acls sees whether the source has removed it")
+                }
+                _ => continue,
+            };
+            if self.needs_decision(acl, topics) {
+                let sentence = format!(
+                    "An earlier mirror copied this ACL, and {reason}: {acl}. `highwater acl remove` ends it. To keep \
+                     it, name its user or resource in `highwater mirror create {} --exclude-acls`.",
+                    self.name
+                );
+                let exposed = topics.exposed_by(self.image(), acl);
+                self.findings
+                    .push(MirrorFinding::new(FindingVerdict::Differs, sentence).with_topics(exposed));
+            }
+        }
+    }
+
     /// Reports the grants on resources other than topics that only the target has. Without a history, those that an
     /// earlier mirror left behind look like the operator's own.
     pub(super) fn report_untracked_grants(
         &mut self,
         source_acls: &SortedSet<Acl>,
         excluded: &SortedSet<Acl>,
+        topics: &TargetTopics,
     ) {
         let mut by_type: SortedMap<ResourceType, Vec<String>> = SortedMap::new();
         for acl in self.image().security().acls.iter() {
-            let is_tracked = source_acls.contains(acl) || excluded.contains(acl) || self.was_copied(acl);
+            let is_tracked = source_acls.contains(acl)
+                || excluded.contains(acl)
+                || self.was_copied(acl)
+                || self.is_undecided_release(acl, topics);
             if acl.permission == Permission::Allow && acl.resource_type != ResourceType::Topic && !is_tracked
             {
                 by_type.entry(acl.resource_type).or_default().push(acl.to_string());

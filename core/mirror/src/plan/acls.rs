@@ -56,10 +56,11 @@ fn is_fence(acl: &Acl) -> bool {
 }
 
 /// Whether a revoked grant can be limited to reading or writing copies without affecting a promoted topic.
+/// A shared permission to write needs a decision: its producer may have moved already, or lost its access.
 fn can_narrow(acl: &Acl, topics: &TargetTopics) -> bool {
     match topics.owner(acl) {
         AclOwner::Source => true,
-        AclOwner::Shared => acl.resource_type == ResourceType::Topic && acl.operation != Operation::All,
+        AclOwner::Shared => acl.resource_type == ResourceType::Topic && acl.operation == Operation::Read,
         AclOwner::Target => false,
     }
 }
@@ -128,7 +129,7 @@ impl SyncDraft<'_> {
         changes.extend(self.withhold_removals(removed, topics).into_iter().map(|acl| (acl, false)));
         self.change_acls(changes);
         self.report_acl_effects(&desired, topics);
-        self.report_untracked_grants(source_acls, excluded);
+        self.report_untracked_grants(source_acls, excluded, topics);
         self.report_target_only_acls(source_acls, topics);
     }
 
@@ -138,7 +139,7 @@ impl SyncDraft<'_> {
         let image = self.image().clone();
         for acl in image.security().acls.iter().filter(|acl| !source_acls.contains(*acl)) {
             let covered = topics.covered_by(acl, TopicOrigin::Copied);
-            if covered.is_empty() || self.was_copied(acl) {
+            if covered.is_empty() || self.was_copied(acl) || self.is_undecided_release(acl, topics) {
                 continue;
             }
             let (verdict, effect) =
@@ -191,7 +192,10 @@ impl SyncDraft<'_> {
                 ResourceType::Topic => {
                     topics.covered_by(acl, TopicOrigin::Copied).into_iter().any(is_uncovered)
                 }
-                ResourceType::TransactionalId => is_uncovered(&acl.name),
+                // A revocation that precedes all copies cannot be meant to move a producer.
+                ResourceType::TransactionalId => {
+                    topics.names(TopicOrigin::Copied).next().is_some() && is_uncovered(&acl.name)
+                }
                 _ => false,
             };
             if blocks_producer {
@@ -305,7 +309,10 @@ impl SyncDraft<'_> {
                 "This ACL is copied for all operations but writing, so that a producer can move: {acl}. {remedy}."
             );
             MirrorFinding::new(FindingVerdict::Note, sentence)
-        } else if may_be_fence || blocks_consumers || copied.is_empty() {
+        } else if (may_be_fence && (promoted.is_empty() || is_fence(acl)))
+            || blocks_consumers
+            || copied.is_empty()
+        {
             let sentence =
                 format!("This ACL would shut applications out here, so it is not copied: {acl}. {remedy}.");
             MirrorFinding::new(FindingVerdict::Note, sentence)

@@ -128,10 +128,7 @@ pub fn delete(image: &MetadataImage, name: &str, delete_topics: bool) -> MirrorP
         mirrored_topics(image, name).into_iter().partition(|(_, it)| it.phase.is_writable());
     let names = format_name_list(&Vec::from_iter(copied.iter().map(|(topic, _)| &*topic.name)));
     if !copied.is_empty() && !delete_topics {
-        return Err(MirrorRejection::invalid(format!(
-            "The mirror {name} still copies {names}. `promote` or `failover` keeps these topics, and `delete \
-             --delete-topics` deletes them."
-        )));
+        return Err(still_copying_rejection(name, &names));
     }
     let mut records = Vec::from_iter(copied.iter().map(|(topic, _)| Record::RemoveTopic { id: topic.id }));
     records.extend(promoted.iter().map(|(topic, _)| Record::Mirror(MirrorRecord::Topic(topic.id, None))));
@@ -139,4 +136,12 @@ pub fn delete(image: &MetadataImage, name: &str, delete_topics: bool) -> MirrorP
     records.push(Record::Mirror(MirrorRecord::Mirror(name.to_owned(), None)));
     let notes = (!copied.is_empty()).then(|| format!("{DELETED_TOPICS_PREFIX}{names}."));
     Ok((records, notes.into_iter().chain(history::history_notes(image, name)).collect()))
+}
+
+/// Returns the refusal to delete a mirror that still copies the listed `topics`.
+pub fn still_copying_rejection(name: &str, topics: &str) -> MirrorRejection {
+    MirrorRejection::invalid(format!(
+        "The mirror {name} still copies {topics}. `promote` or `failover` keeps these topics, and `delete \
+         --delete-topics` deletes them."
+    ))
 }

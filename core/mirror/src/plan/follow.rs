@@ -5,7 +5,7 @@
 
 use super::{history, mirrored_topics, source_record, topic_record};
 use crate::catalog::{SourceCatalog, SourceTopic};
-use crate::finding::{DELETED_AT_SOURCE, FindingVerdict, MirrorFinding, merge_findings};
+use crate::finding::{DELETED_AT_SOURCE, FindingVerdict, MOVED_EARLIER, MirrorFinding, merge_findings};
 use crate::ownership::TargetTopics;
 use crate::settings::TargetTopic;
 use highwater_core::config::ConfigMap;
@@ -80,6 +80,7 @@ pub fn follow(
     if let Some(acls) = &catalog.acls {
         draft.follow_acls(acls, &catalog.excluded_acls, &topics);
     }
+    draft.report_leftover_grants(catalog, &topics);
     draft.follow_values(catalog);
     for source in &catalog.topics {
         match image.topic(&source.name) {
@@ -258,11 +259,7 @@ impl SyncDraft<'_> {
             || self.copied_rules.contains(&promoted)
             || self.copied_by_siblings.contains(&promoted)
         {
-            return self.add_topic_finding(
-                FindingVerdict::Excluded,
-                name,
-                "an earlier mirror has moved it here.",
-            );
+            return self.add_topic_finding(FindingVerdict::Excluded, name, MOVED_EARLIER);
         }
         let advice = if topic.partitions.values().any(|state| is_promoted(state.leader_epoch)) {
             "It was promoted, so it may have records that exist nowhere else. Leave"
@@ -374,5 +371,6 @@ impl SyncDraft<'_> {
             self.add_topic_finding(FindingVerdict::Note, REGISTRY_TOPIC, text);
         }
         self.findings.extend(catalog_findings);
+        self.findings.extend(history::schema_conflict_findings(&image, self.mirror));
     }
 }

@@ -4,6 +4,7 @@
 use super::follow::RECORDS_MAX;
 use super::{MirrorPlanResult, format_name_list};
 use crate::catalog::SourceCatalog;
+use crate::finding::{FindingVerdict, MirrorFinding, SCHEMAS_MISSING};
 use crate::message::MirrorRejection;
 use crate::ownership::{TargetTopics, TopicOrigin};
 use crate::saved_offsets;
@@ -55,7 +56,15 @@ pub fn forget(image: &MetadataImage, cluster_id: &str) -> MirrorPlanResult {
             }
             CopiedRule::Acl(acl) if topics.is_used_after_migration(acl) => {
                 report("ACLs that become this cluster's own", acl.to_string());
+                if acl.permission == Permission::Allow {
+                    records.push(SourceRecord::Rule(
+                        cluster_id.to_owned(),
+                        CopiedRule::ReleasedAcl(acl.clone()),
+                        true,
+                    ));
+                }
             }
+            CopiedRule::ReleasedAcl(acl) if image.security().acls.contains(acl) => continue,
             CopiedRule::Acl(acl) => {
                 report("ACLs that stay in the history, so that a mirror can revoke them", acl.to_string());
                 continue;
@@ -137,6 +146,27 @@ pub fn history_notes(image: &MetadataImage, name: &str) -> Vec<String> {
     )];
     notes.extend(saved_offsets::deletion_notes(image, name, &mirror.cluster_id));
     notes
+}
+
+/// Plans to remember the `conflicts` that remain when `mirror` no longer copies schemas, or to drop the remembered
+/// ones once it does.
+pub fn record_schema_conflicts(image: &MetadataImage, mirror: &Mirror, conflicts: &[String]) -> Vec<Record> {
+    let rules = if mirror.schemas_url.is_some() || !image.supports_redundancy() {
+        let rules = image.mirrors().history().rules_of(&mirror.cluster_id);
+        Vec::from_iter(rules.filter(|rule| matches!(rule, CopiedRule::SchemaConflict(_))).cloned())
+    } else {
+        conflicts.iter().cloned().map(CopiedRule::SchemaConflict).collect()
+    };
+    let record = |rule| SourceRecord::Rule(mirror.cluster_id.clone(), rule, mirror.schemas_url.is_none());
+    rules.into_iter().map(record).map(source_record).collect()
+}
+
+pub(super) fn schema_conflict_findings(image: &MetadataImage, mirror: &Mirror) -> Vec<MirrorFinding> {
+    let finding = |rule: &CopiedRule| {
+        let CopiedRule::SchemaConflict(conflict) = rule else { return None };
+        Some(MirrorFinding::new(FindingVerdict::Note, format!("{conflict} {SCHEMAS_MISSING}")))
+    };
+    image.mirrors().history().rules_of(&mirror.cluster_id).filter_map(finding).collect()
 }
 
 /// Plans to remember the names of promoted topics, and to drop those of topics that are being copied again.

@@ -81,6 +81,8 @@ impl SyncDraft<'_> {
                 | CopiedRule::MigratedName(_)
                 | CopiedRule::ExcludedAcls(_)
                 | CopiedRule::UnsavedOffsets(_)
+                | CopiedRule::ReleasedAcl(_)
+                | CopiedRule::SchemaConflict(_)
                 | CopiedRule::Default(..) => continue,
                 CopiedRule::Value(owner, name, value) => ((owner.clone(), name.clone()), value.clone()),
                 // Feature level 6 does not record the value, so any value in the target counts as copied.

@@ -146,6 +146,8 @@ fn the_acls_that_only_the_target_has_are_named() {
     new.done("acl deny --user * --operation write --topic orders");
     new.says("mirror promote old", 1, "will shut all producers out here");
     new.done("mirror create old --no-acls");
+    new.says("mirror verify old", 1, "only a mirror with --acls sees");
+    new.done("mirror create old --exclude-acls ANONYMOUS");
     new.says("mirror verify old", 0, "--no-acls leaves out");
 }
 
