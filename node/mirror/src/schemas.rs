@@ -47,10 +47,19 @@ pub type OpenRegistry = fn(&str, &ConfigMap, LocalRegistry) -> Result<Box<dyn Sc
 /// The differences that remain between the source and target registries after a copy.
 #[derive(Debug)]
 pub struct SchemaReport {
-    /// One message for each subject that cannot be copied to the target's schema registry.
-    pub conflicts: Vec<String>,
+    /// The subjects that cannot be copied to the target's schema registry.
+    pub conflicts: Vec<SchemaConflict>,
     /// The subjects for which the target retains versions, deletions or settings that differ from the source.
     pub deviations: Vec<String>,
+}
+
+/// A subject or setting that cannot be copied.
+#[derive(Debug, PartialEq, Eq)]
+pub struct SchemaConflict {
+    /// The topic that the subject names. `None` if the records of any topic may depend on it.
+    pub topic: Option<String>,
+    /// A sentence for the operator.
+    pub description: String,
 }
 
 /// Copies a source schema registry into this cluster's registry. Each error is a message for the operator, and
@@ -83,7 +92,7 @@ struct SchemaCopyState {
     /// The latest time after which a promotion or comparison needs a full copy of the source's schema registry
     /// to start. It remains set after such a copy has completed.
     requested_after: Option<Instant>,
-    conflicts: Vec<String>,
+    conflicts: Vec<SchemaConflict>,
     deviations: Vec<String>,
     failure: Option<String>,
 }
@@ -107,21 +116,26 @@ impl SchemaCopyState {
 }
 
 impl SchemaTaskHandle {
+    pub(crate) fn conflict_descriptions(&self) -> Vec<String> {
+        self.state.lock().conflicts.iter().map(|conflict| conflict.description.clone()).collect()
+    }
+
     /// Returns findings (messages for the operator) for the differences between the source and target schema
     /// registries as of the last copy, and for a current failure to copy.
     fn findings(&self, mirror: &str) -> Vec<MirrorFinding> {
         let remedy = format!(
             "If the version's number is taken here, delete that version permanently with `highwater schema delete`, unless \
-             records use it. An id stays taken. `highwater mirror create {mirror} --schemas none` leaves the registry behind."
+             records use it. An id stays taken. `highwater mirror create {mirror} --schemas none` leaves the registry \
+             behind, so records whose schemas are not copied by then do not decode here."
         );
         let state = self.state.lock();
         let failure = state.failure.iter().map(|error| {
             MirrorFinding::new(FindingVerdict::Unknown, format!("Schemas cannot be copied now: {error}."))
         });
-        let conflicts = state
-            .conflicts
-            .iter()
-            .map(|conflict| MirrorFinding::new(FindingVerdict::Differs, format!("{conflict} {remedy}")));
+        let conflicts = state.conflicts.iter().map(|conflict| {
+            MirrorFinding::new(FindingVerdict::Differs, format!("{} {remedy}", conflict.description))
+                .with_topics(&conflict.topic)
+        });
         let deviations = (!state.deviations.is_empty()).then(|| {
             let summary = "The schema registry keeps other versions or settings here than at the source";
             let subjects = format_name_list(&state.deviations);
@@ -270,11 +284,14 @@ async fn run_round(
     let SchemaReport { mut conflicts, deviations } = copier.copy(topics).await?;
     if conflicts.len() > CONFLICTS_LISTED_MAX {
         let more = conflicts.split_off(CONFLICTS_LISTED_MAX).len();
-        conflicts.push(format!("{more} more subjects are not copied."));
+        conflicts.push(SchemaConflict {
+            topic: None,
+            description: format!("{more} more subjects are not copied."),
+        });
     }
     let mut state = run.schemas.state.lock();
     for conflict in conflicts.iter().filter(|conflict| !state.conflicts.contains(conflict)) {
-        tracing::warn!(mirror = run.name, "{conflict}");
+        tracing::warn!(mirror = run.name, "{}", conflict.description);
     }
     state.conflicts = conflicts;
     state.deviations = deviations;

@@ -3,12 +3,16 @@
 use super::gap::GAP_SUBJECT;
 use super::plan::IMPORT;
 use super::{Contents, Import};
-use crate::{Deleted, Registry, RegistryError, Remote};
+use crate::{Deleted, Registry, RegistryError, Remote, Version, subject};
 use highwater_core::config::ConfigMap;
 use highwater_mirror_link::schemas::{
-    LocalRegistry, RegistryFuture, SchemaCopier, SchemaReport, TargetTopics,
+    LocalRegistry, RegistryFuture, SchemaConflict, SchemaCopier, SchemaReport, TargetTopics,
 };
 use highwater_schema::frame::SchemaId;
+use std::collections::BTreeMap;
+
+/// The prefix of the deleted subjects that each hold one id of a conflicting subject.
+const ID_SUBJECT_PREFIX: &str = "__highwater_mirror_id_";
 
 /// A subject without versions, which has a mode for a moment.
 const PROBE_SUBJECT: &str = "__highwater_mirror_probe";
@@ -79,12 +83,55 @@ impl Copier {
         // Somebody may have changed our registry, although the source is as before.
         self.import.is_complete = false;
         let failed = self.import.run(wanted, &|_, _| {}).await?.failed;
+        self.import_conflicting_ids(&failed).await?;
         self.copied = Some(self.seen.clone());
-        let note = |(subject, why): (&String, &String)| match subject.as_str() {
-            "" => format!("The settings of the schema registry are not copied: {why}."),
-            _ => format!("The subject {subject} is not copied whole: {why}."),
+        let conflict = |(name, reason): (&String, &String)| SchemaConflict {
+            topic: self.import.topics.topic_of_subject(subject::split(name).1).map(str::to_owned),
+            description: match name.as_str() {
+                "" => format!("The settings of the schema registry are not copied: {reason}."),
+                _ => format!("The subject {name} is not copied whole: {reason}."),
+            },
         };
-        Ok(SchemaReport { conflicts: failed.iter().map(note).collect(), deviations: self.deviations() })
+        Ok(SchemaReport { conflicts: failed.iter().map(conflict).collect(), deviations: self.deviations() })
+    }
+
+    /// Makes the source's ids resolve in subjects whose version numbers collide, because copied records carry them.
+    async fn import_conflicting_ids(&self, failed: &BTreeMap<String, String>) -> Result<(), RegistryError> {
+        for name in failed.keys() {
+            let subjects = self.contents.subjects.get(name).zip(self.import.present.subjects.get(name));
+            let Some((source, target)) = subjects else { continue };
+            let collides =
+                |version: &Version| target.version(version.version).is_some_and(|it| it.id != version.id);
+            for version in source.versions.iter().skip_while(|version| !collides(version)) {
+                // A reference to a conflicting subject could lead to another schema in the target.
+                let is_ambiguous =
+                    version.definition.uses(name).iter().any(|(used, _)| failed.contains_key(used));
+                // After a refusal, the subject's conflict still blocks the promotion.
+                if !is_ambiguous
+                    && let Err(error) = self.import_id(subject::split(name).0, version).await
+                    && error.concerns_all_calls()
+                {
+                    return Err(error);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn import_id(&self, context: &str, version: &Version) -> Result<(), RegistryError> {
+        let target = &self.import.target;
+        if target.meaning(context, SchemaId::Id(version.id)).await?.is_some() {
+            return Ok(());
+        }
+        let name = format!("{context}{ID_SUBJECT_PREFIX}{}", version.id);
+        target.set_mode(&name, Some(IMPORT)).await?;
+        let imported = async {
+            target.import_version(&name, version).await?;
+            target.delete(&name, None).await
+        };
+        let imported = imported.await;
+        target.set_mode(&name, None).await?;
+        imported.map(drop)
     }
 
     /// What the last import has left as it was here, although the source has it otherwise.
