@@ -136,6 +136,27 @@ pub enum MirrorControlRequest {
         /// Whether to discard the offsets. If `false`, the request is a dry run.
         execute: bool,
     },
+    /// Makes the checks of a command without executing it. The reply is [`MirrorControlReply::Done`].
+    DryRun(DryRunRequest),
+}
+
+/// The command that a [`MirrorControlRequest::DryRun`] checks. A separate type keeps requests from nesting.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum DryRunRequest {
+    /// See [`MirrorControlRequest::Define`].
+    Define(String, Box<Mirror>, Box<MirrorOptions>),
+    /// See [`MirrorControlRequest::Pause`].
+    Pause(MirrorScope),
+    /// [`MirrorControlRequest::Resume`] without truncation.
+    Resume(MirrorScope),
+    /// See [`MirrorControlRequest::AcceptMissed`].
+    AcceptMissed(MirrorScope),
+    /// [`MirrorControlRequest::Promote`] without a fence.
+    Promote(MirrorScope),
+    /// [`MirrorControlRequest::Promote`] with a fence.
+    FenceAndPromote(MirrorScope),
+    /// See [`MirrorControlRequest::Failover`].
+    Failover(MirrorScope),
 }
 
 /// The error code with which the controller rejects a mirror command while it is still reading the source

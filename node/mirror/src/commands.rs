@@ -127,6 +127,9 @@ impl MirrorService {
             MirrorControlRequest::Resume { scope, truncate: should_truncate } => {
                 jobs.join(bytes, JobPriority::Normal, this.resume(scope, should_truncate)).await
             }
+            MirrorControlRequest::DryRun(request) => {
+                jobs.join(bytes, JobPriority::Normal, this.dry_run(request)).await
+            }
             MirrorControlRequest::Compare { name, .. } => {
                 jobs.join(bytes, JobPriority::Low, this.compare(name)).await
             }
@@ -144,7 +147,7 @@ impl MirrorService {
 
     /// Returns the state that the named mirror's tasks share. Fails if the mirror does not exist, and fails
     /// retriably if its tasks do not use its current definition yet.
-    fn current_run(&self, name: &str) -> Result<Arc<MirrorRun>, MirrorRejection> {
+    pub(crate) fn current_run(&self, name: &str) -> Result<Arc<MirrorRun>, MirrorRejection> {
         let image = self.host.image();
         plan::find_mirror(&image, name)?;
         self.find_run(name)

@@ -7,8 +7,8 @@ use crate::{MirrorService, not_controller_error, syncing};
 use highwater_core::metadata::{MetadataImage, Mirror, MirrorOptions};
 use highwater_mirror::catalog::SourceCatalog;
 use highwater_mirror::error::SourceError;
-use highwater_mirror::finding::{FindingVerdict, format_findings, merge_findings};
-use highwater_mirror::message::{MirrorControlReply, MirrorRejection, decode_client_settings};
+use highwater_mirror::finding::{FindingVerdict, MirrorFinding, format_findings, merge_findings};
+use highwater_mirror::message::{MirrorControlReply, MirrorRejection, MirrorScope, decode_client_settings};
 use highwater_mirror::plan;
 use highwater_mirror::saved_offsets;
 use highwater_mirror::selection::{MirrorSelection, TopicDecision};
@@ -29,19 +29,12 @@ impl MirrorService {
     ) -> Result<MirrorControlReply, MirrorRejection> {
         let (image, name) = (self.host.image(), &name);
         let options = options.unwrap_or_else(|| (*image.mirrors().options(name)).clone());
-        (mirror.cluster_id, mirror.is_paused) = (String::new(), false);
-        if let Some(existing) = image.mirrors().get(name) {
-            inherit_credentials(existing, &mut mirror);
-        }
-        plan::check_definition(&image, name, &mirror)?;
-        plan::set_options(&image, self.plan_context(), name, &options)?;
-        let selection = MirrorSelection::compile(&mirror, &options)?;
-        let catalog = self.read_new_source(&image, name, &mirror, &selection).await?;
-        mirror.cluster_id.clone_from(&catalog.cluster_id);
-
-        let mut notes = self.narrowing_notes(&image, name, &selection);
+        let (catalog, mut notes) = self.prepare_definition(&image, name, &mut mirror, &options).await?;
+        let conflicts =
+            self.find_run(name).map(|run| run.schemas.conflict_descriptions()).unwrap_or_default();
         let planned = self.commit(|image| {
             let (mut records, notes) = plan::create(image, name, &mirror)?;
+            records.extend(plan::record_schema_conflicts(image, &mirror, &conflicts));
             let Some(record) = plan::set_options(image, self.plan_context(), name, &options)? else {
                 return Ok((records, notes));
             };
@@ -64,6 +57,51 @@ impl MirrorService {
         let findings = [findings, merge_findings(saved)].concat();
         notes.extend(format_findings(&findings, |verdict| verdict > FindingVerdict::Excluded));
         Ok(MirrorControlReply::Done(notes))
+    }
+
+    /// Validates and completes a requested definition. Returns the source's catalog and the `narrowing_notes`.
+    async fn prepare_definition(
+        &self,
+        image: &MetadataImage,
+        name: &str,
+        mirror: &mut Mirror,
+        options: &MirrorOptions,
+    ) -> Result<(SourceCatalog, Vec<String>), MirrorRejection> {
+        mirror.cluster_id.clear();
+        mirror.is_paused = false;
+        if let Some(existing) = image.mirrors().get(name) {
+            inherit_credentials(existing, mirror);
+        }
+        plan::check_definition(image, name, mirror)?;
+        plan::set_options(image, self.plan_context(), name, options)?;
+        let selection = MirrorSelection::compile(mirror, options)?;
+        let catalog = self.read_new_source(image, name, mirror, &selection).await?;
+        mirror.cluster_id.clone_from(&catalog.cluster_id);
+        Ok((catalog, self.narrowing_notes(image, name, &selection)))
+    }
+
+    /// Makes the checks of `create`, and describes what it would change.
+    pub(crate) async fn preview_definition(
+        &self,
+        name: &str,
+        mut mirror: Mirror,
+        options: &MirrorOptions,
+    ) -> Result<Vec<String>, MirrorRejection> {
+        let before = self.host.image();
+        let (catalog, narrowing) = self.prepare_definition(&before, name, &mut mirror, options).await?;
+        let (after, findings) = self.simulate(name, &mirror, options, &catalog).await?;
+        let verb = if before.mirrors().get(name).is_some() { "update" } else { "create" };
+        let scope = MirrorScope { mirror: name.to_owned(), topics: Vec::new() };
+        let mut notes = [vec![crate::dry_run::headline(&after, &scope, verb)?], narrowing].concat();
+        for (change, from, to) in [("add", &*before, &after), ("remove", &after, &*before)] {
+            let acls = to.security().acls.iter().filter(|acl| !from.security().acls.contains(acl));
+            let acls = Vec::from_iter(acls.map(ToString::to_string));
+            if !acls.is_empty() {
+                notes.push(format!("would {change} ACLs: {}", plan::format_name_list(&acls)));
+            }
+        }
+        notes.extend(format_findings(&findings, |verdict| verdict > FindingVerdict::Excluded));
+        Ok(notes)
     }
 
     /// Reads the source cluster's catalog (its topics, settings, ACLs and quotas) for a new or changed mirror.
@@ -152,17 +190,29 @@ impl MirrorService {
         options: MirrorOptions,
         catalog: SourceCatalog,
     ) -> Result<MirrorControlReply, MirrorRejection> {
-        let mut image = (*self.host.image()).clone();
         let mirror = Mirror { cluster_id: catalog.cluster_id.clone(), is_paused: false, ..mirror };
-        let (mut records, _) = plan::create(&image, PREVIEW_NAME, &mirror)?;
-        records.extend(plan::set_options(&image, self.plan_context(), PREVIEW_NAME, &options)?);
+        let (_, findings) = self.simulate(PREVIEW_NAME, &mirror, &options, &catalog).await?;
+        Ok(MirrorControlReply::Findings(findings))
+    }
+
+    /// Returns the metadata and the findings that a definition would produce.
+    async fn simulate(
+        &self,
+        name: &str,
+        mirror: &Mirror,
+        options: &MirrorOptions,
+        catalog: &SourceCatalog,
+    ) -> Result<(MetadataImage, Vec<MirrorFinding>), MirrorRejection> {
+        let mut image = (*self.host.image()).clone();
+        let (mut records, _) = plan::create(&image, name, mirror)?;
+        records.extend(plan::set_options(&image, self.plan_context(), name, options)?);
         loop {
             image = image.replayed(&records);
             let findings;
-            (records, findings) = self.plan_catalog_changes(&image, PREVIEW_NAME, &catalog);
+            (records, findings) = self.plan_catalog_changes(&image, name, catalog);
             if records.is_empty() {
-                let saved = saved_offsets::findings(&image, PREVIEW_NAME, FindingVerdict::Note);
-                return Ok(MirrorControlReply::Findings([findings, merge_findings(saved)].concat()));
+                let saved = saved_offsets::findings(&image, name, FindingVerdict::Note);
+                return Ok((image, [findings, merge_findings(saved)].concat()));
             }
             tokio::task::yield_now().await;
         }

@@ -23,6 +23,7 @@ mod commands;
 mod copying;
 mod creating;
 mod dial;
+mod dry_run;
 mod groups;
 mod host;
 mod jobs;

@@ -56,6 +56,15 @@ struct PendingTopics {
     is_for_all_topics: bool,
 }
 
+impl PendingTopics {
+    fn new(image: &MetadataImage, scope: &MirrorScope) -> Result<Self, MirrorRejection> {
+        let topics =
+            plan::topics_in_scope(image, scope)?.into_iter().filter(|(_, copy)| !copy.phase.is_writable());
+        let (ids, names) = topics.map(|(topic, _)| (topic.id, topic.name.to_string())).unzip();
+        Ok(Self { ids, names, is_for_all_topics: scope.topics.is_empty() })
+    }
+}
+
 /// The result of one attempt to prepare a promotion: the conditions that it still waits for, or readiness.
 enum PromotionReadiness {
     Waiting(Vec<String>),
@@ -64,7 +73,55 @@ enum PromotionReadiness {
     Ready(Instant, Vec<(TopicId, SourceEnds)>, PartitionReports),
 }
 
+/// The result of `promote --dry-run`.
+pub(crate) struct PromotionPreview {
+    /// The topics that would become writable.
+    pub(crate) topics: Vec<String>,
+    pub(crate) notes: Vec<String>,
+}
+
 impl MirrorService {
+    /// Makes the checks of a promotion once, without starting it. Rejects the differences that `promote` rejects.
+    pub(crate) async fn preview_promotion(
+        self: &Arc<Self>,
+        scope: &MirrorScope,
+    ) -> Result<PromotionPreview, MirrorRejection> {
+        let reject =
+            |reason: String| MirrorRejection::invalid(format!("Nothing would be promoted.\n{reason}"));
+        let unreadable = |error: SourceError| reject(error.to_string());
+        let run = self.current_run(&scope.mirror)?;
+        let image = self.host.image();
+        let effective = plan::promotion_scope(&image, scope, run.source().map_err(unreadable)?.1)?;
+        plan::start_promotion(&image, &effective, false)?;
+        let pending = PendingTopics {
+            is_for_all_topics: scope.topics.is_empty(),
+            ..PendingTopics::new(&image, &effective)?
+        };
+        if let Some(copier) = self.schema_copying_run(&run) {
+            crate::schemas::wait_for_copy_after(self, &copier, Instant::now()).await;
+        }
+        let mut findings =
+            self.blocking_findings(&run, &pending, SyncRoundKind::Complete).await.map_err(unreadable)?;
+        let reports = self.collect_reports(&run.name).await;
+        findings.extend(pending.ids.iter().flat_map(|id| stop_findings(&image, *id, &reports)));
+        if pending.ids.is_empty() {
+            let late = run.syncing.last_round.lock().late_writes.findings(&image, &run.name);
+            let is_named = |name: &str| scope.topics.is_empty() || scope.topics.iter().any(|it| it == name);
+            findings.extend(late.iter().filter_map(|finding| finding.restricted_to(is_named)));
+        }
+        let findings = merge_findings(findings);
+        let mut waits = format_findings(&findings, FindingVerdict::blocks_promotion);
+        if findings.iter().any(|finding| finding.verdict == FindingVerdict::Differs) {
+            return Err(reject(waits.join("\n")));
+        }
+        for (id, ends) in source_ends(&run, &pending).await.map_err(unreadable)? {
+            waits.extend(promotion_blockers(&image, id, &ends, &reports));
+        }
+        let mut notes = vec![crate::dry_run::headline(&image, &effective, "promote")?];
+        notes.extend(waits.iter().map(|reason| format!("would wait: {reason}")));
+        Ok(PromotionPreview { topics: pending.names, notes })
+    }
+
     /// Records that a `promote` or `failover` command is still waiting for the topics in `scope`, so that the
     /// operation is not cancelled as abandoned. Returns those topics that are not writable on the target yet.
     fn renew_cutover_request(
@@ -72,12 +129,13 @@ impl MirrorService {
         run: &MirrorRun,
         scope: &MirrorScope,
     ) -> Result<PendingTopics, MirrorRejection> {
-        let image = self.host.image();
-        let topics =
-            plan::topics_in_scope(&image, scope)?.into_iter().filter(|(_, copy)| !copy.phase.is_writable());
-        let (ids, names): (Vec<_>, _) = topics.map(|(topic, _)| (topic.id, topic.name.to_string())).unzip();
-        run.syncing.promotion_attempts.lock().requested_at.extend(ids.iter().map(|id| (*id, Instant::now())));
-        Ok(PendingTopics { ids, names, is_for_all_topics: scope.topics.is_empty() })
+        let pending = PendingTopics::new(&self.host.image(), scope)?;
+        run.syncing
+            .promotion_attempts
+            .lock()
+            .requested_at
+            .extend(pending.ids.iter().map(|id| (*id, Instant::now())));
+        Ok(pending)
     }
 
     pub(crate) async fn promote(

@@ -180,20 +180,7 @@ impl SourceClient {
     /// users can still write. Fails without creating any ACL if the source's ACLs are readable and one of the
     /// topics has none, because its first ACL could lock out its consumers.
     pub async fn fence(&self, topics: &[String]) -> Result<(), SourceError> {
-        let failure_message = |reason: &str| format!("Writes at the source cannot be denied: {reason}");
-        // If the source has no authorizer or the user may not describe ACLs, skip this check: CreateAcls then
-        // fails with the reason.
-        if let DescribeAclsResult::Read(acls, _) = self.describe_acls().await? {
-            // A topic without an ACL cannot be fenced. If it is open to everybody, its first ACL would lock out
-            // its consumers and the mirror. Otherwise only super users write to it, and no ACL stops them.
-            if let Some(topic) = topics.iter().find(|topic| !acls.iter().any(|acl| covers_topic(acl, topic)))
-            {
-                return Err(SourceError::Unusable(failure_message(&format!(
-                    "{topic} has no ACL there. With {ALLOW_EVERYONE}, its first one would lock out its consumers and the \
-                     mirror. Allow them to read it first, or stop the producers and leave --fence out."
-                ))));
-            }
-        }
+        self.check_fence(topics).await?;
         let request = CreateAclsRequest {
             creations: topics.iter().map(|topic| fence_acl(topic).to_creation()).collect(),
         };
@@ -214,6 +201,28 @@ impl SourceClient {
             ),
         })
     }
+
+    /// Rejects a fence that would lock out consumers. Changes nothing.
+    pub(crate) async fn check_fence(&self, topics: &[String]) -> Result<(), SourceError> {
+        // If the source has no authorizer or the user may not describe ACLs, skip this check: CreateAcls then
+        // fails with the reason.
+        if let DescribeAclsResult::Read(acls, _) = self.describe_acls().await? {
+            // A topic without an ACL cannot be fenced. If it is open to everybody, its first ACL would lock out
+            // its consumers and the mirror. Otherwise only super users write to it, and no ACL stops them.
+            if let Some(topic) = topics.iter().find(|topic| !acls.iter().any(|acl| covers_topic(acl, topic)))
+            {
+                return Err(SourceError::Unusable(failure_message(&format!(
+                    "{topic} has no ACL there. With {ALLOW_EVERYONE}, its first one would lock out its consumers and the \
+                     mirror. Allow them to read it first, or stop the producers and leave --fence out."
+                ))));
+            }
+        }
+        Ok(())
+    }
+}
+
+fn failure_message(reason: &str) -> String {
+    format!("Writes at the source cannot be denied: {reason}")
 }
 
 fn covers_topic(acl: &Acl, topic: &str) -> bool {

@@ -4,6 +4,7 @@ use super::controller;
 use clap::Args;
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::dry_run::DryRunArgs;
 use highwater_command_support::output::{self, note};
 use highwater_mirror::message::{AttachedOffset, MirrorControlReply, MirrorControlRequest, MirrorScope};
 use highwater_mirror::plan::format_name_list;
@@ -25,8 +26,10 @@ pub(in crate::cli) struct AttachArgs {
     #[arg(value_name = "GROUP", required = true)]
     groups: Vec<String>,
     /// Replace the offsets that they have committed here; without it the command only shows them
-    #[arg(long)]
+    #[arg(long, conflicts_with = "dry_run")]
     execute: bool,
+    #[command(flatten)]
+    dry_run: DryRunArgs,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -52,7 +55,12 @@ pub(super) fn run(args: &AttachArgs, output: Output) -> Result<(), CliError> {
         .connect
         .run(|client| async move { controller::ask_about(&client, "attach", scope, command).await })?;
     let MirrorControlReply::Attached(offsets) = answer else { return Err(controller::unexpected()) };
-    let attached = Attached { mirror: &args.name, groups: &args.groups, dry_run: !args.execute, offsets };
+    let attached = Attached {
+        mirror: &args.name,
+        groups: &args.groups,
+        dry_run: args.dry_run.is_set() || !args.execute,
+        offsets,
+    };
     output.print(&attached, human)?;
     if attached.dry_run && !attached.offsets.is_empty() {
         note("nothing has changed yet; --execute replaces these offsets");

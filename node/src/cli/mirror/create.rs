@@ -2,14 +2,15 @@
 
 use super::selection::SelectionArgs;
 use super::source::{SourceArgs, default_mirror};
-use super::{controller, lines, wait};
+use super::{controller, dry_run, findings, lines, wait};
 use clap::Args;
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::dry_run::DryRunArgs;
 use highwater_command_support::output::{count, note};
 use highwater_core::metadata::{Mirror, MirrorOptions};
 use highwater_input::datetime::parse_positive_duration;
-use highwater_mirror::message::{MirrorControlRequest, MirrorScope, encode_client_settings};
+use highwater_mirror::message::{DryRunRequest, MirrorControlRequest, MirrorScope, encode_client_settings};
 use highwater_mirror::plan::format_name_list;
 use highwater_operations::CliError;
 use highwater_operations::mirrors::MirrorView;
@@ -48,6 +49,8 @@ pub(in crate::cli) struct CreateArgs {
     /// Wait until the records are here that the source has now
     #[arg(long)]
     wait: bool,
+    #[command(flatten)]
+    dry_run: DryRunArgs,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -126,6 +129,11 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
         mirror.client = encode_client_settings(&settings);
 
         let (name, mirror) = (args.name.clone(), Box::new(mirror));
+        if args.dry_run.is_set() {
+            let command =
+                MirrorControlRequest::DryRun(DryRunRequest::Define(name, mirror, Box::new(options)));
+            return dry_run::print(&args.name, controller::ask(&client, &command).await?, output);
+        }
         // Controllers of earlier releases know the first command, too.
         let command = if options == known_options {
             MirrorControlRequest::Create { name, mirror }
@@ -138,7 +146,12 @@ pub(super) fn run(args: &CreateArgs, output: Output) -> Result<(), CliError> {
         let topics = view.topics.into_iter().map(|topic| topic.name).collect();
         output.print(&Created { mirror: view.name, source: view.source, topics, notes }, human)?;
         if args.wait {
-            wait::until_current(&client, &scope).await?;
+            if wait::until_current(&client, &scope).await?.topics.is_empty() {
+                let status = controller::status(&client, "status", &scope).await?;
+                if let Some(reason) = findings::nothing_to_copy(&status.findings()) {
+                    return Err(CliError::new(reason));
+                }
+            }
             note("the copied topics have caught up with the source");
         }
         Ok(())

@@ -5,11 +5,12 @@ use super::findings::{Found, section};
 use clap::Args;
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::dry_run::DryRunArgs;
 use highwater_command_support::output::note;
 use highwater_core::metadata::MirrorPhase;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding, format_findings};
 use highwater_mirror::message::{MirrorControlRequest, MirrorScope};
-use highwater_mirror::plan::{DELETED_TOPICS_PREFIX, format_name_list};
+use highwater_mirror::plan::{DELETED_TOPICS_PREFIX, format_name_list, still_copying_rejection};
 use highwater_mirror::saved_offsets::SAVED_GROUPS_PREFIX;
 use highwater_mirror::selection::MirrorSelection;
 use highwater_mirror::status::{CopyState, MirrorDetails, MirrorStatus, PartitionReport};
@@ -17,6 +18,8 @@ use highwater_operations::CliError;
 use serde::Serialize;
 
 const LOST_OFFSETS_PREFIX: &str = "These groups work here, and lose their offsets in the deleted topics: ";
+const SCHEMAS_STAY: &str = "Schemas stay, including the versions that were registered here. After a rollback, \
+    `highwater schema delete SUBJECT VERSION --permanent` removes a trial's version, unless records still need it.";
 const UNKNOWN_HISTORY: &str = "The controller does not say whether it saves the source's history. That needs level 8 \
     in `highwater cluster features`.";
 
@@ -36,11 +39,13 @@ pub(in crate::cli) struct DeleteArgs {
     #[arg(long)]
     delete_topics: bool,
     /// Delete them; without it --delete-topics shows which they are
-    #[arg(long, requires = "delete_topics")]
+    #[arg(long, requires = "delete_topics", conflicts_with = "dry_run")]
     execute: bool,
     /// Delete the mirror although groups still work at the source, whose offsets then no longer follow
     #[arg(long)]
     force: bool,
+    #[command(flatten)]
+    dry_run: DryRunArgs,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -74,9 +79,16 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
             Vec::from_iter(topics.filter(|it| it.phase.is_writable() == is_own).map(|it| it.name.clone()))
         };
         let deleted_topics = names(false);
-        let dry_run = args.delete_topics && !args.execute && !deleted_topics.is_empty();
+        let dry_run =
+            args.dry_run.is_set() || (args.delete_topics && !args.execute && !deleted_topics.is_empty());
         let kept_topics = names(true);
         let is_refused = !deleted_topics.is_empty() && !args.delete_topics;
+        if is_refused && dry_run {
+            return Err(CliError::new(still_copying_rejection(
+                &args.name,
+                &format_name_list(&deleted_topics),
+            )));
+        }
         let mut found = Found::default();
         if !kept_topics.is_empty() && !is_refused {
             // This also copies the last offsets of groups.
@@ -118,11 +130,16 @@ pub(super) fn run(args: &DeleteArgs, output: Output) -> Result<(), CliError> {
             found.notes.extend(notes.into_iter().filter(|note| !note.starts_with(DELETED_TOPICS_PREFIX)));
         }
         drop_superseded_loss(&mut found.notes);
+        if known.is_some_and(|status| status.mirror.schemas_url.is_some()) {
+            found.notes.push(SCHEMAS_STAY.to_owned());
+        }
         let existed = known.is_some();
         Ok(Deleted { mirror: scope.mirror, existed, dry_run, deleted_topics, kept_topics, found })
     })?;
     output.print(&deleted, human)?;
-    if deleted.dry_run {
+    if args.dry_run.is_set() {
+        note("nothing has changed, because of --dry-run");
+    } else if deleted.dry_run {
         note("nothing is deleted yet; --execute does it");
     }
     Ok(())

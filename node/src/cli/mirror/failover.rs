@@ -2,15 +2,16 @@
 
 use super::findings::{self, Found};
 use super::values::moment;
-use super::{ScopeArgs, controller, or_unknown};
+use super::{ScopeArgs, controller, dry_run, or_unknown};
 use clap::Args;
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::dry_run::DryRunArgs;
 use highwater_command_support::output;
 use highwater_core::metadata::MirrorPhase;
 use highwater_core::sorted::SortedSet;
 use highwater_mirror::finding::MirrorFinding;
-use highwater_mirror::message::{MirrorControlReply, MirrorControlRequest};
+use highwater_mirror::message::{DryRunRequest, MirrorControlReply, MirrorControlRequest};
 use highwater_mirror::plan::format_name_list;
 use highwater_mirror::status::{CopyState, MirrorStatus, PartitionReport, PartitionStatus, TopicStatus};
 use highwater_operations::CliError;
@@ -28,6 +29,8 @@ Keep its output: a second run knows only where the copies ended. While the sourc
 pub(in crate::cli) struct FailoverArgs {
     #[command(flatten)]
     scope: ScopeArgs,
+    #[command(flatten)]
+    dry_run: DryRunArgs,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -72,6 +75,9 @@ struct Aborted {
 /// Lets producers in, and says what is missing.
 pub(super) fn run(args: &FailoverArgs, output: Output) -> Result<(), CliError> {
     let scope = &args.scope.scope();
+    if args.dry_run.is_set() {
+        return dry_run::run(&args.connect, "failover", scope, DryRunRequest::Failover, output);
+    }
     let command = &MirrorControlRequest::Failover(scope.clone());
     let (before, answer) = args.connect.run(|client| async move {
         let before = controller::status(&client, "failover", scope).await?;

@@ -1,6 +1,7 @@
 //! How commands show what the controller's comparison has found.
 
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding, format_findings};
+use highwater_mirror::plan::format_name_list;
 use serde::Serialize;
 
 /// How many sentences of one kind people are shown. JSON has all.
@@ -27,6 +28,15 @@ pub(super) struct Found {
 pub(super) fn within(findings: &[MirrorFinding], topics: &[String]) -> Vec<MirrorFinding> {
     let is_meant = |topic: &str| topics.is_empty() || topics.iter().any(|it| it == topic);
     findings.iter().filter_map(|finding| finding.restricted_to(is_meant)).collect()
+}
+
+/// Explains why a mirror without topics has nothing to copy, if earlier mirrors have moved the selected ones.
+pub(super) fn nothing_to_copy(findings: &[MirrorFinding]) -> Option<String> {
+    let topics = format_name_list(&findings.iter().find(|finding| finding.is_moved_earlier())?.topics);
+    Some(format!(
+        "There is nothing to copy, because an earlier mirror has moved {topics} here. If nobody needs what was \
+         written here, `highwater topic delete TOPIC` lets a mirror copy it again. Otherwise select other --topics."
+    ))
 }
 
 impl Found {

@@ -4,6 +4,7 @@ use super::{controller, lines};
 use clap::Args;
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::dry_run::DryRunArgs;
 use highwater_mirror::message::MirrorControlRequest;
 use highwater_operations::CliError;
 use serde::Serialize;
@@ -25,8 +26,10 @@ pub(in crate::cli) struct ForgetArgs {
     #[arg(long)]
     group: Option<String>,
     /// Forget it; without it the command only shows the effects
-    #[arg(long)]
+    #[arg(long, conflicts_with = "dry_run")]
     execute: bool,
+    #[command(flatten)]
+    dry_run: DryRunArgs,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -52,7 +55,7 @@ pub(super) fn run(args: &ForgetArgs, output: Output) -> Result<(), CliError> {
             &ForgottenSource {
                 cluster_id: args.cluster_id.clone(),
                 group: args.group.clone(),
-                dry_run: !args.execute,
+                dry_run: args.dry_run.is_set() || !args.execute,
                 notes,
             },
             human,

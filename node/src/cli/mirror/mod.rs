@@ -5,6 +5,7 @@ mod check;
 mod controller;
 mod create;
 mod delete;
+mod dry_run;
 mod failover;
 mod findings;
 mod forget;

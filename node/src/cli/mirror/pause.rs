@@ -1,11 +1,12 @@
 //! `highwater mirror pause` and `resume`
 
-use super::{ScopeArgs, controller, lines};
+use super::{ScopeArgs, controller, dry_run, lines};
 use clap::Args;
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::dry_run::DryRunArgs;
 use highwater_command_support::output::{self, note};
-use highwater_mirror::message::{MirrorControlRequest, MirrorScope};
+use highwater_mirror::message::{DryRunRequest, MirrorControlRequest, MirrorScope};
 use highwater_mirror::plan::format_name_list;
 use highwater_mirror::status::{CopyState, MirrorStatus, MirrorStop};
 use highwater_operations::CliError;
@@ -20,6 +21,8 @@ use serde::Serialize;
 pub(in crate::cli) struct PauseArgs {
     #[command(flatten)]
     scope: ScopeArgs,
+    #[command(flatten)]
+    dry_run: DryRunArgs,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -38,11 +41,13 @@ pub(in crate::cli) struct ResumeArgs {
     #[arg(long)]
     truncate: bool,
     /// Drop them; without it --truncate shows what would be dropped
-    #[arg(long, requires = "truncate")]
+    #[arg(long, requires = "truncate", conflicts_with = "dry_run")]
     execute: bool,
     /// Only accept the offsets that the source deleted before they were copied, which ends their alert
     #[arg(long, conflicts_with = "truncate")]
     accept_missed: bool,
+    #[command(flatten)]
+    dry_run: DryRunArgs,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -74,12 +79,19 @@ struct Cut {
 /// Pauses a mirror, or some of its topics.
 pub(super) fn pause(args: &PauseArgs, output: Output) -> Result<(), CliError> {
     let scope = args.scope.scope();
+    if args.dry_run.is_set() {
+        return dry_run::run(&args.connect, "pause", &scope, DryRunRequest::Pause, output);
+    }
     change(&args.connect, "pause", &scope, &MirrorControlRequest::Pause(scope.clone()), output)
 }
 
 /// Resumes a mirror or some of its topics, or shows what `--truncate` would drop.
 pub(super) fn resume(args: &ResumeArgs, output: Output) -> Result<(), CliError> {
     let scope = &args.scope.scope();
+    if args.dry_run.is_set() && !args.truncate {
+        let request = if args.accept_missed { DryRunRequest::AcceptMissed } else { DryRunRequest::Resume };
+        return dry_run::run(&args.connect, "resume", scope, request, output);
+    }
     if args.accept_missed {
         let command = &MirrorControlRequest::AcceptMissed(scope.clone());
         let answer = args

@@ -2,16 +2,17 @@
 
 use super::findings::{self, Found};
 use super::values::span;
-use super::{ScopeArgs, controller};
+use super::{ScopeArgs, controller, dry_run};
 use clap::Args;
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
+use highwater_command_support::dry_run::DryRunArgs;
 use highwater_command_support::output::note;
 use highwater_command_support::waiting::Rarely;
 use highwater_core::metadata::MirrorPhase;
 use highwater_input::datetime::parse_positive_duration;
 use highwater_mirror::finding::{FindingVerdict, MirrorFinding};
-use highwater_mirror::message::{MirrorControlReply, MirrorControlRequest, MirrorScope};
+use highwater_mirror::message::{DryRunRequest, MirrorControlReply, MirrorControlRequest, MirrorScope};
 use highwater_mirror::plan::format_name_list;
 use highwater_mirror::promotion::PROMOTION_IDLE_TIMEOUT;
 use highwater_mirror::status::PartitionStatus;
@@ -46,6 +47,8 @@ pub(in crate::cli) struct PromoteArgs {
     #[arg(long, value_name = "TIME", default_value = "1m", value_parser = parse_positive_duration)]
     timeout: Duration,
     #[command(flatten)]
+    dry_run: DryRunArgs,
+    #[command(flatten)]
     connect: ConnectArgs,
 }
 
@@ -60,6 +63,14 @@ struct Promoted {
 /// Promotes topics, once nothing is missing.
 pub(super) fn run(args: &PromoteArgs, output: Output) -> Result<(), CliError> {
     let scope = &args.scope.scope();
+    if args.dry_run.is_set() {
+        let request = if args.fence { DryRunRequest::FenceAndPromote } else { DryRunRequest::Promote };
+        return dry_run::run(&args.connect, "promote", scope, request, output);
+    }
+    promote(args, scope, output)
+}
+
+fn promote(args: &PromoteArgs, scope: &MirrorScope, output: Output) -> Result<(), CliError> {
     let (promoted, is_repeated, with_gaps, findings) = args.connect.run(|client| async move {
         let before = controller::status(&client, "promote", scope).await?;
         let promoted = attempts(&client, args, scope).await?;
@@ -105,8 +116,13 @@ pub(super) fn run(args: &PromoteArgs, output: Output) -> Result<(), CliError> {
             whole.into_iter().partition(|topic| with_gaps.contains(topic));
         let mut text = String::new();
         if !whole.is_empty() {
-            let how =
-                if is_repeated && !found.not_compared.is_empty() { "before" } else { "with nothing missing" };
+            let how = if is_repeated && !found.not_compared.is_empty() {
+                "before"
+            } else if findings.iter().any(MirrorFinding::is_missing_schema) {
+                "without some of the source's schemas"
+            } else {
+                "with nothing missing"
+            };
             text += &format!("promoted {how}: {}\n", format_name_list(&whole));
         }
         if !with_gaps.is_empty() {

@@ -3,7 +3,7 @@
 mod measure;
 mod target;
 
-use super::findings::section;
+use super::findings::{nothing_to_copy, section};
 use super::or_unknown;
 use super::selection::SelectionArgs;
 use super::source::{SourceArgs, default_mirror};
@@ -129,6 +129,11 @@ async fn check(args: &CheckArgs) -> Result<Checked, CliError> {
             findings.extend(target.preview(&mirror, &options, &catalog).await);
             let taken = of_other_mirrors(&target.reader, &findings).await;
             measured.topics.retain(|topic| !taken.contains(&topic.name));
+            if measured.topics.is_empty()
+                && let Some(reason) = nothing_to_copy(&findings)
+            {
+                findings.push(MirrorFinding::new(FindingVerdict::Differs, reason));
+            }
             let is_copied = |topic: &String| catalog.topic(topic).is_some() && !taken.contains(topic);
             groups.groups.retain(|group| group.offsets.iter().any(|it| is_copied(&it.topic)));
             findings.extend(target.room(&measured.topics, is_tiered).await);
