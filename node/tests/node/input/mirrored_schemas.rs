@@ -195,3 +195,20 @@ fn verify_names_what_does_not_follow_in_a_registry() {
     purge(&source, "gone");
     assert!(ours.run("mirror verify old").ok().contains("than at the source: gone."));
 }
+
+#[test]
+fn a_version_conflict_blocks_only_its_topic_and_keeps_the_sources_id() {
+    let source = broker();
+    let target = broker();
+    source.run("topic create orders other").ok();
+    mirror(&source, &target, "1h");
+    target.run("mirror verify old").ok();
+    register(&target, "orders-value", "\"int\"");
+    register(&source, "orders-value", "\"int\"");
+    target.run("mirror promote old other").ok();
+    target.run("mirror promote old").tells(1, &["orders-value"]);
+    assert_eq!(ids(&target, "__highwater_mirror_id_1"), [1]);
+    assert!(target.run("mirror delete old --delete-topics").ok().contains("Schemas stay"));
+    target.run("mirror create old --schemas none").ok();
+    assert!(target.run("mirror promote old").ok().contains("without some of the source's schemas"));
+}

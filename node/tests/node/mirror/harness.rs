@@ -212,3 +212,10 @@ pub(super) fn eventually(part: &str, look: impl Fn() -> String) -> String {
         if text.contains(part) { Ok(text) } else { Err(format!("{part:?} does not appear in\n{text}")) }
     })
 }
+
+/// Runs `test` with the operators of a new source and a new target.
+pub(super) fn with_pair(start: fn() -> Broker, test: impl FnOnce(&Operator, &Operator)) {
+    let source = start();
+    let target = start();
+    test(&Operator::at(source.address()), &Operator::at(target.address()));
+}

@@ -1,0 +1,32 @@
+//! `--dry-run` makes a command's checks, and changes nothing.
+
+use super::harness::{fresh, with_pair};
+use super::waves::{commit, create_orders};
+
+#[test]
+fn dry_runs_check_and_change_nothing() {
+    with_pair(fresh, |old, new| {
+        let state = || new.json("mirror status")["mirrors"][0]["topics"][0]["state"].clone();
+        create_orders(old, 2);
+        new.says(
+            &format!("mirror create old --from {} --dry-run", old.address),
+            0,
+            "would create mirror old: orders",
+        );
+        assert!(state().is_null());
+        new.mirror(old);
+        for verb in ["pause", "promote", "promote --fence", "failover"] {
+            new.says(&format!("mirror {verb} old --dry-run"), 0, "mirror old: orders");
+            assert_eq!(state(), "copying");
+        }
+        new.says("mirror delete old --dry-run", 1, "still copies");
+        commit(new, 1);
+        new.until("mirror promote old --dry-run", "Nothing would be promoted");
+        new.done("mirror pause old");
+        new.says("mirror resume old --dry-run", 0, "would resume");
+        new.says("mirror promote old --dry-run", 1, "is paused");
+        new.done("mirror failover old");
+        new.says("mirror delete old --dry-run", 0, "would be deleted");
+        assert_eq!(state(), "failed-over");
+    });
+}
