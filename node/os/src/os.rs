@@ -309,6 +309,24 @@ pub fn has_unread_bytes(pipe: BorrowedFd<'_>) -> bool {
     check(|| unsafe { libc::ioctl(pipe.as_raw_fd(), libc::FIONREAD, &mut bytes) }).is_ok() && bytes > 0
 }
 
+/// If standard output is closed, puts a read-only descriptor in its place, so that writes fail with `EBADF`.
+///
+/// This must run before `main`. Rust's runtime would otherwise open a writable `/dev/null`, and `consume` would
+/// commit records that it has not printed.
+pub extern "C" fn keep_closed_stdout_unwritable() {
+    // SAFETY: the path is a C string, and no other code owns the descriptors that this opens.
+    unsafe {
+        if libc::fcntl(libc::STDOUT_FILENO, libc::F_GETFD) != -1 {
+            return;
+        }
+        let null = libc::open(c"/dev/null".as_ptr(), libc::O_RDONLY);
+        // `open` returns the lowest free descriptor, which is 0 if standard input is closed too.
+        if null == libc::STDIN_FILENO {
+            libc::dup2(null, libc::STDOUT_FILENO);
+        }
+    }
+}
+
 /// Returns the effective user id of this process.
 pub fn user_id() -> u32 {
     // SAFETY: takes no arguments and cannot fail.

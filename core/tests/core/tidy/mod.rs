@@ -136,6 +136,8 @@ fn shell_has_no_global_state() {
         .into_iter()
         .filter(|l| !l.contains("'static ") && l.contains(": ") && l.contains(" = "))
         .filter(|l| !l.starts_with("node/broker/src/runtime/cell.rs"))
+        // A constant function pointer is no state.
+        .filter(|l| !l.contains(r#": extern "C" fn() = "#))
         .collect();
     assert_none(rule, &statics);
 }
