@@ -7,13 +7,13 @@ pub use highwater_mirror_link::schemas::{LocalRegistry, OpenRegistry, RegistryFu
 pub use highwater_mirror_link::{MirrorService, OpenSource, SourceDial};
 
 use crate::controller::ControllerCell;
+use crate::controller::features::SHARE_VERSION;
 use crate::partition::{Partition, PartitionShell};
 use crate::peers::{FrameHandler, Peers};
 use crate::requests::backlog::first_batch_from;
 use crate::runtime::clock::Clock;
 use crate::schemas::SchemaRegistryService;
 use crate::share::ShareService;
-use crate::start::features::SHARE_VERSION;
 use crate::storage::log::DataDir;
 use crate::tiering::ColdReader;
 use crate::view::NodeView;

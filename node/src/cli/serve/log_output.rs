@@ -65,13 +65,16 @@ fn wanted() -> String {
 /// Filters name modules as the library `highwater` offers them, but a line carries the name of the crate that has its module.
 /// This adds a directive for each place to which a named module may have moved.
 fn with_moved_modules(filter: &str) -> String {
-    const MOVES: [(&str, &str); 11] = [
+    const MOVES: [(&str, &str); 14] = [
         ("highwater::", "highwater_broker::"),
         ("highwater::", "highwater_broker::requests::"),
         ("highwater::", "highwater_broker::runtime::"),
         ("highwater::", "highwater_broker::start::"),
         ("highwater::", "highwater_broker::storage::"),
-        ("highwater::", "highwater_broker::upkeep::"),
+        ("highwater::", "highwater_broker::maintenance::"),
+        ("highwater::creation", "highwater_broker::forward::creation"),
+        ("highwater::checkpoints", "highwater_broker::partition::checkpoints"),
+        ("highwater_broker::requests::creation", "highwater_broker::forward::creation"),
         ("highwater::admin", "highwater_admin"),
         ("highwater::cli", "highwater_command_support"),
         ("highwater::cli", "highwater_record_commands"),
