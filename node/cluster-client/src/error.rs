@@ -93,6 +93,12 @@ impl CliError {
         Self { source: Some(Arc::new(source)), ..self }
     }
 
+    /// Replaces the message, and keeps the kind and the source.
+    #[must_use]
+    pub fn with_message(self, message: String) -> Self {
+        Self { message, ..self }
+    }
+
     /// Appends text, such as advice, to the message.
     #[must_use]
     pub fn with_suffix(self, suffix: impl fmt::Display) -> Self {

@@ -2,7 +2,7 @@
 
 use crate::CliError;
 use crate::client::Client;
-use highwater_client::ClientError;
+use highwater_client::{ClientError, Lane};
 use highwater_core::ids::{BrokerId, PartitionIndex};
 use highwater_core::replica::Isolation;
 use highwater_core::sorted::{SortedMap, SortedSet};
@@ -30,6 +30,17 @@ impl Place {
     /// The partition with this index.
     pub fn new(topic: &str, partition: i32) -> Self {
         Self { topic: topic.to_owned(), partition: PartitionIndex(partition) }
+    }
+
+    /// Converts to the client's type for a partition.
+    pub fn to_lane(&self) -> Lane {
+        Lane { topic: self.topic.as_str().into(), partition: self.partition }
+    }
+}
+
+impl From<&Lane> for Place {
+    fn from(partition: &Lane) -> Self {
+        Self::new(&partition.topic, partition.partition.0)
     }
 }
 

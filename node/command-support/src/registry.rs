@@ -9,8 +9,8 @@ use highwater_core::config::ConfigMap;
 use highwater_core::sorted::SortedSet;
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
-use highwater_records::codec::{Decoded, DecodedRecord, Decoder, RecordPart};
-use highwater_registry_client::{Registry, RegistryError, Remote, URL_SETTING};
+use highwater_records::codec::{CodecOptions, DecodedRecord, Decoder, RecordPart, RecordSchema};
+use highwater_registry_client::{Registry, RegistryError, Remote, SchemaResolver, URL_SETTING};
 use std::future::Future;
 use std::path::Path;
 use std::sync::Arc;
@@ -85,6 +85,11 @@ pub fn own(cluster: Client) -> Registry {
     Registry::of_cluster(cluster).telling_waits()
 }
 
+/// Returns a schema cache for `registry`.
+pub fn resolver(registry: Registry) -> Arc<SchemaResolver> {
+    SchemaResolver::new(registry, SCHEMA_WAIT_MAX).into()
+}
+
 impl RegistryArgs {
     /// Whether the flag is given.
     pub const fn is_given(&self) -> bool {
@@ -113,13 +118,24 @@ impl RegistryArgs {
         }
     }
 
-    /// A decoder with that registry. Only a wrong flag is an error: the variable and the file may be meant for other programs.
-    pub fn decoding(&self, connect: &ConnectArgs, cluster: &Client) -> Result<Decoding, CliError> {
+    /// Returns a schema cache for that registry. Only an invalid flag is an error, because the variable and the file
+    /// may be meant for other programs.
+    pub fn resolver(&self, connect: &ConnectArgs, cluster: &Client) -> Result<Arc<SchemaResolver>, CliError> {
         match self.registry(connect, cluster) {
-            Ok(registry) => Ok(Decoding::new(registry)),
+            Ok(registry) => Ok(resolver(registry)),
             Err(error) if self.is_given() => Err(error),
-            Err(error) => Ok(Decoding::with(Decoder::without_registry(&error.to_string()))),
+            Err(error) => Ok(SchemaResolver::without_registry(&error.to_string()).into()),
         }
+    }
+
+    /// Returns a decoder that uses [`Self::resolver`].
+    pub fn decoding(
+        &self,
+        connect: &ConnectArgs,
+        cluster: &Client,
+        options: CodecOptions,
+    ) -> Result<Decoding, CliError> {
+        Ok(Decoding::new(Decoder::new(self.resolver(connect, cluster)?, options)))
     }
 
     /// Runs a command that needs only a registry. With somebody else's, it connects to no broker.
@@ -143,7 +159,7 @@ impl RegistryArgs {
 /// Decodes the records that a command prints, and says on standard error why some stay bytes, and which are guesses.
 #[derive(Debug)]
 pub struct Decoding {
-    decoder: Decoder,
+    pub decoder: Decoder,
     /// What the user can do about records that stay bytes.
     advice: Option<String>,
     told: Vec<Arc<str>>,
@@ -159,12 +175,7 @@ impl Decoding {
     /// How many different reasons are told.
     const REASONS_MAX: usize = 3;
 
-    /// With this registry.
-    pub fn new(registry: Registry) -> Self {
-        Self::with(Decoder::new(registry, SCHEMA_WAIT_MAX))
-    }
-
-    fn with(decoder: Decoder) -> Self {
+    pub fn new(decoder: Decoder) -> Self {
         Self {
             decoder,
             advice: None,
@@ -182,8 +193,8 @@ impl Decoding {
     }
 
     /// See [`Decoder::decode`].
-    pub async fn decode(&mut self, record: &ConsumedRecord, topic: &Arc<str>) -> DecodedRecord {
-        let decoded = self.decoder.decode(record, topic).await;
+    pub async fn decode(&mut self, record: &ConsumedRecord) -> DecodedRecord {
+        let decoded = self.decoder.decode(record).await;
         if self.told.len() < Self::REASONS_MAX {
             for (part, it) in decoded.parts() {
                 if let Err(reason) = &it.json {
@@ -192,13 +203,18 @@ impl Decoding {
             }
         }
         for (part, it) in decoded.parts() {
-            self.tell_doubts(record, topic, part, it);
+            if let Some(schema) = &it.schema
+                && it.json.is_ok()
+            {
+                self.tell_doubts(record, part, schema);
+            }
         }
         decoded
     }
 
     /// Says once what the JSON does not show.
-    fn tell_doubts(&mut self, record: &ConsumedRecord, topic: &Arc<str>, part: RecordPart, it: &Decoded) {
+    fn tell_doubts(&mut self, record: &ConsumedRecord, part: RecordPart, it: &RecordSchema) {
+        let topic = &record.lane.topic;
         let ConsumedRecord { lane, offset, .. } = record;
         let place = || format!("the {} of {}-{} at {offset}", part.name(), lane.topic, lane.partition);
         if !it.candidates.is_empty() {
@@ -221,7 +237,6 @@ impl Decoding {
             ));
         }
         if !self.has_told_message
-            && it.json.is_ok()
             && let Some(message) = &it.message
         {
             self.has_told_message = true;

@@ -7,8 +7,7 @@
 #![forbid(unsafe_code)]
 
 pub mod codec;
+pub mod export;
 pub mod filter;
-pub mod marks;
+pub mod reader;
 pub mod record;
-pub mod search;
-pub mod start;

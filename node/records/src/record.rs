@@ -10,6 +10,15 @@ use std::borrow::Cow;
 
 pub use highwater_schema::frame::RecordPart;
 
+/// Returns the stored bytes of the key or the value.
+#[inline]
+pub fn part_bytes(record: &ConsumedRecord, part: RecordPart) -> Option<&[u8]> {
+    match part {
+        RecordPart::Key => record.key.as_deref(),
+        RecordPart::Value => record.value.as_deref(),
+    }
+}
+
 /// The header that names the schema of a part.
 #[inline]
 pub fn schema_header(record: &ConsumedRecord, part: RecordPart) -> Option<&[u8]> {
@@ -19,10 +28,7 @@ pub fn schema_header(record: &ConsumedRecord, part: RecordPart) -> Option<&[u8]>
 /// The schema that a part names, and the bytes for it.
 #[inline]
 pub fn framed(record: &ConsumedRecord, part: RecordPart) -> Option<(SchemaId, Cow<'_, [u8]>)> {
-    let bytes = match part {
-        RecordPart::Key => record.key.as_deref()?,
-        RecordPart::Value => record.value.as_deref()?,
-    };
+    let bytes = part_bytes(record, part)?;
     let (id, payload) = frame::split_record(schema_header(record, part), bytes)?;
     // Every small number of eight bytes begins so, and registries count from 1.
     if matches!(id, SchemaId::Id(0)) { None } else { Some((id, payload)) }

@@ -30,6 +30,9 @@ pub(crate) struct Key {
 #[derive(Clone, Debug)]
 pub struct ResolvedSchema {
     pub schema: Arc<Schema>,
+    /// The result of [`Schema::record_name`].
+    pub record_name: Option<Arc<str>>,
+    pub rule_set: Option<Arc<serde_json::Value>>,
     /// Whether it is known to belong to that part of that topic.
     pub belongs: bool,
     /// The topic's subjects whose contexts give the id different meanings. `schema` is that of the first.
@@ -124,6 +127,8 @@ mod tests {
     fn schema() -> ResolvedSchema {
         ResolvedSchema {
             schema: Arc::new(Schema::parse(SchemaType::Avro, "\"int\"", &[]).unwrap()),
+            record_name: None,
+            rule_set: None,
             belongs: true,
             candidates: Arc::default(),
         }

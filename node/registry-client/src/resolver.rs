@@ -95,5 +95,7 @@ async fn fetch(registry: &Registry, key: &Key) -> Result<(ResolvedSchema, usize)
             places.iter().any(|place| is_own(&place.subject))
         }
     };
-    Ok((ResolvedSchema { schema, belongs, candidates }, text_bytes))
+    let record_name = schema.record_name().map(Arc::from);
+    let rule_set = found.definition.rule_set.map(Arc::new);
+    Ok((ResolvedSchema { schema, record_name, rule_set, belongs, candidates }, text_bytes))
 }

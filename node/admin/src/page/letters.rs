@@ -3,7 +3,7 @@
 
 use super::cluster::Snapshot;
 use super::live::View;
-use super::records::{self, Asked, preview};
+use super::records::{self, Paging, RecordQuery, preview};
 use super::shared::{Seen, next};
 use super::viewer::Viewer;
 use highwater_core::ids::PartitionIndex;
@@ -31,7 +31,7 @@ pub(super) struct OfGroup {
 #[derive(Debug)]
 pub(super) struct Letters {
     viewer: Arc<Viewer>,
-    asked: Asked,
+    asked: RecordQuery,
     group: String,
     cluster: Seen<Snapshot>,
     /// The end of the topic, and which letters were sent back, when the last look was made.
@@ -43,9 +43,8 @@ pub(super) struct Letters {
 #[derive(Serialize)]
 pub(super) struct Look {
     letters: Vec<LetterRow>,
-    /// Where to go on, as [`Asked`] takes it; `null` at the end.
-    next: Option<String>,
-    notes: Vec<String>,
+    #[serde(flatten)]
+    paging: Paging,
 }
 
 #[derive(Serialize)]
@@ -57,7 +56,7 @@ struct LetterRow {
 }
 
 impl Letters {
-    pub(super) fn new(viewer: &Arc<Viewer>, asked: Asked, of: OfGroup) -> Self {
+    pub(super) fn new(viewer: &Arc<Viewer>, asked: RecordQuery, of: OfGroup) -> Self {
         let cluster = viewer.cluster.look();
         Self { viewer: viewer.clone(), asked, group: of.group, cluster, seen: None, memory: None }
     }
@@ -77,20 +76,20 @@ impl Letters {
     }
 
     async fn look(&self, sent: &SortedMap<PartitionIndex, Sent>) -> Result<Look, CliError> {
-        // A record may be older than others that were given up before it.
-        let given_up = |record: &_| {
-            let letter = Letter::read(record)?;
-            (self.group.is_empty() || letter.from.group_id == self.group).then(|| letter.given_up())
-        };
-        let found = records::search(&self.viewer, &self.asked, given_up).await?;
-        let schemas = self.viewer.schemas()?;
+        let mut open = self.asked.open(&self.viewer, records::PAGE_OPTIONS).await?;
+        open.selector = open.selector.with_dead_letter_group(self.group.clone());
+        let (mut page, paging) = records::select_page(&self.asked, &mut open).await?;
+        let mut records = open.reader.load(&mut page);
         let mut letters = Vec::new();
-        for record in found.records.iter().rev() {
-            if let Some(letter) = Letter::read(record) {
-                letters.push(row(letter, &schemas.decode(record).await, sent));
+        while let Some(record) = records.next().await? {
+            if let Some(letter) = Letter::read(&record) {
+                letters.push(row(letter, &open.decoder.decode(&record).await, sent));
             }
         }
-        Ok(Look { letters, next: found.next, notes: found.notes })
+        // A record can be older than others that the group gave up before it.
+        letters.sort_by_key(|letter| letter.story.given_up_ms);
+        letters.reverse();
+        Ok(Look { letters, paging: paging.with_gaps(&page) })
     }
 }
 
@@ -120,7 +119,10 @@ impl View for Letters {
                         "Topic {} does not exist yet: the first dead-letter record creates it.",
                         self.asked.topic
                     );
-                    return Ok(Look { letters: Vec::new(), next: None, notes: vec![note] });
+                    return Ok(Look {
+                        letters: Vec::new(),
+                        paging: Paging { notes: vec![note], ..Paging::default() },
+                    });
                 }
                 continue;
             };

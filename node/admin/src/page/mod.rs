@@ -51,6 +51,7 @@ use axum::{Extension, Json, Router, middleware};
 use guard::Guard;
 use highwater_core::security::{Operation, Resource};
 use highwater_operations::CliError;
+use highwater_records::codec::CodecOptions;
 use login::Logins;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
@@ -232,34 +233,38 @@ async fn mirror_list(Looking(viewer): Looking, headers: HeaderMap) -> Response {
 /// The records there are, or for whoever takes events those to come.
 async fn record_list(
     Looking(viewer): Looking,
-    asked: Result<Query<records::Asked>, QueryRejection>,
+    asked: Result<Query<records::RecordQuery>, QueryRejection>,
     headers: HeaderMap,
 ) -> Response {
-    let asked = match records::Asked::of_query(asked) {
+    let asked = match records::RecordQuery::extract(asked) {
         Ok(asked) => asked,
         Err(why) => return live::failed(StatusCode::BAD_REQUEST, &why),
     };
     if !live::wants_events(&headers) {
-        return answer(records::find(&viewer, &asked).await);
+        return answer(records::list(&viewer, &asked).await);
     }
-    match records::Tail::new(&viewer, asked).await {
+    match records::LiveRecords::new(&viewer, asked).await {
         Ok(tail) => live::show(&headers, tail).await,
         Err(why) => live::failed(StatusCode::BAD_REQUEST, &why),
     }
 }
 
-async fn record(Looking(viewer): Looking, Query(at): Query<At>) -> Response {
-    answer(records::one(&viewer, &at.topic, at.partition, at.offset).await)
+async fn record(
+    Looking(viewer): Looking,
+    Query(at): Query<At>,
+    Query(codec): Query<CodecOptions>,
+) -> Response {
+    answer(records::one(&viewer, &at.topic, at.partition, at.offset, codec).await)
 }
 
 /// Dead letters, the newest first.
 async fn letter_list(
     Looking(viewer): Looking,
-    asked: Result<Query<records::Asked>, QueryRejection>,
+    asked: Result<Query<records::RecordQuery>, QueryRejection>,
     Query(of): Query<letters::OfGroup>,
     headers: HeaderMap,
 ) -> Response {
-    match records::Asked::of_query(asked) {
+    match records::RecordQuery::extract(asked) {
         Ok(asked) => live::show(&headers, letters::Letters::new(&viewer, asked, of)).await,
         Err(error) => live::failed(StatusCode::BAD_REQUEST, &error),
     }

@@ -3,13 +3,13 @@
 //! The cluster's own registry is asked as the person who looks. Another one is asked with the node's login, so its subjects are
 //! filtered here.
 
-use super::records::{self, Asked};
+use super::records::{self, RecordQuery};
 use super::topics::Window;
 use super::viewer::Viewer;
 use highwater_core::security::Operation;
 use highwater_core::sorted::SortedMap;
 use highwater_operations::CliError;
-use highwater_records::codec::{Decoded, RecordPart};
+use highwater_records::codec::{Decoded, RecordPart, RecordSchema};
 use highwater_registry_client::detail::{Detail, Wanted};
 use highwater_registry_client::summary::{Summary, summaries};
 use highwater_registry_client::{Deleted, RegistryError, SubjectVersion};
@@ -83,7 +83,7 @@ pub(super) async fn subject(viewer: &Viewer, chosen: &Chosen) -> Result<Detail, 
 }
 
 pub(super) async fn sample(viewer: &Viewer, topic: &str) -> Result<Sample, CliError> {
-    let metadata = viewer.require_topic(Operation::Read, topic).await?;
+    viewer.require_topic(Operation::Read, topic).await?;
     let schemas = viewer.schemas()?;
     match schemas.registry.has_subjects().await {
         Ok(true) => {}
@@ -91,22 +91,26 @@ pub(super) async fn sample(viewer: &Viewer, topic: &str) -> Result<Sample, CliEr
         Ok(false) | Err(RegistryError::Refused { status: 422, .. }) => return Ok(Sample::default()),
         Err(error) => return Err(error.into()),
     }
-    let partitions = metadata.partitions.len();
-    // A topic of a thousand partitions must not cost a thousand times as much.
-    let per_partition = (10 * SAMPLE_RECORDS / partitions.max(1)).clamp(1, SAMPLE_RECORDS);
-    let asked = Asked::newest(topic, per_partition, SAMPLE_RECORDS);
-    let found = records::search(viewer, &asked, |record| Some(record.timestamp)).await?;
-
+    let query = RecordQuery::newest(topic, SAMPLE_RECORDS);
+    let mut open = query.open(viewer, records::PAGE_OPTIONS).await?;
+    let (mut page, _) = records::select_page(&query, &mut open).await?;
+    let mut newest = open.reader.load(&mut page);
+    let mut records = 0;
     let mut tally: SortedMap<(RecordPart, SchemaId), Carried> = SortedMap::new();
-    for record in &found.records {
-        for (part, decoded) in schemas.decode(record).await.parts() {
-            tally.entry((part, decoded.id)).or_insert_with(|| Carried::new(part, decoded)).count(decoded);
+    while let Some(record) = newest.next().await? {
+        records += 1;
+        for (part, decoded) in open.decoder.decode(&record).await.parts() {
+            let Some(schema) = &decoded.schema else { continue };
+            tally
+                .entry((part, schema.id))
+                .or_insert_with(|| Carried::new(part, schema))
+                .count(decoded, schema);
         }
     }
     let mut tally = Vec::from_iter(tally);
     tally.sort_by_key(|((part, _), carried)| (Reverse(*part), Reverse(carried.records)));
     let others = tally.len().saturating_sub(CARRIED_MAX);
-    let mut sample = Sample { records: found.records.len(), carried: Vec::new(), others };
+    let mut sample = Sample { records, carried: Vec::new(), others };
     for ((part, id), mut carried) in tally.into_iter().take(CARRIED_MAX) {
         let is_registered = carried.schema.get("type").is_some();
         if is_registered {
@@ -127,10 +131,10 @@ pub(super) async fn sample(viewer: &Viewer, topic: &str) -> Result<Sample, CliEr
 }
 
 impl Carried {
-    fn new(part: RecordPart, decoded: &Decoded) -> Self {
+    fn new(part: RecordPart, schema: &RecordSchema) -> Self {
         Self {
             part: part.name(),
-            schema: decoded.schema(),
+            schema: schema.to_json(),
             records: 0,
             undecoded: 0,
             reason: None,
@@ -138,14 +142,36 @@ impl Carried {
         }
     }
 
-    fn count(&mut self, decoded: &Decoded) {
+    fn count(&mut self, decoded: &Decoded, schema: &RecordSchema) {
         self.records += 1;
-        if decoded.is_guess {
-            self.schema = decoded.schema();
+        if schema.is_guess {
+            self.schema = schema.to_json();
         }
         if let Err(reason) = &decoded.json {
             self.undecoded += 1;
             self.reason = Some(reason.to_string());
         }
     }
+}
+
+/// A schema as a record names it.
+#[derive(Debug, Deserialize)]
+pub(super) struct NamedSchema {
+    /// Its id or GUID.
+    id: String,
+    /// The subject that serializers use for that part of the topic's records.
+    usual: String,
+}
+
+/// The subject and version of a schema: the usual subject's if that has it, and `null` if none can be shown.
+pub(super) async fn subject_of(viewer: &Viewer, named: &NamedSchema) -> Result<Option<Value>, CliError> {
+    let guid = highwater_schema::parse_guid(&named.id).map(SchemaId::Guid);
+    let id = guid.or_else(|| named.id.parse().ok().map(SchemaId::Id));
+    let id = id.ok_or_else(|| {
+        CliError::usage(format!("'{}' is neither the id nor the GUID of a schema", named.id))
+    })?;
+    let places = viewer.schemas()?.registry.places(id, &named.usual).await?;
+    let shown = places.into_iter().filter(|place| viewer.shows_subject(&place.subject));
+    let best = shown.max_by_key(|place| (place.subject == named.usual, place.version));
+    Ok(best.map(|place| serde_json::json!({ "subject": place.subject, "version": place.version })))
 }

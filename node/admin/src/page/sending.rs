@@ -11,8 +11,10 @@ use highwater_core::ids::PartitionIndex;
 use highwater_core::security::{Operation, Resource};
 use highwater_core::sorted::SortedMap;
 use highwater_operations::CliError;
-use highwater_records::codec::{Encoder, Encoders, RecordPart};
+use highwater_operations::words::abbreviated_list;
+use highwater_records::codec::{CodecOptions, DataFormat, Encoder, Encoders, RecordPart};
 use highwater_registry_client::{Deleted, RegistryError};
+use highwater_schema::frame::is_subject_of;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -39,6 +41,8 @@ pub(super) struct Sent {
     key_schema: Option<String>,
     key_schema_version: Option<i32>,
     key_message: Option<String>,
+    #[serde(flatten)]
+    codec: CodecOptions,
     #[serde(flatten)]
     unknown: serde_json::Map<String, serde_json::Value>,
 }
@@ -83,6 +87,7 @@ pub(super) async fn send(viewer: &Viewer, sent: Sent) -> Result<Receipt, CliErro
     let encoders = Encoders {
         key: encoder(viewer, &sent, RecordPart::Key, &mut notes).await?,
         value: encoder(viewer, &sent, RecordPart::Value, &mut notes).await?,
+        options: sent.codec,
     };
     let headers = match sent.headers {
         None => Vec::new(),
@@ -131,16 +136,26 @@ async fn encoder(
         RecordPart::Key => (&sent.key, &sent.key_schema, sent.key_schema_version, &sent.key_message),
         RecordPart::Value => (&sent.value, &sent.schema, sent.schema_version, &sent.message),
     };
-    let subject = chosen.clone().unwrap_or_else(|| part.subject(&sent.topic));
-    if content.is_none() || subject.is_empty() {
+    if content.is_none() || chosen.as_deref() == Some("") {
         return Ok(None);
     }
+    let chosen = sent.codec.subject(part, &sent.topic, chosen.as_deref())?;
+    if chosen.is_none() && sent.codec.format(part) != DataFormat::Auto {
+        return Ok(None);
+    }
+    let subject = chosen.clone().unwrap_or_else(|| part.subject(&sent.topic));
     let schemas = viewer.schemas()?;
     let latest = if viewer.shows_subject(&subject) {
         schemas.registry.version(&subject, None, Deleted::Hidden).await
     } else {
         Err(RegistryError::Refused { status: 403, code: 403, message: "you may not read it".to_owned() })
     };
+    if chosen.is_none()
+        && part == RecordPart::Value
+        && latest.as_ref().is_err_and(RegistryError::is_not_found)
+    {
+        notes.extend(check_record_name_subjects(viewer, sent).await?);
+    }
     let part = part.name();
     match latest {
         Ok(_) if chosen.is_none() && !sent.usual_schemas => {
@@ -150,8 +165,9 @@ async fn encoder(
             Ok(None)
         }
         Ok(_) => {
-            let encoder = Encoder::fetch(&schemas.registry, &subject, version, message.clone()).await;
-            encoder.map(Some)
+            let encoder = Encoder::fetch(&schemas.registry, &subject, version, message.clone()).await?;
+            encoder.check_rules()?;
+            Ok(Some(encoder))
         }
         Err(error) if chosen.is_some() => Err(CliError::from(error).context(format!("subject {subject}"))),
         Err(error) if error.is_not_found() || error == RegistryError::Absent => Ok(None),
@@ -163,6 +179,30 @@ async fn encoder(
         Err(error) => Err(CliError::new(format!(
             "the record was not sent, as its {part} may need a schema: {error}. Try again, or choose to send it without one"
         ))),
+    }
+}
+
+/// Checks for subjects of `TopicRecordNameStrategy`, whose readers would fail on plain JSON. If the request expects
+/// the topic's schema, the user must choose one of them. Otherwise returns a warning.
+async fn check_record_name_subjects(viewer: &Viewer, sent: &Sent) -> Result<Option<String>, CliError> {
+    let mut subjects = match viewer.schemas()?.registry.subjects(Deleted::Hidden).await {
+        Ok(subjects) => subjects,
+        Err(error) => {
+            return Ok(Some(format!(
+                "The value was sent without a schema. The subjects cannot be listed: {error}"
+            )));
+        }
+    };
+    subjects.retain(|subject| is_subject_of(subject, &sent.topic, false) && viewer.shows_subject(subject));
+    let names = abbreviated_list(&subjects);
+    if subjects.is_empty() {
+        Ok(None)
+    } else if sent.usual_schemas {
+        Err(CliError::usage(format!(
+            "the topic has a subject for each record type: {names}. Choose one of them, or no schema"
+        )))
+    } else {
+        Ok(Some(format!("The value was sent without a schema, so readers of {names} may fail.")))
     }
 }
 

@@ -3,18 +3,19 @@
 use super::memory::Memory;
 use super::sent::Sent;
 use crate::CliError;
-use crate::client::{Client, Route};
-use crate::offsets::{self, Place};
+use crate::client::Client;
+use crate::offsets::Place;
+use crate::words::note;
 use clap::Args;
-use highwater_client::{ClientError, ConsumedRecord, Consumer, ConsumerOptions, Reset, Topic};
+use highwater_client::{ClientError, ConsumedRecord, Topic};
 use highwater_core::batch::Header;
-use highwater_core::client::producer::Lane;
-use highwater_core::ids::{Offset, PartitionIndex};
+use highwater_core::ids::PartitionIndex;
 use highwater_core::share::{DeadLetterOrigin, parse_origin};
 use highwater_core::sorted::SortedMap;
 use highwater_core::time::Timestamp;
 use highwater_input::{datetime, number};
 use highwater_protocol::ErrorCode;
+use highwater_records::reader::{GapCause, ReaderOptions, RecordReader, Scan, ScanEvent, partitions_of};
 use serde::Serialize;
 use std::sync::Arc;
 
@@ -153,11 +154,11 @@ impl Selection {
     }
 
     /// The first and the last offset of a partition at which letters can be meant; `None` if there are none.
-    fn bounds(&self, place: &Place) -> Option<(i64, i64)> {
+    fn bounds(&self, index: PartitionIndex) -> Option<(i64, i64)> {
         if self.places.is_empty() {
             return Some((0, i64::MAX));
         }
-        let named = self.places.iter().filter(|(partition, _)| *partition == place.partition.0);
+        let named = self.places.iter().filter(|(partition, _)| *partition == index.0);
         let offsets = named.map(|(_, offset)| *offset);
         offsets.clone().min().zip(offsets.max())
     }
@@ -206,9 +207,7 @@ pub(crate) async fn topic_of(cluster: &Client, topic: &str) -> Result<Arc<Topic>
 #[derive(Debug)]
 pub struct Reading<'a> {
     selection: &'a Selection,
-    consumer: Consumer<Route>,
-    /// Where each partition ends that is not read yet.
-    left: SortedMap<Lane, i64>,
+    scan: Scan,
     /// The first offset of each partition that is still there, the first that is read, and the end.
     pub bounds: SortedMap<PartitionIndex, (i64, i64, i64)>,
     /// How many records were no letters.
@@ -223,46 +222,36 @@ impl<'a> Reading<'a> {
         sent: &SortedMap<PartitionIndex, Sent>,
         selection: &'a Selection,
     ) -> Result<Self, CliError> {
-        let places = places_of(cluster, topic).await?;
-        let starts = offsets::list(cluster, &places, offsets::EARLIEST).await?;
-        let ends = offsets::list(cluster, &places, offsets::LATEST).await?;
-        let lane = |place: &Place| Lane { topic: place.topic.as_str().into(), partition: place.partition };
-        let mut left: SortedMap<Lane, i64> = SortedMap::new();
-        let (mut assigned, mut bounds) = (Vec::new(), SortedMap::new());
-        for (place, end) in &ends {
-            let first_there = starts.get(place).copied().unwrap_or(0);
-            let start = sent.get(&place.partition).map_or(first_there, |sent| sent.next_left(first_there));
-            bounds.insert(place.partition, (first_there, start, *end));
-            let Some((first, last)) = selection.bounds(place) else { continue };
-            let (start, end) = (start.max(first), (*end).min(last.saturating_add(1)));
-            if start < end {
-                left.insert(lane(place), end);
-                assigned.push((lane(place), Some(Offset(start))));
+        let topic = topic_of(cluster, topic).await?;
+        let partitions = Vec::from_iter(partitions_of(&topic));
+        let reader = RecordReader::new(cluster.clone(), &[topic], ReaderOptions::default());
+        let mut ranges = SortedMap::new();
+        let mut bounds = SortedMap::new();
+        for (partition, log) in reader.log_ranges(&partitions).await? {
+            let index = partition.partition;
+            let start = sent.get(&index).map_or(log.start, |sent| sent.next_left(log.start));
+            bounds.insert(index, (log.start, start, log.end));
+            if let Some((first, last)) = selection.bounds(index) {
+                ranges.insert(partition, start.max(first)..log.end.min(last.saturating_add(1)));
             }
         }
-        let options = ConsumerOptions { reset: Reset::Earliest, ..ConsumerOptions::default() };
-        let consumer = Consumer::assign(cluster.clone(), options, assigned);
-        Ok(Self { selection, consumer, left, bounds, others: 0 })
+        Ok(Self { selection, scan: reader.scan(&ranges), bounds, others: 0 })
     }
 
-    /// The next letters; `None` at the end.
+    /// Returns the next selected dead letters, which may be none, or `None` at the end.
     pub async fn next(&mut self) -> Result<Option<Vec<Letter>>, CliError> {
-        if self.left.is_empty() {
-            return Ok(None);
-        }
-        let records = self.consumer.poll().await;
-        let mut records =
-            records.map_err(|error| CliError::call("dead-letter records cannot be read", &error))?;
-        records.retain(|record| self.left.get(&record.lane).is_some_and(|end| record.offset.0 < *end));
-        let count = records.len();
-        let mut letters: Vec<_> = records.iter().filter_map(Letter::read).collect();
-        self.others += (count - letters.len()) as u64;
-        letters.retain(|letter| self.selection.takes(letter));
-        for (lane, position) in self.consumer.positions() {
-            if self.left.get(lane).is_some_and(|end| position.is_some_and(|position| position.0 >= *end)) {
-                self.left.remove(lane);
+        let records = match self.scan.next().await? {
+            Some(ScanEvent::Records(chunk)) => chunk.records,
+            Some(ScanEvent::Gap(gap)) if gap.cause == GapCause::Deleted => {
+                note(gap);
+                Vec::new()
             }
-        }
+            Some(ScanEvent::Gap(gap)) => return Err(CliError::new(gap).with_suffix("; repeat the command")),
+            None => return Ok(None),
+        };
+        let mut letters = Vec::from_iter(records.iter().filter_map(Letter::read));
+        self.others += (records.len() - letters.len()) as u64;
+        letters.retain(|letter| self.selection.takes(letter));
         Ok(Some(letters))
     }
 }

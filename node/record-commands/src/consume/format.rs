@@ -6,13 +6,16 @@ use highwater_command_support::output::plain;
 use highwater_core::batch::Header;
 use highwater_input::datetime;
 use highwater_records::codec::{DecodedRecord, RecordPart};
-use highwater_records::record::RecordJson;
 use std::io::{self, Write};
 use std::str::FromStr;
 
 /// A format that has been understood.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Format(Vec<FormatItem>);
+pub(super) struct Format {
+    items: Vec<FormatItem>,
+    /// Whether the format is `json`, which has no items.
+    is_json: bool,
+}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum FormatItem {
@@ -28,7 +31,6 @@ enum FormatItem {
     ValueLength,
     Headers,
     ValueLengthBytes,
-    Json,
 }
 
 impl FromStr for Format {
@@ -36,7 +38,7 @@ impl FromStr for Format {
 
     fn from_str(text: &str) -> Result<Self, String> {
         if text.trim().eq_ignore_ascii_case("json") {
-            return Ok(Self(vec![FormatItem::Json, FormatItem::Literal(b"\n".to_vec())]));
+            return Ok(Self { items: Vec::new(), is_json: true });
         }
         let mut parts = Vec::new();
         let mut literal = Vec::new();
@@ -68,7 +70,7 @@ impl FromStr for Format {
         if !literal.is_empty() {
             parts.push(FormatItem::Literal(literal));
         }
-        Ok(Self(parts))
+        Ok(Self { items: parts, is_json: false })
     }
 }
 
@@ -94,14 +96,15 @@ fn placeholder(c: char) -> Result<FormatItem, String> {
 impl Format {
     /// Whether it is `--format json`.
     pub(super) fn is_json(&self) -> bool {
-        self.0.first() == Some(&FormatItem::Json)
+        self.is_json
     }
 
     /// Whether it prints lines of text. One with lengths, or with another end, frames bytes for a program.
     pub(super) fn is_lines(&self) -> bool {
         use FormatItem::{KeyLength, Literal, ValueLength, ValueLengthBytes};
-        let has_length = self.0.iter().any(|item| matches!(item, KeyLength | ValueLength | ValueLengthBytes));
-        !has_length && matches!(self.0.last(), Some(Literal(end)) if end.ends_with(b"\n"))
+        let has_length =
+            self.items.iter().any(|item| matches!(item, KeyLength | ValueLength | ValueLengthBytes));
+        !has_length && matches!(self.items.last(), Some(Literal(end)) if end.ends_with(b"\n"))
     }
 
     /// Writes a record, with JSON for the parts that have decoded. Null is nothing, as with kcat; its length is −1. A terminal gets text alone: what others wrote
@@ -113,13 +116,13 @@ impl Format {
         decoded: &DecodedRecord,
         is_terminal: bool,
     ) -> io::Result<()> {
-        let key = decoded.json(RecordPart::Key).map(str::as_bytes).or(record.key.as_deref());
-        let value = decoded.json(RecordPart::Value).map(str::as_bytes).or(record.value.as_deref());
+        let key = decoded.text(RecordPart::Key).map(str::as_bytes).or(record.key.as_deref());
+        let value = decoded.text(RecordPart::Value).map(str::as_bytes).or(record.value.as_deref());
         let write_all = |out: &mut _, bytes: &[u8]| match is_terminal {
             true => Write::write_all(out, plain(&String::from_utf8_lossy(bytes)).as_bytes()),
             false => Write::write_all(out, bytes),
         };
-        for part in &self.0 {
+        for part in &self.items {
             match part {
                 FormatItem::Literal(bytes) => out.write_all(bytes)?,
                 FormatItem::Topic => out.write_all(record.lane.topic.as_bytes())?,
@@ -140,23 +143,9 @@ impl Format {
                     write_headers(&mut headers, &record.headers)?;
                     write_all(out, &headers)?;
                 }
-                FormatItem::Json => write_json(out, record, decoded)?,
             }
         }
         Ok(())
-    }
-}
-
-/// Writes a record as JSON. `key` and `value` are its bytes, and what a schema makes of them stands beside them.
-pub(super) fn write_json(
-    out: &mut impl Write,
-    record: &ConsumedRecord,
-    decoded: &DecodedRecord,
-) -> io::Result<()> {
-    if decoded.key.is_none() && decoded.value.is_none() {
-        Ok(serde_json::to_writer(out, &RecordJson::new(record))?)
-    } else {
-        Ok(serde_json::to_writer(out, &decoded.beside(record))?)
     }
 }
 
@@ -183,6 +172,7 @@ mod tests {
     use highwater_core::client::producer::Lane;
     use highwater_core::ids::{Offset, PartitionIndex};
     use highwater_core::time::Timestamp;
+    use highwater_records::record::RecordJson;
 
     fn record() -> ConsumedRecord {
         let header = |key: &'static [u8], value: Option<&'static [u8]>| Header {
@@ -216,7 +206,7 @@ mod tests {
         assert_eq!(written("%D"), b"1970-01-01T00:00:01.000Z");
         assert_eq!(written("\u{e4}"), "\u{e4}".as_bytes());
         assert_eq!(written("%R%s"), b"\0\0\0\x03a\xffb");
-        assert!(written("json").starts_with(b"{\"topic\":\"orders\"") && written("json").ends_with(b"}\n"));
+        assert!("json".parse::<Format>().unwrap().is_json());
     }
 
     #[test]

@@ -1,35 +1,38 @@
 //! `highwater consume`: prints records, up to the end there is now or for ever.
 
-mod continuity;
 mod format;
 mod printer;
 mod reading;
 mod schemas;
-mod selection;
 
 use clap::Args;
-use continuity::Continuity;
 use format::Format;
-use highwater_client::{Consumer, ConsumerOptions, MembershipOptions, Reset};
+use highwater_client::{Lane, MembershipOptions, Reset, Topic};
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
 use highwater_command_support::output::note;
-use highwater_command_support::registry::RegistryArgs;
+use highwater_command_support::registry::{Decoding, RegistryArgs};
 use highwater_command_support::waiting::format_name_list;
-use highwater_core::client::producer::Lane;
-use highwater_core::ids::{Offset, PartitionIndex};
+use highwater_core::ids::PartitionIndex;
 use highwater_core::replica::Isolation;
-use highwater_core::sorted::SortedMap;
+use highwater_input::position::{self, EndPosition, LogPosition};
 use highwater_operations::CliError;
-use highwater_operations::client::{Client, Route};
+use highwater_operations::client::Client;
 use highwater_operations::groups::committed;
-use highwater_operations::offsets::{self, Place};
-use highwater_records::filter::Filter;
-use highwater_records::start::{self, From, Until};
+use highwater_operations::offsets::Place;
+use highwater_records::codec::CodecOptions;
+use highwater_records::filter::{Filter, Selector, TimeRange};
+use highwater_records::reader::{
+    OffsetRanges, Order, PageQuery, ReaderOptions, RecordReader, RecordStream, ResolvedRange, offset_count,
+    partitions_of,
+};
 use printer::Printer;
-use reading::{Reading, Span};
-use selection::Selection;
+use reading::Reading;
+use std::sync::Arc;
 use std::time::Duration;
+
+/// How long the command looks for earlier timestamps after the position of `--until`.
+const LOOKAHEAD_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Flags of `highwater consume`.
 #[derive(Debug, Args)]
@@ -63,11 +66,14 @@ pub struct ConsumeArgs {
     /// Begin at earliest, latest, an offset, -N (N records before the end), or a time such as 2026-11-22T19:30:00Z,
     /// '1h ago' or @1763840000. A group takes only earliest or latest, for partitions without a committed offset
     /// [default: earliest; latest with --follow]
-    #[arg(long, value_name = "WHERE", allow_hyphen_values = true)]
-    from: Option<From>,
+    #[arg(long, value_name = "WHERE", allow_hyphen_values = true, value_parser = position::parse_start)]
+    from: Option<LogPosition>,
     /// Stop in each partition before this offset, or before the first record of this time or later
-    #[arg(long, value_name = "WHERE", conflicts_with = "follow")]
-    until: Option<Until>,
+    #[arg(long, value_name = "WHERE", conflicts_with = "follow", allow_hyphen_values = true, value_parser = position::parse_end)]
+    until: Option<EndPosition>,
+    /// Print exactly the records whose timestamps lie between the times of --from and --until; reads to the end of the log
+    #[arg(long, conflicts_with_all = ["group", "tail"])]
+    by_timestamp: bool,
     /// Begin N records before the end of each partition
     #[arg(long, value_name = "N", conflicts_with_all = ["from", "group"])]
     tail: Option<u32>,
@@ -93,11 +99,13 @@ pub struct ConsumeArgs {
     #[arg(long, value_name = "FORMAT", default_value = "%v\\n")]
     format: Format,
     /// Print and filter keys and values as they are stored, also those that name a schema
-    #[arg(long, conflicts_with_all = ["decode", "schema_registry"])]
+    #[arg(long, conflicts_with_all = ["decode", "schema_registry", "key_format", "value_format", "avro_json"])]
     raw: bool,
     /// Print keys and values that name a schema as JSON, wherever the output goes
     #[arg(long)]
     decode: bool,
+    #[command(flatten)]
+    codec: CodecOptions,
     #[command(flatten)]
     filter: Filter,
     #[command(flatten)]
@@ -108,7 +116,8 @@ pub struct ConsumeArgs {
 
 /// Prints records.
 pub fn run(args: &ConsumeArgs, output: Output) -> Result<(), CliError> {
-    if args.group.is_some() && !matches!(args.from, None | Some(From::Earliest | From::Latest)) {
+    if args.group.is_some() && !matches!(args.from, None | Some(LogPosition::Earliest | LogPosition::Latest))
+    {
         return Err(CliError::usage(
             "a group begins at its committed offsets: --from takes earliest or latest here\n  \
              `highwater group reset-offsets` moves a group to an offset or a time",
@@ -120,135 +129,146 @@ pub fn run(args: &ConsumeArgs, output: Output) -> Result<(), CliError> {
              filter without --group; --from says where to begin",
         ));
     }
+    if args.by_timestamp
+        && (args.times() == TimeRange::default() || matches!(args.start(), LogPosition::BeforeEnd(_)))
+    {
+        return Err(CliError::usage(
+            "--by-timestamp needs a time in --from or --until, and does not work with --from -N",
+        ));
+    }
     args.connect.run(|cluster| async move { consume(args, output, cluster).await })
 }
 
 async fn consume(args: &ConsumeArgs, output: Output, cluster: Client) -> Result<(), CliError> {
     let printer = Printer::new(&args.format, output)?;
-    let selection = Selection::new(args, &cluster, printer.is_for_reading())?;
-    let places = places(args, &cluster).await?;
-    let continuity = Continuity::new(&cluster, &args.topics).await?;
-    let log_ends = offsets::list(&cluster, &places, offsets::LATEST).await?;
-    let ends = ends(args, &places, log_ends.clone(), &cluster).await?;
-    let mut span =
-        Span { begins: SortedMap::new(), ends: if args.follow { None } else { Some(by_lane(&ends)) } };
-    let consumer = if let Some(group) = &args.group {
-        tell_deleted(group, &places, &cluster).await;
-        join(args, group, cluster)
-    } else {
-        // An offset is checked against the log, whereas --tail counts back from --until.
-        let bounds = if matches!(args.begin(), From::Offset(_)) { &log_ends } else { &ends };
-        let begins = start::begins(args.begin(), &places, bounds, &cluster, &|text| note(text)).await?;
-        span.begins = by_lane(&begins);
-        // Other partitions show all that comes, even if their log is truncated or their topic is created anew.
-        let present = by_lane(&ends);
-        span.begins.retain(|lane, begin| present.get(lane).is_some_and(|end| *begin > *end));
-        assign(args, &begins, &ends, cluster)
-    };
-    let consumer = if args.is_committed_only() { consumer.read_committed() } else { consumer };
-    Reading::new(args, consumer, span, continuity, selection, printer).run().await
+    let decoding = schemas::decoding(args, &cluster, printer.is_for_reading())?;
+    let selector = args.selector(decoding.as_ref(), &cluster)?;
+    let topics = fetch_topics(args, &cluster).await?;
+    let is_selected =
+        |partition: &Lane| args.partition.is_empty() || args.partition.contains(&partition.partition.0);
+    let partitions = Vec::from_iter(topics.iter().flat_map(|topic| partitions_of(topic)).filter(is_selected));
+    let reader = RecordReader::new(cluster.clone(), &topics, args.reader_options());
+    let start = if args.group.is_some() { LogPosition::Earliest } else { args.start() };
+    let range = reader.resolve(&partitions, start, args.end()).await?;
+    range.notes.iter().for_each(note);
+    if let Some((partition, _)) = range.unstable.iter().next() {
+        let name = Place::from(partition);
+        let offset = range.offsets[partition].end;
+        note(format!("an open transaction holds {name} at offset {offset}; `highwater txn list` shows it"));
+    }
+    if let Some(group) = &args.group {
+        warn_of_deleted_records(group, &range.offsets, &cluster).await;
+    } else if matches!(args.end(), EndPosition::Time(_)) {
+        warn_of_unordered_timestamps(&reader, &range, args.times()).await?;
+    }
+    let stream = args.stream(&reader, &range.offsets);
+    Reading::new(args, reader, stream, selector, decoding, printer).run().await
 }
 
 impl ConsumeArgs {
-    fn is_committed_only(&self) -> bool {
-        self.isolation_level == "read_committed"
+    fn reader_options(&self) -> ReaderOptions {
+        let is_committed_only = self.isolation_level == "read_committed";
+        let isolation = if is_committed_only { Isolation::ReadCommitted } else { Isolation::ReadUncommitted };
+        ReaderOptions { isolation, skip_damaged: self.skip_lost, ..ReaderOptions::default() }
     }
 
-    fn begin(&self) -> From {
+    fn start(&self) -> LogPosition {
         match (self.tail, self.from) {
-            (Some(tail), _) => From::BeforeEnd(i64::from(tail)),
+            (Some(tail), _) => LogPosition::BeforeEnd(i64::from(tail)),
             (None, Some(from)) => from,
-            (None, None) if self.follow => From::Latest,
-            (None, None) => From::Earliest,
+            (None, None) if self.follow => LogPosition::Latest,
+            (None, None) => LogPosition::Earliest,
         }
+    }
+
+    fn end(&self) -> EndPosition {
+        match self.until.unwrap_or_default() {
+            EndPosition::Time(_) if self.by_timestamp => EndPosition::Latest,
+            end => end,
+        }
+    }
+
+    fn times(&self) -> TimeRange {
+        TimeRange::between(self.start(), self.until.unwrap_or_default())
+    }
+
+    /// Returns `None` if every record is printed. The filter decodes records even if the output has their bytes.
+    fn selector(&self, decoding: Option<&Decoding>, cluster: &Client) -> Result<Option<Selector>, CliError> {
+        if self.filter.is_empty() && !self.by_timestamp {
+            return Ok(None);
+        }
+        let decoder = match decoding {
+            Some(decoding) => Some(decoding.decoder.clone()),
+            None if self.raw => None,
+            None => Some(self.registry.decoding(&self.connect, cluster, self.codec)?.decoder),
+        };
+        let times = if self.by_timestamp { self.times() } else { TimeRange::default() };
+        Ok(Some(Selector::new(self.filter.clone(), times, decoder)))
+    }
+
+    fn stream(&self, reader: &RecordReader, ranges: &OffsetRanges) -> RecordStream {
+        let stream = match &self.group {
+            Some(group) => {
+                let reset = if self.start() == LogPosition::Latest { Reset::Latest } else { Reset::Earliest };
+                let session_max = Duration::from_secs(10);
+                reader.join(MembershipOptions { session_max, ..MembershipOptions::of_group(group) }, reset)
+            }
+            None if self.follow && self.partition.is_empty() => reader.follow(ranges).with_new_partitions(),
+            None => reader.follow(ranges),
+        };
+        if self.follow { stream } else { stream.ending_at(ranges) }
     }
 }
 
-/// Lowers the ends of the logs to those of what is wanted and can be read now.
-async fn ends(
-    args: &ConsumeArgs,
-    places: &[Place],
-    mut ends: SortedMap<Place, i64>,
-    cluster: &Client,
-) -> Result<SortedMap<Place, i64>, CliError> {
-    if let Some(until) = args.until {
-        ends = start::ends(until, places, &ends, cluster).await?;
+/// Warns if records of the requested time may follow the position at which `--until` stops.
+async fn warn_of_unordered_timestamps(
+    reader: &RecordReader,
+    range: &ResolvedRange,
+    times: TimeRange,
+) -> Result<(), CliError> {
+    const ADVICE: &str = "--by-timestamp reads the whole log, and selects each record by its timestamp";
+    let lookahead = range.lookahead();
+    let query = PageQuery { order: Order::OldestFirst, limit: 1, timeout: LOOKAHEAD_TIMEOUT };
+    let page = reader
+        .auxiliary()
+        .page(&lookahead, query, &mut Selector::new(Filter::default(), times, None))
+        .await?;
+    let checked = offset_count(&lookahead) - offset_count(&page.remaining);
+    if !page.is_empty() {
+        note(format!("records from before --until follow a later record, and are not printed\n  {ADVICE}"));
+    } else if checked < offset_count(&range.beyond_end) {
+        note(format!("only {checked} offsets after --until were checked for earlier timestamps\n  {ADVICE}"));
     }
-    if args.is_committed_only() {
-        let mut held =
-            offsets::list_readable(cluster, places, offsets::LATEST, Isolation::ReadCommitted).await?;
-        held.retain(|place, stable| ends.get(place).is_some_and(|end| *stable < *end));
-        if let Some((place, at)) = held.iter().next() {
-            note(format!("an open transaction holds {place} at offset {at}; `highwater txn list` shows it"));
-        }
-        ends.extend(held);
-    }
-    Ok(ends)
+    Ok(())
 }
 
-/// Names what was deleted before the group has read it. If that cannot be asked, reading says why.
-async fn tell_deleted(group: &str, places: &[Place], cluster: &Client) {
+/// Warns of records that were deleted before the group read them. If the lookup fails, the read reports the cause.
+async fn warn_of_deleted_records(group: &str, logs: &OffsetRanges, cluster: &Client) {
     let Ok(committed) = committed::offsets_in_known_topics(cluster, group).await else { return };
-    let Ok(starts) = offsets::list(cluster, places, offsets::EARLIEST).await else { return };
-    let deleted = Vec::from_iter(starts.iter().filter_map(|(place, start)| {
-        let first = committed.get(place).filter(|offset| *offset < start)?;
-        Some(format!("offsets {first} to {} of {place}", start - 1))
+    let deleted = Vec::from_iter(logs.iter().filter_map(|(partition, log)| {
+        let name = Place::from(partition);
+        let first = committed.get(&name).filter(|offset| **offset < log.start)?;
+        Some(format!("offsets {first} to {} of {name}", log.start - 1))
     }));
     if !deleted.is_empty() {
         note(format!("deleted before group {group} read them: {}", format_name_list(&deleted)));
     }
 }
 
-/// The partitions that can be read, in order.
-async fn places(args: &ConsumeArgs, cluster: &Client) -> Result<Vec<Place>, CliError> {
-    let mut places = Vec::new();
+/// Fetches the topics' metadata, and checks that each topic has the partitions of `--partition`.
+async fn fetch_topics(args: &ConsumeArgs, cluster: &Client) -> Result<Vec<Arc<Topic>>, CliError> {
+    let mut topics = Vec::new();
     for name in &args.topics {
         let failed = |error| CliError::of_topic(name, &error);
         cluster.refresh(Some(&[name])).await.map_err(failed)?;
         let topic = cluster.topic(name).await.map_err(failed)?;
-        for wanted in &args.partition {
-            if !topic.partitions.contains_key(&PartitionIndex(*wanted)) {
-                let last = topic.partitions.len() - 1;
-                return Err(CliError::usage(format!("--partition {wanted}: topic {name} has 0 to {last}")));
-            }
+        if let Some(missing) =
+            args.partition.iter().find(|index| !topic.partitions.contains_key(&PartitionIndex(**index)))
+        {
+            let last = topic.partitions.len() - 1;
+            return Err(CliError::usage(format!("--partition {missing}: topic {name} has 0 to {last}")));
         }
-        let is_wanted = |index: i32| args.partition.is_empty() || args.partition.contains(&index);
-        let indexes = topic.partitions.keys().filter(|index| is_wanted(index.0));
-        places.extend(indexes.map(|index| Place::new(name, index.0)));
+        topics.push(topic);
     }
-    Ok(places)
-}
-
-fn join(args: &ConsumeArgs, group: &str, cluster: Client) -> Consumer<Route> {
-    let reset = if args.begin() == From::Latest { Reset::Latest } else { Reset::Earliest };
-    // Committed is what was printed, not what was fetched.
-    let options = options(args, reset);
-    let membership =
-        MembershipOptions { session_max: Duration::from_secs(10), ..MembershipOptions::of_group(group) };
-    Consumer::subscribe(cluster, options, membership, args.topics.iter().cloned())
-        .when_out_of_range(Reset::Earliest)
-}
-
-fn assign(
-    args: &ConsumeArgs,
-    begins: &SortedMap<Place, i64>,
-    ends: &SortedMap<Place, i64>,
-    cluster: Client,
-) -> Consumer<Route> {
-    // A broker refuses an offset that is still to come.
-    let readable = |place: &Place, begin: i64| ends.get(place).map_or(begin, |end| begin.min(*end));
-    let lanes = begins.iter().map(|(place, begin)| (lane(place), Some(Offset(readable(place, *begin)))));
-    Consumer::assign(cluster, options(args, Reset::Earliest), lanes)
-}
-
-fn by_lane(offsets: &SortedMap<Place, i64>) -> SortedMap<Lane, Offset> {
-    offsets.iter().map(|(place, offset)| (lane(place), Offset(*offset))).collect()
-}
-
-fn options(args: &ConsumeArgs, reset: Reset) -> ConsumerOptions {
-    ConsumerOptions { reset, auto_commit: None, skips_lost: args.skip_lost, ..ConsumerOptions::default() }
-}
-
-fn lane(place: &Place) -> Lane {
-    Lane { topic: place.topic.as_str().into(), partition: place.partition }
+    Ok(topics)
 }

@@ -1,12 +1,14 @@
 //! Writes records to standard output, and finds out whether they have arrived.
 
-use super::format::{self, Format};
+use super::format::Format;
 use highwater_client::ConsumedRecord;
 use highwater_command_support::Output;
 use highwater_command_support::output::note;
 use highwater_command_support::waiting::Rarely;
 use highwater_os::os;
 use highwater_records::codec::DecodedRecord;
+use highwater_records::export::write_json;
+use highwater_records::reader::TransactionState;
 use std::fs::File;
 use std::io::{self, BufWriter, IsTerminal, Write};
 use std::os::fd::AsFd;
@@ -33,7 +35,7 @@ impl<'a> Printer<'a> {
         let out = File::from(io::stdout().as_fd().try_clone_to_owned()?);
         Ok(Self {
             format,
-            is_json: output.is_json(),
+            is_json: output.is_json() || format.is_json(),
             is_terminal: out.is_terminal(),
             is_pipe: out.metadata()?.file_type().is_fifo(),
             out: BufWriter::with_capacity(BUFFER_BYTES, out),
@@ -42,12 +44,21 @@ impl<'a> Printer<'a> {
 
     /// Whether a terminal shows the bytes, or JSON has them in fields of their own.
     pub(super) fn is_for_reading(&self) -> bool {
-        self.is_terminal || self.is_json || self.format.is_json()
+        self.is_terminal || self.is_json
     }
 
-    pub(super) fn print(&mut self, record: &ConsumedRecord, decoded: &DecodedRecord) -> io::Result<()> {
+    pub(super) const fn is_json(&self) -> bool {
+        self.is_json
+    }
+
+    pub(super) fn print(
+        &mut self,
+        record: &ConsumedRecord,
+        decoded: &DecodedRecord,
+        transaction: Option<TransactionState>,
+    ) -> io::Result<()> {
         if self.is_json {
-            format::write_json(&mut self.out, record, decoded)?;
+            write_json(&mut self.out, record, decoded, transaction)?;
             self.out.write_all(b"\n")
         } else {
             self.format.write(&mut self.out, record, decoded, self.is_terminal)

@@ -4,20 +4,19 @@
 //! goes back to the first record in doubt if the output fails.
 
 use super::ConsumeArgs;
-use super::continuity::Continuity;
 use super::printer::Printer;
-use super::selection::Selection;
-use highwater_client::{ClientError, ConsumedRecord, Consumer};
 use highwater_command_support::hangup::Hangup;
-use highwater_command_support::output::note;
+use highwater_command_support::output::{count, note};
+use highwater_command_support::registry::Decoding;
 use highwater_command_support::waiting::Rarely;
 use highwater_core::client::producer::Lane;
 use highwater_core::ids::Offset;
 use highwater_core::sorted::SortedMap;
 use highwater_operations::CliError;
-use highwater_operations::client::Route;
 use highwater_records::codec::DecodedRecord;
-use std::io;
+use highwater_records::filter::Selector;
+use highwater_records::reader::{Chunk, Fetch, GapCause, PartitionRecords, RecordReader, RecordStream};
+use std::io::{self, IsTerminal};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -30,32 +29,19 @@ const LEAVING_TIME: Duration = Duration::from_millis(50);
 /// This number of polls with records between two commits shows a backlog. That is not held up for [`LEAVING_TIME`].
 const BACKLOG_POLLS_MIN: u32 = 5;
 
-/// The offsets that are wanted.
-pub(super) struct Span {
-    /// Only those that lie beyond the end of their partition.
-    pub(super) begins: SortedMap<Lane, Offset>,
-    /// The first that are not; `None` with `--follow`.
-    pub(super) ends: Option<SortedMap<Lane, Offset>>,
-}
-
-impl Span {
-    /// A partition that was added meanwhile had no records when the command began.
-    fn end(&self, lane: &Lane) -> Offset {
-        self.ends.as_ref().map_or(Offset(i64::MAX), |ends| ends.get(lane).copied().unwrap_or(Offset::ZERO))
-    }
-}
-
 pub(super) struct Reading<'a> {
-    consumer: Consumer<Route>,
-    group: Option<&'a str>,
-    span: Span,
-    continuity: Continuity,
-    skips_lost: bool,
+    args: &'a ConsumeArgs,
+    reader: RecordReader,
+    stream: RecordStream,
+    /// The number of records of aborted transactions that were skipped.
+    aborted: u64,
     /// Why the output is not all that was asked for, although the reading has gone on.
     gap: Option<CliError>,
     /// How many records may still be printed.
     left: u64,
-    selection: Selection<'a>,
+    selector: Option<Selector>,
+    /// `None` if the output has the stored bytes.
+    decoding: Option<Decoding>,
     printer: Printer<'a>,
     /// In each partition of a group, the first record that was fetched and may not have reached the reader.
     in_doubt: SortedMap<Lane, Offset>,
@@ -74,36 +60,30 @@ impl From<io::Error> for Failure {
     }
 }
 
-impl From<ClientError> for Failure {
-    fn from(error: ClientError) -> Self {
-        Self::Other(match &error {
-            ClientError::Lost(lost) => {
-                CliError::new(format!("{lost}\n  --skip-lost continues at offset {}", lost.next))
-            }
-            error => CliError::call("records cannot be read", error),
-        })
+impl From<CliError> for Failure {
+    fn from(error: CliError) -> Self {
+        Self::Other(error)
     }
 }
 
 impl<'a> Reading<'a> {
     pub(super) fn new(
         args: &'a ConsumeArgs,
-        consumer: Consumer<Route>,
-        span: Span,
-        continuity: Continuity,
-        selection: Selection<'a>,
+        reader: RecordReader,
+        stream: RecordStream,
+        selector: Option<Selector>,
+        decoding: Option<Decoding>,
         printer: Printer<'a>,
     ) -> Self {
-        let left = args.count.unwrap_or(u64::MAX);
         Self {
-            consumer,
-            group: args.group.as_deref(),
-            span,
-            continuity,
-            skips_lost: args.skip_lost,
+            args,
+            reader,
+            stream,
+            aborted: 0,
             gap: None,
-            left,
-            selection,
+            left: args.count.unwrap_or(u64::MAX),
+            selector,
+            decoding,
             printer,
             in_doubt: SortedMap::new(),
             interrupted: interrupted(),
@@ -113,7 +93,7 @@ impl<'a> Reading<'a> {
     /// Reads to the end, and leaves the group.
     pub(super) async fn run(mut self) -> Result<(), CliError> {
         let (read, printed) = match self.read().await {
-            Ok(()) => (self.selection.check_complete(), self.confirm(LEAVING_TIME).await),
+            Ok(()) => (self.check_complete(), self.confirm(LEAVING_TIME).await),
             Err(Failure::Other(error)) => (Err(error), self.confirm(LEAVING_TIME).await),
             Err(Failure::Output(error)) => (Ok(()), Err(error)),
         };
@@ -127,32 +107,30 @@ impl<'a> Reading<'a> {
         let mut assigned_at = Instant::now();
         let mut busy_polls = 0_u32;
         let mut rarely = Rarely::new();
-        while self.left > 0 && !self.is_at_end() {
+        while self.left > 0 && !self.stream.is_finished() {
             if self.interrupted.load(Relaxed) {
                 let unfinished = || Failure::Other(CliError::new("interrupted before the last record"));
-                return if self.span.ends.is_some() { Err(unfinished()) } else { Ok(()) };
+                return if self.args.follow { Ok(()) } else { Err(unfinished()) };
             }
             // As `tail -f` does: the next record, which would fail to be printed, may never come.
             self.printer.check_reader()?;
-            self.pause_finished();
-            let records = self.poll().await?;
-            busy_polls = busy_polls.saturating_add(u32::from(!records.is_empty()));
-            self.consumer.take_lost().iter().for_each(note);
-            self.print(&records).await?;
-            self.tell_deleted().await.map_err(Failure::Other)?;
+            let fetch = self.stream.poll().await?;
+            busy_polls = busy_polls.saturating_add(u32::from(!fetch.partitions.is_empty()));
+            self.report_gaps(&fetch);
+            self.print(fetch.partitions).await?;
             self.tell_unreadable(&mut rarely);
-            if self.consumer.positions().next().is_some() {
+            if self.stream.consumer().positions().next().is_some() {
                 assigned_at = Instant::now();
-            } else if self.span.ends.is_some() && assigned_at.elapsed() > IDLE_MAX {
+            } else if !self.args.follow && assigned_at.elapsed() > IDLE_MAX {
                 note("the group's other members have all partitions");
                 break;
             }
-            if self.group.is_some() && committed_at.elapsed() > COMMIT_EVERY {
+            if self.args.group.is_some() && committed_at.elapsed() > COMMIT_EVERY {
                 let has_backlog = std::mem::take(&mut busy_polls) >= BACKLOG_POLLS_MIN;
                 self.confirm(if has_backlog { Duration::ZERO } else { LEAVING_TIME }).await?;
                 committed_at = Instant::now();
                 // A rebalance may be under way; the next commit, or the one at the end, will do.
-                if let Err(error) = self.consumer.commit().await {
+                if let Err(error) = self.stream.consumer().commit().await {
                     note(format!("offsets were not committed: {error}"));
                 }
             }
@@ -160,58 +138,44 @@ impl<'a> Reading<'a> {
         Ok(())
     }
 
-    async fn poll(&mut self) -> Result<Vec<ConsumedRecord>, Failure> {
-        self.continuity.before_poll(&self.consumer);
-        let mut records = self.consumer.poll().await?;
-        for topic in self.rewind_recreated().await {
-            records.retain(|record| *record.lane.topic != *topic);
-            let what = format!("topic {topic} was deleted and created anew");
-            if let Some(ends) = &mut self.span.ends {
-                ends.retain(|lane, _| *lane.topic != *topic);
-                self.gap = Some(CliError::new(format!(
-                    "{what} before its last record\n  the same command reads the new topic"
-                )));
+    fn report_gaps(&mut self, fetch: &Fetch) {
+        self.in_doubt.retain(|partition, _| !fetch.recreated.contains(&partition.topic));
+        for topic in &fetch.recreated {
+            let change = format!("topic {topic} was deleted and created anew");
+            if self.args.follow {
+                note(format!("{change}; reading the new one from its start"));
             } else {
-                note(format!("{what}; reading the new one from its start"));
+                self.gap = Some(CliError::new(format!(
+                    "{change} before its last record\n  the same command reads the new topic"
+                )));
             }
         }
-        Ok(records)
+        for gap in &fetch.gaps {
+            note(gap);
+            if !self.args.follow && !self.args.skip_lost {
+                let cause = if gap.cause == GapCause::Deleted { "deleted" } else { "lost" };
+                self.gap = Some(CliError::new(format!(
+                    "the output lacks {cause} records\n  --skip-lost makes this no error"
+                )));
+            }
+        }
     }
 
-    /// Offsets of a deleted topic must be neither read nor committed in its namesake. Answers the names of such topics.
-    async fn rewind_recreated(&mut self) -> Vec<String> {
-        let topics = self.continuity.recreated().await;
-        for topic in &topics {
-            let lanes = self.consumer.positions().map(|(lane, _)| lane.clone());
-            for lane in Vec::from_iter(lanes.filter(|lane| *lane.topic == **topic)) {
-                self.consumer.seek(&lane, Offset::ZERO);
-                self.in_doubt.remove(&lane);
-                self.span.begins.remove(&lane);
-            }
+    /// Reports the omitted records, and fails if the filter may have rejected a record that matches.
+    fn check_complete(&self) -> Result<(), CliError> {
+        // A script that requests committed records expects this omission, and may treat any message as a failure.
+        if self.aborted > 0 && io::stderr().is_terminal() {
+            note(format!("{} skipped", count(self.aborted, "aborted record was", "aborted records were")));
         }
-        topics
-    }
-
-    async fn tell_deleted(&mut self) -> Result<(), CliError> {
-        for (lane, deleted) in self.continuity.deleted(&self.consumer).await? {
-            let first = deleted.start.0;
-            let last = deleted.end.min(self.span.end(&lane)).0 - 1;
-            if first > last {
-                continue;
-            }
-            // From here, so that a further deletion is told, too.
-            self.consumer.seek(&lane, deleted.end);
-            note(format!(
-                "offsets {first} to {last} of {}-{} were deleted before they were read",
-                lane.topic, lane.partition
-            ));
-            if self.span.ends.is_some() && !self.skips_lost {
-                self.gap = Some(CliError::new(
-                    "the output lacks deleted records\n  --skip-lost makes this no error",
-                ));
-            }
-        }
-        Ok(())
+        let Some((undecoded, error)) = self.selector.as_ref().and_then(Selector::undecoded) else {
+            return Ok(());
+        };
+        Err(CliError::new(format!(
+            "the filter left out {} that could not be decoded and may match: {error}\n  \
+             --schema-registry URL names another registry; --key-format and --value-format name other formats; \
+             --raw filters the bytes alone",
+            count(undecoded, "record", "records")
+        )))
     }
 
     /// Makes sure that what was printed has reached a reader who stays for `watch`.
@@ -229,25 +193,26 @@ impl<'a> Reading<'a> {
     }
 
     async fn leave(mut self) -> Result<(), CliError> {
-        let Some(group) = self.group else { return Ok(()) };
+        let Some(group) = &self.args.group else { return Ok(()) };
         if !self.in_doubt.is_empty() {
             note(format!(
                 "the output ended early, so group {group} gets the records since its last commit again\n  \
                  --count N prints and commits exactly N records"
             ));
         }
-        self.rewind_recreated().await;
+        let recreated = self.stream.rewind_recreated().await;
+        self.in_doubt.retain(|partition, _| !recreated.contains(&partition.topic));
         // These are committed, too: without an offset, a new group would begin at the end once more.
         for (lane, offset) in &self.in_doubt {
-            self.consumer.seek(lane, *offset);
+            self.stream.consumer().seek(lane, *offset);
         }
-        let committed = self.consumer.commit().await;
-        let closed = self.consumer.close().await;
+        let committed = self.stream.consumer().commit().await;
+        let closed = self.stream.into_consumer().close().await;
         committed.and(closed).map_err(|error| CliError::call("the group was not left in order", &error))
     }
 
-    fn tell_unreadable(&self, rarely: &mut Rarely) {
-        let Some((Lane { topic, partition }, time)) = self.consumer.unreadable() else {
+    fn tell_unreadable(&mut self, rarely: &mut Rarely) {
+        let Some((Lane { topic, partition }, time)) = self.stream.consumer().unreadable() else {
             *rarely = Rarely::new();
             return;
         };
@@ -259,55 +224,59 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// Whether every partition has been read to its end.
-    fn is_at_end(&self) -> bool {
-        let mut positions = self.consumer.positions().peekable();
-        if positions.peek().is_none() {
-            return self.group.is_none();
-        }
-        positions.all(|(lane, position)| position >= Some(self.span.end(lane)))
-    }
-
-    /// Each poll would otherwise fetch the records behind their ends again.
-    fn pause_finished(&mut self) {
-        let finished =
-            self.consumer.positions().filter(|(lane, position)| *position >= Some(self.span.end(lane)));
-        for lane in Vec::from_iter(finished.map(|(lane, _)| lane.clone())) {
-            self.consumer.pause(&lane);
-        }
-    }
-
-    /// Prints one poll's records, among which those of a partition stand together.
-    async fn print(&mut self, records: &[ConsumedRecord]) -> io::Result<()> {
-        let partitions = Vec::from_iter(records.chunk_by(|one, next| one.lane == next.lane));
-        if self.group.is_some() {
-            for first in partitions.iter().map(|records| &records[0]) {
-                self.in_doubt.entry(first.lane.clone()).or_insert(first.offset);
+    /// Prints the records of one poll, and moves the consumer back to the first unprinted record of each partition.
+    async fn print(&mut self, partitions: Vec<PartitionRecords>) -> Result<(), Failure> {
+        let mut result = Ok(());
+        for mut records in partitions {
+            if self.args.group.is_some() {
+                self.in_doubt.entry(records.partition.clone()).or_insert(Offset(records.offsets.start));
+            }
+            if result.is_ok() {
+                result = self.print_partition(&mut records).await;
+            }
+            self.aborted += records.aborted;
+            if !records.offsets.is_empty() {
+                self.stream.consumer().seek(&records.partition, Offset(records.offsets.start));
             }
         }
-        for records in partitions {
-            self.print_partition(&records[0].lane, records).await?;
-        }
-        self.printer.flush()
+        self.printer.flush()?;
+        result
     }
 
-    async fn print_partition(&mut self, lane: &Lane, records: &[ConsumedRecord]) -> io::Result<()> {
-        let begin = self.span.begins.get(lane).copied().unwrap_or(Offset::ZERO);
-        let end = self.span.end(lane);
+    /// Prints records until `--count` is reached. Afterwards, `records.offsets` has the unprinted offsets.
+    async fn print_partition(&mut self, records: &mut PartitionRecords) -> Result<(), Failure> {
+        while self.left > 0
+            && let Some(mut chunk) = records.next_chunk()?
+        {
+            if let Some(selector) = &mut self.selector {
+                for record in std::mem::take(&mut chunk.records) {
+                    if (chunk.records.len() as u64) < self.left && selector.matches(&record).await {
+                        chunk.records.push(record);
+                    }
+                }
+            }
+            let limit = usize::try_from(self.left).unwrap_or(usize::MAX);
+            if let Some(unprinted) = chunk.records.get(limit) {
+                records.offsets.start = unprinted.offset.0;
+                chunk.records.truncate(limit);
+            }
+            self.print_chunk(&chunk).await?;
+            self.left -= chunk.records.len() as u64;
+        }
+        Ok(())
+    }
+
+    async fn print_chunk(&mut self, chunk: &Chunk) -> io::Result<()> {
+        let states = if self.printer.is_json() { self.reader.chunk_states(chunk).await } else { Vec::new() };
         let undecoded = DecodedRecord::default();
-        for record in records.iter().skip_while(|record| record.offset < begin) {
-            if self.left == 0 || record.offset >= end {
-                // The group's next reader begins with it.
-                self.consumer.seek(lane, record.offset);
-                break;
+        for (index, record) in chunk.records.iter().enumerate() {
+            let state = states.get(index).copied().flatten();
+            match &mut self.decoding {
+                Some(decoding) if decoding.decoder.is_needed_for(record) => {
+                    self.printer.print(record, &decoding.decode(record).await, state)?;
+                }
+                _ => self.printer.print(record, &undecoded, state)?,
             }
-            if self.selection.is_plain(record) {
-                self.printer.print(record, &undecoded)?;
-            } else {
-                let Some(decoded) = self.selection.select(record).await else { continue };
-                self.printer.print(record, &decoded)?;
-            }
-            self.left -= 1;
         }
         Ok(())
     }

@@ -7,6 +7,8 @@ use highwater_core::batch::Header;
 use highwater_core::client::producer::NewRecord;
 use highwater_core::time::Timestamp;
 use highwater_operations::CliError;
+use highwater_records::codec::{AvroJson, DataFormat};
+use highwater_records::reader::TransactionState;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;
@@ -18,12 +20,16 @@ const SHAPE: &str =
 pub(super) struct Dumped<'a> {
     pub(super) record: NewRecord,
     pub(super) partition: Option<i32>,
-    /// The JSON that a schema made of the key.
-    pub(super) key_decoded: Option<&'a str>,
-    pub(super) value_decoded: Option<&'a str>,
-    /// The key's Protobuf message, unless it is the first of its file.
-    pub(super) key_message: Option<String>,
-    pub(super) value_message: Option<String>,
+    pub(super) transaction: Option<TransactionState>,
+    pub(super) key: DumpedPart<'a>,
+    pub(super) value: DumpedPart<'a>,
+}
+
+/// How a dump has decoded a key or value.
+pub(super) struct DumpedPart<'a> {
+    pub(super) json: Option<&'a str>,
+    pub(super) format: DataFormat,
+    pub(super) schema: DumpedSchema,
 }
 
 /// Unknown fields are refused, because a misspelt `key` or `headers` would be lost.
@@ -32,10 +38,14 @@ pub(super) struct Dumped<'a> {
 struct Line<'a> {
     partition: Option<i32>,
     timestamp: Option<i64>,
-    key: Option<String>,
+    transaction: Option<TransactionState>,
+    key_format: DataFormat,
+    value_format: DataFormat,
+    #[serde(borrow)]
+    key: Option<&'a RawValue>,
     key_base64: Option<String>,
-    #[serde(deserialize_with = "present")]
-    value: Option<TextOrNull>,
+    #[serde(borrow, deserialize_with = "present")]
+    value: Option<Option<&'a RawValue>>,
     value_base64: Option<String>,
     headers: Option<Vec<LineHeader>>,
     #[serde(borrow, deserialize_with = "present")]
@@ -46,19 +56,22 @@ struct Line<'a> {
     _topic: IgnoredAny,
     #[serde(rename = "offset")]
     _offset: IgnoredAny,
-    key_schema: Option<LineSchema>,
-    value_schema: Option<LineSchema>,
+    key_schema: Option<DumpedSchema>,
+    value_schema: Option<DumpedSchema>,
     #[serde(rename = "key_undecoded")]
     _key_undecoded: IgnoredAny,
     #[serde(rename = "value_undecoded")]
     _value_undecoded: IgnoredAny,
 }
 
-type TextOrNull = Option<String>;
-
-#[derive(Deserialize)]
-struct LineSchema {
-    message: Option<String>,
+/// The fields of `key_schema` or `value_schema` that the bytes do not tell.
+#[derive(Default, Deserialize)]
+pub(super) struct DumpedSchema {
+    /// The name of the top-level type.
+    pub(super) name: Option<String>,
+    /// The Protobuf message, unless it is the first of its file.
+    pub(super) message: Option<String>,
+    pub(super) avro_json: Option<AvroJson>,
 }
 
 #[derive(Deserialize)]
@@ -94,18 +107,35 @@ impl<'a> Dumped<'a> {
         }
         let record = NewRecord {
             timestamp,
-            key: bytes("key", line.key, line.key_base64)?,
-            value: bytes("value", line.value.flatten(), line.value_base64)?,
+            key: bytes("key", line.key.map(text).transpose()?, line.key_base64)?,
+            value: bytes("value", line.value.flatten().map(text).transpose()?, line.value_base64)?,
             headers: line.headers.into_iter().flatten().map(header).collect::<Result<_, _>>()?,
         };
         Ok(Self {
             record,
             partition: line.partition,
-            key_message: line.key_schema.and_then(|schema| schema.message),
-            key_decoded: line.key_decoded.map(RawValue::get),
-            value_message: line.value_schema.and_then(|schema| schema.message),
-            value_decoded: line.value_decoded.map(RawValue::get),
+            transaction: line.transaction,
+            key: DumpedPart {
+                json: line.key_decoded.map(RawValue::get),
+                format: line.key_format,
+                schema: line.key_schema.unwrap_or_default(),
+            },
+            value: DumpedPart {
+                json: line.value_decoded.map(RawValue::get),
+                format: line.value_format,
+                schema: line.value_schema.unwrap_or_default(),
+            },
         })
+    }
+}
+
+/// Returns the content of a JSON string, or any other JSON as it is written.
+fn text(json: &RawValue) -> Result<String, CliError> {
+    let json = json.get();
+    if json.starts_with('"') {
+        serde_json::from_str(json).map_err(CliError::new)
+    } else {
+        Ok(json.to_owned())
     }
 }
 

@@ -1,7 +1,7 @@
 //! `produce --from-json`: fits the records of a dump to their new topic, and warns where they will not read as they did.
 
 use super::ProduceArgs;
-use super::dump::Dumped;
+use super::dump::{Dumped, DumpedPart};
 use bytes::Bytes;
 use highwater_client::ConsumedRecord;
 use highwater_command_support::output::{count, note};
@@ -11,15 +11,14 @@ use highwater_core::ids::{Offset, PartitionIndex};
 use highwater_core::sorted::SortedSet;
 use highwater_core::time::Timestamp;
 use highwater_operations::CliError;
-use highwater_operations::client::Client;
-use highwater_records::codec::{Decoder, Encoders, RecordPart};
+use highwater_records::codec::{CodecOptions, DataFormat, Decoder, Encoder, Encoders, RecordPart};
+use highwater_records::reader::TransactionState;
 use highwater_records::record::framed;
-use highwater_schema::frame::{KEY_HEADER, SchemaId, VALUE_HEADER};
+use highwater_registry_client::SchemaResolver;
+use highwater_schema::frame::SchemaId;
 use serde_json::Value;
-use std::time::Duration;
+use std::sync::Arc;
 
-/// How long a record waits for the check of its schema.
-const SCHEMA_WAIT_MAX: Duration = Duration::from_secs(5);
 /// How many schemas that the registry lacks are named.
 const SCHEMAS_MAX: usize = 10;
 
@@ -28,7 +27,7 @@ pub(super) struct Loading<'a> {
     partitions: usize,
     /// Retention deletes older records. `None` if it deletes none, or that has been told.
     expired_before: Option<Timestamp>,
-    decoder: Decoder,
+    resolver: Arc<SchemaResolver>,
     /// The schemas with which the registry could not decode a record.
     missing: SortedSet<(RecordPart, SchemaId)>,
 }
@@ -39,7 +38,7 @@ impl<'a> Loading<'a> {
         args: &'a ProduceArgs,
         partitions: usize,
         settings: &ConfigMap,
-        cluster: &Client,
+        resolver: Arc<SchemaResolver>,
     ) -> Self {
         let setting = |name: &str| settings.get(name).map_or("", String::as_str);
         let keeps_times = setting("message.timestamp.type") != "LogAppendTime";
@@ -56,37 +55,29 @@ impl<'a> Loading<'a> {
             }
             _ => None,
         };
-        let decoder = match args.schemas.registry.registry(&args.connect, cluster) {
-            Ok(registry) => Decoder::new(registry, SCHEMA_WAIT_MAX),
-            Err(error) => Decoder::without_registry(&error.to_string()),
-        };
-        Self { args, partitions, expired_before, decoder, missing: SortedSet::new() }
+        Self { args, partitions, expired_before, resolver, missing: SortedSet::new() }
     }
 
-    /// The record of a line with its partition. A part for which a flag names a schema is JSON, for which its encoder is prepared.
+    /// Returns the encoded record of a line with its partition, or `None` if its transaction was aborted.
     pub(super) async fn record(
         &mut self,
         line: &[u8],
-        encoders: Option<&mut Encoders>,
-    ) -> Result<(NewRecord, Option<i32>), CliError> {
-        let Dumped { mut record, partition, key_decoded, value_decoded, key_message, value_message } =
-            Dumped::parse(line)?;
-        let partition = self.partition(partition)?;
-        let (key_encoder, value_encoder) =
-            encoders.map_or((None, None), |it| (it.key.as_mut(), it.value.as_mut()));
-        for (part, json, message, encoder) in [
-            (RecordPart::Key, key_decoded, key_message, key_encoder),
-            (RecordPart::Value, value_decoded, value_message, value_encoder),
-        ] {
-            match json {
-                Some(json) if encoder.is_some() => replace(&mut record, part, json),
-                Some(json) => self.check_schema(&record, part, json).await?,
-                None => {}
-            }
-            if let Some(encoder) = encoder {
-                encoder.keep_message(message);
+        encoders: &Encoders,
+    ) -> Result<Option<(NewRecord, Option<i32>)>, CliError> {
+        let Dumped { mut record, partition, transaction, key, value } = Dumped::parse(line)?;
+        match transaction {
+            None => {}
+            Some(TransactionState::Aborted) => return Ok(None),
+            Some(TransactionState::Open | TransactionState::Unknown) => {
+                return Err(CliError::new(
+                    "its transaction was not known to be committed at the time of the dump\n  \
+                     dump with --isolation-level read_committed, or remove the field \"transaction\" to send it anyway",
+                ));
             }
         }
+        let partition = self.partition(partition)?;
+        self.encode(&mut record, RecordPart::Key, &key, encoders).await?;
+        self.encode(&mut record, RecordPart::Value, &value, encoders).await?;
         if self.expired_before.take_if(|before| (0..before.0).contains(&record.timestamp.0)).is_some() {
             note(format!(
                 "some records are older than retention.ms of {0}, so they may be deleted within minutes\n  \
@@ -95,7 +86,7 @@ impl<'a> Loading<'a> {
             ));
         }
         record.headers.extend_from_slice(&self.args.headers);
-        Ok((record, partition))
+        Ok(Some((record, partition)))
     }
 
     fn partition(&self, dumped: Option<i32>) -> Result<Option<i32>, CliError> {
@@ -114,40 +105,133 @@ impl<'a> Loading<'a> {
         }
     }
 
-    /// Refuses bytes that readers would not decode to the JSON beside them: that was edited, or the id means another schema here.
-    async fn check_schema(
+    /// Encodes a part as the flags request. Without such a flag, checks that its bytes agree with its dumped JSON.
+    async fn encode(
         &mut self,
-        record: &NewRecord,
+        record: &mut NewRecord,
         part: RecordPart,
-        dumped: &str,
+        dumped: &DumpedPart<'_>,
+        encoders: &Encoders,
     ) -> Result<(), CliError> {
-        let NewRecord { timestamp, key, value, headers } = record.clone();
-        let lane = Lane { topic: self.args.topic.as_str().into(), partition: PartitionIndex(0) };
-        let record = ConsumedRecord { lane, offset: Offset::ZERO, timestamp, key, value, headers };
-        let Some((id, _)) = framed(&record, part) else { return Ok(()) };
-        let decoded = self.decoder.decode(&record, &record.lane.topic).await;
-        let name = part.name();
-        let flag = if part == RecordPart::Key { "--key-schema" } else { "--schema" };
-        let Some(read) = decoded.json(part) else {
-            if self.missing.len() < SCHEMAS_MAX && self.missing.insert((part, id)) {
-                note(format!(
-                    "{name}s with schema {id} are sent as their bytes were, and this cluster's registry cannot decode them\n  \
-                     `highwater schema import` copies schemas with their ids; {flag} SUBJECT encodes {name}_decoded instead"
-                ));
-            }
+        let Some(json) = dumped.json else {
+            let bytes = bytes_mut(record, part);
+            *bytes = bytes
+                .take()
+                .map(|text| encoders.encode_part(part, text))
+                .transpose()
+                .map_err(CliError::new)?;
             return Ok(());
         };
-        let parsed = |json: &str| serde_json::from_str::<Value>(json).ok();
-        if read == dumped
-            || parsed(read).zip(parsed(dumped)).is_some_and(|(read, dumped)| is_same(&read, &dumped))
-        {
+        let dialect = dumped.schema.avro_json.unwrap_or(encoders.options.avro_json);
+        let original = self.as_consumed(record);
+        let own_encoder = self.own_encoder(&original, part, dumped).await?;
+        let encoded = if let Some(encoder) = own_encoder.as_ref().or(encoders.schema(part)) {
+            check_type(encoder, part, dumped)?;
+            encoder.encode(part, json.as_bytes(), dialect, dumped.schema.message.as_deref())
+        } else {
+            match encoders.options.format(part) {
+                DataFormat::Auto => return self.check_unedited(&original, part, dumped, json).await,
+                DataFormat::Raw => return Ok(()),
+                _ => encoders.encode_part(part, Bytes::copy_from_slice(json.as_bytes())),
+            }
+        };
+        *bytes_mut(record, part) = Some(encoded.map_err(CliError::new)?);
+        // The header names the schema of the old bytes.
+        record.headers.retain(|header| header.key != part.header_name().as_bytes());
+        Ok(())
+    }
+
+    /// Returns the record as a reader of the target topic would receive it.
+    fn as_consumed(&self, record: &NewRecord) -> ConsumedRecord {
+        let NewRecord { timestamp, key, value, headers } = record.clone();
+        let lane = Lane { topic: self.args.topic.as_str().into(), partition: PartitionIndex(0) };
+        ConsumedRecord { lane, offset: Offset::ZERO, timestamp, key, value, headers }
+    }
+
+    /// With `--keep-schemas`, returns the encoder for the schema that the part's dumped bytes name.
+    async fn own_encoder(
+        &self,
+        record: &ConsumedRecord,
+        part: RecordPart,
+        dumped: &DumpedPart<'_>,
+    ) -> Result<Option<Encoder>, CliError> {
+        if !self.args.schemas.keep_schemas || dumped.format != DataFormat::Auto {
+            return Ok(None);
+        }
+        let Some((id, _)) = framed(record, part) else { return Ok(None) };
+        let resolved =
+            self.resolver.resolve(id, part, record.lane.topic.clone()).await.map_err(|reason| {
+                CliError::new(format!("{reason}\n  `highwater schema import` copies schemas with their ids"))
+            })?;
+        let encoder = Encoder::from_resolved(id, resolved);
+        if !self.args.schemas.skip_rules {
+            encoder.check_rules()?;
+        }
+        Ok(Some(encoder))
+    }
+
+    /// Rejects bytes that do not decode to the dumped `json`. Either the user has edited it, or the id means another
+    /// schema in this registry.
+    async fn check_unedited(
+        &mut self,
+        record: &ConsumedRecord,
+        part: RecordPart,
+        dumped: &DumpedPart<'_>,
+        json: &str,
+    ) -> Result<(), CliError> {
+        let format = dumped.format;
+        let avro_json = dumped.schema.avro_json.unwrap_or_default();
+        let options = CodecOptions { key_format: format, value_format: format, avro_json };
+        let Some(decoded) = Decoder::new(self.resolver.clone(), options).decode_part(record, part).await
+        else {
+            return Ok(());
+        };
+        if decoded.json.as_ref().is_ok_and(|actual| is_same_text(actual, json)) {
             return Ok(());
         }
+        let name = part.name();
+        let flag = if part == RecordPart::Key { "--key-schema" } else { "--schema" };
+        let cause_and_flag = match decoded.schema.map(|schema| schema.id) {
+            None => format!("it was edited\n  --{name}-format {format}"),
+            Some(id) if decoded.json.is_ok() => {
+                format!(
+                    "it was edited, or schema {id} is another one in this registry\n  --keep-schemas or {flag} SUBJECT"
+                )
+            }
+            Some(id) => {
+                if self.missing.len() < SCHEMAS_MAX && self.missing.insert((part, id)) {
+                    note(format!(
+                        "{name}s with schema {id} are sent as their bytes were, and this cluster's registry cannot decode them\n  \
+                         `highwater schema import` copies schemas with their ids; {flag} SUBJECT encodes {name}_decoded instead"
+                    ));
+                }
+                return Ok(());
+            }
+        };
         Err(CliError::new(format!(
-            "{name}_decoded differs from the bytes of the {name}: it was edited, or schema {id} is another one in this registry\n  \
-             {flag} SUBJECT encodes {name}_decoded; after `jq -c 'del(.{name}_decoded)'` the bytes are sent"
+            "{name}_decoded differs from the bytes of the {name}: {cause_and_flag} encodes {name}_decoded; \
+             after `jq -c 'del(.{name}_decoded)'` the bytes are sent"
         )))
     }
+}
+
+/// Rejects an encoder of another type than the dumped one. Two event types can have the same fields.
+fn check_type(encoder: &Encoder, part: RecordPart, dumped: &DumpedPart<'_>) -> Result<(), CliError> {
+    let Some(type_name) = dumped.schema.name.as_ref().filter(|name| encoder.changes_type(name)) else {
+        return Ok(());
+    };
+    let part = part.name();
+    Err(CliError::new(format!(
+        "its {part} has the type {type_name}, and {} has another\n  \
+         --keep-schemas encodes each record in its own schema; after `jq -c 'del(.{part}_schema.name)'` it is converted",
+        encoder.name
+    )))
+}
+
+fn is_same_text(actual: &str, dumped: &str) -> bool {
+    let parsed = |json: &str| serde_json::from_str::<Value>(json).ok();
+    actual == dumped
+        || parsed(actual).zip(parsed(dumped)).is_some_and(|(actual, dumped)| is_same(&actual, &dumped))
 }
 
 /// Whether two documents differ at most as tools rewrite them, which turn 1.0 into 1.
@@ -168,12 +252,9 @@ fn is_same(one: &Value, other: &Value) -> bool {
     }
 }
 
-/// Puts JSON in the place of a part, and drops the header that names its old schema.
-fn replace(record: &mut NewRecord, part: RecordPart, json: &str) {
-    let (bytes, header) = match part {
-        RecordPart::Key => (&mut record.key, KEY_HEADER),
-        RecordPart::Value => (&mut record.value, VALUE_HEADER),
-    };
-    *bytes = Some(Bytes::copy_from_slice(json.as_bytes()));
-    record.headers.retain(|it| it.key != header.as_bytes());
+const fn bytes_mut(record: &mut NewRecord, part: RecordPart) -> &mut Option<Bytes> {
+    match part {
+        RecordPart::Key => &mut record.key,
+        RecordPart::Value => &mut record.value,
+    }
 }

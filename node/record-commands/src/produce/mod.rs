@@ -19,7 +19,6 @@ use highwater_core::ids::PartitionIndex;
 use highwater_core::time::Timestamp;
 use highwater_operations::CliError;
 use highwater_operations::client::{Client, Route, named_topic};
-use highwater_operations::error::send_error_text;
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::MetadataRequest;
 use indicatif::ProgressBar;
@@ -52,8 +51,8 @@ on. Only records that are too large for the topic are left out, and named.
 
 With --schema or --from-json, blank lines are left out, and the command ends at the first line that does not fit.
 
---from-json sends the bytes of key and value as they were, with their schema ids. Together with --schema or --key-schema it \
-encodes value_decoded or key_decoded instead.")]
+--from-json sends the bytes of key and value as they were, with their schema ids. Together with --keep-schemas, a schema or a \
+format it encodes value_decoded or key_decoded instead. It skips the records of aborted transactions.")]
 pub struct ProduceArgs {
     /// Name of the topic
     topic: String,
@@ -105,6 +104,9 @@ pub struct ProduceArgs {
     /// Send batches of at most this size
     #[arg(long, value_name = "BYTES", default_value_t = 128 << 10, value_parser = clap::value_parser!(u32).range(1..1 << 30))]
     batch_bytes: u32,
+    /// Only check the syntax, schemas and sizes of the input, and send nothing
+    #[arg(long)]
+    dry_run: bool,
     #[command(flatten)]
     schemas: SchemaArgs,
     #[command(flatten)]
@@ -165,6 +167,12 @@ pub fn run(args: &ProduceArgs, output: Output) -> Result<(), CliError> {
     }
     let input = input::Input::open(args.file.as_deref())?;
     let summary = args.connect.run(|cluster| async move { produce(args, input, cluster).await })?;
+    if args.dry_run {
+        let document =
+            serde_json::json!({ "topic": args.topic, "records": summary.records, "dry_run": true });
+        let records = count(summary.records, "record", "records");
+        return output.print(&document, |_| format!("{records} would be sent to {}\n", args.topic));
+    }
     let printed = output.print(&summary, |summary| human(&args.topic, summary));
     match &summary.error {
         None => printed,
@@ -180,10 +188,12 @@ pub fn run(args: &ProduceArgs, output: Output) -> Result<(), CliError> {
 
 async fn produce(args: &ProduceArgs, input: input::Input, cluster: Client) -> Result<Summary, CliError> {
     let partitions = check_topic(args, &cluster).await?;
-    let encoders = args.schemas.encoders(&args.connect, &cluster).await?;
+    let encoders = args.schemas.encoders(&args.topic, &args.connect, &cluster).await?;
     let settings = limit::settings(&args.topic, &cluster).await;
     let limit = Limit::of(&settings);
-    let loading = args.from_json.then(|| Loading::new(args, partitions, &settings, &cluster));
+    let resolver =
+        args.from_json.then(|| args.schemas.registry.resolver(&args.connect, &cluster)).transpose()?;
+    let loading = resolver.map(|resolver| Loading::new(args, partitions, &settings, resolver));
     let producer = Producer::new(cluster.clone(), options(args, limit)).await;
     let producer = producer.map_err(|error| CliError::call("no producer id", &error))?;
     let bar = progress(input.len, "{spinner} {msg}  {binary_bytes} in {elapsed}, {binary_bytes_per_sec}");
@@ -204,7 +214,13 @@ async fn produce(args: &ProduceArgs, input: input::Input, cluster: Client) -> Re
         tally.await.map_err(|error| CliError::new(format!("deliveries were not counted: {error}")))?;
     let summary = tally.summary(&args.topic, started.elapsed());
     match sent {
-        Ok(Seen { empty, without_key, .. }) => Ok(Summary { empty, without_key, ..summary }),
+        Ok(Seen { records, empty, without_key, aborted }) => {
+            if aborted > 0 {
+                note(format!("{} of aborted transactions skipped", count(aborted, "record", "records")));
+            }
+            let records = if args.dry_run { records } else { summary.records };
+            Ok(Summary { records, empty, without_key, ..summary })
+        }
         Err(error) if summary.records > 0 => {
             let delivered = count(summary.records, "record", "records");
             Err(CliError::new(format!(
@@ -239,6 +255,8 @@ struct Seen {
     empty: u64,
     /// Without the separator behind which the value begins.
     without_key: u64,
+    /// The records of aborted transactions in a dump, which are not sent.
+    aborted: u64,
 }
 
 impl Seen {
@@ -311,7 +329,7 @@ fn options(args: &ProduceArgs, limit: Limit) -> ProducerOptions {
 /// What a record passes on its way to the topic.
 struct Way<'a> {
     loading: Option<Loading<'a>>,
-    encoders: Option<Encoders>,
+    encoders: Encoders,
     limit: Limit,
     producer: &'a Producer<Route>,
     in_flight: &'a mpsc::Sender<tally::Sent>,
@@ -347,26 +365,13 @@ async fn send_all(
             if way.stopped.has_changed().unwrap_or(true) {
                 return Ok(seen);
             }
-            let is_blank = line.trim_ascii().is_empty();
-            let before = skipped + seen.records;
-            let (mut record, partition) = match &mut way.loading {
-                None => (record(args, line), args.partition),
-                Some(_) if is_blank => {
-                    skipped += 1;
-                    continue;
-                }
-                Some(loading) => loading
-                    .record(&line, way.encoders.as_mut())
-                    .await
-                    .map_err(|why| misfit(args, before, &why.to_string()))?,
+            let prepared = way.prepare(args, line, &mut seen).await;
+            let Some((record, partition)) =
+                prepared.map_err(|error| misfit(args, skipped + seen.records, &error))?
+            else {
+                skipped += 1;
+                continue;
             };
-            if let Some(encoders) = &way.encoders {
-                if is_blank && encoders.needs_value(&record) {
-                    skipped += 1;
-                    continue;
-                }
-                record = encoders.encode(record).map_err(|why| misfit(args, before, &why))?;
-            }
             seen.count(args, &record);
             let size_bytes = record.size_bytes();
             way.send(args, record, partition.map(PartitionIndex), skipped + seen.records).await?;
@@ -377,8 +382,8 @@ async fn send_all(
 }
 
 /// The error for the line behind the first `before` ones.
-fn misfit(args: &ProduceArgs, before: u64, why: &str) -> CliError {
-    let resume = if before == 0 {
+fn misfit(args: &ProduceArgs, before: u64, why: &CliError) -> CliError {
+    let resume = if before == 0 || args.dry_run {
         String::new()
     } else {
         format!("\n  once it is corrected, --skip {before} goes on there")
@@ -387,6 +392,28 @@ fn misfit(args: &ProduceArgs, before: u64, why: &str) -> CliError {
 }
 
 impl Way<'_> {
+    /// Converts a line to an encoded record and its partition. Returns `None` for a line that is not sent.
+    async fn prepare(
+        &mut self,
+        args: &ProduceArgs,
+        line: Bytes,
+        seen: &mut Seen,
+    ) -> Result<Option<(NewRecord, Option<i32>)>, CliError> {
+        let is_blank = line.trim_ascii().is_empty();
+        match &mut self.loading {
+            Some(_) if is_blank => Ok(None),
+            Some(loading) => {
+                let loaded = loading.record(&line, &self.encoders).await?;
+                seen.aborted += u64::from(loaded.is_none());
+                Ok(loaded)
+            }
+            None => match record(args, line) {
+                record if is_blank && self.encoders.needs_value(&record) => Ok(None),
+                record => Ok(Some((self.encoders.encode(record).map_err(CliError::new)?, args.partition))),
+            },
+        }
+    }
+
     async fn send(
         &self,
         args: &ProduceArgs,
@@ -396,12 +423,14 @@ impl Way<'_> {
     ) -> Result<(), CliError> {
         let size_bytes = record.size_bytes();
         let fate = match self.limit.refusal(&record, args.compression.codec()) {
+            Some(why) if args.dry_run => return Err(misfit(args, number - 1, &CliError::new(why))),
+            None if args.dry_run => return Ok(()),
             Some(why) => Err(why),
             None => match self.producer.send(&args.topic, partition, record).await {
                 Ok(sent) => Ok(sent),
                 Err(error) => {
                     let what = format!("{} {number} of the input was not sent", args.unit());
-                    return Err(CliError::new(format!("{what}: {}", send_error_text(&error))));
+                    return Err(CliError::send(what, &error));
                 }
             },
         };

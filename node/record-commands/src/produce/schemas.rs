@@ -6,8 +6,8 @@ use highwater_command_support::output::note;
 use highwater_command_support::registry::RegistryArgs;
 use highwater_operations::CliError;
 use highwater_operations::client::Client;
-use highwater_records::codec::Encoder;
 pub(super) use highwater_records::codec::Encoders;
+use highwater_records::codec::{CodecOptions, DataFormat, Encoder, RecordPart};
 use serde::de::IgnoredAny;
 
 /// The flags of `highwater produce` that name schemas.
@@ -31,6 +31,14 @@ pub(super) struct SchemaArgs {
     /// As --message, for keys
     #[arg(long, value_name = "NAME", requires = "key_schema")]
     key_message: Option<String>,
+    /// With --from-json, encode key_decoded and value_decoded in the schema that each record had
+    #[arg(long, requires = "from_json")]
+    pub(super) keep_schemas: bool,
+    /// Write although the schema has rules, which Highwater does not run: nothing is validated or encrypted
+    #[arg(long)]
+    pub(super) skip_rules: bool,
+    #[command(flatten)]
+    codec: CodecOptions,
     #[command(flatten)]
     pub(super) registry: RegistryArgs,
 }
@@ -38,35 +46,46 @@ pub(super) struct SchemaArgs {
 impl SchemaArgs {
     /// Whether keys have a schema.
     pub(super) const fn has_key_schema(&self) -> bool {
-        self.key_schema.is_some()
+        self.key_schema.is_some() || matches!(self.codec.key_format, DataFormat::Schema)
     }
 
-    /// Fetches the schemas that the flags name.
+    /// Fetches the schemas that the flags name for records of `topic`.
     pub(super) async fn encoders(
         &self,
+        topic: &str,
         connect: &ConnectArgs,
         cluster: &Client,
-    ) -> Result<Option<Encoders>, CliError> {
-        if self.schema.is_none() && self.key_schema.is_none() {
-            if self.registry.is_given() {
-                return Err(CliError::usage(
-                    "--schema-registry needs --schema SUBJECT or --key-schema SUBJECT",
-                ));
+    ) -> Result<Encoders, CliError> {
+        let mut encoders = Encoders { key: None, value: None, options: self.codec };
+        for (part, slot, subject, version, message) in [
+            (
+                RecordPart::Key,
+                &mut encoders.key,
+                &self.key_schema,
+                self.key_schema_version,
+                &self.key_message,
+            ),
+            (RecordPart::Value, &mut encoders.value, &self.schema, self.schema_version, &self.message),
+        ] {
+            let Some(subject) = self.codec.subject(part, topic, subject.as_deref())? else { continue };
+            let encoder = Encoder::fetch(
+                &self.registry.registry(connect, cluster)?,
+                &subject,
+                version,
+                message.clone(),
+            )
+            .await?;
+            if !self.skip_rules {
+                encoder.check_rules()?;
             }
-            return Ok(None);
+            encoder.warning().into_iter().for_each(note);
+            *slot = Some(encoder);
         }
-        let registry = self.registry.registry(connect, cluster)?;
-        let mut encoders = Encoders { key: None, value: None };
-        if let Some(subject) = &self.key_schema {
-            let message = self.key_message.clone();
-            encoders.key = Some(Encoder::fetch(&registry, subject, self.key_schema_version, message).await?);
+        let uses_registry = encoders.key.is_some() || encoders.value.is_some() || self.keep_schemas;
+        if self.registry.is_given() && !uses_registry {
+            return Err(CliError::usage("--schema-registry needs --schema SUBJECT or --key-schema SUBJECT"));
         }
-        if let Some(subject) = &self.schema {
-            let message = self.message.clone();
-            encoders.value = Some(Encoder::fetch(&registry, subject, self.schema_version, message).await?);
-        }
-        encoders.key.iter().chain(&encoders.value).filter_map(Encoder::warning).for_each(note);
-        Ok(Some(encoders))
+        Ok(encoders)
     }
 }
 

@@ -1,59 +1,85 @@
-//! Turns JSON into the bytes of a registered schema, with its id in front.
+//! Encodes the text of keys and values, in a registered schema or in another [`DataFormat`](super::DataFormat).
 
+use super::{AvroJson, CodecOptions, FormatError, RecordPart};
 use bytes::Bytes;
 use highwater_cluster_client::CliError;
 use highwater_core::client::producer::NewRecord;
 use highwater_input::text::{self, EncodingFallback};
-use highwater_registry_client::{Deleted, Registry, RegistryError};
+use highwater_registry_client::{Deleted, Registry, RegistryError, ResolvedSchema};
 use highwater_schema::frame::{self, SchemaId};
-use highwater_schema::{Schema, SchemaType};
+use highwater_schema::rules::write_rules;
+use highwater_schema::{Schema, SchemaType, json};
 use std::sync::Arc;
 
-/// The schemas of keys and values.
+/// The encoding of both parts of a record. A part without a schema has its format in `options`.
 #[derive(Debug)]
 pub struct Encoders {
     pub key: Option<Encoder>,
     pub value: Option<Encoder>,
+    pub options: CodecOptions,
 }
 
-/// One version of a subject, ready to write in.
+/// Encodes JSON in one schema, and puts the schema's id in front.
 #[derive(Debug)]
 pub struct Encoder {
-    /// Such as `orders-value version 3`.
+    /// The schema's name in messages, such as `orders-value version 3`.
     pub name: String,
     id: SchemaId,
     schema: Arc<Schema>,
+    record_name: Option<Arc<str>>,
+    rule_set: Option<Arc<serde_json::Value>>,
+    /// The Protobuf message that the user has named.
     message: Option<String>,
-    /// What the next record was before, which counts unless the user has named a message.
-    former_message: Option<String>,
+}
+
+/// A key or value that cannot be encoded.
+#[derive(Debug, thiserror::Error)]
+pub enum EncodeError {
+    #[error("the {} does not fit {schema}: {reason}", part.name())]
+    Schema { part: RecordPart, schema: String, reason: String },
+    #[error("the {} cannot be sent: {source}", part.name())]
+    Format { part: RecordPart, source: FormatError },
 }
 
 impl Encoders {
-    /// Whether the record's value has to be JSON.
+    /// Whether the record has a value, and an empty text would be invalid for it.
     pub const fn needs_value(&self, record: &NewRecord) -> bool {
-        self.value.is_some() && record.value.is_some()
+        record.value.is_some() && (self.value.is_some() || !self.options.value_format.accepts_empty_text())
     }
 
-    /// The record with encoded key and value, or what does not fit. Null stays null.
-    pub fn encode(&self, mut record: NewRecord) -> Result<NewRecord, String> {
-        if let (Some(encoder), Some(key)) = (&self.key, &record.key) {
-            // People type a key that is text without quotation marks.
-            let as_text = |why| encoder.encode(quoted(key).as_bytes()).map_err(|_| why);
-            let encoded = encoder.encode(key).or_else(as_text);
-            record.key =
-                Some(encoded.map_err(|why| format!("the key does not fit {}: {why}", encoder.name))?);
+    pub const fn schema(&self, part: RecordPart) -> Option<&Encoder> {
+        match part {
+            RecordPart::Key => self.key.as_ref(),
+            RecordPart::Value => self.value.as_ref(),
         }
-        if let (Some(encoder), Some(value)) = (&self.value, &record.value) {
-            let encoded = encoder.encode(value);
-            record.value =
-                Some(encoded.map_err(|why| format!("the value does not fit {}: {why}", encoder.name))?);
-        }
+    }
+
+    /// Replaces the text of the key and the value with their encoded bytes. Null stays null.
+    pub fn encode(&self, mut record: NewRecord) -> Result<NewRecord, EncodeError> {
+        record.key = record.key.map(|text| self.encode_part(RecordPart::Key, text)).transpose()?;
+        record.value = record.value.map(|text| self.encode_part(RecordPart::Value, text)).transpose()?;
         Ok(record)
+    }
+
+    pub fn encode_part(&self, part: RecordPart, text: Bytes) -> Result<Bytes, EncodeError> {
+        let Some(encoder) = self.schema(part) else {
+            return self
+                .options
+                .format(part)
+                .encode(text)
+                .map_err(|source| EncodeError::Format { part, source });
+        };
+        let encode = |json: &[u8]| encoder.encode(part, json, self.options.avro_json, None);
+        match encode(&text) {
+            // Users type a key that is a string without quotes.
+            Err(error) if part == RecordPart::Key => encode(quoted(&text).as_bytes()).map_err(|_| error),
+            result => result,
+        }
     }
 }
 
 impl Encoder {
-    /// Without `version` it is the latest, and without `message` the first of a Protobuf schema.
+    /// Fetches a version of `subject`, by default the latest. The default `message` is a Protobuf file's first.
     pub async fn fetch(
         registry: &Registry,
         subject: &str,
@@ -69,18 +95,49 @@ impl Encoder {
                 schema.schema_type()
             )));
         }
-        let name = format!("{subject} version {}", version.version);
-        Ok(Self { name, id: SchemaId::Id(version.id), schema, message, former_message: None })
+        Ok(Self {
+            name: format!("{subject} version {}", version.version),
+            id: SchemaId::Id(version.id),
+            record_name: schema.record_name().map(Arc::from),
+            schema,
+            rule_set: version.definition.rule_set.map(Arc::new),
+            message,
+        })
     }
 
-    /// Has the next records stay the Protobuf message that they were; `None` is the file's first.
-    pub fn keep_message(&mut self, message: Option<String>) {
-        if self.schema.schema_type() == SchemaType::Protobuf {
-            self.former_message = message;
+    /// Creates an encoder for the schema that an existing record names.
+    pub fn from_resolved(id: SchemaId, resolved: ResolvedSchema) -> Self {
+        let ResolvedSchema { schema, record_name, rule_set, .. } = resolved;
+        Self { name: format!("schema {id}"), id, schema, record_name, rule_set, message: None }
+    }
+
+    /// Fails if the schema has a rule that writers must run, because this encoder runs none.
+    pub fn check_rules(&self) -> Result<(), CliError> {
+        let Some(rule_set) = &self.rule_set else { return Ok(()) };
+        let rule_set =
+            json::parse(&rule_set.to_string()).map_err(|error| CliError::new(error).context(&self.name))?;
+        let rules =
+            Vec::from_iter(write_rules(&rule_set).map(|rule| format!("{} ({})", rule.name, rule.executor)));
+        if rules.is_empty() {
+            return Ok(());
         }
+        Err(CliError::new(format!(
+            "{} has rules that Highwater does not run: {}\n  \
+             write with a Kafka client that runs them; `highwater produce --skip-rules` stores the data unchecked and \
+             unencrypted",
+            self.name,
+            rules.join(", ")
+        )))
     }
 
-    /// What the user has to know before writing in this schema.
+    /// Whether this encoder would turn a record of the type `name` into another type that the user has not named.
+    /// Namespaces do not count, because they differ between the schema languages.
+    pub fn changes_type(&self, name: &str) -> bool {
+        let is_other = |own: &str| own.rsplit('.').next() != name.rsplit('.').next();
+        self.message.is_none() && self.record_name.as_deref().is_some_and(is_other)
+    }
+
+    /// Returns a warning if the schema does not determine the encoding of some fields.
     pub fn warning(&self) -> Option<String> {
         let fields = self.schema.possible_groups();
         (!fields.is_empty()).then(|| {
@@ -93,21 +150,42 @@ impl Encoder {
         })
     }
 
-    fn encode(&self, json: &[u8]) -> Result<Bytes, String> {
-        // With --raw, the bytes are a whole file as it was saved.
-        let json = text::decode(json, EncodingFallback::Reject).map_err(|why| why.to_string())?;
-        let message = self.message.as_deref().or(self.former_message.as_deref());
-        match self.schema.encode(&json, message) {
-            Ok(payload) => Ok(frame::join(self.id, &payload).into()),
-            Err(why) if matches!(json.trim(), "{" | "[") => Err(format!(
-                "{why}\n  each line must be one document: `jq -c` makes it so, and --raw takes a whole file"
-            )),
-            Err(why) if self.schema.schema_type() == SchemaType::Protobuf && message.is_none() => {
-                Err(format!(
-                    "{why}\n  it was taken for the file's first message; --message and --key-message name another"
-                ))
+    /// Encodes one JSON document. `original_message` is the Protobuf message of the record that the JSON comes
+    /// from, and applies unless the user has named a message.
+    pub fn encode(
+        &self,
+        part: RecordPart,
+        json: &[u8],
+        dialect: AvroJson,
+        original_message: Option<&str>,
+    ) -> Result<Bytes, EncodeError> {
+        let mismatch = |reason| EncodeError::Schema { part, schema: self.name.clone(), reason };
+        // With --raw, the bytes are a whole file in the encoding in which it was saved.
+        let json =
+            text::decode(json, EncodingFallback::Reject).map_err(|error| mismatch(error.to_string()))?;
+        let message = self.message.as_deref().or(original_message);
+        let payload = match self.schema.schema_type() {
+            SchemaType::Protobuf => self.schema.encode(&json, message),
+            SchemaType::Avro if dialect == AvroJson::Standard => self.schema.encode_standard(&json),
+            _ => self.schema.encode(&json, None),
+        };
+        let payload = payload.map_err(|error| mismatch(format!("{error}{}", self.advice(&json, message))))?;
+        Ok(frame::join(self.id, &payload).into())
+    }
+
+    /// Returns a line that names the likely remedy for JSON that failed to encode, or an empty string.
+    fn advice(&self, json: &str, message: Option<&str>) -> &'static str {
+        match self.schema.schema_type() {
+            _ if matches!(json.trim(), "{" | "[") => {
+                "\n  each line must be one document: `jq -c` makes it so, and --raw takes a whole file"
             }
-            Err(why) => Err(why.to_string()),
+            SchemaType::Protobuf if message.is_none() => {
+                "\n  it was taken for the file's first message; --message and --key-message name another"
+            }
+            SchemaType::Avro if self.schema.encode_standard(json).is_ok() => {
+                "\n  if it is in Avro's own JSON encoding, as Confluent's tools print it, add --avro-json standard"
+            }
+            _ => "",
         }
     }
 }

@@ -3,6 +3,8 @@
 //! The document is never built in memory: all that lies beside the path is skipped, and numbers keep their digits.
 
 use super::Sought;
+use super::operand::{FieldValue, Operand};
+use highwater_schema::typed_json::{BRANCH_PREFIX, split_numeric};
 use serde::Deserialize;
 use serde::de::{Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
@@ -40,10 +42,7 @@ struct Condition {
     /// Names and indexes with dots between them; empty for the document itself.
     path: String,
     operator: Operator,
-    operand: String,
-    is_number: bool,
-    /// Then it equals only a string.
-    is_quoted: bool,
+    operand: Operand,
     /// The operand as text to look for.
     sought: Sought,
 }
@@ -109,12 +108,11 @@ impl Condition {
         if path.trim().is_empty() || path.contains("&&") {
             return None;
         }
+        let is_quoted = typed.starts_with(QUOTES.map(|(open, _)| open));
         let condition = Self {
             path: dotted(path.trim()),
             operator,
-            operand: operand.to_owned(),
-            is_number: number(operand).is_some(),
-            is_quoted: typed.starts_with(QUOTES.map(|(open, _)| open)),
+            operand: if is_quoted { Operand::quoted(operand) } else { Operand::unquoted(operand) },
             sought: Sought::new(operand),
         };
         Some((condition, rest))
@@ -122,8 +120,8 @@ impl Condition {
 
     fn holds_for(&self, document: &str) -> bool {
         // Looking for text is several times as fast as reading JSON, and settles most records.
-        let needs_text =
-            self.operator == Operator::Contains || (self.operator == Operator::Equal && !self.is_number);
+        let needs_text = self.operator == Operator::Contains
+            || (self.operator == Operator::Equal && self.operand.has_one_spelling());
         if needs_text && !self.sought.is_in(document.as_bytes()) {
             return false;
         }
@@ -133,22 +131,20 @@ impl Condition {
     /// Compares the JSON at the end of the path.
     fn accepts(&self, field: &str) -> bool {
         let string = if field.starts_with('"') { serde_json::from_str::<Text<'_>>(field).ok() } else { None };
-        let text = string.as_ref().map_or(field, |Text(text)| text);
-        let as_numbers = || compare_numbers(text, &self.operand);
-        // As strings, "007" and "7" differ. They are ordered as numbers, since Protobuf's JSON quotes those of 64 bits.
-        let is_equal = || match string {
-            Some(_) => text == self.operand && (self.is_quoted || text != "null"),
-            None => !self.is_quoted && (text == self.operand || as_numbers() == Some(Ordering::Equal)),
+        let value = match (&string, split_numeric(field)) {
+            (Some(Text(text)), _) => FieldValue::String(text),
+            (None, Some((text, number))) => FieldValue::Numeric { text, number },
+            (None, None) => FieldValue::Literal(field),
         };
-        let order = || as_numbers().or_else(|| string.is_some().then(|| text.cmp(&self.operand)));
+        let order = || self.operand.compare(value);
         match self.operator {
-            Operator::Equal => is_equal(),
-            Operator::Unequal => !is_equal(),
+            Operator::Equal => self.operand.equals(value),
+            Operator::Unequal => !self.operand.equals(value),
             Operator::Less => order().is_some_and(Ordering::is_lt),
             Operator::AtMost => order().is_some_and(Ordering::is_le),
             Operator::Greater => order().is_some_and(Ordering::is_gt),
             Operator::AtLeast => order().is_some_and(Ordering::is_ge),
-            Operator::Contains => self.sought.is_in(text.as_bytes()),
+            Operator::Contains => self.sought.is_in(value.text().as_bytes()),
         }
     }
 }
@@ -171,18 +167,6 @@ fn dotted(path: &str) -> String {
     path.strip_prefix("$.").unwrap_or(&path).trim_start_matches('.').to_owned()
 }
 
-fn number(text: &str) -> Option<f64> {
-    text.parse().ok().filter(|number: &f64| number.is_finite())
-}
-
-/// Integers are compared exactly: ids have more digits than a float.
-fn compare_numbers(one: &str, other: &str) -> Option<Ordering> {
-    match (one.parse::<i128>(), other.parse::<i128>()) {
-        (Ok(one), Ok(other)) => Some(one.cmp(&other)),
-        _ => number(one)?.partial_cmp(&number(other)?),
-    }
-}
-
 /// A JSON string, which is copied only if it has escapes.
 #[derive(Deserialize)]
 struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
@@ -198,7 +182,8 @@ struct Step<'a> {
 
 impl Step<'_> {
     fn holds_for(self, json: &str) -> bool {
-        if self.path.is_empty() && !json.starts_with('[') {
+        let is_union = json.strip_prefix("{\"").is_some_and(|key| key.starts_with(BRANCH_PREFIX));
+        if self.path.is_empty() && !json.starts_with('[') && !is_union {
             return self.condition.accepts(json);
         }
         if self.depth == DEPTH_MAX || !json.starts_with(['{', '[']) {
@@ -226,7 +211,11 @@ impl<'de> Visitor<'de> for Step<'_> {
     fn visit_map<M: MapAccess<'de>>(self, mut fields: M) -> Result<bool, M::Error> {
         let mut holds = false;
         while let Some(Text(name)) = fields.next_key()? {
-            if let Some(step) = self.behind(&name) {
+            if let Some(branch) = name.strip_prefix(BRANCH_PREFIX) {
+                // A path may name the branch of a union, or omit it.
+                let value = fields.next_value::<&RawValue>()?.get();
+                holds |= self.behind(branch).unwrap_or(self).holds_for(value);
+            } else if let Some(step) = self.behind(&name) {
                 holds |= step.holds_for(fields.next_value::<&RawValue>()?.get());
             } else {
                 fields.next_value::<IgnoredAny>()?;

@@ -1,8 +1,11 @@
 //! Which records somebody wants: the flags of `consume`, and the fields of the web UI's search.
 
 mod field;
+mod operand;
+mod selector;
 mod text;
 
+pub use selector::{Selector, TimeRange};
 pub use text::Sought;
 
 use bytes::Bytes;
@@ -37,25 +40,31 @@ impl Filter {
         !self.needs_decoding() && given(&self.header).is_none()
     }
 
-    /// Whether it looks at keys or values, so that it matters what their schemas make of them.
+    /// Whether the filter examines keys or values, so that their decoding matters.
     pub fn needs_decoding(&self) -> bool {
-        given(&self.text).is_some() || given(&self.key).is_some() || self.reads_fields()
+        self.searches_key() || self.has_conditions()
     }
 
-    /// Whether it has conditions. `paid=false` needs a value's JSON with the zeros that Protobuf leaves out.
-    pub const fn reads_fields(&self) -> bool {
+    fn searches_key(&self) -> bool {
+        given(&self.key).is_some() || self.searches_value()
+    }
+
+    fn searches_value(&self) -> bool {
+        given(&self.text).is_some()
+    }
+
+    const fn has_conditions(&self) -> bool {
         !self.fields.is_empty()
     }
 
-    /// Whether a record passes. The JSON is that of the parts that a schema has decoded.
-    pub fn matches(&self, record: &ConsumedRecord, key_json: Option<&str>, value_json: Option<&str>) -> bool {
-        let in_key = |sought| has(sought, record.key.as_ref(), key_json);
-        let in_value = |sought| has(sought, record.value.as_ref(), value_json);
+    fn matches(&self, record: &ConsumedRecord, decoded: DecodedText<'_>) -> bool {
+        let in_key = |sought| has(sought, record.key.as_ref(), decoded.key);
+        let in_value = |sought| has(sought, record.value.as_ref(), decoded.value);
         let in_headers = |sought: &Sought| {
             let mut headers = record.headers.iter();
             headers.any(|header| sought.is_in(&header.key) || has(sought, header.value.as_ref(), None))
         };
-        let document = value_json.map(str::as_bytes).or(record.value.as_deref()).unwrap_or_default();
+        let document = decoded.typed_value.map(str::as_bytes).or(record.value.as_deref()).unwrap_or_default();
         given(&self.key).is_none_or(in_key)
             && given(&self.header).is_none_or(in_headers)
             && given(&self.text).is_none_or(|text| in_value(text) || in_key(text) || in_headers(text))
@@ -63,13 +72,22 @@ impl Filter {
     }
 }
 
+/// The text that a filter examines instead of a record's stored bytes.
+#[derive(Clone, Copy, Default)]
+struct DecodedText<'a> {
+    key: Option<&'a str>,
+    value: Option<&'a str>,
+    /// The value for conditions, with the markers of [`highwater_schema::typed_json`].
+    typed_value: Option<&'a str>,
+}
+
 /// A form sends its empty fields, too.
 fn given(sought: &Option<Sought>) -> Option<&Sought> {
     sought.as_ref().filter(|sought| !sought.is_empty())
 }
 
-fn has(sought: &Sought, bytes: Option<&Bytes>, json: Option<&str>) -> bool {
-    json.is_some_and(|json| sought.is_in(json.as_bytes())) || bytes.is_some_and(|bytes| sought.is_in(bytes))
+fn has(sought: &Sought, bytes: Option<&Bytes>, decoded: Option<&str>) -> bool {
+    decoded.map(str::as_bytes).or(bytes.map(|bytes| &**bytes)).is_some_and(|bytes| sought.is_in(bytes))
 }
 
 fn typed_conditions<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Conditions>, D::Error> {
@@ -78,4 +96,29 @@ fn typed_conditions<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Co
         return Ok(Vec::new());
     }
     Ok(vec![text.parse().map_err(serde::de::Error::custom)?])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use highwater_client::{Header, Lane, Offset, PartitionIndex, Timestamp};
+
+    #[test]
+    fn a_filter_looks_where_it_says() {
+        let record = ConsumedRecord {
+            lane: Lane { topic: "t".into(), partition: PartitionIndex(0) },
+            offset: Offset(0),
+            timestamp: Timestamp(0),
+            key: Some("rider-7".into()),
+            value: Some(r#"{"street":"Main"}"#.into()),
+            headers: vec![Header { key: "trace".into(), value: Some("abc".into()) }],
+        };
+        let passes = |key: &str, header: &str, text: &str| {
+            let typed = serde_json::json!({ "key": key, "header": header, "text": text });
+            serde_json::from_value::<Filter>(typed).unwrap().matches(&record, DecodedText::default())
+        };
+        assert!(passes("", "", "") && passes("RIDER", "", "") && passes("", "TRACE", "main"));
+        assert!(passes("", "", "abc") && passes("", "", "rider"), "text is looked for everywhere");
+        assert!(!passes("main", "", "") && !passes("", "main", "") && !passes("rider", "", "side street"));
+    }
 }

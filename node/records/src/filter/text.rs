@@ -1,8 +1,6 @@
 //! Text that somebody looks for in records. It is found as the page shows it: whatever a JSON document escapes, in small or
 //! capital letters, and however accents are put together. The time and memory that a record takes grow with its length alone.
 
-use base64::Engine;
-use base64::prelude::BASE64_STANDARD;
 use memchr::memmem::Finder;
 use serde::{Deserialize, Deserializer};
 use std::borrow::Cow;
@@ -13,8 +11,6 @@ use unicode_normalization::UnicodeNormalization;
 pub struct Sought {
     /// As it was typed; and if it names a hidden character as the page does, `\u{1b}`, with that character, too.
     forms: Vec<Finder<'static>>,
-    /// Whether it has only characters of Base64, in which the page shows what is no text.
-    may_be_base64: bool,
 }
 
 impl Sought {
@@ -25,10 +21,7 @@ impl Sought {
         }
         let meant = with_hidden(text);
         let forms = [text].into_iter().chain(meant.as_deref());
-        Self {
-            forms: forms.map(|form| Finder::new(&folded(form)).into_owned()).collect(),
-            may_be_base64: text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+/=".contains(&byte)),
-        }
+        Self { forms: forms.map(|form| Finder::new(&folded(form)).into_owned()).collect() }
     }
 
     /// Whether nothing is looked for.
@@ -48,12 +41,11 @@ impl Sought {
     }
 
     fn is_in_binary(&self, bytes: &[u8]) -> bool {
-        let is_in_bytes = if self.forms.iter().all(|form| form.needle().is_ascii()) {
+        if self.forms.iter().all(|form| form.needle().is_ascii()) {
             self.is_empty() || self.is_in_folded(&bytes.to_ascii_lowercase())
         } else {
             self.is_in_text(&String::from_utf8_lossy(bytes))
-        };
-        is_in_bytes || (self.may_be_base64 && self.is_in_text(&BASE64_STANDARD.encode(bytes)))
+        }
     }
 
     fn is_in_folded(&self, folded: &[u8]) -> bool {
@@ -216,8 +208,8 @@ mod tests {
     fn what_has_no_letters_is_found_as_the_page_shows_it() {
         assert!(finds("\\u{1b}[31mred", "\u{1b}[31mRED") && finds("\\u{1b}", "a \\u{1b} in letters"));
         assert!(finds("\\u{zz}", "\\u{zz}") && !finds("\\u{1b}", "[31m"));
-        // AP8= in Base64.
-        assert!(Sought::new("AP8=").is_in(b"\0\xff") && Sought::new("red").is_in(b"\xffRed"));
+        assert!(!Sought::new("AP8=").is_in(b"\0\xff"), "the Base64 of the bytes is not their text");
+        assert!(Sought::new("red").is_in(b"\xffRed"));
     }
 
     #[test]

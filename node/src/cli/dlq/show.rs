@@ -12,7 +12,7 @@ use highwater_operations::CliError;
 use highwater_operations::dead_letters::memory::Memory;
 use highwater_operations::dead_letters::reading::{Letter, Reading, Selection, Story};
 use highwater_operations::dead_letters::sent::Sent;
-use highwater_records::codec::{DecodedRecord, RecordPart};
+use highwater_records::codec::{CodecOptions, DecodedRecord, RecordPart};
 use serde::Serialize;
 use std::io::{self, Write};
 
@@ -30,6 +30,8 @@ pub(in crate::cli) struct ShowArgs {
     /// Do not decode keys and values that name a schema
     #[arg(long, conflicts_with = "schema_registry")]
     raw: bool,
+    #[command(flatten)]
+    codec: CodecOptions,
     #[command(flatten)]
     registry: RegistryArgs,
     #[command(flatten)]
@@ -90,11 +92,11 @@ impl Shown {
             self.story.group,
             self.story.message,
             self.decoded
-                .json(RecordPart::Key)
+                .text(RecordPart::Key)
                 .or(self.key.as_deref())
                 .map(|key| format!("{key} = "))
                 .unwrap_or_default(),
-            self.decoded.json(RecordPart::Value).or(self.value.as_deref()).unwrap_or("(no value)")
+            self.decoded.text(RecordPart::Value).or(self.value.as_deref()).unwrap_or("(no value)")
         );
         text.replace('\n', "\n    ") + "\n"
     }
@@ -105,17 +107,14 @@ pub(in crate::cli) fn run(args: &ShowArgs, output: Output) -> Result<(), CliErro
     args.connect.run(|cluster| async move {
         let mut out = io::stdout();
         let mut shown = 0;
-        let mut decoding = args.registry.decoding(&args.connect, &cluster)?;
+        let mut decoding = args.registry.decoding(&args.connect, &cluster, args.codec)?;
         let sent = Memory::open(&cluster, &args.topic).await?.sent();
         let mut reading = Reading::begin(&cluster, &args.topic, &SortedMap::new(), &args.selection).await?;
         while let Some(letters) = reading.next().await? {
             shown += letters.len();
             for letter in &letters {
-                let decoded = if args.raw {
-                    DecodedRecord::default()
-                } else {
-                    decoding.decode(&letter.record, &letter.from.topic.as_str().into()).await
-                };
+                let decoded =
+                    if args.raw { DecodedRecord::default() } else { decoding.decode(&letter.record).await };
                 let letter = Shown::new(letter, decoded, &sent);
                 match output.is_json() {
                     true => json_line(&mut out, &letter)?,

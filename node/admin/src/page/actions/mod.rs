@@ -138,6 +138,6 @@ fn unless_failed<T>((done, failures): (T, Vec<CliError>)) -> Result<T, CliError>
 fn told(result: Result<impl Serialize, CliError>) -> Response {
     answer(result.map_err(|error| {
         let text = error.to_string();
-        Vec::from_iter(text.lines().filter(|line| !line.starts_with("  --"))).join("\n")
+        error.with_message(Vec::from_iter(text.lines().filter(|line| !line.starts_with("  --"))).join("\n"))
     }))
 }

@@ -1,9 +1,8 @@
 //! All hits of a search as a file, with whole keys and values.
 
 use super::{Break, Running};
-use highwater_client::ConsumedRecord;
-use highwater_records::codec::{DecodedRecord, RecordPart};
-use highwater_records::search::{News, export};
+use highwater_records::export;
+use highwater_records::reader::ScanEvent;
 use serde::Deserialize;
 
 /// Decoded records can be much longer than those of one turn were.
@@ -23,27 +22,6 @@ impl Format {
             Self::Csv => "text/csv; charset=utf-8",
         }
     }
-
-    fn write(
-        self,
-        out: &mut Vec<u8>,
-        record: &ConsumedRecord,
-        decoded: &DecodedRecord,
-    ) -> serde_json::Result<()> {
-        if self == Self::Csv {
-            let line =
-                export::csv_line(record, decoded.json(RecordPart::Key), decoded.json(RecordPart::Value))?;
-            out.extend_from_slice(line.as_bytes());
-            return Ok(());
-        }
-        if decoded.key.is_none() && decoded.value.is_none() {
-            export::write_json(out, record)?;
-        } else {
-            serde_json::to_writer(&mut *out, &decoded.beside(record))?;
-        }
-        out.push(b'\n');
-        Ok(())
-    }
 }
 
 /// Missing records are an error. A proxy that speaks HTTP/1.0 hides that an answer breaks off, so the file says it, too: in a last
@@ -57,23 +35,33 @@ pub(super) async fn write(mut running: Running, format: Format) -> Result<(), Br
 }
 
 async fn write_hits(running: &mut Running, format: Format) -> Result<(), Break> {
-    let mut chunk = if format == Format::Csv { export::CSV_HEAD.into() } else { Vec::new() };
+    let mut buffer = if format == Format::Csv { export::CSV_HEAD.into() } else { Vec::new() };
     loop {
-        let hits = match running.news.recv().await.ok_or(Break::Stopped)? {
-            News::Turn(hits, _) => hits,
-            News::Undecoded(_) => continue,
-            News::Gap(why) => return Err(Break::Gap(why)),
-            News::End(outcome) => return outcome.map_err(Break::Failed),
+        if !buffer.is_empty() {
+            running.write(std::mem::take(&mut buffer)).await?;
+        }
+        let chunk = match running.search.next().await? {
+            Some(ScanEvent::Records(chunk)) => chunk,
+            Some(ScanEvent::Gap(gap)) => return Err(Break::Gap(gap.to_string())),
+            None => break,
         };
-        for record in hits {
-            let decoded = running.schemas.decode(&record).await;
-            format.write(&mut chunk, &record, &decoded)?;
-            if chunk.len() >= CHUNK_BYTES {
-                running.write(std::mem::take(&mut chunk)).await?;
+        let states = running.reader.chunk_states(&chunk).await;
+        for (record, state) in chunk.records.iter().zip(states) {
+            let decoded = running.decoder.decode(record).await;
+            match format {
+                Format::Csv => buffer.extend_from_slice(export::csv_line(record, &decoded)?.as_bytes()),
+                Format::Jsonl => {
+                    export::write_json(&mut buffer, record, &decoded, state)?;
+                    buffer.push(b'\n');
+                }
+            }
+            if buffer.len() >= CHUNK_BYTES {
+                running.write(std::mem::take(&mut buffer)).await?;
             }
         }
-        if !chunk.is_empty() {
-            running.write(std::mem::take(&mut chunk)).await?;
-        }
+    }
+    match running.search.selector.undecoded_note() {
+        Some(note) => Err(Break::Gap(format!("{note} `highwater consume --json` prints the other hits."))),
+        None => Ok(()),
     }
 }

@@ -1,14 +1,14 @@
 //! The answer to a search: lines of JSON that tell how far it has come, and the hits to show.
 
 use super::{Break, Running};
-use crate::page::records::{Span, marked_previews};
+use crate::page::records::previews;
 use highwater_client::ConsumedRecord;
-use highwater_records::search::{News, Order, Progress, Shortlist};
+use highwater_records::reader::search::Progress;
+use highwater_records::reader::{Order, ScanEvent, Shortlist};
 use serde::Serialize;
 use serde_json::Value;
-use std::pin::pin;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::Instant;
 
 const LINE_INTERVAL: Duration = Duration::from_millis(400);
 
@@ -44,60 +44,58 @@ enum State {
 }
 
 impl Listing {
-    pub(super) fn new(span: Span, offsets: i64, count_max: usize) -> Self {
+    /// `offline` names the partitions that the search omits, if there are any.
+    pub(super) fn new(
+        order: Order,
+        count_max: usize,
+        mut notes: Vec<String>,
+        offline: Option<String>,
+    ) -> Self {
+        let has_gaps = offline.is_some();
+        notes.extend(offline);
         let line = Line {
             state: State::Searching,
-            order: span.order,
-            progress: Progress { offsets, ..Progress::default() },
+            order,
+            progress: Progress::default(),
             shown: Vec::new(),
             records: Vec::new(),
-            notes: span.notes.into_iter().chain(span.gap.clone()).collect(),
+            notes,
         };
-        Self { shortlist: Shortlist::new(span.order, count_max), line, has_gaps: span.gap.is_some() }
+        Self { shortlist: Shortlist::new(order, count_max), line, has_gaps }
     }
 
-    /// Writes a line at once, one now and then, and one at the end.
+    /// Runs the search. Writes a line at the start, at regular intervals, and at the end.
     pub(super) async fn write(mut self, mut running: Running) -> Result<(), Break> {
-        while self.line.state == State::Searching {
-            self.write_line(&running).await?;
-            let mut due = pin!(sleep(LINE_INTERVAL));
-            while self.line.state == State::Searching {
-                tokio::select! {
-                    biased;
-                    () = &mut due => break,
-                    news = running.news.recv() => self.hear(news.ok_or(Break::Stopped)?),
+        let mut line_due = Instant::now();
+        self.line.state = loop {
+            if Instant::now() >= line_due {
+                self.write_line(&mut running).await?;
+                line_due = Instant::now() + LINE_INTERVAL;
+            }
+            match running.search.next().await {
+                Ok(Some(ScanEvent::Records(chunk))) => self.shortlist.offer(chunk.records),
+                Ok(Some(ScanEvent::Gap(gap))) => {
+                    self.has_gaps = true;
+                    self.line.notes.push(gap.to_string());
+                }
+                Ok(None) => break if self.has_gaps { State::Incomplete } else { State::Complete },
+                Err(error) => {
+                    self.line.notes.push(error.to_string());
+                    break State::Incomplete;
                 }
             }
-        }
-        self.write_line(&running).await
+        };
+        self.line.notes.extend(running.search.selector.undecoded_note());
+        self.write_line(&mut running).await
     }
 
-    fn hear(&mut self, news: News) {
-        match news {
-            News::Turn(hits, progress) => {
-                self.shortlist.offer(hits);
-                self.line.progress = progress;
-            }
-            News::Gap(note) => {
-                self.has_gaps = true;
-                self.line.notes.push(note);
-            }
-            News::Undecoded(note) => self.line.notes.push(note),
-            News::End(outcome) => {
-                self.line.state =
-                    if outcome.is_ok() && !self.has_gaps { State::Complete } else { State::Incomplete };
-                self.line.notes.extend(outcome.err().map(|error| error.to_string()));
-            }
-        }
-    }
-
-    async fn write_line(&mut self, running: &Running) -> Result<(), Break> {
-        let place = |record: &ConsumedRecord| (record.lane.partition.0, record.offset.0);
-        let shown = self.shortlist.records();
-        let new: Vec<_> =
-            shown.iter().copied().filter(|hit| !self.line.shown.contains(&place(hit))).cloned().collect();
-        self.line.shown = shown.into_iter().map(place).collect();
-        self.line.records = marked_previews(&running.client, &running.schemas, &new).await;
+    async fn write_line(&mut self, running: &mut Running) -> Result<(), Break> {
+        let position = |record: &ConsumedRecord| (record.lane.partition.0, record.offset.0);
+        let listed = self.shortlist.records();
+        let added = listed.iter().copied().filter(|hit| !self.line.shown.contains(&position(hit))).collect();
+        self.line.shown = listed.into_iter().map(position).collect();
+        self.line.records = previews(&running.reader, &running.decoder, added).await;
+        self.line.progress = running.search.progress;
         let mut line = serde_json::to_vec(&self.line)?;
         line.push(b'\n');
         self.line.notes.clear();

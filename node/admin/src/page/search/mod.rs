@@ -4,10 +4,9 @@ mod export;
 mod hits;
 mod thread;
 
-use super::decoding::Schemas;
-use super::records::{self, Asked};
+use super::records::{OpenQuery, RecordQuery};
 use super::viewer::Viewer;
-use super::{Looking, answer, live};
+use super::{Looking, answer, live, schemas};
 use crate::Admin;
 use axum::body::Body;
 use axum::extract::Query;
@@ -20,8 +19,9 @@ use bytes::Bytes;
 use futures_util::stream;
 use highwater_core::replica::Isolation;
 use highwater_operations::CliError;
-use highwater_operations::client::Client;
-use highwater_records::search::{self, News, Order, Plan};
+use highwater_records::codec::Decoder;
+use highwater_records::reader::search::Search;
+use highwater_records::reader::{Order, ReaderOptions, RecordReader, offset_count};
 use serde::Deserialize;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,6 +31,16 @@ use tokio::time::timeout;
 
 /// A reader who pauses longer loses the search, so that others can have one.
 const READER_PAUSE_MAX: Duration = Duration::from_secs(60);
+
+const SEARCH_OPTIONS: ReaderOptions = ReaderOptions {
+    isolation: Isolation::ReadUncommitted,
+    // A producer's request may wait behind a fetch in the broker, so fetches are small.
+    fetch_bytes_max: 1 << 20,
+    partition_bytes_max: 1 << 20,
+    // This is enough for another leader to take over.
+    stall_timeout: Some(Duration::from_secs(20)),
+    skip_damaged: true,
+};
 
 pub(super) fn routes() -> Router<Admin> {
     Router::new()
@@ -43,7 +53,7 @@ pub(super) fn routes() -> Router<Admin> {
 #[derive(Debug, Deserialize)]
 struct Wanted {
     export: Option<export::Format>,
-    /// A file has no marks for records of aborted and open transactions, so it has those only if this is set.
+    /// Whether an export includes the records of aborted and open transactions.
     #[serde(default)]
     uncommitted: bool,
 }
@@ -53,27 +63,25 @@ struct Wanted {
 enum Break {
     #[error("nobody reads the answer")]
     Unread,
-    #[error("the search has stopped")]
-    Stopped,
     #[error("{0}")]
     Gap(String),
     #[error(transparent)]
-    Failed(CliError),
+    Failed(#[from] CliError),
     #[error(transparent)]
     Json(#[from] serde_json::Error),
 }
 
 /// A search as its answer sees it.
 struct Running {
-    client: Client,
-    schemas: Arc<Schemas>,
-    news: mpsc::Receiver<News>,
-    reader: mpsc::Sender<Bytes>,
+    search: Search,
+    reader: RecordReader,
+    decoder: Decoder,
+    response: mpsc::Sender<Bytes>,
 }
 
 impl Running {
-    async fn write(&self, bytes: Vec<u8>) -> Result<(), Break> {
-        match timeout(READER_PAUSE_MAX, self.reader.send(bytes.into())).await {
+    async fn write(&mut self, bytes: Vec<u8>) -> Result<(), Break> {
+        match timeout(READER_PAUSE_MAX, self.response.send(bytes.into())).await {
             Ok(Ok(())) => Ok(()),
             _ => Err(Break::Unread),
         }
@@ -84,9 +92,9 @@ async fn search(
     Looking(viewer): Looking,
     Extension(thread): Extension<Arc<SearchThread>>,
     Query(wanted): Query<Wanted>,
-    asked: Result<Query<Asked>, QueryRejection>,
+    asked: Result<Query<RecordQuery>, QueryRejection>,
 ) -> Response {
-    let prepared = async { prepare(&viewer, Asked::of_query(asked)?, &wanted).await };
+    let prepared = async { prepare(&viewer, RecordQuery::extract(asked)?, &wanted).await };
     let (job, response) = match prepared.await {
         Ok(prepared) => prepared,
         Err(why) => return live::failed(StatusCode::BAD_REQUEST, &why),
@@ -100,7 +108,7 @@ async fn search(
 /// The work for the searches' thread, and the answer that it writes.
 async fn prepare(
     viewer: &Viewer,
-    asked: Asked,
+    asked: RecordQuery,
     wanted: &Wanted,
 ) -> Result<(thread::Job, Response), CliError> {
     let export = wanted.export;
@@ -109,24 +117,21 @@ async fn prepare(
     } else {
         Isolation::ReadUncommitted
     };
-    let span = records::span(viewer, &asked, isolation).await?;
-    if export.is_some()
-        && let Some(gap) = &span.gap
-    {
-        return Err(CliError::new(gap));
+    let open = asked.open(viewer, ReaderOptions { isolation, ..SEARCH_OPTIONS }).await?;
+    let range = open.resolve_all().await?;
+    let order = if export.is_some() { Order::OldestFirst } else { open.order() };
+    let OpenQuery { reader, decoder, selector, offline, .. } = open;
+    if let Some(message) = export.and(offline.as_ref()) {
+        return Err(CliError::new(message));
     }
-    let held_offsets = span.held_offsets;
-    let order = if export.is_some() { Order::OldestFirst } else { span.order };
-    let plan = Plan::new(span.ranges.clone(), order, span.source);
-    let listing = hits::Listing::new(span, plan.offsets(), asked.count());
-    // Connections belong to the thread that first uses them, so these carry the records past the admin port's.
-    let client = viewer.new_client()?;
-    let schemas = viewer.schemas()?;
-    let (teller, news) = mpsc::channel(1);
-    let (reader, written) = mpsc::channel(1);
+    let held_offsets = offset_count(&range.unstable);
+    let listing = hits::Listing::new(order, asked.limit(), range.notes, offline);
+    // A connection belongs to the thread that first uses it, so new ones keep the records off the admin port's thread.
+    let reader = reader.with_client(viewer.new_client()?);
+    let (sender, written) = mpsc::channel(1);
     let (complete, is_complete) = oneshot::channel();
-    let searching = search::run(client.clone(), plan, asked.filter, schemas.clone(), teller);
-    let running = Running { client, schemas, news, reader: reader.clone() };
+    let search = Search::new(reader.clone(), &range.offsets, order, selector);
+    let running = Running { search, reader, decoder, response: sender.clone() };
     let answering = async move {
         match export {
             Some(format) => export::write(running, format).await,
@@ -134,18 +139,13 @@ async fn prepare(
         }
     };
     let job = async move {
-        let searched = async {
-            searching.await;
-            reader.closed().await;
-        };
         tokio::select! {
             biased;
-            () = reader.closed() => {}
+            () = sender.closed() => {}
             outcome = answering => match outcome {
                 Ok(()) => _ = complete.send(()),
                 Err(why) => tracing::info!(topic = asked.topic, %why, "a search or an export of the web UI has broken off"),
             },
-            () = searched => {}
         }
     };
     let kind = export.unwrap_or(export::Format::Jsonl).media_type();
@@ -172,6 +172,6 @@ fn body(written: mpsc::Receiver<Bytes>, is_complete: oneshot::Receiver<()>) -> B
     }))
 }
 
-async fn subject_of(Looking(viewer): Looking, Query(named): Query<records::NamedSchema>) -> Response {
-    answer(records::subject_of(&viewer, &named).await)
+async fn subject_of(Looking(viewer): Looking, Query(named): Query<schemas::NamedSchema>) -> Response {
+    answer(schemas::subject_of(&viewer, &named).await)
 }

@@ -38,6 +38,9 @@ const FIELDS = [
  */
 function consumeCommand(asked, more) {
   const flags = FIELDS.flatMap(({ name, flag }) => (flag && asked[name] ? [flag, asked[name]] : []));
+  const isTime = (/** @type {string} */ position) => /\d|^now$/.test(position) && !/^[+-]?[\d,_]+$/.test(position);
+  const countsFromEnd = more.includes("--tail") || /^-[\d,_]+$/.test(asked.from);
+  if ([asked.from, asked.until].some(isTime) && !countsFromEnd) flags.push("--by-timestamp");
   return commandOn("consume", [asked.topic], [...flags, ...more, "--format", "%D %p@%o %k=%v\\n"]);
 }
 
@@ -131,24 +134,25 @@ class Messages {
     this.exports.replaceChildren(exporter(asked, signal));
     show(this.command, consumeCommand(asked, asked.from || isFiltered(asked) ? [] : ["--tail", `${PAGE_RECORDS}`]));
     if (isFiltered(asked)) search(asked, this, signal);
-    else this.page(asked, undefined, signal);
+    else this.page(asked, {}, signal);
   }
 
   /**
    * @param {Asked} asked
-   * @param {string | undefined} at where the page before it has ended
+   * @param {{ at?: string, before?: string }} cursor where the last page has ended
    * @param {AbortSignal} signal
    */
-  async page(asked, at, signal) {
+  async page(asked, cursor, signal) {
     show(this.status, "Reading…");
     try {
-      const { records, next, notes } = await ask("records", { ...asked, at, count: PAGE_RECORDS }, { signal });
+      const { records, next, previous, notes } = await ask("records", { ...asked, ...cursor, count: PAGE_RECORDS }, { signal });
       this.list.replaceChildren(...records.reverse().map(entry));
       show(
         this.status,
-        !asked.from && !at && !next && records.length === PAGE_RECORDS && "The newest ",
+        previous && !cursor.before && "The newest ",
         counted(records.length, "record"),
-        next && [" · ", h("button", { type: "button", onclick: () => this.page(asked, next, signal) }, "Read on")],
+        next && [" · ", h("button", { type: "button", onclick: () => this.page(asked, { at: next }, signal) }, "Read on")],
+        previous && [" · ", h("button", { type: "button", onclick: () => this.page(asked, { before: previous }, signal) }, "Older")],
         notes.map((/** @type {string} */ note) => ` · ${note}`),
       );
     } catch (error) {
@@ -167,11 +171,13 @@ class Messages {
     show(this.command, consumeCommand(asked, ["--follow"]));
     show(this.status, "Waiting for new records…");
     let count = 0;
+    let notes = "";
     const onLook = (/** @type {any} */ look) => {
+      if (look.notes.length > 0) notes = ` · ${look.notes.join(" · ")}`;
       count += look.records.length + look.skipped;
       this.list.prepend(...look.records.reverse().map(entry));
       while (this.list.childElementCount > SHOWN_MAX) this.list.lastElementChild?.remove();
-      show(this.status, `${number(count)} new records${look.skipped > 0 ? "; too many to show all" : ""}`);
+      show(this.status, `${number(count)} new records${look.skipped > 0 ? "; too many to show all" : ""}`, notes);
     };
     signal.addEventListener("abort", follow("records", { ...asked, from: "latest" }, onLook, (why) => show(this.status, failure(why))));
   }

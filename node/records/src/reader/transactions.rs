@@ -1,26 +1,25 @@
 //! Which records belong to a transaction that is open or was aborted. A consumer gets them like any other, so this reads the
 //! headers of their batches once more.
 
+use super::{RecordReader, with_isolation};
 use bytes::Bytes;
-use highwater_client::{ClientError, ConsumedRecord};
+use highwater_client::{ClientError, Consumer, ConsumerOptions, Reset};
 use highwater_cluster_client::client::Client;
-use highwater_core::batch::{BatchContent, BatchHeader, TransactionMarker, complete_batches};
+use highwater_core::batch::{BatchContent, BatchHeader, TransactionMarker};
+use highwater_core::client::consumer::FetchedBatch;
 use highwater_core::client::producer::Lane;
 use highwater_core::ids::{Offset, ProducerId};
 use highwater_core::replica::Isolation;
 use highwater_core::sorted::{SortedMap, SortedSet};
 use highwater_protocol::ErrorCode;
-use highwater_protocol::messages::{
-    DescribeProducersRequest, DescribeProducersRequestTopicRequest, FetchPartition, FetchRequest, FetchTopic,
-    PartitionData,
-};
-use serde::Serialize;
+use highwater_protocol::messages::{DescribeProducersRequest, DescribeProducersRequestTopicRequest};
+use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-/// How long the leaders may take for all records: somebody looks at a screen.
-const TIME_MAX: Duration = Duration::from_secs(2);
+/// How long a lookup may take if the reader has no stall timeout.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The pause between two fetches of records that are on their way from the object store.
 const FETCH_AGAIN_AFTER: Duration = Duration::from_millis(50);
@@ -29,9 +28,9 @@ const FETCH_AGAIN_AFTER: Duration = Duration::from_millis(50);
 const FETCH_BYTES_MAX: i32 = 256 << 10;
 
 /// Why a reader of committed records does not get a record, or may not.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Mark {
+pub enum TransactionState {
     /// Its transaction has not ended.
     Open,
     /// Its transaction was aborted.
@@ -40,36 +39,58 @@ pub enum Mark {
     Unknown,
 }
 
-/// The mark of each record, in their order. A record that is committed, or of no transaction, has none.
-pub async fn marks(cluster: &Client, records: &[ConsumedRecord]) -> Vec<Option<Mark>> {
-    let mut offsets: SortedMap<Lane, SortedSet<Offset>> = SortedMap::new();
-    for record in records {
-        offsets.entry(record.lane.clone()).or_default().insert(record.offset);
+impl RecordReader {
+    /// Returns the state of each record that this reader has returned at `positions`. A record has none if it is
+    /// committed, or belongs to no transaction.
+    pub async fn transaction_states(&self, positions: &[(Lane, Offset)]) -> Vec<Option<TransactionState>> {
+        if self.options.isolation == Isolation::ReadCommitted {
+            return vec![None; positions.len()];
+        }
+        let mut offsets: SortedMap<Lane, SortedSet<Offset>> = SortedMap::new();
+        for (partition, offset) in positions {
+            offsets.entry(partition.clone()).or_default().insert(*offset);
+        }
+        let time_max = self.options.stall_timeout.unwrap_or(LOOKUP_TIMEOUT);
+        let mut lookups = JoinSet::new();
+        for (lane, unseen) in offsets {
+            let mut lookup =
+                StateLookup { cluster: self.client.clone(), lane, unseen, settled: SortedMap::new() };
+            lookups.spawn(async move {
+                // After an error or a timeout, the remaining states are unknown.
+                let _ = timeout(time_max, lookup.run()).await;
+                (lookup.lane, lookup.settled)
+            });
+        }
+        let settled: SortedMap<_, _> = lookups.join_all().await.into_iter().collect();
+        positions
+            .iter()
+            .map(|(partition, offset)| {
+                settled[partition].get(offset).copied().unwrap_or(Some(TransactionState::Unknown))
+            })
+            .collect()
     }
-    let mut asked = JoinSet::new();
-    for (lane, unseen) in offsets {
-        let mut search = Search { cluster: cluster.clone(), lane, unseen, settled: SortedMap::new() };
-        asked.spawn(async move {
-            // What an error or the time leaves unsettled is shown as unknown.
-            let _ = timeout(TIME_MAX, search.run()).await;
-            (search.lane, search.settled)
-        });
+
+    /// Like [`Self::transaction_states`] for the records of `chunk`. Sends no request if it has no transactions.
+    pub async fn chunk_states(&self, chunk: &super::Chunk) -> Vec<Option<TransactionState>> {
+        if !chunk.has_transactions {
+            return vec![None; chunk.records.len()];
+        }
+        let positions =
+            Vec::from_iter(chunk.records.iter().map(|record| (record.lane.clone(), record.offset)));
+        self.transaction_states(&positions).await
     }
-    let settled: SortedMap<_, _> = asked.join_all().await.into_iter().collect();
-    let mark = |record: &ConsumedRecord| settled[&record.lane].get(&record.offset).copied();
-    records.iter().map(|record| mark(record).unwrap_or(Some(Mark::Unknown))).collect()
 }
 
 /// The search in one partition.
-struct Search {
+struct StateLookup {
     cluster: Client,
     lane: Lane,
     /// The records whose batches were not read yet.
     unseen: SortedSet<Offset>,
-    settled: SortedMap<Offset, Option<Mark>>,
+    settled: SortedMap<Offset, Option<TransactionState>>,
 }
 
-impl Search {
+impl StateLookup {
     async fn run(&mut self) -> Result<(), ClientError> {
         self.settle_stable().await?;
         if self.unseen.is_empty() {
@@ -81,23 +102,10 @@ impl Search {
     /// Below the last stable offset the leader names the aborted transactions, and none is open.
     async fn settle_stable(&mut self) -> Result<(), ClientError> {
         while let Some(first) = self.unseen.first().copied() {
-            let data = self.fetch(first, Isolation::ReadCommitted).await?;
-            let named = data.aborted_transactions.iter().flatten();
-            let mut ahead: SortedSet<_> = named
-                .map(|aborted| (Offset(aborted.first_offset), ProducerId(aborted.producer_id)))
-                .collect();
-            let mut aborting = SortedSet::new();
-            for (header, _) in complete_batches(data.records.unwrap_or_default()) {
-                while ahead.first().is_some_and(|(begin, _)| *begin <= header.last_offset()) {
-                    aborting.extend(ahead.pop_first().map(|(_, producer)| producer));
-                }
-                if header.attributes.is_control() {
-                    aborting.remove(&header.producer_id);
-                }
-                let is_aborted =
-                    header.attributes.is_transactional() && aborting.contains(&header.producer_id);
+            for FetchedBatch { header, is_aborted, .. } in self.fetch(first, Isolation::ReadCommitted).await?
+            {
                 let offsets = self.take_seen(&header);
-                self.settle(offsets, is_aborted.then_some(Mark::Aborted));
+                self.settle(offsets, is_aborted.then_some(TransactionState::Aborted));
             }
             if self.unseen.contains(&first) {
                 break;
@@ -117,25 +125,29 @@ impl Search {
                 next = *first;
             }
             let from = next;
-            let data = self.fetch(from, Isolation::ReadUncommitted).await?;
-            for (header, batch) in complete_batches(data.records.unwrap_or_default()) {
+            for FetchedBatch { header, bytes: batch, .. } in
+                self.fetch(from, Isolation::ReadUncommitted).await?
+            {
                 next = header.next_offset();
                 let offsets = self.take_seen(&header);
                 let is_open = open.get(&header.producer_id).is_some_and(|begin| *begin <= header.base_offset);
                 if let Some(marker) = marker_of(&header, &batch) {
                     let ended = before_marker.remove(&header.producer_id).unwrap_or_default();
-                    self.settle(ended, (marker == TransactionMarker::Abort).then_some(Mark::Aborted));
+                    self.settle(
+                        ended,
+                        (marker == TransactionMarker::Abort).then_some(TransactionState::Aborted),
+                    );
                 } else if !header.attributes.is_transactional() {
                     self.settle(offsets, None);
                 } else if is_open {
-                    self.settle(offsets, Some(Mark::Open));
+                    self.settle(offsets, Some(TransactionState::Open));
                 } else if !offsets.is_empty() {
                     before_marker.entry(header.producer_id).or_default().extend(offsets);
                 }
             }
             if next <= from {
                 // The log ends here for readers, so these markers are not committed yet.
-                self.settle(before_marker.into_values().flatten().collect(), Some(Mark::Open));
+                self.settle(before_marker.into_values().flatten().collect(), Some(TransactionState::Open));
                 return Ok(());
             }
         }
@@ -150,7 +162,7 @@ impl Search {
         seen
     }
 
-    fn settle(&mut self, offsets: Vec<Offset>, mark: Option<Mark>) {
+    fn settle(&mut self, offsets: Vec<Offset>, mark: Option<TransactionState>) {
         self.settled.extend(offsets.into_iter().map(|offset| (offset, mark)));
     }
 
@@ -175,43 +187,29 @@ impl Search {
         Ok(open)
     }
 
-    /// The batches from an offset on. An empty answer before the end says nothing: the object store has not answered yet.
-    async fn fetch(&self, from: Offset, isolation: Isolation) -> Result<PartitionData, ClientError> {
+    /// Fetches the batches from an offset on, without waiting for new records.
+    async fn fetch(&self, from: Offset, isolation: Isolation) -> Result<Vec<FetchedBatch>, ClientError> {
+        let options = ConsumerOptions {
+            fetch_wait_max: Duration::ZERO,
+            partition_bytes_max: FETCH_BYTES_MAX,
+            reset: Reset::Refuse,
+            ..ConsumerOptions::default()
+        };
+        let consumer = Consumer::assign(self.cluster.clone(), options, [(self.lane.clone(), Some(from))]);
+        let mut consumer = with_isolation(consumer, isolation);
         loop {
-            let data = self.fetch_once(from, isolation).await?;
-            let end = match isolation {
-                Isolation::ReadCommitted => data.last_stable_offset,
-                Isolation::ReadUncommitted => data.high_watermark,
-            };
-            if from.0 >= end || data.records.as_ref().is_some_and(|records| !records.is_empty()) {
-                return Ok(data);
+            if let Some(fetched) = consumer.poll_batches().await?.pop() {
+                let end = match isolation {
+                    Isolation::ReadCommitted => fetched.last_stable_offset,
+                    Isolation::ReadUncommitted => fetched.high_watermark,
+                };
+                // An empty response before the end means that the broker is still reading the object store.
+                if from >= end || !fetched.batches.is_empty() {
+                    return Ok(fetched.batches);
+                }
             }
             sleep(FETCH_AGAIN_AFTER).await;
         }
-    }
-
-    /// One fetch that does not wait for new records.
-    async fn fetch_once(&self, from: Offset, isolation: Isolation) -> Result<PartitionData, ClientError> {
-        let topic = self.cluster.topic(&self.lane.topic).await?;
-        let (leader, epoch) = topic.leader(self.lane.partition)?;
-        let partitions = vec![FetchPartition {
-            partition: self.lane.partition.0,
-            current_leader_epoch: epoch.0,
-            fetch_offset: from.0,
-            partition_max_bytes: FETCH_BYTES_MAX,
-            ..Default::default()
-        }];
-        let request = FetchRequest {
-            isolation_level: isolation.level(),
-            topics: vec![FetchTopic { topic: topic.name.clone(), topic_id: topic.id, partitions }],
-            ..Default::default()
-        };
-        let answer = self.cluster.send_to(leader, &request).await?;
-        check(answer.error_code)?;
-        let data = answer.responses.into_iter().flat_map(|topic| topic.partitions).next();
-        let data = data.ok_or(ClientError::kafka(ErrorCode::UnknownTopicOrPartition))?;
-        check(data.error_code)?;
-        Ok(data)
     }
 }
 

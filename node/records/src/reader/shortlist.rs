@@ -1,6 +1,7 @@
 //! The hits that are shown: the newest or the oldest of however many there are.
 
-use super::{Order, weight};
+use super::Order;
+use super::batches::memory_size;
 use bytes::Bytes;
 use highwater_client::ConsumedRecord;
 
@@ -55,7 +56,7 @@ impl Shortlist {
         let mut bytes = 0;
         let fitting = self.entries.iter().take(self.count_max).take_while(|entry| {
             let has_room = bytes < BYTES_MAX;
-            bytes += weight(&entry.record);
+            bytes += memory_size(&entry.record);
             has_room
         });
         let kept = fitting.count();

@@ -8,6 +8,7 @@ const STEP_BYTES: usize = 8 << 10;
 /// A pause can be long for other reasons, such as a suspended machine.
 const RUN_MAX: Duration = Duration::from_millis(10);
 
+#[derive(Debug)]
 pub(super) struct Pace {
     bytes: usize,
     /// Until then the search keeps the processor.

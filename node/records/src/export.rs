@@ -1,27 +1,41 @@
 //! Records as lines of a file: JSON for programs, and CSV (RFC 4180) for a spreadsheet.
 
+use crate::codec::{DecodedRecord, RecordPart};
+use crate::reader::TransactionState;
 use crate::record::{HeaderJson, RecordJson, base64};
 use highwater_client::ConsumedRecord;
 use highwater_input::datetime;
+use serde::Serialize;
 use std::borrow::Cow;
+use std::io::Write;
 
 /// The first line of CSV. Without the byte-order mark, Excel does not take the file for UTF-8.
 pub const CSV_HEAD: &str =
     "\u{feff}topic,partition,offset,time,key,value,headers,key_format,value_format\r\n";
 
-/// A record that names no schema, as `consume --json` prints it.
-pub fn write_json(out: &mut Vec<u8>, record: &ConsumedRecord) -> serde_json::Result<()> {
-    serde_json::to_writer(out, &RecordJson::new(record))
+/// Writes a record of a dump: its stored bytes, their decoding, and the state of its transaction.
+pub fn write_json(
+    out: &mut impl Write,
+    record: &ConsumedRecord,
+    decoded: &DecodedRecord,
+    transaction: Option<TransactionState>,
+) -> serde_json::Result<()> {
+    #[derive(Serialize)]
+    struct Annotated<'a> {
+        #[serde(flatten)]
+        record: RecordJson<'a>,
+        #[serde(flatten)]
+        decoded: &'a DecodedRecord,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        transaction: Option<TransactionState>,
+    }
+    serde_json::to_writer(out, &Annotated { record: RecordJson::new(record), decoded, transaction })
 }
 
-/// A line of CSV. The JSON is that of the parts that a schema has decoded.
-pub fn csv_line(
-    record: &ConsumedRecord,
-    key_json: Option<&str>,
-    value_json: Option<&str>,
-) -> serde_json::Result<String> {
-    let (key, key_format) = shown(record.key.as_deref(), key_json);
-    let (value, value_format) = shown(record.value.as_deref(), value_json);
+/// Returns a record as a line of CSV.
+pub fn csv_line(record: &ConsumedRecord, decoded: &DecodedRecord) -> serde_json::Result<String> {
+    let (key, key_format) = shown(record.key.as_deref(), decoded.text(RecordPart::Key));
+    let (value, value_format) = shown(record.value.as_deref(), decoded.text(RecordPart::Value));
     let headers = serde_json::to_string(&record.headers.iter().map(HeaderJson).collect::<Vec<_>>())?;
     let [topic, key, value, headers] = [&*record.lane.topic, &*key, &*value, &*headers].map(cell);
     let partition = record.lane.partition;

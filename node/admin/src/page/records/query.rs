@@ -1,0 +1,185 @@
+//! The query that the list, the search, the live view and the export share.
+
+use crate::page::viewer::Viewer;
+use axum::extract::Query;
+use axum::extract::rejection::QueryRejection;
+use highwater_client::Lane;
+use highwater_core::ids::PartitionIndex;
+use highwater_core::security::Operation;
+use highwater_core::sorted::SortedMap;
+use highwater_input::position::{self, EndPosition, LogPosition};
+use highwater_operations::CliError;
+use highwater_operations::offsets::Place;
+use highwater_operations::words::abbreviated_list;
+use highwater_records::codec::{CodecOptions, Decoder};
+use highwater_records::filter::{Filter, Selector, TimeRange};
+use highwater_records::reader::{Order, ReaderOptions, RecordReader, ResolvedRange, partitions_of};
+use serde::Deserialize;
+
+const RECORDS_DEFAULT: usize = 50;
+const RECORDS_MAX: usize = 500;
+
+/// The query parameters that select records.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub(in crate::page) struct RecordQuery {
+    pub(in crate::page) topic: String,
+    pub(super) partition: Option<i32>,
+    /// A position, as for `highwater consume --from`.
+    from: String,
+    /// A position, as for `highwater consume --until`.
+    until: String,
+    /// The cursor from which to continue forwards.
+    pub(super) at: Option<String>,
+    /// The cursor from which to continue backwards.
+    pub(super) before: Option<String>,
+    count: Option<usize>,
+    #[serde(flatten)]
+    filter: Filter,
+    #[serde(flatten)]
+    pub(super) codec: CodecOptions,
+}
+
+/// A [`RecordQuery`] that is authorized and parsed.
+#[derive(Debug)]
+pub(in crate::page) struct OpenQuery {
+    pub(in crate::page) reader: RecordReader,
+    pub(in crate::page) decoder: Decoder,
+    pub(in crate::page) selector: Selector,
+    /// The selected partitions that have a leader.
+    pub(super) partitions: Vec<Lane>,
+    /// A message that names the other selected partitions, if there are any.
+    pub(in crate::page) offline: Option<String>,
+    pub(super) start: Option<LogPosition>,
+    pub(super) end: EndPosition,
+}
+
+impl RecordQuery {
+    /// Users type the filter, so an error omits the preamble of axum's parser.
+    pub(in crate::page) fn extract(query: Result<Query<Self>, QueryRejection>) -> Result<Self, CliError> {
+        let Query(query) = query.map_err(|rejection| {
+            CliError::usage(
+                std::error::Error::source(&rejection)
+                    .map_or_else(|| rejection.body_text(), ToString::to_string),
+            )
+        })?;
+        if query.topic.is_empty() {
+            return Err(CliError::usage("the query parameter `topic` is required"));
+        }
+        Ok(query)
+    }
+
+    /// Selects the newest `count` records of a topic.
+    pub(in crate::page) fn newest(topic: &str, count: usize) -> Self {
+        Self { topic: topic.to_owned(), count: Some(count), ..Self::default() }
+    }
+
+    pub(super) fn in_partition(topic: &str, partition: i32) -> Self {
+        Self { topic: topic.to_owned(), partition: Some(partition), ..Self::default() }
+    }
+
+    /// Returns the maximum number of records to display.
+    pub(in crate::page) fn limit(&self) -> usize {
+        self.count.unwrap_or(RECORDS_DEFAULT).min(RECORDS_MAX)
+    }
+
+    /// Checks the user's permission and the query, and creates the reader.
+    pub(in crate::page) async fn open(
+        &self,
+        viewer: &Viewer,
+        options: ReaderOptions,
+    ) -> Result<OpenQuery, CliError> {
+        // The broker would reject a fetch, but an empty topic needs none, and a search has sent its status by then.
+        let topic = viewer.require_topic(Operation::Read, &self.topic).await?;
+        if let Some(missing) =
+            self.partition.filter(|index| !topic.partitions.contains_key(&PartitionIndex(*index)))
+        {
+            let last = topic.partitions.len().saturating_sub(1);
+            return Err(CliError::not_found(format!(
+                "there is no partition {missing} in topic {}; choose one from 0 to {last}",
+                self.topic
+            )));
+        }
+        let (partitions, leaderless): (Vec<_>, Vec<_>) = partitions_of(&topic)
+            .filter(|name| self.partition.is_none_or(|index| index == name.partition.0))
+            .partition(|name| topic.leader(name.partition).is_ok());
+        if partitions.is_empty() {
+            return Err(CliError::new(describe_leaderless(&leaderless)));
+        }
+        let start = non_blank(&self.from).map(position::parse_start).transpose().map_err(CliError::usage)?;
+        let end = non_blank(&self.until)
+            .map(position::parse_end)
+            .transpose()
+            .map_err(CliError::usage)?
+            .unwrap_or_default();
+        let times = TimeRange::between(start.unwrap_or(LogPosition::Earliest), end);
+        let decoder = viewer.schemas()?.decoder(self.codec);
+        Ok(OpenQuery {
+            reader: RecordReader::new(viewer.client()?, &[topic], options),
+            selector: Selector::new(self.filter.clone(), times, Some(decoder.clone())),
+            decoder,
+            partitions,
+            offline: (!leaderless.is_empty()).then(|| describe_leaderless(&leaderless)),
+            start,
+            end,
+        })
+    }
+}
+
+impl OpenQuery {
+    /// A user who names a start wants the records next to it.
+    pub(in crate::page) const fn order(&self) -> Order {
+        match self.start {
+            None | Some(LogPosition::BeforeEnd(_)) => Order::NewestFirst,
+            Some(_) => Order::OldestFirst,
+        }
+    }
+
+    /// Whether records after the end position can match, because timestamps need not increase within a partition.
+    pub(super) const fn can_match_beyond_end(&self) -> bool {
+        matches!(self.end, EndPosition::Time(_)) && !matches!(self.start, Some(LogPosition::BeforeEnd(_)))
+    }
+
+    /// Resolves all offsets at which a record can match.
+    pub(in crate::page) async fn resolve_all(&self) -> Result<ResolvedRange, CliError> {
+        self.resolve(if self.can_match_beyond_end() { EndPosition::Latest } else { self.end }).await
+    }
+
+    pub(super) async fn resolve(&self, end: EndPosition) -> Result<ResolvedRange, CliError> {
+        self.reader.resolve(&self.partitions, self.start.unwrap_or(LogPosition::Earliest), end).await
+    }
+}
+
+/// A form also sends its empty fields.
+fn non_blank(field: &str) -> Option<&str> {
+    (!field.trim().is_empty()).then_some(field)
+}
+
+fn describe_leaderless(partitions: &[Lane]) -> String {
+    let names = Vec::from_iter(partitions.iter().map(|partition| Place::from(partition).to_string()));
+    format!(
+        "Without a leader, {} cannot be read now. Start the nodes that are down, or choose another partition.",
+        abbreviated_list(&names)
+    )
+}
+
+/// An offset for each partition. Its text is a comma-separated list of `partition:offset`.
+#[derive(Debug, Default)]
+pub(super) struct Cursor(pub(super) SortedMap<PartitionIndex, i64>);
+
+impl Cursor {
+    /// Returns an empty cursor for `None`.
+    pub(super) fn parse(text: Option<&str>) -> Result<Self, CliError> {
+        let Some(text) = text else { return Ok(Self::default()) };
+        let positions = text.split(',').map(|position| {
+            let (partition, offset) = position.split_once(':')?;
+            Some((PartitionIndex(partition.parse().ok()?), offset.parse::<i64>().ok()?.max(0)))
+        });
+        let positions = positions.collect::<Option<_>>();
+        positions.map(Self).ok_or_else(|| CliError::usage(format!("'{text}' is not partition:offset")))
+    }
+
+    pub(super) fn to_text(&self) -> String {
+        Vec::from_iter(self.0.iter().map(|(partition, offset)| format!("{partition}:{offset}"))).join(",")
+    }
+}
