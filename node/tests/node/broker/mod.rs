@@ -40,6 +40,7 @@ mod process;
 mod producer;
 mod quorum;
 mod quotas;
+mod record_reader;
 mod recovery;
 mod redrives;
 mod refusals;

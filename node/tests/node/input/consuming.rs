@@ -108,3 +108,23 @@ fn a_log_that_changes_under_its_reader_leaves_no_silent_gap() {
         .tells(1, &["created anew"]);
     assert_eq!(broker.run("consume t -g g -n 1 --format %o").ok(), "0");
 }
+
+#[test]
+fn a_closed_output_commits_no_record() {
+    let broker = broker_with(3);
+    shell(&broker, "$HW consume t -g g >&-").tells(1, &["standard output"]);
+    assert_eq!(broker.run("consume t -g g").ok(), "0\n1\n2\n");
+}
+
+#[test]
+fn until_warns_of_earlier_timestamps_after_its_position() {
+    let broker = broker_with(0);
+    let now = highwater_broker::runtime::clock::Clock::wall().0;
+    let record = |minutes: i64| format!("{{\"timestamp\":{},\"value\":{minutes}}}\n", now - minutes * 60_000);
+    broker.run_with("produce t --from-json", [50, 5, 90, 45].map(record).concat().as_bytes()).ok();
+    let by_position = broker.run("consume t --from -1h --until -30m");
+    by_position.tells(0, &["--by-timestamp"]);
+    assert_eq!(by_position.out, "50\n");
+    assert_eq!(broker.run("consume t --from -1h --until -30m --by-timestamp").ok(), "50\n45\n");
+    broker.run(&format!("consume t --until {now}")).tells(0, &["a time is @"]);
+}

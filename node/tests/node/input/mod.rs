@@ -3,6 +3,7 @@
 pub(crate) mod harness;
 
 mod administration;
+mod codecs;
 mod consuming;
 mod deleting;
 mod dry_runs;

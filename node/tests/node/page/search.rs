@@ -102,7 +102,11 @@ fn a_search_reads_each_record_of_its_span_once() {
     assert_eq!(found(&format!("count=1&from=@{}&until=@{}", start + 101, start + 200)), "99 of 99: [[1,50]]");
     assert_eq!(found("count=1&partition=0&until=7"), "7 of 7: [[0,6]]");
     assert_eq!(found("from=9&until=7"), "0 of 0: []");
-    assert!(node.get("records?topic=t&key=order-13.").contains("Only the newest 100 records were searched"));
+    let page = |query: &str| node.get(&format!("records?topic=t&count=3&{query}")).parse::<Value>().unwrap();
+    assert_eq!(page("")["previous"], "0:4999,1:4998");
+    assert_eq!(page("before=0:4999,1:4998")["records"][2]["key"], "order-9996.");
+    assert_eq!(page("from=1,234")["next"], "0:1236,1:1235");
+    assert_eq!(page("at=0:1236,1:1235")["records"][0]["key"], "order-2471.");
 
     node.broker.run("topic alter t --partitions 3").ok();
     node.broker.run_with("produce t --partition 2", b"late").ok();
@@ -197,6 +201,7 @@ fn an_export_has_whole_records_and_text_stays_text() {
         node.get("search?topic=t&where=tip=1")
             .contains("1 of the keys and values could be searched only as bytes")
     );
+    assert!(node.begin("GET /api/search?topic=t&where=tip=1&export=csv", "").body().is_none());
 }
 
 #[test]
@@ -229,6 +234,9 @@ fn searches_are_few_and_an_export_that_misses_records_breaks_off() {
 #[test]
 fn a_record_is_sent_in_its_topics_schema_or_again_as_it_is() {
     let node = Node::with_partitions(1);
+    node.broker.run_with("schema register t-Order -", ORDER.as_bytes()).ok();
+    let ambiguous = node.post("records", &json!({ "topic": "t", "value": "{}", "usual_schemas": true }));
+    assert!(ambiguous["error"].as_str().unwrap().contains("t-Order"));
     node.broker.run_with("schema register t-value -", ORDER.as_bytes()).ok();
     let stored = |receipt: Value| {
         let offset = receipt["offset"].as_i64().unwrap_or_else(|| panic!("{receipt}"));

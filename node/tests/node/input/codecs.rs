@@ -1,0 +1,119 @@
+//! Named formats, typed filters, schema rules, and dumps of topics with several record types.
+
+use super::harness::Broker;
+use highwater_client::{Cluster, ClusterOptions};
+use highwater_operations::client::Route;
+use highwater_registry_client::Registry;
+use serde_json::json;
+
+fn start() -> Broker {
+    let broker = Broker::with(&["--listen", "127.0.0.1:0", "--schemas", "127.0.0.1:0"], &[]);
+    broker.run("topic create t copy --partitions 1").ok();
+    broker
+}
+
+fn register(broker: &Broker, subject: &str, name: &str, fields: &serde_json::Value) {
+    let fields = fields.as_object().unwrap().iter().map(|(name, kind)| json!({ "name": name, "type": kind }));
+    let schema = json!({ "type": "record", "name": name, "fields": Vec::from_iter(fields) });
+    broker.run_with(&format!("schema register {subject} -"), schema.to_string().as_bytes()).ok();
+}
+
+#[test]
+fn keys_and_values_have_their_own_formats() {
+    let broker = start();
+    let formats = "--key-format long --value-format hex";
+    broker.run_with(&format!("produce t -K : {formats} --dry-run"), b"1:00").ok();
+    broker
+        .run_with(&format!("produce t -K : {formats}"), b"258:00FF\r\nx:00")
+        .tells(1, &["line 2", "format long"]);
+    assert_eq!(broker.run("consume t --json").json()["key"], "\0\0\0\0\0\0\u{1}\u{2}");
+    assert_eq!(
+        broker.run(&format!("consume t {formats} --key-contains 258 --format %k=%v")).ok(),
+        "258=00ff"
+    );
+
+    let edited =
+        broker.run(&format!("consume t {formats} --json")).ok().replace("decoded\":258", "decoded\":7");
+    broker.run_with("produce copy --from-json", edited.as_bytes()).tells(1, &["edited", "--key-format long"]);
+    broker.run_with("produce copy --from-json --key-format long", edited.as_bytes()).ok();
+    assert_eq!(broker.run(&format!("consume copy {formats} --format %k=%v")).ok(), "7=00ff");
+}
+
+#[test]
+fn conditions_compare_decimals_times_and_unions_by_value() {
+    let broker = start();
+    let fields = json!({
+        "total": { "type": "bytes", "logicalType": "decimal", "precision": 30, "scale": 2 },
+        "at": { "type": "long", "logicalType": "timestamp-micros" },
+        "id": ["null", "int", "long"],
+    });
+    register(&broker, "t-value", "Order", &fields);
+    let orders = br#"{"total":"20.00","at":"2024-05-31T12:00:00Z","id":7}
+        {"total":"10000000000000000000.01","at":"2024-05-31T12:00:00.000001Z","id":{"long":7}}"#;
+    broker.run_with("produce t --value-format schema", orders).ok();
+    for (condition, offsets) in [
+        ("total=20", "0"),
+        ("total='20.00'", "0"),
+        ("total>10000000000000000000", "1"),
+        ("at=2024-05-31T14:00+02:00", "0"),
+        ("at=1717156800000001", "1"),
+        ("at>1717156800000", "1"),
+        ("id=7", "01"),
+        ("id!=7", ""),
+        ("id.long=7", "1"),
+    ] {
+        assert_eq!(
+            broker.run(&format!("consume t --format %o --where {condition}")).ok(),
+            offsets,
+            "{condition}"
+        );
+    }
+
+    let standard = broker.run("consume t --avro-json standard").out;
+    let load =
+        |flags: &str| broker.run_with(&format!("produce copy --schema t-value{flags}"), standard.as_bytes());
+    load("").tells(1, &["--avro-json standard"]);
+    load(" --avro-json standard").ok();
+    assert_eq!(
+        broker.run("consume copy --value-format hex").ok(),
+        broker.run("consume t --value-format hex").ok()
+    );
+}
+
+#[test]
+fn a_load_keeps_the_type_of_each_record() {
+    let broker = start();
+    for name in ["Charged", "Refunded"] {
+        register(&broker, &format!("t-{name}"), name, &json!({ "amount": "int" }));
+        broker.run_with(&format!("produce t --schema t-{name}"), br#"{"amount":5}"#).ok();
+    }
+    let edited = broker.run("consume t --json").ok().replace("amount\":5", "amount\":6");
+    let load = |flags: &str| broker.run_with(&format!("produce copy --from-json {flags}"), edited.as_bytes());
+    load("--schema t-Charged --dry-run").tells(1, &["line 2", "Refunded", "--keep-schemas"]);
+    load("--keep-schemas").ok();
+    assert_eq!(broker.run("consume copy --value-format hex").ok(), "00000000010c\n00000000020c\n");
+}
+
+#[test]
+fn a_load_sends_only_committed_records() {
+    let broker = start();
+    let dump = br#"{"value":"a","transaction":"aborted"}
+        {"value":{"item":"Funghi"}}
+        {"value":"c","transaction":"open"}"#;
+    broker.run_with("produce t --from-json", dump).tells(1, &["line 3", "read_committed"]);
+    assert_eq!(broker.run("consume t").ok(), "{\"item\":\"Funghi\"}\n");
+}
+
+#[tokio::test]
+async fn a_schema_rule_stops_a_write() {
+    let broker = start();
+    let rule = json!({ "name": "hide", "kind": "TRANSFORM", "type": "ENCRYPT", "mode": "WRITEREAD" });
+    let body = json!({ "schema": "\"string\"", "ruleSet": { "domainRules": [rule] } });
+    let definition = serde_json::from_value(body).unwrap();
+    let client =
+        Cluster::new(Route::Told(Default::default()), &broker.address, ClusterOptions::default()).unwrap();
+    Registry::of_cluster(client).register("t-value", &definition, false).await.unwrap();
+    broker.run_with("produce t --schema t-value", b"\"4111\"").tells(1, &["hide (ENCRYPT)", "--skip-rules"]);
+    assert_eq!(broker.run("consume t").ok(), "");
+    broker.run_with("produce t --schema t-value --skip-rules", b"\"4111\"").ok();
+}
