@@ -50,7 +50,7 @@ pub struct Changes<'a> {
 }
 
 impl Changes<'_> {
-    /// `before` stands in front of the settings.
+    /// Formats the changes as one line. `before` precedes the settings.
     pub fn line(&self, kind: &str, name: &str, before: Option<String>) -> String {
         let verb = if self.dry_run { "could be altered" } else { "altered" };
         let sets = self.set.iter().map(|(name, value)| format!("{name}={value}"));

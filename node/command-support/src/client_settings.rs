@@ -1,4 +1,4 @@
-//! How a command proves who it is: Kafka's `client.properties`, variables, and `-X`.
+//! A command's authentication settings, from Kafka's `client.properties`, environment variables and `-X`.
 
 use crate::output::note;
 use clap::Args;
@@ -9,7 +9,7 @@ use highwater_registry_client::REGISTRY_SETTINGS;
 use highwater_security::CLIENT_SETTINGS;
 use std::path::{Path, PathBuf};
 
-/// The setting that names the brokers to ask first.
+/// The setting that lists the bootstrap brokers.
 pub const BOOTSTRAP: &str = "bootstrap.servers";
 const FILE_BYTES_MAX: usize = 1 << 20;
 
@@ -30,10 +30,12 @@ pub fn variable(setting: &str) -> String {
 }
 
 impl ClientSettingsArgs {
-    /// A flag is stronger than a variable, and a variable is stronger than the file.
+    /// Loads the settings. A flag overrides a variable, and a variable overrides the file.
     pub(crate) fn load(&self) -> Result<ConfigMap, CliError> {
         let mut settings = match &self.command_config {
-            Some(path) => read(path).map_err(|why| CliError::usage(format!("{}: {why}", path.display())))?,
+            Some(path) => {
+                read(path).map_err(|cause| CliError::usage(format!("{}: {cause}", path.display())))?
+            }
             None => ConfigMap::new(),
         };
         settings.extend(
@@ -58,7 +60,7 @@ fn is_read(name: &str) -> bool {
     name == BOOTSTRAP || client_settings().any(|known| known == name)
 }
 
-/// The settings that a variable can give, too.
+/// The settings that an environment variable can set.
 pub fn client_settings() -> impl Iterator<Item = &'static str> {
     CLIENT_SETTINGS.iter().chain(REGISTRY_SETTINGS).copied()
 }
@@ -68,7 +70,7 @@ pub fn read(path: &Path) -> Result<ConfigMap, String> {
     read_with(path, &[])
 }
 
-/// The same for a caller that also uses these settings.
+/// Like [`read`], and also retains the settings in `more`.
 pub fn read_with(path: &Path, more: &[&str]) -> Result<ConfigMap, String> {
     let text = text::read_file(path, FILE_BYTES_MAX, EncodingFallback::Latin1)?;
     let entries =

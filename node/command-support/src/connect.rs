@@ -3,7 +3,7 @@
 use crate::client_settings::{BOOTSTRAP, ClientSettingsArgs};
 use crate::dev_cluster;
 use crate::output::note;
-use crate::waiting::{Rarely, tell_waits};
+use crate::waiting::{Rarely, report_waits};
 use clap::Args;
 use highwater_client::{ClientError, ClientOptions, Cluster, ClusterOptions};
 use highwater_core::config::ConfigMap;
@@ -47,7 +47,7 @@ impl ConnectArgs {
         Ok(self.settings.get_or_init(|| settings))
     }
 
-    /// The brokers that are asked first. Without the flag, the first node of `highwater dev` stands for all its nodes.
+    /// Returns the bootstrap addresses. Without the flag, the first node of `highwater dev` expands to all its nodes.
     pub fn bootstrap(&self) -> Result<&str, CliError> {
         let named = &self.settings()?[BOOTSTRAP];
         if self.has_bootstrap_flag() {
@@ -61,12 +61,12 @@ impl ConnectArgs {
         self.bootstrap.is_some() && self.bootstrap != std::env::var("HIGHWATER_BOOTSTRAP").ok()
     }
 
-    /// How brokers are connected to.
+    /// Returns a dialer with the configured TLS and SASL settings.
     pub fn dial(&self) -> Result<SecureDial, CliError> {
         SecureDial::of(self.settings()?).map_err(CliError::usage)
     }
 
-    /// Runs `work` with a cluster that has been reached.
+    /// Connects to the cluster, and runs `work` with the client.
     pub fn run<T, F>(&self, work: impl FnOnce(Client) -> F) -> Result<T, CliError>
     where
         F: Future<Output = Result<T, CliError>>,
@@ -74,52 +74,52 @@ impl ConnectArgs {
         self.run_within(Duration::ZERO, work)
     }
 
-    /// The same for a command that was told to wait: it tries for so long to reach a broker, which may restart just now.
-    pub fn run_within<T, F>(&self, patience: Duration, work: impl FnOnce(Client) -> F) -> Result<T, CliError>
+    /// Like [`Self::run`], for a command that should wait. Retries the connection for `timeout`, because a broker may
+    /// be restarting.
+    pub fn run_within<T, F>(&self, timeout: Duration, work: impl FnOnce(Client) -> F) -> Result<T, CliError>
     where
         F: Future<Output = Result<T, CliError>>,
     {
         let mut done = None;
         let slot = &mut done;
-        self.run_boxed(patience, Box::new(move |cluster| boxed(work(cluster), slot)))?;
+        self.run_boxed(timeout, Box::new(move |cluster| boxed(work(cluster), slot)))?;
         Ok(done.expect("work that succeeds leaves its value"))
     }
 
     fn run_boxed<'a>(
         &self,
-        patience: Duration,
+        timeout: Duration,
         work: Box<dyn FnOnce(Client) -> Work<'a> + 'a>,
     ) -> Result<(), CliError> {
         block_on(async {
-            let cluster = reach_within(patience, self.dial()?, self.bootstrap()?, "--bootstrap").await?;
+            let cluster = reach_within(timeout, self.dial()?, self.bootstrap()?, "--bootstrap").await?;
             tokio::select! {
                 biased;
                 done = work(cluster.clone()) => match done {
                     Ok(()) => Ok(()),
                     Err(error) => Err(error.with_nearest_topic(&cluster).await),
                 },
-                () = tell_waits(&cluster) => unreachable!("it goes on for ever"),
+                () = report_waits(&cluster) => unreachable!("it goes on for ever"),
             }
         })
     }
 
-    /// Reaches the cluster, or says at once why not.
+    /// Connects to the cluster, or fails quickly with the reason.
     pub async fn connect(&self) -> Result<Client, CliError> {
         reach(self.dial()?, self.bootstrap()?, "--bootstrap").await
     }
 }
 
-/// How long a command waits for a broker that refuses connections: the one that was started just before may still open
-/// its data.
+/// How long a command retries refused connections. A broker that has just started may still be opening its data.
 const STARTING_MAX: Duration = Duration::from_secs(2);
 
-/// Reaches the cluster at `bootstrap`, which `flag` named, or says soon why not: whoever types a command waits for it.
+/// Connects to the cluster at `bootstrap`, which `flag` named. Fails quickly, because a user is waiting.
 pub async fn reach(dial: SecureDial, bootstrap: &str, flag: &str) -> Result<Client, CliError> {
     reach_within(Duration::ZERO, dial, bootstrap, flag).await
 }
 
 async fn reach_within(
-    patience: Duration,
+    timeout: Duration,
     dial: SecureDial,
     bootstrap: &str,
     flag: &str,
@@ -132,25 +132,25 @@ async fn reach_within(
     let options = ClusterOptions { client, call_max: Duration::from_secs(20), ..ClusterOptions::default() };
     let protocol = dial.protocol();
     let bootstrap =
-        &addresses_for(protocol, bootstrap).map_err(|why| CliError::usage(format!("{flag}: {why}")))?;
+        &addresses_for(protocol, bootstrap).map_err(|cause| CliError::usage(format!("{flag}: {cause}")))?;
     let cluster = Cluster::new(Route::Told(dial), bootstrap, options)
         .map_err(|error| CliError::usage(format!("{flag}: {error}")))?;
-    let (begun, mut rarely) = (Instant::now(), Rarely::new());
+    let (started, mut backoff) = (Instant::now(), Rarely::new());
     loop {
         let reached = tokio::select! {
             biased;
             reached = cluster.refresh(Some(&[])) => reached,
-            () = tell_waits(&cluster) => unreachable!("it goes on for ever"),
+            () = report_waits(&cluster) => unreachable!("it goes on for ever"),
         };
         match reached {
             Ok(_) => return Ok(cluster),
-            Err(error) if error.is_retriable() && begun.elapsed() < patience => {
-                if rarely.is_due(begun.elapsed()) {
+            Err(error) if error.is_retriable() && started.elapsed() < timeout => {
+                if backoff.is_due(started.elapsed()) {
                     note(format!("waiting: no broker answers at {bootstrap} ({})", error_text(&error)));
                 }
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
-            Err(ClientError::Io(io::ErrorKind::ConnectionRefused)) if begun.elapsed() < STARTING_MAX => {
+            Err(ClientError::Io(io::ErrorKind::ConnectionRefused)) if started.elapsed() < STARTING_MAX => {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
             Err(error) => return Err(unreachable(bootstrap, flag, protocol, &error)),
@@ -160,8 +160,8 @@ async fn reach_within(
 
 /// The addresses in `bootstrap`, for a client of this protocol.
 pub fn addresses_for(protocol: SecurityProtocol, bootstrap: &str) -> Result<String, String> {
-    // As in Java, security.protocol decides and `SSL://` before an address means nothing. Only where nobody has set the
-    // protocol, the prefix shows a mistake.
+    // As in Java, security.protocol decides, and a prefix such as `SSL://` is ignored. The prefix indicates a mistake
+    // only if the protocol is the default.
     let words = bootstrap.split(',').map(|word| match word.split_once("://") {
         Some((_, address)) if protocol != SecurityProtocol::default() => address,
         _ => word,
@@ -169,7 +169,7 @@ pub fn addresses_for(protocol: SecurityProtocol, bootstrap: &str) -> Result<Stri
     addresses(&Vec::from_iter(words).join(","))
 }
 
-/// The same addresses as the client takes them, each with a host and a port.
+/// Normalizes a list of addresses, so that each has a host and a port.
 fn addresses(text: &str) -> Result<String, String> {
     let words = text.split(',').map(str::trim).filter(|word| !word.is_empty());
     let addresses: Vec<String> = words
@@ -183,11 +183,13 @@ fn addresses(text: &str) -> Result<String, String> {
 }
 
 fn unreachable(bootstrap: &str, flag: &str, protocol: SecurityProtocol, error: &ClientError) -> CliError {
-    let (why, advice) = match error {
-        ClientError::Security(why) if protocol == SecurityProtocol::default() => {
-            (why.clone(), "--config FILE names a client.properties with the settings".to_owned())
+    let (cause, advice) = match error {
+        ClientError::Security(cause) if protocol == SecurityProtocol::default() => {
+            (cause.clone(), "--config FILE names a client.properties with the settings".to_owned())
         }
-        ClientError::Security(why) => return CliError::new(format!("no connection to {bootstrap}: {why}")),
+        ClientError::Security(cause) => {
+            return CliError::new(format!("no connection to {bootstrap}: {cause}"));
+        }
         ClientError::Io(io::ErrorKind::ConnectionRefused) => (
             "connection refused".to_owned(),
             format!(
@@ -213,10 +215,10 @@ fn unreachable(bootstrap: &str, flag: &str, protocol: SecurityProtocol, error: &
         ClientError::Io(_) => (error_text(error), "is the host name right?".to_owned()),
         other => (error_text(other), "is that a Kafka-compatible broker?".to_owned()),
     };
-    CliError::new(format!("no broker reached at {bootstrap}: {why}\n  {advice}"))
+    CliError::new(format!("no broker reached at {bootstrap}: {cause}\n  {advice}"))
 }
 
-/// A command's future without its type, so that the runtime's code is not compiled again for each command.
+/// A command's type-erased future, which avoids compiling the runtime's code again for each command.
 type Work<'a> = Pin<Box<dyn Future<Output = Result<(), CliError>> + 'a>>;
 
 fn boxed<'a, T>(work: impl Future<Output = Result<T, CliError>> + 'a, slot: &'a mut Option<T>) -> Work<'a> {

@@ -8,30 +8,30 @@ use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::Duration;
 
-/// Where the cluster is if nothing is said.
+/// The cluster's default directory.
 pub const DATA_DIR: &str = "highwater-dev";
 
 /// How long a port of this machine may take to refuse a connection.
 const REFUSAL_MAX: Duration = Duration::from_secs(1);
 
-/// What clients need of `dev.json`.
+/// The fields of `dev.json` that clients need.
 #[derive(Deserialize)]
 struct Ports {
     nodes: u16,
     port: u16,
 }
 
-/// The process of the node whose files are at `place`, if it lives. It holds a lock on the file with its id, and the system ends
-/// that lock with the process. The id alone may be somebody else's by now.
-pub fn process(place: &Path) -> Option<u32> {
-    let file = File::open(place.join("pid")).ok()?;
+/// Returns the process id of the node in `node_dir`, if it is running. A node locks its pid file, and the system
+/// releases the lock at exit. The id alone proves nothing, because another process may have reused it.
+pub fn process(node_dir: &Path) -> Option<u32> {
+    let file = File::open(node_dir.join("pid")).ok()?;
     let is_held = matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock));
     if is_held { io::read_to_string(file).ok()?.trim().parse().ok() } else { None }
 }
 
-/// Whether the node has said that it is ready since it was started.
-pub fn is_ready(place: &Path) -> bool {
-    fs::read_to_string(place.join("out")).is_ok_and(|text| text.starts_with("ready"))
+/// Whether the node has printed `ready` since its start.
+pub fn is_ready(node_dir: &Path) -> bool {
+    fs::read_to_string(node_dir.join("out")).is_ok_and(|text| text.starts_with("ready"))
 }
 
 /// The addresses of the running nodes, if `bootstrap` is the first node of the cluster in the working directory. No port is
@@ -44,8 +44,8 @@ pub(crate) fn addresses_behind(bootstrap: &str) -> Option<String> {
     if bootstrap != first.to_string() {
         return None;
     }
-    let places = (1..=nodes).map(|id| dir.join(id.to_string())).zip(port..=u16::MAX);
-    let serving = places.filter(|(place, _)| process(place).is_some() && is_ready(place));
+    let node_dirs = (1..=nodes).map(|id| dir.join(id.to_string())).zip(port..=u16::MAX);
+    let serving = node_dirs.filter(|(node_dir, _)| process(node_dir).is_some() && is_ready(node_dir));
     let serving = Vec::from_iter(serving.map(|(_, port)| address(port).to_string()));
     if serving.first()? != bootstrap {
         let connected = TcpStream::connect_timeout(&first, REFUSAL_MAX);

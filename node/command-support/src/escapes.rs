@@ -2,7 +2,7 @@
 
 use std::str::Chars;
 
-/// Reads what follows a backslash, up to its end.
+/// Parses the escape sequence that follows a backslash.
 pub fn escape(chars: &mut Chars<'_>) -> Result<u8, String> {
     Ok(match chars.next() {
         Some('n') => b'\n',
@@ -22,7 +22,7 @@ pub fn escape(chars: &mut Chars<'_>) -> Result<u8, String> {
     })
 }
 
-/// Reads text that separates things: at least one byte. A backslash that begins no escape is one.
+/// Parses a separator of at least one byte. A backslash that starts no escape sequence is literal.
 pub fn separator(text: &str) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::new();
     let mut chars = text.chars();

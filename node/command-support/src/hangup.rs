@@ -4,19 +4,19 @@ use highwater_os::os;
 use std::io;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// Hears of it, except under `nohup`, which has it ignored.
+/// Receives SIGHUP, unless the process ignores it, as under `nohup`.
 #[derive(Debug)]
 pub struct Hangup(Option<Signal>);
 
 impl Hangup {
-    /// From now on it does not end the process by itself.
+    /// Installs the handler. Afterwards, SIGHUP no longer terminates the process.
     pub fn hear() -> io::Result<Self> {
-        // Before a handler takes the place of what was there.
+        // Check this first, because the handler replaces the signal's disposition.
         let is_ignored = os::is_signal_ignored(libc::SIGHUP);
         Ok(Self(if is_ignored { None } else { Some(signal(SignalKind::hangup())?) }))
     }
 
-    /// Waits for it.
+    /// Waits for the next SIGHUP.
     pub async fn recv(&mut self) {
         match &mut self.0 {
             Some(signal) => {

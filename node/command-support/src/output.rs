@@ -8,7 +8,7 @@ use std::io::{self, IsTerminal, Write};
 
 pub use highwater_operations::words::{count, note, plain};
 
-/// Which of the two a command prints.
+/// The output format of a command: text or JSON.
 #[derive(Clone, Copy, Debug)]
 pub struct Output {
     is_json: bool,
@@ -20,19 +20,19 @@ impl Output {
         Self { is_json }
     }
 
-    /// Whether machines read it.
+    /// Whether the format is JSON.
     pub fn is_json(self) -> bool {
         self.is_json
     }
 
-    /// Prints one document, or the text that `human` makes of it. If the reader has left, as after `| head`, the command goes on:
-    /// the rest of its work and its exit code must not depend on that.
+    /// Prints `document` as JSON, or as the text that `human` returns. Ignores a closed pipe, as after `| head`,
+    /// because the command's remaining work and its exit code must not depend on the reader.
     pub fn print<T: Serialize>(self, document: &T, human: impl FnOnce(&T) -> String) -> Result<(), CliError> {
         self.print_or_end(document, human)
             .or_else(|error| if error.is_unread() { Ok(()) } else { Err(error) })
     }
 
-    /// The same for a command that would run for ever. It ends quietly if the reader has left.
+    /// Like [`Self::print`], for a command that runs forever. A closed pipe returns an error that exits silently.
     pub fn print_or_end<T: Serialize>(
         self,
         document: &T,
@@ -71,7 +71,7 @@ pub fn table<const N: usize>(header: [&str; N]) -> Table {
     table
 }
 
-/// Puts numbers to the right.
+/// Right-aligns `columns`, which hold numbers.
 pub fn align_right(table: &mut Table, columns: &[usize]) {
     for &index in columns {
         if let Some(column) = table.column_mut(index) {
@@ -89,7 +89,7 @@ pub fn text(table: &Table) -> String {
     text
 }
 
-/// A bar on standard error if that is a terminal, else nothing.
+/// Creates a progress bar on standard error. The bar is hidden unless that is a terminal.
 pub fn progress(length: Option<u64>, template: &str) -> ProgressBar {
     let bar = match length {
         Some(length) => ProgressBar::new(length),

@@ -18,7 +18,7 @@ use std::time::Duration;
 
 /// The variable that other programs read, too, and that `highwater test` sets.
 const VARIABLE: &str = "SCHEMA_REGISTRY_URL";
-/// The variables that `highwater test` sets beside it, with the settings that they stand for.
+/// The other variables that `highwater test` sets, each with its equivalent setting.
 const COMPANIONS: [(&str, &str); 2] = [
     ("SCHEMA_REGISTRY_BASIC_AUTH_USER_INFO", "basic.auth.user.info"),
     ("SCHEMA_REGISTRY_SSL_CA_LOCATION", "schema.registry.ssl.ca.location"),
@@ -37,13 +37,13 @@ pub struct RegistryArgs {
     schema_registry: Option<String>,
 }
 
-/// The address of somebody else's registry, and what has named it.
-struct Named {
+/// The URL of an external registry, and the flag, setting or variable that named it.
+struct ExternalRegistry {
     origin: &'static str,
     url: String,
 }
 
-/// The registry at an address that `origin` has named, with the login and the authorities in the command's settings.
+/// Returns the registry at `url`, which `origin` named. Uses the credentials and CAs in the command's settings.
 pub fn remote(origin: &str, url: &str, connect: &ConnectArgs) -> Result<Registry, CliError> {
     let mut settings = connect.settings()?.clone();
     let is_of_variable =
@@ -53,18 +53,19 @@ pub fn remote(origin: &str, url: &str, connect: &ConnectArgs) -> Result<Registry
             settings.entry(setting.to_owned()).or_insert(value);
         }
     }
-    let remote = Remote::new(url, &settings).map_err(|why| CliError::usage(format!("{origin}: {why}")))?;
+    let remote =
+        Remote::new(url, &settings).map_err(|cause| CliError::usage(format!("{origin}: {cause}")))?;
     Ok(Registry::at(remote).telling_waits())
 }
 
-/// The registry that a node's settings name for its page, if they name one.
+/// Returns the registry that a node's settings name for its web UI, if any.
 pub fn of_page(node_settings: &ConfigMap) -> Result<Option<Remote>, CliError> {
     const URL: &str = "highwater.admin.schema.registry.url";
     const FILE: &str = "highwater.admin.schema.registry.config";
     let setting = |name: &str| node_settings.get(name).filter(|value| !value.trim().is_empty());
     let client = match setting(FILE) {
         Some(path) => client_settings::read(Path::new(path))
-            .map_err(|why| CliError::usage(format!("{FILE}={path}: {why}")))?,
+            .map_err(|cause| CliError::usage(format!("{FILE}={path}: {cause}")))?,
         None => ConfigMap::new(),
     };
     let (origin, url) = match (setting(URL), client.get(URL_SETTING)) {
@@ -77,7 +78,7 @@ pub fn of_page(node_settings: &ConfigMap) -> Result<Option<Remote>, CliError> {
             )));
         }
     };
-    Remote::new(url, &client).map(Some).map_err(|why| CliError::usage(format!("{origin}: {why}")))
+    Remote::new(url, &client).map(Some).map_err(|cause| CliError::usage(format!("{origin}: {cause}")))
 }
 
 /// The cluster's own registry.
@@ -96,16 +97,16 @@ impl RegistryArgs {
         self.schema_registry.is_some()
     }
 
-    fn named(&self, connect: &ConnectArgs) -> Result<Option<Named>, CliError> {
+    fn named(&self, connect: &ConnectArgs) -> Result<Option<ExternalRegistry>, CliError> {
         let candidates = [
             (FLAG, self.schema_registry.clone()),
             (URL_SETTING, connect.settings()?.get(URL_SETTING).filter(|url| !url.trim().is_empty()).cloned()),
             (VARIABLE, std::env::var(VARIABLE).ok().filter(|url| !url.trim().is_empty())),
         ];
-        Ok(candidates.into_iter().find_map(|(origin, url)| Some(Named { origin, url: url? })))
+        Ok(candidates.into_iter().find_map(|(origin, url)| Some(ExternalRegistry { origin, url: url? })))
     }
 
-    /// What names somebody else's registry, if anything does.
+    /// Returns the flag, setting or variable that names an external registry, if any.
     pub fn origin(&self, connect: &ConnectArgs) -> Result<Option<&'static str>, CliError> {
         Ok(self.named(connect)?.map(|named| named.origin))
     }
@@ -113,7 +114,7 @@ impl RegistryArgs {
     /// The registry for the records of this cluster.
     pub fn registry(&self, connect: &ConnectArgs, cluster: &Client) -> Result<Registry, CliError> {
         match self.named(connect)? {
-            Some(Named { origin, url }) => remote(origin, &url, connect),
+            Some(ExternalRegistry { origin, url }) => remote(origin, &url, connect),
             None => Ok(own(cluster.clone())),
         }
     }
@@ -138,17 +139,17 @@ impl RegistryArgs {
         Ok(Decoding::new(Decoder::new(self.resolver(connect, cluster)?, options)))
     }
 
-    /// Runs a command that needs only a registry. With somebody else's, it connects to no broker.
+    /// Runs a command that needs only a registry. With an external registry, it connects to no broker.
     pub fn run<T, F>(&self, connect: &ConnectArgs, work: impl FnOnce(Registry) -> F) -> Result<T, CliError>
     where
         F: Future<Output = Result<T, CliError>>,
     {
-        // Whoever types --bootstrap here means that cluster's registry, whatever a variable says.
+        // An explicit --bootstrap selects that cluster's registry, and overrides the variable.
         let named =
             self.named(connect)?.filter(|named| named.origin != VARIABLE || !connect.has_bootstrap_flag());
         block_on(async {
             let registry = match named {
-                Some(Named { origin, url }) => remote(origin, &url, connect)?,
+                Some(ExternalRegistry { origin, url }) => remote(origin, &url, connect)?,
                 None => own(connect.connect().await?),
             };
             work(registry).await
@@ -156,37 +157,37 @@ impl RegistryArgs {
     }
 }
 
-/// Decodes the records that a command prints, and says on standard error why some stay bytes, and which are guesses.
+/// Decodes the records that a command prints, and reports failures and guessed schemas on standard error.
 #[derive(Debug)]
 pub struct Decoding {
     pub decoder: Decoder,
     /// What the user can do about records that stay bytes.
     advice: Option<String>,
-    told: Vec<Arc<str>>,
-    /// The topics and parts for which a guess was told.
+    reported_errors: Vec<Arc<str>>,
+    /// The topics and parts for which a guessed schema was reported.
     guessed: SortedSet<(Arc<str>, RecordPart)>,
-    /// Those for which several contexts were told.
+    /// The topics and parts for which an ambiguous context was reported.
     ambiguous: SortedSet<(Arc<str>, RecordPart)>,
-    /// Whether a Protobuf message was told that is not its file's first.
-    has_told_message: bool,
+    /// Whether a Protobuf message other than its file's first was reported.
+    has_reported_message: bool,
 }
 
 impl Decoding {
-    /// How many different reasons are told.
+    /// The maximum number of distinct errors to report.
     const REASONS_MAX: usize = 3;
 
     pub fn new(decoder: Decoder) -> Self {
         Self {
             decoder,
             advice: None,
-            told: Vec::new(),
+            reported_errors: Vec::new(),
             guessed: SortedSet::new(),
             ambiguous: SortedSet::new(),
-            has_told_message: false,
+            has_reported_message: false,
         }
     }
 
-    /// The same with a line that follows the first reason.
+    /// Sets a line of advice that follows the first error.
     #[must_use]
     pub fn advising(self, advice: String) -> Self {
         Self { advice: Some(advice), ..self }
@@ -195,10 +196,10 @@ impl Decoding {
     /// See [`Decoder::decode`].
     pub async fn decode(&mut self, record: &ConsumedRecord) -> DecodedRecord {
         let decoded = self.decoder.decode(record).await;
-        if self.told.len() < Self::REASONS_MAX {
+        if self.reported_errors.len() < Self::REASONS_MAX {
             for (part, it) in decoded.parts() {
                 if let Err(reason) = &it.json {
-                    self.tell(record, part.name(), reason);
+                    self.report_error(record, part.name(), reason);
                 }
             }
         }
@@ -206,23 +207,23 @@ impl Decoding {
             if let Some(schema) = &it.schema
                 && it.json.is_ok()
             {
-                self.tell_doubts(record, part, schema);
+                self.report_ambiguities(record, part, schema);
             }
         }
         decoded
     }
 
-    /// Says once what the JSON does not show.
-    fn tell_doubts(&mut self, record: &ConsumedRecord, part: RecordPart, it: &RecordSchema) {
+    /// Reports a guessed schema or a non-default message once, because the JSON shows neither.
+    fn report_ambiguities(&mut self, record: &ConsumedRecord, part: RecordPart, it: &RecordSchema) {
         let topic = &record.lane.topic;
         let ConsumedRecord { lane, offset, .. } = record;
-        let place = || format!("the {} of {}-{} at {offset}", part.name(), lane.topic, lane.partition);
+        let location = || format!("the {} of {}-{} at {offset}", part.name(), lane.topic, lane.partition);
         if !it.candidates.is_empty() {
             if self.ambiguous.insert((topic.clone(), part)) {
                 note(format!(
                     "the schema for {} is a guess: schema {} differs between {}, and the first was used\n  \
                      {FLAG} URL/contexts/NAME chooses a context",
-                    place(),
+                    location(),
                     it.id,
                     it.candidates.join(" and ")
                 ));
@@ -231,28 +232,28 @@ impl Decoding {
             note(format!(
                 "the JSON for {} is a guess: its bytes fit schema {}, which was not found in {}\n  \
                  --raw prints the bytes; --json marks each further guess",
-                place(),
+                location(),
                 it.id,
                 part.subject(topic)
             ));
         }
-        if !self.has_told_message
+        if !self.has_reported_message
             && let Some(message) = &it.message
         {
-            self.has_told_message = true;
+            self.has_reported_message = true;
             note(format!(
                 "{} is the Protobuf message {message}, but `produce --schema` writes the file's first unless --message names another\n  \
                  --json names the message of each such record; --raw prints the bytes",
-                place()
+                location()
             ));
         }
     }
 
-    fn tell(&mut self, record: &ConsumedRecord, part: &str, reason: &Arc<str>) {
-        if self.told.contains(reason) {
+    fn report_error(&mut self, record: &ConsumedRecord, part: &str, reason: &Arc<str>) {
+        if self.reported_errors.contains(reason) {
             return;
         }
-        self.told.push(reason.clone());
+        self.reported_errors.push(reason.clone());
         let ConsumedRecord { lane, offset, .. } = record;
         let mut text = format!(
             "the {part} of {}-{} at {offset} is shown as bytes: {reason}",
@@ -263,7 +264,7 @@ impl Decoding {
         } else if **reason == RegistryError::Absent.to_string() {
             text += &format!("\n  {FLAG} URL names another registry");
         }
-        if self.told.len() == Self::REASONS_MAX {
+        if self.reported_errors.len() == Self::REASONS_MAX {
             text += "\n  further reasons are not told; --json has that of each record";
         }
         note(text);

@@ -34,8 +34,8 @@ pub fn write_json(
 
 /// Returns a record as a line of CSV.
 pub fn csv_line(record: &ConsumedRecord, decoded: &DecodedRecord) -> serde_json::Result<String> {
-    let (key, key_format) = shown(record.key.as_deref(), decoded.text(RecordPart::Key));
-    let (value, value_format) = shown(record.value.as_deref(), decoded.text(RecordPart::Value));
+    let (key, key_format) = display_text(record.key.as_deref(), decoded.text(RecordPart::Key));
+    let (value, value_format) = display_text(record.value.as_deref(), decoded.text(RecordPart::Value));
     let headers = serde_json::to_string(&record.headers.iter().map(HeaderJson).collect::<Vec<_>>())?;
     let [topic, key, value, headers] = [&*record.lane.topic, &*key, &*value, &*headers].map(cell);
     let partition = record.lane.partition;
@@ -45,7 +45,7 @@ pub fn csv_line(record: &ConsumedRecord, decoded: &DecodedRecord) -> serde_json:
 }
 
 /// A key or value as text, and what kind of text that is.
-fn shown<'a>(bytes: Option<&'a [u8]>, json: Option<&'a str>) -> (Cow<'a, str>, &'static str) {
+fn display_text<'a>(bytes: Option<&'a [u8]>, json: Option<&'a str>) -> (Cow<'a, str>, &'static str) {
     let Some(bytes) = bytes else { return ("".into(), "null") };
     let is_unprintable = |char: char| char.is_control() && !matches!(char, '\t' | '\n' | '\r');
     match (json, std::str::from_utf8(bytes)) {
@@ -55,13 +55,13 @@ fn shown<'a>(bytes: Option<&'a [u8]>, json: Option<&'a str>) -> (Cow<'a, str>, &
     }
 }
 
-/// Quotation marks do not keep a spreadsheet from running `=1+1` or from making 7 of `007`. An apostrophe in front does.
+/// Quotes a cell. A spreadsheet still evaluates `=1+1` and converts `007` to 7, unless an apostrophe precedes it.
 fn cell(text: &str) -> String {
     let guard = if stays_text(text) { "" } else { "'" };
     format!("\"{guard}{}\"", text.replace('"', "\"\""))
 }
 
-/// Whether a spreadsheet sees no formula, number, date or truth value in it.
+/// Whether a spreadsheet reads `text` as text, and not as a formula, number, date or boolean.
 fn stays_text(text: &str) -> bool {
     const MONTHS: [&str; 12] = [
         "january",
@@ -82,8 +82,8 @@ fn stays_text(text: &str) -> bool {
         return text.is_empty() || text.starts_with(['{', '[']);
     }
     let word = word.to_ascii_lowercase();
-    let is_truth = matches!(word.as_str(), "true" | "false") && rest.trim().is_empty();
+    let is_boolean = matches!(word.as_str(), "true" | "false") && rest.trim().is_empty();
     let is_month = word.len() >= 3 && MONTHS.iter().any(|month| month.starts_with(&word));
     let is_date = is_month && rest.contains(|char: char| char.is_ascii_digit());
-    !is_truth && !is_date
+    !is_boolean && !is_date
 }

@@ -25,16 +25,16 @@ pub fn schema_header(record: &ConsumedRecord, part: RecordPart) -> Option<&[u8]>
     record.headers.iter().rev().find(|it| it.key == part.header_name().as_bytes())?.value.as_deref()
 }
 
-/// The schema that a part names, and the bytes for it.
+/// Returns the schema id that a part names, and its payload.
 #[inline]
 pub fn framed(record: &ConsumedRecord, part: RecordPart) -> Option<(SchemaId, Cow<'_, [u8]>)> {
     let bytes = part_bytes(record, part)?;
     let (id, payload) = frame::split_record(schema_header(record, part), bytes)?;
-    // Every small number of eight bytes begins so, and registries count from 1.
+    // Every small 8-byte integer looks like schema id 0, and registries count from 1.
     if matches!(id, SchemaId::Id(0)) { None } else { Some((id, payload)) }
 }
 
-/// A record as JSON. Bytes that are no UTF-8 stand under `key_base64` and `value_base64` instead.
+/// A record as JSON. Bytes that are not UTF-8 appear in `key_base64` and `value_base64` instead.
 #[derive(Debug)]
 pub struct RecordJson<'a> {
     /// Its topic, where that is known.

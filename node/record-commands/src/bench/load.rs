@@ -1,4 +1,4 @@
-//! Requests and answers for the load: on a blocking socket, or through our client where there is TLS or a login.
+//! Sends the load's requests on a blocking socket, or through our client if the broker needs TLS or SASL.
 
 use super::target::Target;
 use bytes::Bytes;
@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 use tokio::runtime::{Builder, Runtime};
 
 const CLIENT_ID: &str = "highwater-bench";
-/// Longer answers are refused.
-const ANSWER_BYTES_MAX: usize = 256 << 20;
+/// The size limit of a response.
+const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
 /// A connection on which requests are written as they were built.
 pub(super) enum Socket<R> {
@@ -21,7 +21,7 @@ pub(super) enum Socket<R> {
         writer: TcpStream,
         reader: BufReader<TcpStream>,
     },
-    /// With a runtime on the calling thread, so that no answer waits for another thread.
+    /// Uses a runtime on the calling thread, so that no response waits for another thread.
     Secure {
         runtime: Runtime,
         connection: Connection,
@@ -29,7 +29,7 @@ pub(super) enum Socket<R> {
     },
 }
 
-/// A request and its bytes, with its version to read the answer by.
+/// A request, its encoded frame, and the version in which to decode the response.
 pub(super) struct Prepared<R> {
     request: R,
     frame: Bytes,
@@ -79,8 +79,8 @@ impl<R: Request> Socket<R> {
         }
     }
 
-    /// Waits for the next answer.
-    pub(super) fn answer(&mut self, request: &Prepared<R>) -> Result<R::Response, CliError> {
+    /// Waits for the next response.
+    pub(super) fn receive(&mut self, request: &Prepared<R>) -> Result<R::Response, CliError> {
         let reader = match self {
             Self::Plain { reader, .. } => reader,
             Self::Secure { runtime, pending, .. } => {
@@ -92,7 +92,7 @@ impl<R: Request> Socket<R> {
         let mut length = [0; 4];
         reader.read_exact(&mut length).map_err(broken)?;
         let length = usize::try_from(i32::from_be_bytes(length)).unwrap_or(usize::MAX);
-        if length > ANSWER_BYTES_MAX {
+        if length > RESPONSE_BYTES_MAX {
             return Err(CliError::new("the broker's answer is no frame"));
         }
         let mut frame = vec![0; length];
@@ -100,19 +100,20 @@ impl<R: Request> Socket<R> {
         decode::<R>(&frame.into(), request.version)
     }
 
-    /// Sends and waits for the answer.
+    /// Sends a request, and waits for its response.
     pub(super) fn call(&mut self, request: &Prepared<R>) -> Result<R::Response, CliError> {
         self.send(request)?;
-        self.answer(request)
+        self.receive(request)
     }
 
-    /// Keeps `in_flight` requests under way until `until` or for `requests_max` of them, and hears `answered` for each with the time it took.
+    /// Keeps `in_flight` requests outstanding until `until`, or until it has sent `requests_max`. Calls `on_response`
+    /// with each response and its latency.
     pub(super) fn pump(
         &mut self,
         request: &Prepared<R>,
         in_flight: usize,
         (until, mut requests_max): (Instant, u64),
-        mut answered: impl FnMut(R::Response, Duration) -> Result<(), CliError>,
+        mut on_response: impl FnMut(R::Response, Duration) -> Result<(), CliError>,
     ) -> Result<(), CliError> {
         let mut sent = VecDeque::with_capacity(in_flight);
         loop {
@@ -122,7 +123,7 @@ impl<R: Request> Socket<R> {
                 self.send(request)?;
             }
             let Some(at) = sent.pop_front() else { return Ok(()) };
-            answered(self.answer(request)?, at.elapsed())?;
+            on_response(self.receive(request)?, at.elapsed())?;
         }
     }
 }

@@ -1,7 +1,7 @@
-//! `highwater bench`: load on a broker, alone or turn about with another one.
+//! `highwater bench`: generates load on one broker, or alternately on two.
 //!
-//! What is measured is the broker, so that the load costs as little as possible: requests are built once and written
-//! to sockets of this thread's own, and answers are looked at only as far as their error codes.
+//! The benchmark measures the broker, so the load generator does as little as possible. It builds requests once, writes
+//! them to the thread's own sockets, and checks only the error codes of responses.
 
 mod floor;
 mod load;
@@ -99,15 +99,15 @@ pub struct BenchArgs {
     connect: ConnectArgs,
 }
 
-/// What all rows have in common.
+/// The parameters that all rows share.
 #[derive(Clone, Copy, Debug)]
-struct Shape {
+struct Workload {
     duration: Duration,
     record_bytes: usize,
     batch_records: usize,
     partitions: i32,
     has_connection_per_partition: bool,
-    /// Where the rows with large batches end, unless their time is over before.
+    /// The rows with large batches stop after this many bytes, unless `duration` expires first.
     bytes_max: u64,
     codec: highwater_core::batch::Codec,
 }
@@ -118,7 +118,7 @@ pub fn run(args: &BenchArgs, output: Output) -> Result<(), CliError> {
         return floor::serve(port, &args.floor_dir, args.floor_key.as_deref(), args.until_input_ends);
     }
     let layout = Layout { partitions: args.partitions, replication_factor: args.replication_factor };
-    let shape = Shape {
+    let workload = Workload {
         duration: Duration::from_secs(args.seconds),
         record_bytes: args.record_bytes as usize,
         batch_records: args.batch_records as usize,
@@ -149,10 +149,10 @@ pub fn run(args: &BenchArgs, output: Output) -> Result<(), CliError> {
         }
         let measured = async {
             let floor = match &bare {
-                Some(bare) => Some(floor_beside(&targets[0], bare, shape).await?),
+                Some(bare) => Some(floor_beside(&targets[0], bare, workload).await?),
                 None => None,
             };
-            measure(args.rounds, &rows, &targets, floor.as_ref(), shape)
+            measure(args.rounds, &rows, &targets, floor.as_ref(), workload)
         }
         .await;
         let cleaned = clean_up(&targets).await;
@@ -163,8 +163,12 @@ pub fn run(args: &BenchArgs, output: Output) -> Result<(), CliError> {
 }
 
 /// In a cluster one connection carries the load of one broker's partitions, so the floor gets as many.
-async fn floor_beside(broker: &Target, bare: &floor::Process, shape: Shape) -> Result<Target, CliError> {
-    let loaded = if shape.has_connection_per_partition { broker.leaders.len() } else { broker.led.len() };
+async fn floor_beside(
+    broker: &Target,
+    bare: &floor::Process,
+    workload: Workload,
+) -> Result<Target, CliError> {
+    let loaded = if workload.has_connection_per_partition { broker.leaders.len() } else { broker.led.len() };
     let layout = Layout {
         partitions: i32::try_from(loaded).expect("they are some of --partitions"),
         replication_factor: 1,
@@ -177,7 +181,7 @@ fn measure(
     rows: &[Row],
     targets: &[Target],
     floor: Option<&Target>,
-    shape: Shape,
+    workload: Workload,
 ) -> Result<Report, CliError> {
     let floor_of = |row: Row| floor.filter(|_| row.has_floor());
     let steps: usize = rows.iter().map(|row| targets.len() + usize::from(floor_of(*row).is_some())).sum();
@@ -186,12 +190,12 @@ fn measure(
         let what = format!("{} on {name}", row.name());
         bar.set_message(what.clone());
         // The load is written with blocking sockets.
-        let sample = tokio::task::block_in_place(|| row.run(target, shape));
+        let sample = tokio::task::block_in_place(|| row.run(target, workload));
         bar.inc(1);
         sample.map_err(|error| error.context(format!("row {what}")))
     };
-    let begun = |&row| Measured { row, brokers: vec![Vec::new(); targets.len()], floor: Vec::new() };
-    let mut measured: Vec<_> = rows.iter().map(begun).collect();
+    let empty_row = |&row| Measured { row, brokers: vec![Vec::new(); targets.len()], floor: Vec::new() };
+    let mut measured: Vec<_> = rows.iter().map(empty_row).collect();
     for _ in 0..rounds {
         for of_row in &mut measured {
             for (target, samples) in targets.iter().zip(&mut of_row.brokers) {

@@ -1,11 +1,11 @@
-//! What was measured, and how it is told.
+//! Collects and formats the measurements.
 
 use super::rows::Row;
 use highwater_command_support::output::{align_right, table, text};
 use serde::Serialize;
 use std::time::{Duration, Instant};
 
-/// What one connection has moved.
+/// The counters and latencies of one connection.
 #[derive(Default)]
 pub(super) struct Tally {
     records: u64,
@@ -73,13 +73,13 @@ impl<'a> Meter<'a> {
     }
 }
 
-/// The least value that so many percent do not exceed.
+/// Returns the nearest-rank percentile, in microseconds.
 fn percentile(sorted: &[Duration], percent: usize) -> f64 {
     let at = (sorted.len() * percent).div_ceil(100).saturating_sub(1);
     sorted.get(at).map_or(0.0, |latency| latency.as_nanos() as f64 / 1000.0)
 }
 
-/// Unknown unless there are processes, and all of them tell.
+/// Returns the total CPU time, or `None` if `pids` is empty or any process cannot be read.
 fn cpu_ms_of_all(pids: &[u32]) -> Option<u64> {
     let sum: Option<u64> = pids.iter().map(|pid| cpu_ms(*pid).ok()).sum();
     sum.filter(|_| !pids.is_empty())
@@ -89,11 +89,11 @@ fn cpu_ms_of_all(pids: &[u32]) -> Option<u64> {
 pub(super) fn cpu_ms(pid: u32) -> Result<u64, String> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))
         .map_err(|error| format!("{error}; the flag needs a running process, and Linux"))?;
-    // The name in brackets may hold blanks; user and system time are the 12th and 13th field behind it.
+    // The name in parentheses may contain spaces. User and system time are the 12th and 13th fields after it.
     let fields: Vec<_> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
     let ticks = |at: usize| fields.get(at).and_then(|field| field.parse::<u64>().ok());
     let (user, system) = ticks(11).zip(ticks(12)).ok_or("its /proc/stat does not parse")?;
-    // Linux tells them in hundredths of a second, whatever its own clock does.
+    // Linux reports them in hundredths of a second, regardless of its tick rate.
     Ok((user + system) * 10)
 }
 
@@ -110,7 +110,7 @@ struct RowReport {
     row: &'static str,
     /// In the order of the brokers.
     medians: Vec<Sample>,
-    /// The first broker's number by the second's: requests per second, or latency for the row of that name.
+    /// The first broker's result divided by the second's: MB/s, requests per second or median latency, by row.
     #[serde(skip_serializing_if = "Option::is_none")]
     ratio: Option<f64>,
     /// The medians of the floor.
@@ -121,14 +121,14 @@ struct RowReport {
     times_floor: Vec<Multiples>,
 }
 
-/// What a broker takes, divided by what the floor takes. None where that is not known.
+/// A broker's costs divided by the floor's. A field is `None` if it is unknown.
 #[derive(Debug, PartialEq, Serialize)]
 struct Multiples {
-    /// For as many records.
+    /// The ratio of elapsed time per record.
     time: Option<f64>,
     p50: Option<f64>,
     p99: Option<f64>,
-    /// For as many records.
+    /// The ratio of CPU time per record.
     cpu: Option<f64>,
 }
 

@@ -1,9 +1,9 @@
-//! The rows: what load each one is.
+//! The workload of each row of the report.
 
 use super::load::{Prepared, Socket, prepare};
 use super::report::{Meter, Sample, Tally};
 use super::target::Target;
-use super::{Shape, transactions};
+use super::{Workload, transactions};
 use bytes::Bytes;
 use clap::ValueEnum;
 use highwater_core::batch::{BatchBuilder, BatchHeader, Codec};
@@ -38,12 +38,12 @@ pub(super) enum Row {
     ReadCommitted,
 }
 
-/// As many as an idempotent producer may have (KIP-98).
+/// The in-flight limit of an idempotent producer (KIP-98).
 const BATCHES_IN_FLIGHT: usize = 5;
 /// How long a new topic's leader may refuse records.
 const LEADER_WAIT_MAX: Duration = Duration::from_secs(2);
-/// How much a row reads over and over.
-pub(super) const STRETCH_BYTES: usize = 64 << 20;
+/// The amount of data that a fetching row reads repeatedly.
+pub(super) const READ_RANGE_BYTES: usize = 64 << 20;
 
 impl Row {
     /// The rows that run unless others are named.
@@ -68,18 +68,22 @@ impl Row {
     }
 
     /// Runs it once.
-    pub(super) fn run(self, target: &Target, shape: Shape) -> Result<Sample, CliError> {
-        let by_time = Shape { bytes_max: u64::MAX, ..shape };
+    pub(super) fn run(self, target: &Target, workload: Workload) -> Result<Sample, CliError> {
+        let by_time = Workload { bytes_max: u64::MAX, ..workload };
         match self {
-            Self::Batches => {
-                produce(target, shape, &connections(target, shape), batches(shape), BATCHES_IN_FLIGHT)
-            }
-            Self::Produce1 => produce(target, by_time, &[vec![0]], one_record(shape), 1),
-            Self::Produce32 => produce(target, by_time, &[vec![0]], one_record(shape), 32),
-            Self::Fetch => fetch(target, shape),
-            Self::Latency => latency(target, shape),
-            Self::Transactions => Handle::current().block_on(transactions::write(target, shape)),
-            Self::ReadCommitted => transactions::read(target, shape),
+            Self::Batches => produce(
+                target,
+                workload,
+                &connections(target, workload),
+                batches(workload),
+                BATCHES_IN_FLIGHT,
+            ),
+            Self::Produce1 => produce(target, by_time, &[vec![0]], one_record(workload), 1),
+            Self::Produce32 => produce(target, by_time, &[vec![0]], one_record(workload), 32),
+            Self::Fetch => fetch(target, workload),
+            Self::Latency => latency(target, workload),
+            Self::Transactions => Handle::current().block_on(transactions::write(target, workload)),
+            Self::ReadCommitted => transactions::read(target, workload),
         }
     }
 }
@@ -103,12 +107,12 @@ fn batch(records: usize, record_bytes: usize, codec: Codec) -> Bytes {
     builder.build().bytes().clone()
 }
 
-fn batches(shape: Shape) -> (Bytes, usize) {
-    (batch(shape.batch_records, shape.record_bytes, shape.codec), shape.batch_records)
+fn batches(workload: Workload) -> (Bytes, usize) {
+    (batch(workload.batch_records, workload.record_bytes, workload.codec), workload.batch_records)
 }
 
-fn one_record(shape: Shape) -> (Bytes, usize) {
-    (batch(1, shape.record_bytes, Codec::None), 1)
+fn one_record(workload: Workload) -> (Bytes, usize) {
+    (batch(1, workload.record_bytes, Codec::None), 1)
 }
 
 fn produce_request(
@@ -156,8 +160,8 @@ fn fetch_request(
 type Offsets = SortedMap<i32, i64>;
 
 /// The base offsets that the batches got.
-fn appended(answer: ProduceResponse) -> Result<Offsets, CliError> {
-    let partitions = answer.responses.into_iter().flat_map(|topic| topic.partition_responses);
+fn appended(response: ProduceResponse) -> Result<Offsets, CliError> {
+    let partitions = response.responses.into_iter().flat_map(|topic| topic.partition_responses);
     partitions
         .map(|of| {
             CliError::unless_ok("a batch was refused", of.error_code, of.error_message)
@@ -166,20 +170,20 @@ fn appended(answer: ProduceResponse) -> Result<Offsets, CliError> {
         .collect()
 }
 
-/// Moves the offsets behind what was fetched. Returns how many records and bytes that were.
-fn fetched(answer: FetchResponse, offsets: &mut Offsets) -> Result<(u64, u64), CliError> {
-    CliError::unless_ok("a fetch was refused", answer.error_code, None)?;
-    answer.responses.into_iter().flat_map(|topic| topic.partitions).try_fold((0, 0), |sums, of| {
+/// Advances `offsets` past the fetched batches. Returns their numbers of records and bytes.
+fn fetched(response: FetchResponse, offsets: &mut Offsets) -> Result<(u64, u64), CliError> {
+    CliError::unless_ok("a fetch was refused", response.error_code, None)?;
+    response.responses.into_iter().flat_map(|topic| topic.partitions).try_fold((0, 0), |sums, of| {
         CliError::unless_ok("a fetch was refused", of.error_code, None)?;
         let offset = offsets.entry(of.partition_index).or_default();
-        let (next, records, bytes) = followed(&of.records.unwrap_or_default(), *offset);
+        let (next, records, bytes) = scan_batches(&of.records.unwrap_or_default(), *offset);
         *offset = next;
         Ok((sums.0 + records, sums.1 + bytes))
     })
 }
 
-/// The offset behind the last whole batch, and how many records and bytes those are.
-pub(super) fn followed(mut data: &[u8], mut offset: i64) -> (i64, u64, u64) {
+/// Returns the offset after the last complete batch, and the numbers of records and bytes in complete batches.
+pub(super) fn scan_batches(mut data: &[u8], mut offset: i64) -> (i64, u64, u64) {
     let (mut records, mut bytes) = (0, 0);
     while let Ok(header) = BatchHeader::parse(data)
         && header.size_bytes() <= data.len()
@@ -193,8 +197,8 @@ pub(super) fn followed(mut data: &[u8], mut offset: i64) -> (i64, u64, u64) {
 }
 
 /// The partitions of each connection of a row with large batches.
-fn connections(target: &Target, shape: Shape) -> Vec<Vec<i32>> {
-    if shape.has_connection_per_partition {
+fn connections(target: &Target, workload: Workload) -> Vec<Vec<i32>> {
+    if workload.has_connection_per_partition {
         (0..).take(target.leaders.len()).map(|partition| vec![partition]).collect()
     } else {
         vec![target.led.clone()]
@@ -202,7 +206,7 @@ fn connections(target: &Target, shape: Shape) -> Vec<Vec<i32>> {
 }
 
 /// Runs `load` for each connection on a thread of its own. The clock starts once `ready` has returned on all of them.
-fn side_by_side<T>(
+fn run_concurrently<T>(
     target: &Target,
     connections: &[Vec<i32>],
     ready: impl Fn(&[i32]) -> Result<T, CliError> + Sync,
@@ -236,10 +240,10 @@ fn write_first(
 ) -> Result<Offsets, CliError> {
     let until = Instant::now() + LEADER_WAIT_MAX;
     loop {
-        let answer = socket.call(request)?;
-        let mut partitions = answer.responses.iter().flat_map(|topic| &topic.partition_responses);
+        let response = socket.call(request)?;
+        let mut partitions = response.responses.iter().flat_map(|topic| &topic.partition_responses);
         if !partitions.any(|partition| partition.error_code.is_retriable()) || Instant::now() >= until {
-            return appended(answer);
+            return appended(response);
         }
         std::thread::sleep(LEADER_WAIT_MAX / 40);
     }
@@ -247,31 +251,31 @@ fn write_first(
 
 fn produce(
     target: &Target,
-    shape: Shape,
+    workload: Workload,
     connections: &[Vec<i32>],
     (batch, records): (Bytes, usize),
     in_flight: usize,
 ) -> Result<Sample, CliError> {
     let partitions = connections[0].len();
     let (records, bytes) = ((records * partitions) as u64, (batch.len() * partitions) as u64);
-    let requests_max = (shape.bytes_max / connections.len() as u64).div_ceil(bytes);
+    let requests_max = (workload.bytes_max / connections.len() as u64).div_ceil(bytes);
     let ready = |partitions: &[i32]| {
         let request = produce_request(target, partitions, &batch)?;
         let mut socket = Socket::to_leader(target, partitions[0])?;
         write_first(&mut socket, &request)?;
         // The first requests find caches and buffers cold.
-        let warm = (Instant::now() + shape.duration / 10, requests_max / 20);
-        socket.pump(&request, in_flight, warm, |answer, _| appended(answer).map(drop))?;
+        let warm = (Instant::now() + workload.duration / 10, requests_max / 20);
+        socket.pump(&request, in_flight, warm, |response, _| appended(response).map(drop))?;
         Ok((socket, request))
     };
-    side_by_side(target, connections, ready, |(mut socket, request)| {
+    run_concurrently(target, connections, ready, |(mut socket, request)| {
         let mut tally = Tally::default();
         socket.pump(
             &request,
             in_flight,
-            (Instant::now() + shape.duration, requests_max),
-            |answer, took| {
-                appended(answer)?;
+            (Instant::now() + workload.duration, requests_max),
+            |response, took| {
+                appended(response)?;
                 tally.count(records, bytes, took);
                 Ok(())
             },
@@ -280,25 +284,25 @@ fn produce(
     })
 }
 
-/// Reads a stretch of large batches over and over.
-fn fetch(target: &Target, shape: Shape) -> Result<Sample, CliError> {
-    let (batch, _) = batches(shape);
-    let connections = connections(target, shape);
+/// Reads a range of large batches repeatedly.
+fn fetch(target: &Target, workload: Workload) -> Result<Sample, CliError> {
+    let (batch, _) = batches(workload);
+    let connections = connections(target, workload);
     let ready = |partitions: &[i32]| {
         let write = produce_request(target, partitions, &batch)?;
         let mut socket = Socket::to_leader(target, partitions[0])?;
         let begin = write_first(&mut socket, &write)?;
         let mut end = begin.clone();
-        for _ in 0..STRETCH_BYTES.div_ceil(batch.len() * partitions.len() * connections.len()) {
+        for _ in 0..READ_RANGE_BYTES.div_ceil(batch.len() * partitions.len() * connections.len()) {
             end = appended(socket.call(&write)?)?;
         }
         Ok((Socket::to_leader(target, partitions[0])?, begin, end))
     };
-    side_by_side(target, &connections, ready, |(mut socket, begin, end)| {
+    run_concurrently(target, &connections, ready, |(mut socket, begin, end)| {
         let mut tally = Tally::default();
-        let until = Instant::now() + shape.duration;
+        let until = Instant::now() + workload.duration;
         let mut offsets = begin.clone();
-        while Instant::now() < until && tally.bytes < shape.bytes_max / connections.len() as u64 {
+        while Instant::now() < until && tally.bytes < workload.bytes_max / connections.len() as u64 {
             let request = fetch_request(target, &offsets, Duration::from_millis(500))?;
             let at = Instant::now();
             let (records, bytes) = fetched(socket.call(&request)?, &mut offsets)?;
@@ -312,8 +316,8 @@ fn fetch(target: &Target, shape: Shape) -> Result<Sample, CliError> {
 }
 
 /// One record at a time; a fetch waits for it on a connection of its own.
-fn latency(target: &Target, shape: Shape) -> Result<Sample, CliError> {
-    let (batch, _) = one_record(shape);
+fn latency(target: &Target, workload: Workload) -> Result<Sample, CliError> {
+    let (batch, _) = one_record(workload);
     let bytes = batch.len() as u64;
     let write = produce_request(target, &[0], &batch)?;
     let mut writer = Socket::connect(target)?;
@@ -321,19 +325,19 @@ fn latency(target: &Target, shape: Shape) -> Result<Sample, CliError> {
     let mut offsets = write_first(&mut writer, &write)?;
     offsets.values_mut().for_each(|offset| *offset += 1);
     let mut meter = Meter::start(&target.pids);
-    let until = Instant::now() + shape.duration;
+    let until = Instant::now() + workload.duration;
     while Instant::now() < until {
         let waiting = fetch_request(target, &offsets, Duration::from_secs(10))?;
         reader.send(&waiting)?;
-        // So that the fetch waits when the record comes.
+        // Let the fetch start waiting before the record arrives.
         std::thread::sleep(Duration::from_millis(1));
         let at = Instant::now();
         writer.send(&write)?;
-        let answer = reader.answer(&waiting)?;
+        let response = reader.receive(&waiting)?;
         let took = at.elapsed();
-        fetched(answer, &mut offsets)?;
+        fetched(response, &mut offsets)?;
         meter.count(1, bytes, took);
-        writer.answer(&write)?;
+        writer.receive(&write)?;
     }
     Ok(meter.stop())
 }

@@ -12,11 +12,11 @@ use highwater_protocol::{ErrorCode, Uuid};
 use highwater_security::SecureDial;
 use std::time::SystemTime;
 
-/// Long runs must not fill the disk: a partition keeps so much, in segments of this size.
+/// The retention limit and the segment size of each partition, which keep long runs from filling the disk.
 pub(super) const RETENTION_BYTES: u64 = 4 << 30;
 pub(super) const SEGMENT_BYTES: u64 = 256 << 20;
 
-/// How the topic is made.
+/// The topic's partition count and replication factor.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Layout {
     pub(super) partitions: i32,
@@ -34,7 +34,7 @@ pub(super) struct Target {
     pub(super) topic_id: Uuid,
     /// The leader of each partition.
     pub(super) leaders: Vec<BrokerAddress>,
-    /// The partitions that the leader of the first one leads.
+    /// The partitions that have the same leader as the first partition.
     pub(super) led: Vec<i32>,
     pub(super) dial: SecureDial,
     pub(super) produce_version: i16,
@@ -65,8 +65,8 @@ impl Target {
             configs: vec![config("retention.bytes", RETENTION_BYTES), config("segment.bytes", SEGMENT_BYTES)],
         };
         let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 15_000, validate_only: false };
-        let answer = cluster.send_to_controller(&request).await.map_err(failed)?;
-        if let Some(result) = answer.topics.into_iter().find(|topic| topic.error_code != ErrorCode::None) {
+        let response = cluster.send_to_controller(&request).await.map_err(failed)?;
+        if let Some(result) = response.topics.into_iter().find(|topic| topic.error_code != ErrorCode::None) {
             let what = format!("no topic for the load on {address}");
             return Err(CliError::refused(what, result.error_code, result.error_message));
         }

@@ -1,9 +1,9 @@
 //! The rows with transactions. Each transaction has its own epoch, so they write with our client and not with prebuilt requests.
 
-use super::Shape;
+use super::Workload;
 use super::load::{Socket, prepare};
 use super::report::{Meter, Sample};
-use super::rows::{STRETCH_BYTES, followed, value};
+use super::rows::{READ_RANGE_BYTES, scan_batches, value};
 use super::target::Target;
 use bytes::Bytes;
 use highwater_client::{ProducerOptions, SendError, TransactionOptions, TransactionalProducer};
@@ -16,32 +16,32 @@ use highwater_os::wall_time;
 use highwater_protocol::messages::{FetchPartition, FetchRequest, FetchTopic};
 use std::time::{Duration, Instant};
 
-/// Of the transactions that `read-committed` reads, one in so many is aborted.
+/// The `read-committed` row aborts one in this many transactions.
 const ABORTED_ONE_IN: usize = 10;
-/// It reads no more transactions than these, however small they are.
-const STRETCH_TRANSACTIONS_MAX: usize = 1000;
+/// The maximum number of transactions that the row reads, however small they are.
+const READ_TRANSACTIONS_MAX: usize = 1000;
 
 struct Writer<'a> {
     producer: TransactionalProducer<Route>,
     target: &'a Target,
-    shape: Shape,
+    workload: Workload,
     value: Bytes,
     /// For each partition, the offsets of the first and the last record written.
     written: SortedMap<i32, (i64, i64)>,
 }
 
 impl<'a> Writer<'a> {
-    async fn new(target: &'a Target, shape: Shape) -> Result<Self, CliError> {
+    async fn new(target: &'a Target, workload: Workload) -> Result<Self, CliError> {
         let mut options = ProducerOptions::default();
-        options.settings.compression = shape.codec.into();
+        options.settings.compression = workload.codec.into();
         let id = TransactionOptions::of_id(&target.topic);
         let producer = TransactionalProducer::new(target.cluster.clone(), options, id).await;
         let producer = producer.map_err(|error| CliError::call("no transactional producer", &error))?;
         Ok(Self {
             producer,
             target,
-            shape,
-            value: value(shape.record_bytes, 0).into(),
+            workload,
+            value: value(workload.record_bytes, 0).into(),
             written: SortedMap::new(),
         })
     }
@@ -56,7 +56,7 @@ impl<'a> Writer<'a> {
             headers: Vec::new(),
         };
         let mut last = SortedMap::new();
-        for index in (0..self.shape.partitions).cycle().take(self.shape.batch_records) {
+        for index in (0..self.workload.partitions).cycle().take(self.workload.batch_records) {
             last.insert(
                 index,
                 transaction.send(&self.target.topic, Some(PartitionIndex(index)), record.clone()).await?,
@@ -81,27 +81,31 @@ impl<'a> Writer<'a> {
 }
 
 /// One transaction after another.
-pub(super) async fn write(target: &Target, shape: Shape) -> Result<Sample, CliError> {
-    let mut writer = Writer::new(target, shape).await?;
-    let warm = Instant::now() + shape.duration / 10;
+pub(super) async fn write(target: &Target, workload: Workload) -> Result<Sample, CliError> {
+    let mut writer = Writer::new(target, workload).await?;
+    let warm = Instant::now() + workload.duration / 10;
     while Instant::now() < warm {
         writer.transact(true).await.map_err(CliError::new)?;
     }
     let mut meter = Meter::start(&target.pids);
-    let until = Instant::now() + shape.duration;
+    let until = Instant::now() + workload.duration;
     while Instant::now() < until {
         let took = writer.transact(true).await.map_err(CliError::new)?;
-        meter.count(shape.batch_records as u64, (shape.batch_records * shape.record_bytes) as u64, took);
+        meter.count(
+            workload.batch_records as u64,
+            (workload.batch_records * workload.record_bytes) as u64,
+            took,
+        );
     }
     Ok(meter.stop())
 }
 
-/// Reads a stretch of committed and aborted transactions over and over.
-pub(super) fn read(target: &Target, shape: Shape) -> Result<Sample, CliError> {
+/// Reads a range of committed and aborted transactions repeatedly.
+pub(super) fn read(target: &Target, workload: Workload) -> Result<Sample, CliError> {
     let runtime = tokio::runtime::Handle::current();
-    let mut writer = runtime.block_on(Writer::new(target, shape))?;
+    let mut writer = runtime.block_on(Writer::new(target, workload))?;
     let count =
-        STRETCH_BYTES.div_ceil(shape.batch_records * shape.record_bytes).min(STRETCH_TRANSACTIONS_MAX);
+        READ_RANGE_BYTES.div_ceil(workload.batch_records * workload.record_bytes).min(READ_TRANSACTIONS_MAX);
     for number in 0..count {
         runtime.block_on(writer.transact(number % ABORTED_ONE_IN != 1)).map_err(CliError::new)?;
     }
@@ -123,22 +127,25 @@ pub(super) fn read(target: &Target, shape: Shape) -> Result<Sample, CliError> {
         FetchRequest { max_wait_ms: 500, min_bytes: 1, isolation_level: 1, topics, ..Default::default() };
     let mut socket = Socket::connect(target)?;
     let mut meter = Meter::start(&target.pids);
-    let until = Instant::now() + shape.duration;
+    let until = Instant::now() + workload.duration;
     while Instant::now() < until {
         let at = Instant::now();
-        let answer = socket.call(&prepare(request.clone(), target.fetch_version)?)?;
+        let response = socket.call(&prepare(request.clone(), target.fetch_version)?)?;
         let (took, mut records, mut bytes) = (at.elapsed(), 0, 0);
-        let answered = answer.responses.iter().flat_map(|topic| &topic.partitions);
-        if let Some(code) =
-            answered.clone().map(|got| got.error_code).chain([answer.error_code]).find(|code| code.is_error())
+        let returned = response.responses.iter().flat_map(|topic| &topic.partitions);
+        if let Some(code) = returned
+            .clone()
+            .map(|got| got.error_code)
+            .chain([response.error_code])
+            .find(|code| code.is_error())
         {
             return Err(CliError::refused("a fetch was refused", code, None));
         }
-        for (asked, got) in request.topics[0].partitions.iter_mut().zip(answered) {
+        for (requested, got) in request.topics[0].partitions.iter_mut().zip(returned) {
             let (next, more_records, more_bytes) =
-                followed(got.records.as_deref().unwrap_or_default(), asked.fetch_offset);
-            let (first, last) = writer.written[&asked.partition];
-            asked.fetch_offset = if next > last { first } else { next };
+                scan_batches(got.records.as_deref().unwrap_or_default(), requested.fetch_offset);
+            let (first, last) = writer.written[&requested.partition];
+            requested.fetch_offset = if next > last { first } else { next };
             (records, bytes) = (records + more_records, bytes + more_bytes);
         }
         meter.count(records, bytes, took);

@@ -9,7 +9,7 @@ use highwater_records::codec::{DecodedRecord, RecordPart};
 use std::io::{self, Write};
 use std::str::FromStr;
 
-/// A format that has been understood.
+/// A parsed `--format`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Format {
     items: Vec<FormatItem>,
@@ -99,7 +99,7 @@ impl Format {
         self.is_json
     }
 
-    /// Whether it prints lines of text. One with lengths, or with another end, frames bytes for a program.
+    /// Whether the format prints lines of text. A format with lengths or another terminator frames bytes for a program.
     pub(super) fn is_lines(&self) -> bool {
         use FormatItem::{KeyLength, Literal, ValueLength, ValueLengthBytes};
         let has_length =
@@ -107,8 +107,8 @@ impl Format {
         !has_length && matches!(self.items.last(), Some(Literal(end)) if end.ends_with(b"\n"))
     }
 
-    /// Writes a record, with JSON for the parts that have decoded. Null is nothing, as with kcat; its length is −1. A terminal gets text alone: what others wrote
-    /// must not command it.
+    /// Writes a record, with JSON for the decoded parts. As in kcat, null prints nothing and has the length −1. For a
+    /// terminal, this escapes control characters, so that untrusted records cannot control it.
     pub(super) fn write(
         &self,
         out: &mut impl Write,

@@ -17,9 +17,9 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 const BUFFER_BYTES: usize = 32 << 10;
-/// How long a pipe's reader has to take what is in it, once the command is interrupted.
-const TAKING_MAX: Duration = Duration::from_secs(2);
-const LOOK_INTERVAL: Duration = Duration::from_millis(1);
+/// How long a pipe's reader has to drain it, once the command is interrupted.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 pub(super) struct Printer<'a> {
     format: &'a Format,
@@ -77,31 +77,31 @@ impl<'a> Printer<'a> {
     }
 
     /// Fails if the reader of a pipe leaves without taking all that was flushed.
-    pub(super) async fn wait_until_taken(&self, interrupted: &AtomicBool) -> io::Result<()> {
-        let begun = Instant::now();
+    pub(super) async fn wait_until_drained(&self, interrupted: &AtomicBool) -> io::Result<()> {
+        let started = Instant::now();
         if !self.is_pipe {
             return Ok(());
         }
-        let mut rarely = Rarely::new();
+        let mut backoff = Rarely::new();
         loop {
-            // In this order, because the reader may take the rest and leave between the two questions.
+            // The order matters, because the reader may drain the pipe and exit between the two checks.
             let reader = self.check_reader();
             if !os::has_unread_bytes(self.out.get_ref().as_fd()) {
                 break;
             }
             reader?;
-            if interrupted.load(Relaxed) && begun.elapsed() > TAKING_MAX {
+            if interrupted.load(Relaxed) && started.elapsed() > DRAIN_TIMEOUT {
                 return Err(io::Error::other("its reader has not taken all records"));
             }
-            if rarely.is_due(begun.elapsed()) {
+            if backoff.is_due(started.elapsed()) {
                 note("waiting: the records are committed once the reader of standard output has taken them");
             }
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
 
-    /// Fails if the reader leaves within this time. One that does, as `head`, has taken more than it has used.
+    /// Fails if the reader exits within `time`. Such a reader, like `head`, has read more than it has used.
     pub(super) async fn watch_reader(&self, time: Duration) -> io::Result<()> {
         if self.is_pipe {
             tokio::time::sleep(time).await;

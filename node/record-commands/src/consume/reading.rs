@@ -24,9 +24,9 @@ use std::time::{Duration, Instant};
 const COMMIT_EVERY: Duration = Duration::from_secs(1);
 /// How long a member without any partition waits for one before it gives up.
 const IDLE_MAX: Duration = Duration::from_secs(10);
-/// How long a reader that has had enough takes to end.
-const LEAVING_TIME: Duration = Duration::from_millis(50);
-/// This number of polls with records between two commits shows a backlog. That is not held up for [`LEAVING_TIME`].
+/// The time allowed for a pipe's reader, such as `head`, to exit once it has enough input.
+const READER_EXIT_DELAY: Duration = Duration::from_millis(50);
+/// This many non-empty polls between two commits indicate a backlog. The commit then skips [`READER_EXIT_DELAY`].
 const BACKLOG_POLLS_MIN: u32 = 5;
 
 pub(super) struct Reading<'a> {
@@ -35,7 +35,7 @@ pub(super) struct Reading<'a> {
     stream: RecordStream,
     /// The number of records of aborted transactions that were skipped.
     aborted: u64,
-    /// Why the output is not all that was asked for, although the reading has gone on.
+    /// The error to return at the end if the read continued past missing records.
     gap: Option<CliError>,
     /// How many records may still be printed.
     left: u64,
@@ -93,8 +93,8 @@ impl<'a> Reading<'a> {
     /// Reads to the end, and leaves the group.
     pub(super) async fn run(mut self) -> Result<(), CliError> {
         let (read, printed) = match self.read().await {
-            Ok(()) => (self.check_complete(), self.confirm(LEAVING_TIME).await),
-            Err(Failure::Other(error)) => (Err(error), self.confirm(LEAVING_TIME).await),
+            Ok(()) => (self.check_complete(), self.confirm(READER_EXIT_DELAY).await),
+            Err(Failure::Other(error)) => (Err(error), self.confirm(READER_EXIT_DELAY).await),
             Err(Failure::Output(error)) => (Ok(()), Err(error)),
         };
         let read = read.and(self.gap.take().map_or(Ok(()), Err));
@@ -106,19 +106,19 @@ impl<'a> Reading<'a> {
         let mut committed_at = Instant::now();
         let mut assigned_at = Instant::now();
         let mut busy_polls = 0_u32;
-        let mut rarely = Rarely::new();
+        let mut backoff = Rarely::new();
         while self.left > 0 && !self.stream.is_finished() {
             if self.interrupted.load(Relaxed) {
                 let unfinished = || Failure::Other(CliError::new("interrupted before the last record"));
                 return if self.args.follow { Ok(()) } else { Err(unfinished()) };
             }
-            // As `tail -f` does: the next record, which would fail to be printed, may never come.
+            // Check on every poll, as `tail -f` does. The next record, whose write would fail, may never arrive.
             self.printer.check_reader()?;
             let fetch = self.stream.poll().await?;
             busy_polls = busy_polls.saturating_add(u32::from(!fetch.partitions.is_empty()));
             self.report_gaps(&fetch);
             self.print(fetch.partitions).await?;
-            self.tell_unreadable(&mut rarely);
+            self.report_unreadable(&mut backoff);
             if self.stream.consumer().positions().next().is_some() {
                 assigned_at = Instant::now();
             } else if !self.args.follow && assigned_at.elapsed() > IDLE_MAX {
@@ -127,9 +127,9 @@ impl<'a> Reading<'a> {
             }
             if self.args.group.is_some() && committed_at.elapsed() > COMMIT_EVERY {
                 let has_backlog = std::mem::take(&mut busy_polls) >= BACKLOG_POLLS_MIN;
-                self.confirm(if has_backlog { Duration::ZERO } else { LEAVING_TIME }).await?;
+                self.confirm(if has_backlog { Duration::ZERO } else { READER_EXIT_DELAY }).await?;
                 committed_at = Instant::now();
-                // A rebalance may be under way; the next commit, or the one at the end, will do.
+                // A rebalance may be in progress. The next or the final commit covers these offsets.
                 if let Err(error) = self.stream.consumer().commit().await {
                     note(format!("offsets were not committed: {error}"));
                 }
@@ -178,12 +178,12 @@ impl<'a> Reading<'a> {
         )))
     }
 
-    /// Makes sure that what was printed has reached a reader who stays for `watch`.
+    /// Confirms that the reader has consumed the output, and is still there after `watch`.
     async fn confirm(&mut self, watch: Duration) -> io::Result<()> {
         if self.in_doubt.is_empty() {
             return Ok(());
         }
-        self.printer.wait_until_taken(&self.interrupted).await?;
+        self.printer.wait_until_drained(&self.interrupted).await?;
         // A reader may leave once it has the --count that it asked for.
         if self.left > 0 {
             self.printer.watch_reader(watch).await?;
@@ -211,12 +211,12 @@ impl<'a> Reading<'a> {
         committed.and(closed).map_err(|error| CliError::call("the group was not left in order", &error))
     }
 
-    fn tell_unreadable(&mut self, rarely: &mut Rarely) {
+    fn report_unreadable(&mut self, backoff: &mut Rarely) {
         let Some((Lane { topic, partition }, time)) = self.stream.consumer().unreadable() else {
-            *rarely = Rarely::new();
+            *backoff = Rarely::new();
             return;
         };
-        if rarely.is_due(time) {
+        if backoff.is_due(time) {
             note(format!(
                 "waiting for partition {partition} of topic {topic}: its broker cannot read the records from its object store \
                  or its disk (KAFKA_STORAGE_ERROR). The broker's log says why"
@@ -282,13 +282,13 @@ impl<'a> Reading<'a> {
     }
 }
 
-/// Becomes true at Ctrl-C, SIGTERM or the end of the terminal. A second one ends the process at once.
+/// Returns a flag that SIGINT, SIGTERM or SIGHUP sets. A second signal exits the process at once.
 fn interrupted() -> Arc<AtomicBool> {
     use tokio::signal::unix::{SignalKind, signal};
     let flag = Arc::new(AtomicBool::new(false));
     let raised = flag.clone();
     tokio::spawn(async move {
-        // Without a handler the signal ends the process as ever.
+        // Without a handler, the signal's default action terminates the process.
         let (Ok(mut terminate), Ok(mut hangup)) = (signal(SignalKind::terminate()), Hangup::hear()) else {
             return;
         };

@@ -1,7 +1,7 @@
 //! Whether `consume` prints keys and values that name a schema as JSON.
 //!
-//! Scripts of earlier releases copy and store what it prints. So a pipe or a file gets JSON in the place of bytes only where no such
-//! script can be meant: in lines of text, and by the cluster's own registry.
+//! Scripts written for earlier releases copy and store the output. To keep them working, a pipe or a file gets JSON by
+//! default only if the format is lines of text, and only for schemas of the cluster's own registry.
 
 use super::ConsumeArgs;
 use highwater_command_support::registry::{self, Decoding};

@@ -64,7 +64,7 @@ struct Line<'a> {
     _value_undecoded: IgnoredAny,
 }
 
-/// The fields of `key_schema` or `value_schema` that the bytes do not tell.
+/// The fields of `key_schema` or `value_schema` that cannot be derived from the bytes.
 #[derive(Default, Deserialize)]
 pub(super) struct DumpedSchema {
     /// The name of the top-level type.
@@ -83,13 +83,13 @@ struct LineHeader {
     value_base64: Option<String>,
 }
 
-/// Tells a field that is `null` from one that is missing.
+/// Distinguishes a `null` field from a missing one.
 fn present<'de, T: Deserialize<'de>, D: Deserializer<'de>>(field: D) -> Result<Option<T>, D::Error> {
     T::deserialize(field).map(Some)
 }
 
 impl<'a> Dumped<'a> {
-    /// Only the value has to be there. Without a timestamp the record gets the present time.
+    /// Parses a line. Only the value is required, and the timestamp defaults to the current time.
     pub(super) fn parse(line: &'a [u8]) -> Result<Self, CliError> {
         // serde would take the items of an array for the fields.
         if !line.trim_ascii_start().starts_with(b"{") {

@@ -8,19 +8,19 @@ use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 use tokio::sync::mpsc;
 
-/// Longer records are somebody's mistake: no broker takes one.
+/// A longer record is a mistake, because no broker accepts it.
 const RECORD_BYTES_MAX: usize = 256 << 20;
 /// How many records are handed over at once.
 const CHUNK_RECORDS_MAX: usize = 1000;
 
 /// How the input becomes records.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Cut {
-    /// Each line of text is one. Line ends (LF or CR LF), a byte-order mark and UTF-16 belong to the file, not to them.
+pub(super) enum Framing {
+    /// Each line is a record. Strips line endings (LF or CR LF) and a byte-order mark, and converts UTF-16.
     Lines,
-    /// All bytes between these are one.
+    /// This delimiter separates the records.
     At(Vec<u8>),
-    /// All of it is one.
+    /// The whole input is one record.
     Whole,
 }
 
@@ -32,7 +32,7 @@ pub(super) struct Input {
     pub(super) len: Option<u64>,
 }
 
-/// Some records, or why there are no more.
+/// Some records, or the error that ended the input.
 pub(super) type Chunk = Result<Vec<Bytes>, CliError>;
 
 impl Input {
@@ -45,49 +45,51 @@ impl Input {
         Ok(Self { name, reader, len: metadata.map(|metadata| metadata.len()) })
     }
 
-    /// Its records.
-    pub(super) fn records(self, cut: Cut) -> mpsc::Receiver<Chunk> {
+    /// Starts the reader thread, and returns the receiver of its records.
+    pub(super) fn records(self, framing: Framing) -> mpsc::Receiver<Chunk> {
         let (chunks, records) = mpsc::channel(4);
         std::thread::spawn(move || {
             let Self { name, reader, .. } = self;
-            let failed = match cut {
-                Cut::Whole => read_whole(reader, &chunks),
-                Cut::At(end) => Records::new(reader, end, false).read(&chunks),
-                Cut::Lines => Records::new(BomStrippingReader::new(reader), vec![b'\n'], true).read(&chunks),
+            let failed = match framing {
+                Framing::Whole => read_whole(reader, &chunks),
+                Framing::At(end) => Records::new(reader, end, false).read(&chunks),
+                Framing::Lines => {
+                    Records::new(BomStrippingReader::new(reader), vec![b'\n'], true).read(&chunks)
+                }
             };
-            if let Err(why) = failed {
+            if let Err(error) = failed {
                 // The command may have ended before its input.
-                let _ = chunks.blocking_send(Err(CliError::new(format!("{name}: {why}"))));
+                let _ = chunks.blocking_send(Err(CliError::new(format!("{name}: {error}"))));
             }
         });
         records
     }
 }
 
-fn read_whole(reader: impl Read, chunks: &mpsc::Sender<Chunk>) -> Result<(), String> {
+fn read_whole(reader: impl Read, chunks: &mpsc::Sender<Chunk>) -> Result<(), CliError> {
     let mut record = Vec::new();
     reader.take(RECORD_BYTES_MAX as u64 + 1).read_to_end(&mut record).map_err(unreadable)?;
     if record.len() > RECORD_BYTES_MAX {
         return Err(too_long(1));
     }
-    // Nobody waits for it any more: no reason to fail.
+    // A dropped receiver is not an error.
     let _ = chunks.blocking_send(Ok(vec![record.into()]));
     Ok(())
 }
 
-fn unreadable(error: io::Error) -> String {
-    format!("the input cannot be read: {error}")
+fn unreadable(error: io::Error) -> CliError {
+    CliError::new(format!("the input cannot be read: {error}"))
 }
 
-fn too_long(number: u64) -> String {
-    format!("record {number} has more than {} MiB", RECORD_BYTES_MAX >> 20)
+fn too_long(number: u64) -> CliError {
+    CliError::new(format!("record {number} has more than {} MiB", RECORD_BYTES_MAX >> 20))
 }
 
 struct Records<R> {
     reader: BufReader<R>,
     end: Vec<u8>,
     is_text: bool,
-    /// How many have been read.
+    /// The number of records read so far.
     read: u64,
 }
 
@@ -96,21 +98,21 @@ impl<R: Read> Records<R> {
         Self { reader: BufReader::with_capacity(256 << 10, reader), end, is_text, read: 0 }
     }
 
-    fn read(mut self, chunks: &mpsc::Sender<Chunk>) -> Result<(), String> {
+    fn read(mut self, chunks: &mpsc::Sender<Chunk>) -> Result<(), CliError> {
         let head = if self.is_text { self.reader.fill_buf().map_err(unreadable)? } else { &[] };
         if let Some(encoding) = detect_utf16_without_bom(head).filter(|_| head.len() >= 4) {
             let encoding = encoding.name();
-            return Err(format!(
+            return Err(CliError::new(format!(
                 "the input is {encoding} without a byte-order mark; `iconv -f {encoding} -t UTF-8` converts it\n  \
                  --delimiter '\\n' sends its bytes as they are"
-            ));
+            )));
         }
         let mut records = Vec::new();
         loop {
             let next = self.next()?;
             let is_end = next.is_none();
             records.extend(next);
-            // What somebody types goes at once, a file in larger pieces.
+            // Send interactive input at once, and a file in larger chunks.
             let is_due = is_end || records.len() >= CHUNK_RECORDS_MAX || self.reader.buffer().is_empty();
             if is_due
                 && !records.is_empty()
@@ -124,12 +126,12 @@ impl<R: Read> Records<R> {
         }
     }
 
-    fn next(&mut self) -> Result<Option<Bytes>, String> {
+    fn next(&mut self) -> Result<Option<Bytes>, CliError> {
         let mut record = Vec::new();
         let last = *self.end.last().expect("a separator has at least one byte");
         let is_ended = loop {
-            let room = (RECORD_BYTES_MAX + self.end.len() + 1 - record.len()) as u64;
-            let read = (&mut self.reader).take(room).read_until(last, &mut record).map_err(unreadable)?;
+            let capacity = (RECORD_BYTES_MAX + self.end.len() + 1 - record.len()) as u64;
+            let read = (&mut self.reader).take(capacity).read_until(last, &mut record).map_err(unreadable)?;
             let is_ended = record.ends_with(&self.end);
             if record.len() > RECORD_BYTES_MAX + self.end.len() {
                 return Err(too_long(self.read + 1));
@@ -163,9 +165,9 @@ impl<R: Read> Records<R> {
 mod tests {
     use super::*;
 
-    fn records(input: &'static [u8], cut: Cut) -> Result<Vec<Bytes>, String> {
+    fn records(input: &'static [u8], framing: Framing) -> Result<Vec<Bytes>, String> {
         let input = Input { name: "input".into(), reader: Box::new(input), len: None };
-        let mut chunks = input.records(cut);
+        let mut chunks = input.records(framing);
         let mut records = Vec::new();
         while let Some(chunk) = chunks.blocking_recv() {
             records.extend(chunk.map_err(|error| error.to_string())?);
@@ -183,19 +185,19 @@ mod tests {
             b"\xef\xbb\xbfa\r\n\nb:\xc3\xa9\r",
             b"\xff\xfea\0\n\0\n\0b\0:\0\xe9\0",
         ] {
-            assert_eq!(records(input, Cut::Lines).expect("it is text"), expect, "{input:x?}");
+            assert_eq!(records(input, Framing::Lines).expect("it is text"), expect, "{input:x?}");
         }
-        assert_eq!(records(b"", Cut::Lines), Ok(vec![]));
-        assert_eq!(records(b"\xff\n", Cut::Lines).expect("bytes are values, too"), [&b"\xff"[..]]);
-        let refused = records(b"a\0b\0\n\0", Cut::Lines).expect_err("half of it would be zeros");
+        assert_eq!(records(b"", Framing::Lines), Ok(vec![]));
+        assert_eq!(records(b"\xff\n", Framing::Lines).expect("bytes are values, too"), [&b"\xff"[..]]);
+        let refused = records(b"a\0b\0\n\0", Framing::Lines).expect_err("half of it would be zeros");
         assert!(refused.contains("UTF-16LE") && refused.contains("iconv"), "{refused}");
     }
 
     #[test]
     fn bytes_between_separators_stay_as_they_are() {
-        let at = |end: &[u8]| Cut::At(end.to_vec());
+        let at = |end: &[u8]| Framing::At(end.to_vec());
         assert_eq!(records(b"\xef\xbb\xbfa\r\nb\n", at(b"\n")).unwrap(), [&b"\xef\xbb\xbfa\r"[..], b"b"]);
         assert_eq!(records(b"a=b=>c=>", at(b"=>")).unwrap(), [&b"a=b"[..], b"c"]);
-        assert_eq!(records(b"a\r\n", Cut::Whole).unwrap(), [&b"a\r\n"[..]]);
+        assert_eq!(records(b"a\r\n", Framing::Whole).unwrap(), [&b"a\r\n"[..]]);
     }
 }

@@ -1,7 +1,7 @@
 //! How large a record may be: the topic's `max.message.bytes`.
 //!
-//! The broker refuses a batch that is larger, and an idempotent producer ends with the first batch that is refused. So a
-//! record that no batch can carry is found here, and the others are sent.
+//! The broker rejects a larger batch, and an idempotent producer stops at the first rejected batch. So this module
+//! detects oversized records in advance, and the other records are still sent.
 
 use highwater_command_support::output::bytes;
 use highwater_command_support::topic_configs;
@@ -15,10 +15,10 @@ use highwater_protocol::messages::MetadataRequestTopic;
 
 const SETTING: &str = "max.message.bytes";
 
-/// What a batch has beside its records.
+/// The size of a batch header.
 const HEADER_BYTES: usize = 61;
 
-/// The most bytes of a batch that a topic takes; `None` if the broker does not say.
+/// A topic's maximum batch size in bytes, or `None` if the broker does not report it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limit(Option<usize>);
 
@@ -27,12 +27,12 @@ impl Limit {
         Self(settings.get(SETTING).and_then(|value| value.parse().ok()))
     }
 
-    /// As many bytes for a batch as were asked for, or as the topic takes.
-    pub(super) fn batch_bytes(self, asked: usize) -> usize {
-        self.0.map_or(asked, |limit| asked.min(limit.saturating_sub(HEADER_BYTES)).max(1))
+    /// Caps the requested batch size at the topic's limit.
+    pub(super) fn batch_bytes(self, requested: usize) -> usize {
+        self.0.map_or(requested, |limit| requested.min(limit.saturating_sub(HEADER_BYTES)).max(1))
     }
 
-    /// Why the topic does not take a record, if it does not.
+    /// Returns an error message if `record` is too large for the topic.
     pub(super) fn refusal(self, record: &NewRecord, codec: Codec) -> Option<String> {
         // Only a record that may be too large is worth being packed twice.
         let limit = self.0.filter(|limit| record.size_bytes() + HEADER_BYTES > *limit)?;
@@ -47,7 +47,7 @@ impl Limit {
     }
 }
 
-/// The topic's settings; none if the broker does not tell them.
+/// Fetches the topic's settings. The map is empty if they are unavailable.
 pub(super) async fn settings(topic: &str, cluster: &Client) -> ConfigMap {
     if is_hidden(topic, cluster).await {
         return ConfigMap::new();
@@ -56,7 +56,7 @@ pub(super) async fn settings(topic: &str, cluster: &Client) -> ConfigMap {
     settings.into_iter().filter_map(|setting| Some((setting.name, setting.value?))).collect()
 }
 
-/// Whoever may write to a topic need not be allowed to read its settings. To try would put a denial into the broker's log.
+/// Whether the principal lacks DescribeConfigs, as a producer may. Trying anyway would log a denial at the broker.
 async fn is_hidden(topic: &str, cluster: &Client) -> bool {
     let request = MetadataRequest {
         topics: Some(vec![MetadataRequestTopic { name: Some(topic.to_owned()), ..Default::default() }]),
@@ -64,12 +64,12 @@ async fn is_hidden(topic: &str, cluster: &Client) -> bool {
         include_topic_authorized_operations: true,
         ..MetadataRequest::default()
     };
-    let topics = cluster.send(&request).await.map(|answer| answer.topics).unwrap_or_default();
-    // A broker that does not say sends a negative number.
+    let topics = cluster.send(&request).await.map(|response| response.topics).unwrap_or_default();
+    // A broker that does not report the operations sends a negative number.
     topics
         .iter()
         .map(|topic| topic.topic_authorized_operations)
-        .any(|rights| rights > 0 && rights & (1 << Operation::DescribeConfigs as i8) == 0)
+        .any(|operations| operations > 0 && operations & (1 << Operation::DescribeConfigs as i8) == 0)
 }
 
 #[cfg(test)]

@@ -19,13 +19,13 @@ use highwater_schema::frame::SchemaId;
 use serde_json::Value;
 use std::sync::Arc;
 
-/// How many schemas that the registry lacks are named.
+/// The maximum number of missing schemas to report.
 const SCHEMAS_MAX: usize = 10;
 
 pub(super) struct Loading<'a> {
     args: &'a ProduceArgs,
     partitions: usize,
-    /// Retention deletes older records. `None` if it deletes none, or that has been told.
+    /// Retention deletes records before this time. `None` if it deletes none, or after the warning was printed.
     expired_before: Option<Timestamp>,
     resolver: Arc<SchemaResolver>,
     /// The schemas with which the registry could not decode a record.

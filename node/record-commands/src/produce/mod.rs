@@ -22,7 +22,7 @@ use highwater_operations::client::{Client, Route, named_topic};
 use highwater_protocol::ErrorCode;
 use highwater_protocol::messages::MetadataRequest;
 use indicatif::ProgressBar;
-use input::Cut;
+use input::Framing;
 use limit::Limit;
 use loading::Loading;
 use schemas::{Encoders, SchemaArgs};
@@ -113,7 +113,7 @@ pub struct ProduceArgs {
     connect: ConnectArgs,
 }
 
-/// Bytes that clap does not take for a list of values.
+/// An alias that keeps clap from treating the bytes as a list of values.
 type Separator = Vec<u8>;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -176,8 +176,8 @@ pub fn run(args: &ProduceArgs, output: Output) -> Result<(), CliError> {
     let printed = output.print(&summary, |summary| human(&args.topic, summary));
     match &summary.error {
         None => printed,
-        Some(why) if summary.resume_after.is_some() => {
-            Err(CliError::new(format!("{} got no more records: {why}", args.topic)))
+        Some(detail) if summary.resume_after.is_some() => {
+            Err(CliError::new(format!("{} got no more records: {detail}", args.topic)))
         }
         Some(first) => {
             let failed = count(summary.failed, "record was", "records were");
@@ -198,12 +198,12 @@ async fn produce(args: &ProduceArgs, input: input::Input, cluster: Client) -> Re
     let producer = producer.map_err(|error| CliError::call("no producer id", &error))?;
     let bar = progress(input.len, "{spinner} {msg}  {binary_bytes} in {elapsed}, {binary_bytes_per_sec}");
     let started = Instant::now();
-    // Bounds what is remembered of records on their way; the producer itself bounds their bytes.
+    // Bounds the number of tracked in-flight records. The producer itself bounds their bytes.
     let (in_flight, deliveries) = mpsc::channel(10_000);
     let (tally, stopped) = Tally::new(args.unit());
     let tally = tokio::spawn(tally.run(deliveries));
-    let way = Way { loading, encoders, limit, producer: &producer, in_flight: &in_flight, stopped };
-    let sent = send_all(args, input, way, &bar).await;
+    let pipeline = Pipeline { loading, encoders, limit, producer: &producer, in_flight: &in_flight, stopped };
+    let sent = send_all(args, input, pipeline, &bar).await;
     drop(in_flight);
     producer.flush().await;
     if args.acks == AcksArg::None {
@@ -214,7 +214,7 @@ async fn produce(args: &ProduceArgs, input: input::Input, cluster: Client) -> Re
         tally.await.map_err(|error| CliError::new(format!("deliveries were not counted: {error}")))?;
     let summary = tally.summary(&args.topic, started.elapsed());
     match sent {
-        Ok(Seen { records, empty, without_key, aborted }) => {
+        Ok(InputStats { records, empty, without_key, aborted }) => {
             if aborted > 0 {
                 note(format!("{} of aborted transactions skipped", count(aborted, "record", "records")));
             }
@@ -233,33 +233,33 @@ async fn produce(args: &ProduceArgs, input: input::Input, cluster: Client) -> Re
 }
 
 impl ProduceArgs {
-    fn cut(&self) -> Cut {
+    fn framing(&self) -> Framing {
         match &self.delimiter {
-            Some(delimiter) => Cut::At(delimiter.clone()),
-            None if self.raw => Cut::Whole,
-            None => Cut::Lines,
+            Some(delimiter) => Framing::At(delimiter.clone()),
+            None if self.raw => Framing::Whole,
+            None => Framing::Lines,
         }
     }
 
-    /// What users count in their input.
+    /// The unit in which messages count the input.
     fn unit(&self) -> &'static str {
-        if self.cut() == Cut::Lines { "line" } else { "record" }
+        if self.framing() == Framing::Lines { "line" } else { "record" }
     }
 }
 
-/// What the input had, for those who meant something else.
+/// Statistics of the input, for warnings about likely mistakes.
 #[derive(Default)]
-struct Seen {
+struct InputStats {
     records: u64,
-    /// Without key and value.
+    /// The records without key and value.
     empty: u64,
-    /// Without the separator behind which the value begins.
+    /// The records without the key separator.
     without_key: u64,
     /// The records of aborted transactions in a dump, which are not sent.
     aborted: u64,
 }
 
-impl Seen {
+impl InputStats {
     fn count(&mut self, args: &ProduceArgs, record: &NewRecord) {
         let is_empty = record.key.is_none() && record.value.as_ref().is_none_or(Bytes::is_empty);
         self.records += 1;
@@ -268,18 +268,17 @@ impl Seen {
     }
 }
 
-/// Without acks nobody tells that a record has arrived. But a broker that answers a later question has read what was sent
-/// before it, so that whoever reads next finds it.
+/// Waits until the brokers have read all requests, so that the next consumer finds the records. With `--acks 0` there
+/// is no acknowledgement, but a response to a later request shows that the broker has read the earlier ones.
 async fn wait_until_read(cluster: &Client) {
-    let question = MetadataRequest { topics: Some(Vec::new()), ..MetadataRequest::default() };
+    let request = MetadataRequest { topics: Some(Vec::new()), ..MetadataRequest::default() };
     for broker in cluster.brokers().into_keys() {
-        // Delivery was not asked for, either.
-        let _ = cluster.send_to(broker, &question).await;
+        // Ignore errors, because the user requested no delivery guarantee.
+        let _ = cluster.send_to(broker, &request).await;
     }
 }
 
-/// A topic that is missing, or too small for `--partition`, is better told of before anything is read. Answers how many
-/// partitions it has.
+/// Checks that the topic and `--partition` exist, before any input is read. Returns the number of partitions.
 async fn check_topic(args: &ProduceArgs, cluster: &Client) -> Result<usize, CliError> {
     let topic = named_topic(cluster, &args.topic).await;
     let topic = topic.map_err(|error| match &error {
@@ -326,8 +325,8 @@ fn options(args: &ProduceArgs, limit: Limit) -> ProducerOptions {
     }
 }
 
-/// What a record passes on its way to the topic.
-struct Way<'a> {
+/// The stages between an input line and the topic.
+struct Pipeline<'a> {
     loading: Option<Loading<'a>>,
     encoders: Encoders,
     limit: Limit,
@@ -337,23 +336,23 @@ struct Way<'a> {
     stopped: watch::Receiver<bool>,
 }
 
-/// Sends the input up to its end, or until a record is not delivered: what is behind it must not arrive without it.
+/// Sends the whole input, or stops at the first failed delivery, because later records must not arrive without it.
 async fn send_all(
     args: &ProduceArgs,
     input: input::Input,
-    mut way: Way<'_>,
+    mut pipeline: Pipeline<'_>,
     bar: &ProgressBar,
-) -> Result<Seen, CliError> {
+) -> Result<InputStats, CliError> {
     let mut pace = args.rate.map(Pace::new);
-    let mut values = input.records(args.cut());
-    let (mut seen, mut skipped) = (Seen::default(), 0);
+    let mut values = input.records(args.framing());
+    let (mut stats, mut skipped) = (InputStats::default(), 0);
     loop {
         let chunk = tokio::select! {
             biased;
-            _ = way.stopped.changed() => return Ok(seen),
+            _ = pipeline.stopped.changed() => return Ok(stats),
             chunk = values.recv() => chunk,
         };
-        let Some(chunk) = chunk else { return Ok(seen) };
+        let Some(chunk) = chunk else { return Ok(stats) };
         for line in chunk? {
             if skipped < args.skip {
                 skipped += 1;
@@ -362,49 +361,49 @@ async fn send_all(
             if let Some(pace) = &mut pace {
                 pace.wait().await;
             }
-            if way.stopped.has_changed().unwrap_or(true) {
-                return Ok(seen);
+            if pipeline.stopped.has_changed().unwrap_or(true) {
+                return Ok(stats);
             }
-            let prepared = way.prepare(args, line, &mut seen).await;
+            let prepared = pipeline.prepare(args, line, &mut stats).await;
             let Some((record, partition)) =
-                prepared.map_err(|error| misfit(args, skipped + seen.records, &error))?
+                prepared.map_err(|error| input_error(args, skipped + stats.records, &error))?
             else {
                 skipped += 1;
                 continue;
             };
-            seen.count(args, &record);
+            stats.count(args, &record);
             let size_bytes = record.size_bytes();
-            way.send(args, record, partition.map(PartitionIndex), skipped + seen.records).await?;
+            pipeline.send(args, record, partition.map(PartitionIndex), skipped + stats.records).await?;
             bar.inc(size_bytes as u64);
         }
-        bar.set_message(count(seen.records, "record", "records"));
+        bar.set_message(count(stats.records, "record", "records"));
     }
 }
 
-/// The error for the line behind the first `before` ones.
-fn misfit(args: &ProduceArgs, before: u64, why: &CliError) -> CliError {
+/// Returns the error for the line after the first `before` lines.
+fn input_error(args: &ProduceArgs, before: u64, detail: &CliError) -> CliError {
     let resume = if before == 0 || args.dry_run {
         String::new()
     } else {
         format!("\n  once it is corrected, --skip {before} goes on there")
     };
-    CliError::new(format!("{} {} of the input: {why}{resume}", args.unit(), before + 1))
+    CliError::new(format!("{} {} of the input: {detail}{resume}", args.unit(), before + 1))
 }
 
-impl Way<'_> {
+impl Pipeline<'_> {
     /// Converts a line to an encoded record and its partition. Returns `None` for a line that is not sent.
     async fn prepare(
         &mut self,
         args: &ProduceArgs,
         line: Bytes,
-        seen: &mut Seen,
+        stats: &mut InputStats,
     ) -> Result<Option<(NewRecord, Option<i32>)>, CliError> {
         let is_blank = line.trim_ascii().is_empty();
         match &mut self.loading {
             Some(_) if is_blank => Ok(None),
             Some(loading) => {
                 let loaded = loading.record(&line, &self.encoders).await?;
-                seen.aborted += u64::from(loaded.is_none());
+                stats.aborted += u64::from(loaded.is_none());
                 Ok(loaded)
             }
             None => match record(args, line) {
@@ -422,10 +421,12 @@ impl Way<'_> {
         number: u64,
     ) -> Result<(), CliError> {
         let size_bytes = record.size_bytes();
-        let fate = match self.limit.refusal(&record, args.compression.codec()) {
-            Some(why) if args.dry_run => return Err(misfit(args, number - 1, &CliError::new(why))),
+        let outcome = match self.limit.refusal(&record, args.compression.codec()) {
+            Some(detail) if args.dry_run => {
+                return Err(input_error(args, number - 1, &CliError::new(detail)));
+            }
             None if args.dry_run => return Ok(()),
-            Some(why) => Err(why),
+            Some(detail) => Err(detail),
             None => match self.producer.send(&args.topic, partition, record).await {
                 Ok(sent) => Ok(sent),
                 Err(error) => {
@@ -434,8 +435,8 @@ impl Way<'_> {
                 }
             },
         };
-        // The tally ends only after this side has.
-        let _ = self.in_flight.send(tally::Sent { fate, size_bytes, number }).await;
+        // The tally's receiver outlives this sender.
+        let _ = self.in_flight.send(tally::Sent { outcome, size_bytes, number }).await;
         Ok(())
     }
 }
@@ -457,7 +458,7 @@ fn record(args: &ProduceArgs, line: Bytes) -> NewRecord {
     }
 }
 
-/// Cuts a line at the first separator behind its first `from` bytes.
+/// Splits a line at the first separator after its first `from` bytes.
 fn split(line: Bytes, from: usize, separator: &[u8]) -> (Option<Bytes>, Bytes) {
     match line[from..].windows(separator.len()).position(|window| window == separator).map(|at| from + at) {
         Some(at) => (Some(line.slice(..at)), line.slice(at + separator.len()..)),
@@ -485,7 +486,7 @@ impl Pace {
         let due = self.started + Duration::from_secs_f64(self.sent as f64 / self.per_second);
         self.sent += 1;
         let left = due.saturating_duration_since(Instant::now());
-        // Timers are a millisecond coarse; what is earlier than that goes at once.
+        // Timers have a resolution of one millisecond, so skip shorter delays.
         if left > Duration::from_millis(1) {
             tokio::time::sleep(left).await;
         }
@@ -530,17 +531,17 @@ mod tests {
 
     #[test]
     fn lines_are_cut_at_the_first_separator() {
-        let cut = |line: &'static str, separator: &str| {
+        let parts = |line: &'static str, separator: &str| {
             let (key, value) = split(Bytes::from_static(line.as_bytes()), 0, separator.as_bytes());
             (
                 key.map(|key| String::from_utf8(key.to_vec()).unwrap()),
                 String::from_utf8(value.to_vec()).unwrap(),
             )
         };
-        assert_eq!(cut("a:b:c", ":"), (Some("a".into()), "b:c".into()));
-        assert_eq!(cut("a=>b", "=>"), (Some("a".into()), "b".into()));
-        assert_eq!(cut(":b", ":"), (Some(String::new()), "b".into()), "an empty key is a key");
-        assert_eq!(cut("abc", ":"), (None, "abc".into()));
-        assert_eq!(cut("", "=>"), (None, String::new()));
+        assert_eq!(parts("a:b:c", ":"), (Some("a".into()), "b:c".into()));
+        assert_eq!(parts("a=>b", "=>"), (Some("a".into()), "b".into()));
+        assert_eq!(parts(":b", ":"), (Some(String::new()), "b".into()), "an empty key is a key");
+        assert_eq!(parts("abc", ":"), (None, "abc".into()));
+        assert_eq!(parts("", "=>"), (None, String::new()));
     }
 }

@@ -89,7 +89,7 @@ impl SchemaArgs {
     }
 }
 
-/// How long the JSON document is with which a line begins. The separator behind a key may also stand within it.
+/// Returns the length of the JSON document at the start of `line`. A JSON key may contain the key separator.
 pub(super) fn document_bytes(line: &[u8]) -> usize {
     if !matches!(line.first(), Some(b'{' | b'[' | b'"')) {
         return 0;

@@ -1,4 +1,4 @@
-//! Counts what was delivered where, and what was not.
+//! Counts the delivered records of each partition, and the failures.
 
 use highwater_client::{InFlight, SendError};
 use highwater_command_support::output::count;
@@ -9,12 +9,12 @@ use serde::Serialize;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 
-/// A record on its way.
+/// A record that was submitted for delivery.
 pub(super) struct Sent {
-    /// Or why it cannot be sent. The others can.
-    pub(super) fate: Result<InFlight, String>,
+    /// The pending delivery, or the reason why this record cannot be sent. That does not stop the other records.
+    pub(super) outcome: Result<InFlight, String>,
     pub(super) size_bytes: usize,
-    /// Which one of the input it is, from 1.
+    /// The record's position in the input, starting at 1.
     pub(super) number: u64,
 }
 
@@ -24,25 +24,25 @@ pub(super) struct Tally {
     records: u64,
     bytes: u64,
     failed: u64,
-    /// The first record that cannot be sent; the others are mostly the same.
-    unfit: Option<String>,
-    break_off: Option<BreakOff>,
+    /// The error of the first record that cannot be sent. Later errors are mostly the same.
+    first_rejection: Option<String>,
+    failure: Option<DeliveryFailure>,
     partitions: SortedMap<i32, PartitionTally>,
     /// Tells the reader of the input when a record was not delivered.
     stop: watch::Sender<bool>,
 }
 
 /// Where delivery has ended.
-struct BreakOff {
+struct DeliveryFailure {
     /// The first record that was not delivered.
     at: u64,
-    /// How many behind it were: other partitions may have had them already.
+    /// The number of later records that were delivered, because other partitions had already received them.
     beyond: u64,
     reason: String,
     rank: Rank,
 }
 
-/// How well a record's fate explains why delivery has ended.
+/// How well a record's error explains why delivery has stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
     /// Another record was lost.
@@ -67,12 +67,12 @@ impl Rank {
 pub(super) struct PartitionTally {
     pub(super) partition: i32,
     pub(super) records: u64,
-    /// `null` if the broker does not say, as without acks.
+    /// `null` if the broker reports no offsets, as with `--acks 0`.
     pub(super) first_offset: Option<i64>,
     pub(super) last_offset: Option<i64>,
 }
 
-/// What became of all records.
+/// The outcome of all records.
 #[derive(Debug, Serialize)]
 pub(super) struct Summary {
     pub(super) topic: String,
@@ -81,11 +81,11 @@ pub(super) struct Summary {
     pub(super) failed: u64,
     /// Records without key and value.
     pub(super) empty: u64,
-    /// Records without a key although one was to be in the line.
+    /// Records whose line lacks the key separator.
     pub(super) without_key: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) error: Option<String>,
-    /// How many records of the input are not to be sent again, if delivery ended before the input.
+    /// The number of input records to skip when resuming, if delivery stopped early.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) resume_after: Option<u64>,
     pub(super) elapsed_ms: u64,
@@ -93,7 +93,7 @@ pub(super) struct Summary {
 }
 
 impl Tally {
-    /// Also what tells that nothing more is to be sent.
+    /// Also returns a receiver that changes when the sender must stop.
     pub(super) fn new(unit: &'static str) -> (Self, watch::Receiver<bool>) {
         let (stop, stopped) = watch::channel(false);
         let tally = Self {
@@ -101,22 +101,23 @@ impl Tally {
             records: 0,
             bytes: 0,
             failed: 0,
-            unfit: None,
-            break_off: None,
+            first_rejection: None,
+            failure: None,
             partitions: SortedMap::new(),
             stop,
         };
         (tally, stopped)
     }
 
-    /// Counts until no more are sent.
+    /// Counts deliveries until the channel closes.
     pub(super) async fn run(mut self, mut deliveries: mpsc::Receiver<Sent>) -> Self {
-        while let Some(Sent { fate, size_bytes, number }) = deliveries.recv().await {
-            let in_flight = match fate {
+        while let Some(Sent { outcome, size_bytes, number }) = deliveries.recv().await {
+            let in_flight = match outcome {
                 Ok(in_flight) => in_flight,
-                Err(why) => {
+                Err(detail) => {
                     self.failed += 1;
-                    self.unfit.get_or_insert_with(|| format!("{} {number} of the input: {why}", self.unit));
+                    self.first_rejection
+                        .get_or_insert_with(|| format!("{} {number} of the input: {detail}", self.unit));
                     continue;
                 }
             };
@@ -124,7 +125,7 @@ impl Tally {
                 Ok(metadata) => {
                     self.records += 1;
                     self.bytes += size_bytes as u64;
-                    self.break_off.iter_mut().for_each(|end| end.beyond += 1);
+                    self.failure.iter_mut().for_each(|end| end.beyond += 1);
                     let partition = self.partitions.entry(metadata.partition.0).or_default();
                     partition.partition = metadata.partition.0;
                     partition.count(metadata.offset.0);
@@ -135,23 +136,23 @@ impl Tally {
         self
     }
 
-    /// A record was not delivered.
+    /// Counts a failed delivery, and stops the sender.
     fn lost(&mut self, number: u64, error: &SendError) {
         self.failed += 1;
         let _ = self.stop.send(true); // the whole input may have been sent
         let rank = Rank::of(error);
         let reason = || format!("{} {number} of the input: {}", self.unit, send_error_text(error));
-        match &mut self.break_off {
-            None => self.break_off = Some(BreakOff { at: number, beyond: 0, reason: reason(), rank }),
+        match &mut self.failure {
+            None => self.failure = Some(DeliveryFailure { at: number, beyond: 0, reason: reason(), rank }),
             Some(end) if end.rank < rank => (end.reason, end.rank) = (reason(), rank),
             Some(_) => {}
         }
     }
 
     pub(super) fn summary(self, topic: &str, elapsed: Duration) -> Summary {
-        let error = match &self.break_off {
-            Some(end) => Some(end.text(self.unit, self.records, self.unfit.as_deref())),
-            None => self.unfit,
+        let error = match &self.failure {
+            Some(end) => Some(end.text(self.unit, self.records, self.first_rejection.as_deref())),
+            None => self.first_rejection,
         };
         Summary {
             topic: topic.to_owned(),
@@ -161,21 +162,21 @@ impl Tally {
             empty: 0,
             without_key: 0,
             error,
-            resume_after: self.break_off.map(|end| end.at - 1),
+            resume_after: self.failure.map(|end| end.at - 1),
             elapsed_ms: u64::try_from(elapsed.as_millis()).unwrap_or(u64::MAX),
             partitions: self.partitions.into_values().collect(),
         }
     }
 }
 
-impl BreakOff {
-    /// What has happened, what is stored, and where to go on.
-    fn text(&self, unit: &str, records: u64, unfit: Option<&str>) -> String {
+impl DeliveryFailure {
+    /// Describes the error, the number of stored records, and where to resume.
+    fn text(&self, unit: &str, records: u64, first_rejection: Option<&str>) -> String {
         let Self { at, beyond, reason, .. } = self;
         let mut text = reason.clone();
         let units = |n| count(n, unit, &format!("{unit}s"));
-        if let Some(unfit) = unfit {
-            text += &format!("\n  {unfit}");
+        if let Some(first_rejection) = first_rejection {
+            text += &format!("\n  {first_rejection}");
         }
         text += &match records - beyond {
             0 => format!("\n  no {unit} before it is stored"),
@@ -207,15 +208,20 @@ mod tests {
 
     #[test]
     fn the_end_of_delivery_says_where_to_go_on() {
-        let told = |at, beyond, records| {
-            let end = BreakOff { at, beyond, reason: "line 4 of the input: why".to_owned(), rank: Rank::Own };
+        let describe = |at, beyond, records| {
+            let end = DeliveryFailure {
+                at,
+                beyond,
+                reason: "line 4 of the input: why".to_owned(),
+                rank: Rank::Own,
+            };
             end.text("line", records, None)
         };
         assert_eq!(
-            told(4, 0, 3),
+            describe(4, 0, 3),
             "line 4 of the input: why\n  stored before it: 3 lines; --skip 3 continues there"
         );
-        let nothing = told(1, 2, 2);
+        let nothing = describe(1, 2, 2);
         assert!(!nothing.contains("--skip") && nothing.contains("in other partitions: 2 lines"), "{nothing}");
     }
 }

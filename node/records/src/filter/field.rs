@@ -1,6 +1,6 @@
 //! Conditions on the fields of a JSON document, such as `customer.city=Paris && total>=20`.
 //!
-//! The document is never built in memory: all that lies beside the path is skipped, and numbers keep their digits.
+//! The document is never built in memory: the parser skips everything outside the path, and numbers keep their digits.
 
 use super::Sought;
 use super::operand::{FieldValue, Operand};
@@ -17,7 +17,7 @@ use std::str::FromStr;
 const CONDITIONS_MAX: usize = 16;
 const DEPTH_MAX: usize = 32;
 
-/// A sign stands before those with which it begins.
+/// Each operator precedes those that are its prefixes.
 const OPERATORS: [(&str, Operator); 8] = [
     ("==", Operator::Equal),
     ("!=", Operator::Unequal),
@@ -44,7 +44,7 @@ struct Condition {
     operator: Operator,
     operand: Operand,
     /// The operand as text to look for.
-    sought: Sought,
+    pattern: Sought,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +58,7 @@ enum Operator {
     Contains,
 }
 
-/// Why a text is not understood.
+/// An error in parsing conditions.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Malformed {
     #[error(
@@ -77,10 +77,10 @@ impl FromStr for Conditions {
         let mut conditions = Vec::new();
         let mut rest = text;
         while conditions.len() < CONDITIONS_MAX {
-            let (condition, behind) =
+            let (condition, after) =
                 Condition::split_from(rest).ok_or_else(|| Malformed::Syntax(text.to_owned()))?;
             conditions.push(condition);
-            match behind.strip_prefix("&&") {
+            match after.strip_prefix("&&") {
                 Some(more) => rest = more,
                 None => return Ok(Self(conditions)),
             }
@@ -90,7 +90,7 @@ impl FromStr for Conditions {
 }
 
 impl Conditions {
-    /// What is no JSON, or lacks a field, meets no condition on it.
+    /// Whether all conditions hold. A condition fails if the document is not JSON or lacks the field.
     pub(super) fn hold_for(&self, document: &[u8]) -> bool {
         let Ok(document) = std::str::from_utf8(document) else { return false };
         let document = document.trim_start_matches('\u{feff}').trim_ascii();
@@ -113,7 +113,7 @@ impl Condition {
             path: dotted(path.trim()),
             operator,
             operand: if is_quoted { Operand::quoted(operand) } else { Operand::unquoted(operand) },
-            sought: Sought::new(operand),
+            pattern: Sought::new(operand),
         };
         Some((condition, rest))
     }
@@ -122,7 +122,7 @@ impl Condition {
         // Looking for text is several times as fast as reading JSON, and settles most records.
         let needs_text = self.operator == Operator::Contains
             || (self.operator == Operator::Equal && self.operand.has_one_spelling());
-        if needs_text && !self.sought.is_in(document.as_bytes()) {
+        if needs_text && !self.pattern.is_in(document.as_bytes()) {
             return false;
         }
         Step { condition: self, path: &self.path, depth: 0 }.holds_for(document)
@@ -144,7 +144,7 @@ impl Condition {
             Operator::AtMost => order().is_some_and(Ordering::is_le),
             Operator::Greater => order().is_some_and(Ordering::is_gt),
             Operator::AtLeast => order().is_some_and(Ordering::is_ge),
-            Operator::Contains => self.sought.is_in(value.text().as_bytes()),
+            Operator::Contains => self.pattern.is_in(value.text().as_bytes()),
         }
     }
 }
@@ -156,12 +156,12 @@ fn split_operand(text: &str) -> Option<(&str, &str)> {
         return (rest.is_empty() || rest.starts_with("&&")).then_some((operand, rest));
     }
     let (operand, rest) = text.split_at(text.find("&&").unwrap_or(text.len()));
-    // Taken as one value, `a=1 and b=2` or `a<>1` would find nothing, and nobody would know why.
+    // Parsed as one value, `a=1 and b=2` or `a<>1` would silently match nothing.
     let is_other_syntax = operand.contains(['=', '<', '>', '~']) || operand.contains("||");
     (!is_other_syntax).then_some((operand.trim_end(), rest))
 }
 
-/// Takes a path as jq and JSONPath write it, too: `.items[0].name`, `$.items[*].name`.
+/// Converts the path syntax of jq and JSONPath, such as `.items[0].name` and `$.items[*].name`, to dotted form.
 fn dotted(path: &str) -> String {
     let path = path.replace("[]", "").replace("[*]", "").replace('[', ".").replace([']', '"'], "");
     path.strip_prefix("$.").unwrap_or(&path).trim_start_matches('.').to_owned()
@@ -171,7 +171,7 @@ fn dotted(path: &str) -> String {
 #[derive(Deserialize)]
 struct Text<'a>(#[serde(borrow)] Cow<'a, str>);
 
-/// A condition on its way down a document.
+/// The evaluation of a condition at one level of a document.
 #[derive(Clone, Copy)]
 struct Step<'a> {
     condition: &'a Condition,
@@ -193,8 +193,8 @@ impl Step<'_> {
         serde_json::Deserializer::from_str(json).deserialize_any(deeper).unwrap_or(false)
     }
 
-    /// The step behind a name with which the path begins. The name may have dots of its own, as `http.status` has.
-    fn behind(self, name: &str) -> Option<Self> {
+    /// Returns the next step if the path starts with `name`. The name may contain dots, as `http.status` does.
+    fn after(self, name: &str) -> Option<Self> {
         let rest = self.path.strip_prefix(name)?;
         let path = if rest.is_empty() { rest } else { rest.strip_prefix('.')? };
         Some(Self { path, ..self })
@@ -214,8 +214,8 @@ impl<'de> Visitor<'de> for Step<'_> {
             if let Some(branch) = name.strip_prefix(BRANCH_PREFIX) {
                 // A path may name the branch of a union, or omit it.
                 let value = fields.next_value::<&RawValue>()?.get();
-                holds |= self.behind(branch).unwrap_or(self).holds_for(value);
-            } else if let Some(step) = self.behind(&name) {
+                holds |= self.after(branch).unwrap_or(self).holds_for(value);
+            } else if let Some(step) = self.after(&name) {
                 holds |= step.holds_for(fields.next_value::<&RawValue>()?.get());
             } else {
                 fields.next_value::<IgnoredAny>()?;

@@ -1,4 +1,4 @@
-//! Which records somebody wants: the flags of `consume`, and the fields of the web UI's search.
+//! Record filters: the flags of `consume`, and the fields of the web UI's search.
 
 mod field;
 mod operand;
@@ -58,11 +58,11 @@ impl Filter {
     }
 
     fn matches(&self, record: &ConsumedRecord, decoded: DecodedText<'_>) -> bool {
-        let in_key = |sought| has(sought, record.key.as_ref(), decoded.key);
-        let in_value = |sought| has(sought, record.value.as_ref(), decoded.value);
-        let in_headers = |sought: &Sought| {
+        let in_key = |pattern| has(pattern, record.key.as_ref(), decoded.key);
+        let in_value = |pattern| has(pattern, record.value.as_ref(), decoded.value);
+        let in_headers = |pattern: &Sought| {
             let mut headers = record.headers.iter();
-            headers.any(|header| sought.is_in(&header.key) || has(sought, header.value.as_ref(), None))
+            headers.any(|header| pattern.is_in(&header.key) || has(pattern, header.value.as_ref(), None))
         };
         let document = decoded.typed_value.map(str::as_bytes).or(record.value.as_deref()).unwrap_or_default();
         given(&self.key).is_none_or(in_key)
@@ -81,13 +81,13 @@ struct DecodedText<'a> {
     typed_value: Option<&'a str>,
 }
 
-/// A form sends its empty fields, too.
-fn given(sought: &Option<Sought>) -> Option<&Sought> {
-    sought.as_ref().filter(|sought| !sought.is_empty())
+/// Treats an empty text as absent, because a form also submits its empty fields.
+fn given(pattern: &Option<Sought>) -> Option<&Sought> {
+    pattern.as_ref().filter(|pattern| !pattern.is_empty())
 }
 
-fn has(sought: &Sought, bytes: Option<&Bytes>, decoded: Option<&str>) -> bool {
-    decoded.map(str::as_bytes).or(bytes.map(|bytes| &**bytes)).is_some_and(|bytes| sought.is_in(bytes))
+fn has(pattern: &Sought, bytes: Option<&Bytes>, decoded: Option<&str>) -> bool {
+    decoded.map(str::as_bytes).or(bytes.map(|bytes| &**bytes)).is_some_and(|bytes| pattern.is_in(bytes))
 }
 
 fn typed_conditions<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Conditions>, D::Error> {

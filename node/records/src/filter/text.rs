@@ -1,15 +1,16 @@
-//! Text that somebody looks for in records. It is found as the page shows it: whatever a JSON document escapes, in small or
-//! capital letters, and however accents are put together. The time and memory that a record takes grow with its length alone.
+//! Searches records for text as the web UI displays it, ignoring JSON escapes, case and Unicode composition. Time and
+//! memory are linear in the record's length.
 
 use memchr::memmem::Finder;
 use serde::{Deserialize, Deserializer};
 use std::borrow::Cow;
 use unicode_normalization::UnicodeNormalization;
 
-/// Empty text is everywhere.
+/// A search text. An empty one matches everything.
 #[derive(Clone, Debug, Default)]
 pub struct Sought {
-    /// As it was typed; and if it names a hidden character as the page does, `\u{1b}`, with that character, too.
+    /// The text as typed, and a second form with the web UI's escapes for hidden characters, such as `\u{1b}`,
+    /// resolved.
     forms: Vec<Finder<'static>>,
 }
 
@@ -19,23 +20,23 @@ impl Sought {
         if text.is_empty() {
             return Self::default();
         }
-        let meant = with_hidden(text);
-        let forms = [text].into_iter().chain(meant.as_deref());
+        let resolved = with_hidden(text);
+        let forms = [text].into_iter().chain(resolved.as_deref());
         Self { forms: forms.map(|form| Finder::new(&folded(form)).into_owned()).collect() }
     }
 
-    /// Whether nothing is looked for.
+    /// Whether the search text is empty.
     pub const fn is_empty(&self) -> bool {
         self.forms.is_empty()
     }
 
-    /// Whether a key, a value or a header has it.
+    /// Whether the bytes of a key, value or header contain the search text.
     pub fn is_in(&self, bytes: &[u8]) -> bool {
         let Ok(text) = std::str::from_utf8(bytes) else { return self.is_in_binary(bytes) };
         self.is_in_text(text) || unescaped(text).is_some_and(|text| self.is_in_text(&text))
     }
 
-    /// Whether a name has it.
+    /// Whether plain text, such as a name, contains the search text.
     pub fn is_in_text(&self, text: &str) -> bool {
         self.is_empty() || self.is_in_folded(&folded(text))
     }
@@ -65,21 +66,21 @@ impl<'de> Deserialize<'de> for Sought {
     }
 }
 
-/// Text of which only the meaning of its letters is left. By way of capitals, one letter has one form: there is a single one for
-/// the two small sigmas, and `ss` has the same as the German sharp s.
+/// Folds case and decomposes accents. Converting to upper case first gives each letter one form: the two lower-case
+/// sigmas become equal, and so do `ss` and the German sharp s.
 fn folded(text: &str) -> Vec<u8> {
     if text.is_ascii() {
         return text.as_bytes().to_ascii_lowercase();
     }
-    // Unicode's tables are slow, and most of a document is ASCII all the same. No accent moves past such a character.
+    // Unicode's tables are slow, so ASCII runs bypass them. Normalization moves no accent past an ASCII character.
     let mut folded = String::with_capacity(text.len());
     let mut rest = text;
     while !rest.is_empty() {
-        let (ascii, behind) = rest.split_at(ascii_length(rest.as_bytes()));
-        let (other, behind) = behind.split_at(behind.bytes().take_while(|byte| !byte.is_ascii()).count());
+        let (ascii, after) = rest.split_at(ascii_length(rest.as_bytes()));
+        let (other, after) = after.split_at(after.bytes().take_while(|byte| !byte.is_ascii()).count());
         folded.push_str(ascii);
         folded.extend(other.chars().flat_map(char::to_uppercase).flat_map(char::to_lowercase).nfd());
-        rest = behind;
+        rest = after;
     }
     folded.make_ascii_lowercase();
     folded.into_bytes()
@@ -124,7 +125,7 @@ fn unescaped(text: &str) -> Option<String> {
     Some(plain)
 }
 
-/// What `\uXXXX` stands for at the beginning of a text, as often as it follows upon itself, and how long that is.
+/// Parses the consecutive `\uXXXX` escapes at the start of `text`. Returns their code units and their length in bytes.
 fn code_units(text: &str) -> (Vec<u16>, usize) {
     let unit = |at: usize| {
         let digits = text.get(at..at + 6)?.strip_prefix("\\u")?;
@@ -135,39 +136,39 @@ fn code_units(text: &str) -> (Vec<u16>, usize) {
     (units, length)
 }
 
-/// Text with the characters that it names as the page shows them: `\u{202e}`. `None` if there are none.
+/// Resolves the web UI's escapes for hidden characters, such as `\u{202e}`. Returns `None` if there are none.
 fn with_hidden(text: &str) -> Option<String> {
     let mut parts = text.split("\\u{");
-    let mut meant = parts.next()?.to_owned();
-    let mut is_there = false;
+    let mut resolved = parts.next()?.to_owned();
+    let mut has_escape = false;
     for part in parts {
         let named = part.split_once('}').and_then(|(code, rest)| {
             Some((u32::from_str_radix(code, 16).ok().and_then(char::from_u32)?, rest))
         });
         match named {
             Some((char, rest)) => {
-                meant.push(char);
-                meant.push_str(rest);
-                is_there = true;
+                resolved.push(char);
+                resolved.push_str(rest);
+                has_escape = true;
             }
-            None => meant.extend(["\\u{", part]),
+            None => resolved.extend(["\\u{", part]),
         }
     }
-    is_there.then_some(meant)
+    has_escape.then_some(resolved)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn finds(sought: &str, text: &str) -> bool {
-        Sought::new(sought).is_in(text.as_bytes())
+    fn finds(pattern: &str, text: &str) -> bool {
+        Sought::new(pattern).is_in(text.as_bytes())
     }
 
     #[test]
     fn a_document_has_what_its_escapes_stand_for() {
         let document = r#" {"city":"Z\u00fcrich","shop":"https:\/\/shop","say":"\"hi\"","\u5317\u4eac":"\ud83c\udf55","path":"C:\\new"}"#;
-        for sought in [
+        for pattern in [
             "z\u{fc}rich",
             "Z\\u00FCrich",
             "https://shop",
@@ -176,7 +177,7 @@ mod tests {
             "\u{1f355}",
             "C:\\new",
         ] {
-            assert!(finds(sought, document), "{sought}");
+            assert!(finds(pattern, document), "{pattern}");
         }
         assert!(!finds("Zurich", document) && !finds("c:\new", document));
         for broken in [r#"{"a\"#, r#"["\u12"#, r#"["\ud83c"#, r#"{\u00g0\u"#] {
@@ -214,9 +215,9 @@ mod tests {
 
     #[test]
     fn a_long_record_takes_no_longer_than_its_length() {
-        // What costs a search that begins anew at each letter half a trillion steps.
-        let (sought, text) = ("a".repeat(1 << 15) + "b", "a".repeat(1 << 24));
-        assert!(!finds(&sought, &text));
+        // A naive search, which restarts at each character, would need half a trillion steps.
+        let (pattern, text) = ("a".repeat(1 << 15) + "b", "a".repeat(1 << 24));
+        assert!(!finds(&pattern, &text));
         assert!(!finds("\u{e9}b", &format!("[\"{}\"]", "\\u00e9".repeat(1 << 18))));
     }
 }

@@ -3,9 +3,9 @@
 
 use std::time::{Duration, Instant};
 
-/// A search offers its processor after so many bytes, which take about 20 microseconds.
+/// A search yields the CPU after this many bytes, which take about 20 microseconds.
 const STEP_BYTES: usize = 8 << 10;
-/// A pause can be long for other reasons, such as a suspended machine.
+/// Limits the run time after a yield, which can be long for other reasons, such as a suspended machine.
 const RUN_MAX: Duration = Duration::from_millis(10);
 
 #[derive(Debug)]
@@ -32,8 +32,8 @@ impl Pace {
             return;
         }
         std::thread::yield_now();
-        // A thread that is always busy takes a whole time slice at each offer. The search would starve if it did not then run
-        // for a share of that time.
+        // A thread that is always busy takes a whole time slice at each yield. The search would starve if it did not
+        // then run for a share of that time.
         let after = Instant::now();
         self.runs_until = after + ((after - before) / 4).min(RUN_MAX);
     }

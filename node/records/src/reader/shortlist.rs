@@ -1,14 +1,14 @@
-//! The hits that are shown: the newest or the oldest of however many there are.
+//! Retains the newest or the oldest matches of a search for display.
 
 use super::Order;
 use super::batches::memory_size;
 use bytes::Bytes;
 use highwater_client::ConsumedRecord;
 
-/// Of long records fewer are kept, but at least one.
+/// The memory limit. The list holds fewer records if they are large, but at least one.
 const BYTES_MAX: usize = 16 << 20;
 
-/// The lower, the more wanted.
+/// The sort key. The list prefers lower ranks.
 type Rank = [i64; 3];
 
 /// The first hits in an [`Order`], by their timestamps.
@@ -17,8 +17,8 @@ pub struct Shortlist {
     order: Order,
     count_max: usize,
     entries: Vec<Entry>,
-    /// The best rank that was dropped. Nothing behind it gets in, so that the list has no holes.
-    cut: Option<Rank>,
+    /// The best rank that was dropped. The list admits only better ranks, so that it has no holes.
+    cutoff: Option<Rank>,
 }
 
 #[derive(Debug)]
@@ -31,10 +31,10 @@ struct Entry {
 impl Shortlist {
     /// An empty list.
     pub const fn new(order: Order, count_max: usize) -> Self {
-        Self { order, count_max, entries: Vec::new(), cut: None }
+        Self { order, count_max, entries: Vec::new(), cutoff: None }
     }
 
-    /// The most wanted first.
+    /// Returns the records, best rank first.
     pub fn records(&self) -> Vec<&ConsumedRecord> {
         self.entries.iter().map(|entry| &entry.record).collect()
     }
@@ -45,7 +45,7 @@ impl Shortlist {
         for record in hits {
             let age = [record.timestamp.0, record.lane.partition.0.into(), record.offset.0];
             let rank = if self.order == Order::NewestFirst { age.map(i64::saturating_neg) } else { age };
-            if self.cut.is_none_or(|cut| rank < cut) {
+            if self.cutoff.is_none_or(|cutoff| rank < cutoff) {
                 self.entries.push(Entry { rank, record, shares_batch: true });
             }
         }
@@ -55,13 +55,13 @@ impl Shortlist {
         self.entries.sort_by_key(|entry| entry.rank);
         let mut bytes = 0;
         let fitting = self.entries.iter().take(self.count_max).take_while(|entry| {
-            let has_room = bytes < BYTES_MAX;
+            let has_capacity = bytes < BYTES_MAX;
             bytes += memory_size(&entry.record);
-            has_room
+            has_capacity
         });
-        let kept = fitting.count();
-        self.cut = self.entries.get(kept).map(|entry| entry.rank).or(self.cut);
-        self.entries.truncate(kept);
+        let retained = fitting.count();
+        self.cutoff = self.entries.get(retained).map(|entry| entry.rank).or(self.cutoff);
+        self.entries.truncate(retained);
         self.entries.iter_mut().filter(|entry| entry.shares_batch).for_each(Entry::detach);
     }
 }

@@ -21,10 +21,10 @@ use tokio::time::{sleep, timeout};
 /// How long a lookup may take if the reader has no stall timeout.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The pause between two fetches of records that are on their way from the object store.
+/// The delay between two fetches while the broker loads records from the object store.
 const FETCH_AGAIN_AFTER: Duration = Duration::from_millis(50);
 
-/// One fetch reads so much, or one batch if that is larger.
+/// The size limit of one fetch. A single larger batch is still returned.
 const FETCH_BYTES_MAX: i32 = 256 << 10;
 
 /// Why a reader of committed records does not get a record, or may not.
@@ -35,7 +35,7 @@ pub enum TransactionState {
     Open,
     /// Its transaction was aborted.
     Aborted,
-    /// Its leader did not tell in time.
+    /// The partition's leader did not report the state in time.
     Unknown,
 }
 
@@ -114,7 +114,7 @@ impl StateLookup {
         Ok(())
     }
 
-    /// Behind an open transaction others may have ended. Only their markers tell how.
+    /// Beyond the last stable offset, transactions may have ended too. Only their markers show the outcome.
     async fn settle_unstable(&mut self) -> Result<(), ClientError> {
         let open = self.open_transactions().await?;
         let mut before_marker: SortedMap<ProducerId, Vec<Offset>> = SortedMap::new();
@@ -174,9 +174,10 @@ impl StateLookup {
             name: topic.to_string(),
             partition_indexes: vec![partition.0],
         };
-        let answer = self.cluster.send_to(leader, &DescribeProducersRequest { topics: vec![topic] }).await?;
+        let response =
+            self.cluster.send_to(leader, &DescribeProducersRequest { topics: vec![topic] }).await?;
         let mut open = SortedMap::new();
-        for partition in answer.topics.into_iter().flat_map(|topic| topic.partitions) {
+        for partition in response.topics.into_iter().flat_map(|topic| topic.partitions) {
             check(partition.error_code)?;
             for producer in partition.active_producers {
                 if producer.current_txn_start_offset >= 0 {

@@ -12,37 +12,37 @@ use std::thread;
 use std::time::Duration;
 use tokio::sync::mpsc as async_mpsc;
 
-/// How long the end of our work may wait for the last words of commands.
-const LAST_WORDS_MAX: Duration = Duration::from_secs(1);
+/// How long shutdown waits for the remaining error output of commands.
+const STDERR_DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// All threads, and what they are at.
+/// The worker threads, and the channels that carry their tasks and results.
 #[derive(Debug)]
-pub(super) struct Crew {
+pub(super) struct WorkerPool {
     job: Arc<Job>,
     tasks: mpsc::Sender<Task>,
     done: async_mpsc::UnboundedReceiver<(Task, CommandResult)>,
-    /// Tells when the error output of all commands has arrived.
+    /// Closes once the error output of all commands has been copied.
     errors: async_mpsc::Receiver<()>,
     size: usize,
     busy: usize,
 }
 
-impl Crew {
-    /// Starts so many threads.
+impl WorkerPool {
+    /// Starts `size` threads.
     pub(super) fn new(job: Job, size: usize) -> Result<Self, CliError> {
         let job = Arc::new(job);
         let (tasks, queue) = mpsc::channel::<Task>();
         let queue = Arc::new(Mutex::new(queue));
-        let (tell, done) = async_mpsc::unbounded_channel();
+        let (results, done) = async_mpsc::unbounded_channel();
         let (output, errors) = ErrorOutput::new();
         for _ in 0..size {
-            let (job, queue, tell, output) = (job.clone(), queue.clone(), tell.clone(), output.clone());
+            let (job, queue, results, output) = (job.clone(), queue.clone(), results.clone(), output.clone());
             let work = move || {
                 let next = || queue.lock().recv();
                 while let Ok(task) = next() {
                     let outcome = job.run(&task.record, &output);
-                    // Nobody may wait any more.
-                    let _ = tell.send((task, outcome));
+                    // The pool may have dropped the receiver.
+                    let _ = results.send((task, outcome));
                 }
             };
             let started = thread::Builder::new().name("hw-work".to_owned()).spawn(work);
@@ -53,7 +53,7 @@ impl Crew {
         Ok(Self { job, tasks, done, errors, size, busy: 0 })
     }
 
-    /// How many have nothing to do.
+    /// The number of idle workers.
     pub(super) const fn idle(&self) -> usize {
         self.size - self.busy
     }
@@ -63,14 +63,14 @@ impl Crew {
         self.busy
     }
 
-    /// Has somebody who is idle work on a record.
-    pub(super) fn work_on(&mut self, task: Task) {
+    /// Passes `task` to an idle worker. Panics if there is none.
+    pub(super) fn submit(&mut self, task: Task) {
         assert!(self.idle() > 0, "records are taken for free hands only");
         self.busy += 1;
         self.tasks.send(task).expect("its threads live as long as the crew");
     }
 
-    /// The next record that was worked on, and what came of it. Waits for ever if nobody is busy.
+    /// Returns the next finished task and its result. Waits forever if no worker is busy.
     pub(super) async fn done(&mut self) -> (Task, CommandResult) {
         match self.done.recv().await {
             Some(done) => {
@@ -81,16 +81,16 @@ impl Crew {
         }
     }
 
-    /// Tells all commands that run.
+    /// Sends `signal` to all running commands.
     pub(super) fn signal(&self, signal: ProcessSignal) {
         self.job.signal(signal);
     }
 
-    /// Sends everybody home, once what commands have written is told.
-    pub(super) async fn dismiss(self) {
+    /// Stops the threads, and waits for the remaining error output of their commands.
+    pub(super) async fn shut_down(self) {
         let Self { tasks, mut errors, .. } = self;
         drop(tasks);
-        // A process that some command has left behind may go on writing.
-        let _ = tokio::time::timeout(LAST_WORDS_MAX, errors.recv()).await;
+        // A command's background process may keep writing.
+        let _ = tokio::time::timeout(STDERR_DRAIN_TIMEOUT, errors.recv()).await;
     }
 }

@@ -1,4 +1,4 @@
-//! What commands write to standard error: it goes on to ours as it comes, and the last lines of each command are kept.
+//! Forwards the standard error of commands as it arrives, and retains the last lines of each command.
 
 use highwater_core::sync::Mutex;
 use std::io::{self, ErrorKind, PipeReader, PipeWriter, Read, Write};
@@ -7,51 +7,51 @@ use std::thread;
 use std::time::Duration;
 use tokio::sync::mpsc as async_mpsc;
 
-/// How much of a command's last words is kept.
+/// How much of the end of a command's error output is retained.
 const TAIL_BYTES_MAX: usize = 4096;
-/// How long to wait for the end of a pipe whose command has ended: a process that it has left behind keeps the pipe open.
-const END_MAX: Duration = Duration::from_secs(1);
+/// How long to wait for EOF after a command has exited. Its background processes can keep the pipe open.
+const EOF_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The error output of all commands.
 #[derive(Clone, Debug)]
 pub(super) struct ErrorOutput {
-    /// Every copying thread has one.
+    /// Each copying thread holds a clone, which keeps the channel open.
     open: async_mpsc::Sender<()>,
 }
 
 impl ErrorOutput {
-    /// Also what tells when the last pipe is closed, once this and its clones are gone.
+    /// Also returns a receiver that closes once all pipes are closed, and this value and its clones are dropped.
     pub(super) fn new() -> (Self, async_mpsc::Receiver<()>) {
         let (open, closed) = async_mpsc::channel(1);
         (Self { open }, closed)
     }
 
-    /// A pipe for one command, to be closed here once the command has it.
-    pub(super) fn pipe(&self) -> io::Result<(PipeWriter, LastWords)> {
+    /// Creates the pipe for one command. The caller must drop the writer after it has spawned the command.
+    pub(super) fn pipe(&self) -> io::Result<(PipeWriter, StderrTail)> {
         let (from, to) = io::pipe()?;
         let tail = Arc::new(Mutex::new(Vec::new()));
         let (end, ended) = mpsc::channel();
-        let (kept, open) = (tail.clone(), self.open.clone());
+        let (shared_tail, open) = (tail.clone(), self.open.clone());
         thread::Builder::new().name("hw-stderr".to_owned()).spawn(move || {
-            copy(from, &kept);
+            copy(from, &shared_tail);
             drop((end, open));
         })?;
-        Ok((to, LastWords { tail, ended }))
+        Ok((to, StderrTail { tail, ended }))
     }
 }
 
-/// What one command has written last.
+/// The last lines of one command's error output.
 #[derive(Debug)]
-pub(super) struct LastWords {
+pub(super) struct StderrTail {
     tail: Arc<Mutex<Vec<u8>>>,
     ended: mpsc::Receiver<()>,
 }
 
-impl LastWords {
-    /// As text, once the command has ended.
+impl StderrTail {
+    /// Returns the lines as text. Call this after the command has exited.
     pub(super) fn text(self) -> String {
-        // Either the pipe is closed, or somebody else holds it open.
-        let _ = self.ended.recv_timeout(END_MAX);
+        // A timeout means that another process holds the pipe open.
+        let _ = self.ended.recv_timeout(EOF_TIMEOUT);
         let tail = self.tail.lock();
         let last = &tail[tail.len().saturating_sub(TAIL_BYTES_MAX)..];
         let cut = if last.len() < tail.len() { last.iter().position(|byte| *byte == b'\n') } else { None };
@@ -68,7 +68,7 @@ fn copy(mut from: PipeReader, tail: &Mutex<Vec<u8>>) {
             Err(error) if error.kind() == ErrorKind::Interrupted => continue,
             Err(_) => return,
         };
-        // Nobody may read it: no reason for the command to fail.
+        // Our standard error may have no reader, which must not fail the command.
         let _ = io::stderr().write_all(read);
         let mut tail = tail.lock();
         tail.extend_from_slice(read);
@@ -84,11 +84,11 @@ mod tests {
     #[test]
     fn the_last_lines_are_kept_though_somebody_holds_the_pipe_open() {
         let (output, _closed) = ErrorOutput::new();
-        let (mut pipe, words) = output.pipe().expect("a pipe");
+        let (mut pipe, stderr_tail) = output.pipe().expect("a pipe");
         for line in 0..2000 {
             writeln!(pipe, "line {line}").expect("it is read");
         }
-        let text = words.text();
+        let text = stderr_tail.text();
         assert!(text.ends_with("line 1998\nline 1999") && text.starts_with("line "), "{text}");
         assert!(text.len() <= TAIL_BYTES_MAX);
         drop(pipe);

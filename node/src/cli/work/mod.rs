@@ -13,7 +13,7 @@ use super::group::set_group_settings;
 use attempts::Attempts;
 use clap::Args;
 use command::Job;
-use crew::Crew;
+use crew::WorkerPool;
 use highwater_client::{AcknowledgeType, ClientError};
 use highwater_command_support::Output;
 use highwater_command_support::connect::ConnectArgs;
@@ -22,7 +22,7 @@ use highwater_operations::CliError;
 use highwater_operations::client::{Client, named_topic};
 use highwater_protocol::ErrorCode;
 use serde::Serialize;
-use shift::Shift;
+use shift::Session;
 use std::fmt;
 
 /// Flags of `highwater work`.
@@ -80,15 +80,15 @@ pub(super) struct WorkArgs {
     connect: ConnectArgs,
 }
 
-/// What became of records.
+/// The number of records with each outcome.
 #[derive(Debug, Default, Serialize)]
-struct Worked {
+struct OutcomeCounts {
     accepted: u64,
     released: u64,
     rejected: u64,
 }
 
-impl Worked {
+impl OutcomeCounts {
     const fn count(&mut self, kind: AcknowledgeType) {
         let counter = match kind {
             AcknowledgeType::Accept => &mut self.accepted,
@@ -99,32 +99,32 @@ impl Worked {
     }
 }
 
-impl fmt::Display for Worked {
+impl fmt::Display for OutcomeCounts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let done = count(self.accepted, "record is", "records are");
         write!(f, "{done} done; {} came back, {} given up", self.released, self.rejected)
     }
 }
 
-/// Works until it is told to end, or nothing comes any more.
+/// Processes records until a signal arrives or `--idle` expires.
 pub(super) fn run(args: &WorkArgs, output: Output) -> Result<(), CliError> {
     let job = Job::new(&args.command)?;
     args.connect.run(|cluster| async move {
         wait_for_topic(&cluster, &args.topic).await?;
         if args.from_beginning {
-            // Counts until the group has read something.
+            // The setting has an effect only until the group has read something.
             set_group_settings(&cluster, &args.group, &[("share.auto.offset.reset", "earliest")]).await?;
         }
         let attempts = Attempts::of(&cluster, &args.group).await?;
         attempts.warning(&args.group).into_iter().for_each(note);
-        let crew = Crew::new(job, args.workers as usize)?;
-        let mut worked = Worked::default();
-        let outcome = Shift::begin(args, cluster, crew, attempts, &mut worked)?.work().await;
+        let pool = WorkerPool::new(job, args.workers as usize)?;
+        let mut counts = OutcomeCounts::default();
+        let outcome = Session::begin(args, cluster, pool, attempts, &mut counts)?.work().await;
         if output.is_json() {
-            return outcome.and(output.print(&worked, |_| String::new()));
+            return outcome.and(output.print(&counts, |_| String::new()));
         }
-        // What the commands print is the result.
-        note(&worked);
+        // Standard output belongs to the commands, so the summary goes to standard error.
+        note(&counts);
         outcome
     })
 }

@@ -1,4 +1,4 @@
-//! Why a command cannot be started, in words that say what to mend.
+//! Diagnoses why a command cannot start, and suggests a fix.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 const FIRST_LINE_MAX: usize = 256;
 const BYTE_ORDER_MARK: &[u8] = b"\xef\xbb\xbf";
 
-/// What is wrong with a program as its file is now, if that shows.
-pub(super) fn obstacle(program: &str) -> Option<String> {
+/// Inspects the program's file, and describes any visible problem that prevents it from running.
+pub(super) fn diagnose_program(program: &str) -> Option<String> {
     let Some(path) = find(program) else {
         let is_here = !program.contains('/') && Path::new(program).is_file();
         let advice =
@@ -39,12 +39,12 @@ pub(super) fn obstacle(program: &str) -> Option<String> {
     (!is_there).then(|| format!("{program} is to be run by {interpreter}, which is not there"))
 }
 
-/// Why the system has refused to start a program.
-pub(super) fn refusal(program: &str, error: &io::Error) -> String {
-    if let Some(obstacle) = obstacle(program) {
-        return obstacle;
+/// Explains why the system failed to spawn `program`.
+pub(super) fn describe_spawn_error(program: &str, error: &io::Error) -> String {
+    if let Some(problem) = diagnose_program(program) {
+        return problem;
     }
-    let why = match error.raw_os_error() {
+    let reason = match error.raw_os_error() {
         Some(libc::ENOEXEC) => {
             return format!(
                 "{program} does not say what runs it\n  a script begins with a line such as #!/bin/sh"
@@ -61,10 +61,10 @@ pub(super) fn refusal(program: &str, error: &io::Error) -> String {
         }
         _ => return format!("{program} cannot be started: {error}"),
     };
-    format!("{program} cannot be started: {why}")
+    format!("{program} cannot be started: {reason}")
 }
 
-/// A program's file: by its path, or as a shell finds it. One that is not executable is better than none.
+/// Finds a program by its path or in `PATH`. Falls back to a file that is not executable.
 fn find(program: &str) -> Option<PathBuf> {
     if program.contains('/') {
         return Some(PathBuf::from(program)).filter(|path| path.exists());
@@ -85,7 +85,7 @@ fn head(path: &Path) -> io::Result<Vec<u8>> {
     Ok(head)
 }
 
-/// What runs a script: the first word behind `#!`.
+/// Returns a script's interpreter: the first word after `#!`.
 fn interpreter(head: &[u8]) -> Option<String> {
     let line = head.strip_prefix(b"#!")?.split(|byte| *byte == b'\n').next()?;
     let words = line.split(|byte| matches!(byte, b' ' | b'\t'));
@@ -103,10 +103,10 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let script = dir.path().join("bill.sh");
         let path = script.display().to_string();
-        assert!(obstacle(&path).expect("nothing is there").contains("there is no command"));
-        assert!(obstacle("no-such-command").expect("nothing is there").contains("no-such-command"));
+        assert!(diagnose_program(&path).expect("nothing is there").contains("there is no command"));
+        assert!(diagnose_program("no-such-command").expect("nothing is there").contains("no-such-command"));
         fs::write(&script, "exit 0\n").expect("it is written");
-        assert!(obstacle(&path).expect("it lacks a bit").contains("chmod +x"));
+        assert!(diagnose_program(&path).expect("it lacks a bit").contains("chmod +x"));
         fs::set_permissions(&script, fs::Permissions::from_mode(0o755)).expect("it is ours");
         for (text, part) in [
             ("#!/bin/sh\r\nexit 0\r\n", "line ends of Windows"),
@@ -115,14 +115,16 @@ mod tests {
         ] {
             fs::write(&script, text).expect("it is written");
             assert!(
-                obstacle(&path).expect("it cannot run").contains(part),
+                diagnose_program(&path).expect("it cannot run").contains(part),
                 "{text:?}: {:?}",
-                obstacle(&path)
+                diagnose_program(&path)
             );
         }
         fs::write(&script, "#!/bin/sh\nexit 0\n").expect("it is written");
-        assert_eq!(obstacle(&path), None);
-        assert_eq!(obstacle("sh"), None);
-        assert!(obstacle(&dir.path().display().to_string()).expect("it is no file").contains("directory"));
+        assert_eq!(diagnose_program(&path), None);
+        assert_eq!(diagnose_program("sh"), None);
+        assert!(
+            diagnose_program(&dir.path().display().to_string()).expect("it is no file").contains("directory")
+        );
     }
 }

@@ -1,10 +1,10 @@
-//! Takes records, has commands run for them, and tells the group what became of each.
+//! Acquires records, runs a command for each, and acknowledges the outcome to the group.
 
 use super::attempts::Attempts;
-use super::command::{CommandResult, Hindrance};
-use super::crew::Crew;
-use super::troubles::{Next, Task, Troubles};
-use super::{WorkArgs, Worked};
+use super::command::{CommandResult, Fault};
+use super::crew::WorkerPool;
+use super::troubles::{RetryDecision, RetryQueue, Task};
+use super::{OutcomeCounts, WorkArgs};
 use highwater_broker::runtime::os::ProcessSignal;
 use highwater_client::{AcknowledgeType, ClientError, ShareConsumer, ShareOptions, SharedRecord};
 use highwater_command_support::hangup::Hangup;
@@ -19,39 +19,39 @@ use std::io;
 use std::time::{Duration, Instant};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// How long a broker without records is asked for some.
+/// How long a fetch waits at a broker that has no records.
 const WAIT: Duration = Duration::from_millis(250);
 
-/// How long a group that gives no answer is waited for, once there is an error to tell.
-const FAREWELL_MAX: Duration = Duration::from_secs(5);
+/// How long to wait for an unresponsive group when there is already an error to report.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One run of `highwater work`.
-pub(super) struct Shift<'a> {
+pub(super) struct Session<'a> {
     args: &'a WorkArgs,
     consumer: ShareConsumer,
-    crew: Crew,
+    pool: WorkerPool,
     attempts: Attempts,
-    worked: &'a mut Worked,
-    troubles: Troubles,
-    /// Records whose commands ended the work without a verdict.
-    hindered: Vec<SharedRecord>,
-    told: LogRateLimiter<String>,
-    is_trouble_told: bool,
-    begun: Instant,
-    ends: Ends,
+    counts: &'a mut OutcomeCounts,
+    retries: RetryQueue,
+    /// Records whose commands stopped the session without an outcome for the record.
+    unprocessed: Vec<SharedRecord>,
+    log_limiter: LogRateLimiter<String>,
+    is_fault_reported: bool,
+    started_at: Instant,
+    signals: ShutdownSignals,
 }
 
-impl<'a> Shift<'a> {
+impl<'a> Session<'a> {
     /// Joins the group.
     pub(super) fn begin(
         args: &'a WorkArgs,
         cluster: Client,
-        crew: Crew,
+        pool: WorkerPool,
         attempts: Attempts,
-        worked: &'a mut Worked,
+        counts: &'a mut OutcomeCounts,
     ) -> Result<Self, CliError> {
-        let ends =
-            Ends::hear().map_err(|error| CliError::new(format!("signals cannot be heard: {error}")))?;
+        let signals = ShutdownSignals::install()
+            .map_err(|error| CliError::new(format!("signals cannot be heard: {error}")))?;
         let options = ShareOptions {
             wait_max: WAIT,
             accepts_by_polling: false,
@@ -60,50 +60,50 @@ impl<'a> Shift<'a> {
             ..ShareOptions::of_group(&args.group, Uuid(random()?).to_string())
         };
         let consumer = ShareConsumer::subscribe(cluster, options, [args.topic.clone()]);
-        let (troubles, told) = (Troubles::default(), LogRateLimiter::default());
-        let begun = Instant::now();
+        let (retries, log_limiter) = (RetryQueue::default(), LogRateLimiter::default());
+        let started_at = Instant::now();
         Ok(Self {
             args,
             consumer,
-            crew,
+            pool,
             attempts,
-            worked,
-            troubles,
-            hindered: Vec::new(),
-            told,
-            is_trouble_told: false,
-            begun,
-            ends,
+            counts,
+            retries,
+            unprocessed: Vec::new(),
+            log_limiter,
+            is_fault_reported: false,
+            started_at,
+            signals,
         })
     }
 
-    /// Works until it is told to end, nothing comes any more, or nothing works.
+    /// Processes records until a signal arrives, `--idle` expires, or no command works.
     pub(super) async fn work(mut self) -> Result<(), CliError> {
         let outcome = self.take_records().await;
-        // What we give back must not come to us again: that would count as an attempt.
+        // Stop fetching first. Acquiring a returned record again would count as an attempt.
         for record in self.consumer.stop_taking().await {
             self.consumer.give_back(&record);
         }
-        for record in std::mem::take(&mut self.hindered) {
+        for record in std::mem::take(&mut self.unprocessed) {
             self.give_back(&record);
         }
-        // What waits for another try has had no verdict.
-        while let Some(task) = self.troubles.take_next() {
+        // Records that wait for a retry have no outcome yet.
+        while let Some(task) = self.retries.take_next() {
             self.give_back(&task.record);
         }
         self.wait_for_commands().await;
-        let Self { args, consumer, crew, mut ends, .. } = self;
-        crew.dismiss().await;
-        // Whatever ended the work, the group must hear which records come back, and that they were not worked on.
-        let patience = if outcome.is_ok() { None } else { Some(Instant::now() + FAREWELL_MAX) };
+        let Self { args, consumer, pool, mut signals, .. } = self;
+        pool.shut_down().await;
+        // Even after an error, the group must learn which records this member returns unprocessed.
+        let deadline = if outcome.is_ok() { None } else { Some(Instant::now() + LEAVE_TIMEOUT) };
         let left = tokio::select! {
             biased;
-            () = ends.next() => {
+            () = signals.next() => {
                 note("ended before the group has confirmed everything: some records may be worked on twice");
                 Ok(())
             }
             left = leave(consumer) => left.map_err(|error| group_error(args, &error)),
-            () = sleep_until(patience) => Ok(()),
+            () = sleep_until(deadline) => Ok(()),
         };
         outcome.and(left)
     }
@@ -112,37 +112,37 @@ impl<'a> Shift<'a> {
         let idle_max = self.args.idle.map(Duration::from_secs);
         let mut busy_at = Instant::now();
         loop {
-            let idle = self.crew.idle();
-            let takes_more = idle > 0 && self.troubles.allows_more(self.args.workers as usize);
-            let next_try = self.troubles.next_try().filter(|_| idle > 0);
+            let idle = self.pool.idle();
+            let takes_more = idle > 0 && self.retries.allows_more(self.args.workers as usize);
+            let next_try = self.retries.next_try().filter(|_| idle > 0);
             tokio::select! {
                 biased;
-                () = self.ends.next() => return Ok(()),
-                (task, outcome) = self.crew.done(), if self.crew.busy() > 0 => {
+                () = self.signals.next() => return Ok(()),
+                (task, outcome) = self.pool.done(), if self.pool.busy() > 0 => {
                     busy_at = Instant::now();
-                    self.heed(task, outcome)?;
+                    self.handle_result(task, outcome)?;
                 }
                 () = sleep_until(next_try), if next_try.is_some() => {
-                    if let Some(task) = self.troubles.take_next() {
-                        self.crew.work_on(task);
+                    if let Some(task) = self.retries.take_next() {
+                        self.pool.submit(task);
                     }
                 }
                 polled = self.consumer.poll_at_most(idle), if takes_more => {
                     for record in polled.map_err(|error| group_error(self.args, &error))? {
-                        self.crew.work_on(Task::new(record));
+                        self.pool.submit(Task::new(record));
                         busy_at = Instant::now();
                     }
                 }
             }
             let has_idled = idle_max.is_some_and(|max| busy_at.elapsed() >= max);
-            if has_idled && self.crew.busy() == 0 && self.troubles.is_empty() {
+            if has_idled && self.pool.busy() == 0 && self.retries.is_empty() {
                 return Ok(());
             }
         }
     }
 
-    /// Draws the conclusion from what came of a command.
-    fn heed(&mut self, task: Task, outcome: CommandResult) -> Result<(), CliError> {
+    /// Acknowledges or retries a record, according to the result of its command.
+    fn handle_result(&mut self, task: Task, outcome: CommandResult) -> Result<(), CliError> {
         let kind = match outcome {
             CommandResult::Done => AcknowledgeType::Accept,
             CommandResult::Later => AcknowledgeType::Release,
@@ -150,16 +150,16 @@ impl<'a> Shift<'a> {
                 let kind = if self.args.reject { AcknowledgeType::Reject } else { AcknowledgeType::Release };
                 let outcome = self.attempts.outcome(&task.record, kind);
                 if outcome == AcknowledgeType::Reject {
-                    self.tell(format!("{} is given up: {failure}", place(&task.record)));
+                    self.report(format!("{} is given up: {failure}", describe_record(&task.record)));
                 }
                 self.worked_on(&task);
                 self.consumer.acknowledge_failed(&task.record, kind, failure.reason());
-                self.worked.count(outcome);
+                self.counts.count(outcome);
                 return Ok(());
             }
-            CommandResult::Hindered(hindrance) => return self.heed_hindrance(task, hindrance),
-            CommandResult::Unread => {
-                self.hindered.push(task.record);
+            CommandResult::Faulted(fault) => return self.handle_fault(task, fault),
+            CommandResult::OutputClosed => {
+                self.unprocessed.push(task.record);
                 return Err(io::Error::from(io::ErrorKind::BrokenPipe).into());
             }
         };
@@ -168,34 +168,34 @@ impl<'a> Shift<'a> {
         Ok(())
     }
 
-    /// A command has come to its own end.
+    /// Records that a command has completed, and reports the recovery from an earlier fault.
     fn worked_on(&mut self, task: &Task) {
-        self.troubles.worked(Instant::now());
-        if task.had_trouble() && self.troubles.is_empty() && std::mem::take(&mut self.is_trouble_told) {
+        self.retries.record_completion(Instant::now());
+        if task.is_retry() && self.retries.is_empty() && std::mem::take(&mut self.is_fault_reported) {
             note(format!("{} works again", self.args.command[0]));
         }
     }
 
-    fn heed_hindrance(&mut self, task: Task, hindrance: Hindrance) -> Result<(), CliError> {
-        let next = self.troubles.hindered(task, &hindrance, Instant::now());
-        let (Hindrance::Unstarted(why) | Hindrance::Interrupted(why)) = hindrance;
+    fn handle_fault(&mut self, task: Task, fault: Fault) -> Result<(), CliError> {
+        let next = self.retries.record_fault(task, &fault, Instant::now());
+        let (Fault::Unstarted(cause) | Fault::Interrupted(cause)) = fault;
         match next {
-            Next::Again if self.troubles.has_worked() => {
-                self.tell(format!("{why}\n  trying again for a minute"));
-                self.is_trouble_told = true;
+            RetryDecision::Retry if self.retries.has_worked() => {
+                self.report(format!("{cause}\n  trying again for a minute"));
+                self.is_fault_reported = true;
             }
-            Next::Again => {}
-            Next::GiveBack(task) => {
-                self.tell(format!(
-                    "{} goes back to the group, because the command works for other records: {why}",
-                    place(&task.record)
+            RetryDecision::Retry => {}
+            RetryDecision::GiveBack(task) => {
+                self.report(format!(
+                    "{} goes back to the group, because the command works for other records: {cause}",
+                    describe_record(&task.record)
                 ));
                 self.settle(&task.record, AcknowledgeType::Release);
             }
-            Next::End(task) => {
-                self.hindered.push(task.record);
+            RetryDecision::End(task) => {
+                self.unprocessed.push(task.record);
                 return Err(CliError::new(format!(
-                    "{why}\n  the records went back to group {}",
+                    "{cause}\n  the records went back to group {}",
                     self.args.group
                 )));
             }
@@ -203,21 +203,21 @@ impl<'a> Shift<'a> {
         Ok(())
     }
 
-    /// The end of a service may be why a command fails now, so that no failure counts any more.
+    /// Waits for the running commands. Their failures no longer count, because the service's shutdown may cause them.
     async fn wait_for_commands(&mut self) {
-        if self.crew.busy() > 0 {
-            let commands = count(self.crew.busy() as u64, "command", "commands");
+        if self.pool.busy() > 0 {
+            let commands = count(self.pool.busy() as u64, "command", "commands");
             note(format!("waiting for {commands}; Ctrl-C ends them"));
         }
-        let mut last_word = ProcessSignal::Terminate;
-        while self.crew.busy() > 0 {
+        let mut next_signal = ProcessSignal::Terminate;
+        while self.pool.busy() > 0 {
             tokio::select! {
                 biased;
-                () = self.ends.next() => {
-                    self.crew.signal(last_word);
-                    last_word = ProcessSignal::Kill;
+                () = self.signals.next() => {
+                    self.pool.signal(next_signal);
+                    next_signal = ProcessSignal::Kill;
                 }
-                (task, outcome) = self.crew.done() => {
+                (task, outcome) = self.pool.done() => {
                     match outcome {
                         CommandResult::Done => self.settle(&task.record, AcknowledgeType::Accept),
                         CommandResult::Later => self.settle(&task.record, AcknowledgeType::Release),
@@ -230,21 +230,21 @@ impl<'a> Shift<'a> {
 
     fn settle(&mut self, record: &SharedRecord, kind: AcknowledgeType) {
         self.consumer.acknowledge(record, kind);
-        self.worked.count(self.attempts.outcome(record, kind));
+        self.counts.count(self.attempts.outcome(record, kind));
     }
 
-    /// This was no attempt.
+    /// Returns a record to the group without counting an attempt.
     fn give_back(&mut self, record: &SharedRecord) {
         self.consumer.give_back(record);
-        self.worked.count(AcknowledgeType::Release);
+        self.counts.count(AcknowledgeType::Release);
     }
 
-    /// Says so, unless it was said a moment ago.
-    fn tell(&mut self, text: String) {
-        let nanos = u64::try_from(self.begun.elapsed().as_nanos()).unwrap_or(u64::MAX);
-        if let Some(untold) = self.told.try_log(CoreInstant::from_nanos(nanos), text.clone()) {
-            let more = if untold > 0 {
-                format!(" ({untold} more lines like this were left out)")
+    /// Prints `text`, subject to the rate limit for repeated messages.
+    fn report(&mut self, text: String) {
+        let nanos = u64::try_from(self.started_at.elapsed().as_nanos()).unwrap_or(u64::MAX);
+        if let Some(suppressed) = self.log_limiter.try_log(CoreInstant::from_nanos(nanos), text.clone()) {
+            let more = if suppressed > 0 {
+                format!(" ({suppressed} more lines like this were left out)")
             } else {
                 String::new()
             };
@@ -253,21 +253,21 @@ impl<'a> Shift<'a> {
     }
 }
 
-/// What ends our work: Ctrl-C, the end of a service, or that of the terminal.
-struct Ends {
+/// The signals that stop the session: SIGINT, SIGTERM and SIGHUP.
+struct ShutdownSignals {
     interrupted: Signal,
     terminated: Signal,
     hung_up: Hangup,
 }
 
-impl Ends {
-    fn hear() -> io::Result<Self> {
+impl ShutdownSignals {
+    fn install() -> io::Result<Self> {
         let hung_up = Hangup::hear()?;
         let (interrupted, terminated) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
         Ok(Self { interrupted, terminated, hung_up })
     }
 
-    /// Waits for the next of them.
+    /// Waits for the next signal.
     async fn next(&mut self) {
         tokio::select! {
             biased;
@@ -285,7 +285,7 @@ async fn sleep_until(at: Option<Instant>) {
     }
 }
 
-/// Waits until the group knows what became of the records.
+/// Commits the acknowledgements, and leaves the group.
 async fn leave(mut consumer: ShareConsumer) -> Result<(), ClientError> {
     let lost = consumer.commit().await?;
     let lost: i64 = lost.iter().map(|lost| lost.last.0 - lost.first.0 + 1).sum();
@@ -300,7 +300,7 @@ fn group_error(args: &WorkArgs, error: &ClientError) -> CliError {
     CliError::call(format!("group {}", args.group), error)
 }
 
-/// As people find it again.
-fn place(record: &SharedRecord) -> String {
+/// Identifies a record in messages, by its offset and partition.
+fn describe_record(record: &SharedRecord) -> String {
     format!("record {} of {}-{}", record.offset, record.lane.topic, record.lane.partition)
 }

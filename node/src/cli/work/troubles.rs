@@ -1,50 +1,50 @@
-//! Records whose command was kept from its work: when it is tried again, and when that is given up.
+//! Schedules retries for records whose command hit a fault in the environment, and decides when to give up.
 //!
-//! A command that cannot start, or is killed for memory, says nothing of its record. The record stays ours, and the command is
-//! tried again. If others succeed meanwhile, the trouble may be the record's own after all.
+//! If a command cannot start or is killed for lack of memory, its record may be fine. This member keeps the record
+//! acquired and retries the command. If other records succeed in that time, the record may be the cause after all.
 
-use super::command::Hindrance;
+use super::command::Fault;
 use highwater_client::SharedRecord;
 use std::time::{Duration, Instant};
 
-/// How long a command is tried again that worked before.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// The same for one that never did: whoever has just started it waits for the reason.
-const PATIENCE_AT_FIRST: Duration = Duration::from_secs(2);
-/// The pause before the second try; each is twice as long as the one before.
-const PAUSE: Duration = Duration::from_millis(250);
-const PAUSE_MAX: Duration = Duration::from_secs(5);
-/// The most records that wait here while others succeed.
+/// How long to retry a command that has worked before.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long to retry a command that has never worked. The user who has just started it is waiting for the error.
+const INITIAL_RETRY_TIMEOUT: Duration = Duration::from_secs(2);
+/// The delay before the first retry. It doubles with each further retry.
+const BACKOFF: Duration = Duration::from_millis(250);
+const BACKOFF_MAX: Duration = Duration::from_secs(5);
+/// The maximum number of records that wait for a retry while others succeed.
 const WAITING_MAX: usize = 100;
 
 /// A record to work on.
 #[derive(Debug)]
 pub(super) struct Task {
     pub(super) record: SharedRecord,
-    /// Since when its command is kept from its work, and how often it was tried.
-    trouble: Option<(Instant, u32)>,
+    /// The time of the first fault, and the number of attempts so far.
+    retry_state: Option<(Instant, u32)>,
 }
 
 impl Task {
-    /// Its first try.
+    /// Creates the task for a record's first attempt.
     pub(super) const fn new(record: SharedRecord) -> Self {
-        Self { record, trouble: None }
+        Self { record, retry_state: None }
     }
 
-    /// Whether its command was kept from its work before.
-    pub(super) const fn had_trouble(&self) -> bool {
-        self.trouble.is_some()
+    /// Whether an earlier attempt hit a fault.
+    pub(super) const fn is_retry(&self) -> bool {
+        self.retry_state.is_some()
     }
 }
 
-/// What becomes of a record whose command was kept from its work.
+/// How to handle a record whose command hit a fault.
 #[derive(Debug)]
-pub(super) enum Next {
-    /// Its command is tried again.
-    Again,
-    /// It goes back to the group: others succeed.
+pub(super) enum RetryDecision {
+    /// The task is queued for a retry.
+    Retry,
+    /// Release the record to the group, because other records succeed.
     GiveBack(Task),
-    /// Nothing works. It goes back, and the error is for the user.
+    /// No command works. Return the record to the group, and exit with an error.
     End(Task),
 }
 
@@ -53,72 +53,72 @@ struct Waiting {
     task: Task,
     since: Instant,
     until: Instant,
-    /// Another record may do better.
+    /// Whether the command started. If so, it may succeed for another record.
     is_started: bool,
 }
 
 /// All records that wait for another try.
 #[derive(Debug, Default)]
-pub(super) struct Troubles {
-    /// When a command last came to its own end.
+pub(super) struct RetryQueue {
+    /// When a command last completed without a fault in the environment.
     worked_at: Option<Instant>,
     waiting: Vec<Waiting>,
 }
 
-impl Troubles {
-    /// A command has come to its own end.
-    pub(super) const fn worked(&mut self, now: Instant) {
+impl RetryQueue {
+    /// Records that a command has completed without a fault in the environment.
+    pub(super) const fn record_completion(&mut self, now: Instant) {
         self.worked_at = Some(now);
     }
 
-    /// Whether any command ever did.
+    /// Whether any command has ever completed.
     pub(super) const fn has_worked(&self) -> bool {
         self.worked_at.is_some()
     }
 
-    /// A command was kept from its work.
-    pub(super) fn hindered(&mut self, mut task: Task, hindrance: &Hindrance, now: Instant) -> Next {
-        let (since, tries) = task.trouble.unwrap_or((now, 0));
-        let is_started = matches!(hindrance, Hindrance::Interrupted(_));
+    /// Queues `task` for a retry after a fault, or returns it if its timeout has expired.
+    pub(super) fn record_fault(&mut self, mut task: Task, fault: &Fault, now: Instant) -> RetryDecision {
+        let (since, tries) = task.retry_state.unwrap_or((now, 0));
+        let is_started = matches!(fault, Fault::Interrupted(_));
         let others_work = is_started && self.worked_at.is_some_and(|at| at > since);
-        if others_work && now - since >= PATIENCE {
-            return Next::GiveBack(task);
+        if others_work && now - since >= RETRY_TIMEOUT {
+            return RetryDecision::GiveBack(task);
         }
         let quiet_since = self.worked_at.map_or(since, |at| at.max(since));
-        let patience = if self.worked_at.is_some() { PATIENCE } else { PATIENCE_AT_FIRST };
-        if now - quiet_since >= patience {
-            return Next::End(task);
+        let timeout = if self.worked_at.is_some() { RETRY_TIMEOUT } else { INITIAL_RETRY_TIMEOUT };
+        if now - quiet_since >= timeout {
+            return RetryDecision::End(task);
         }
-        task.trouble = Some((since, tries + 1));
-        let until = now + PAUSE.saturating_mul(1 << tries.min(10)).min(PAUSE_MAX);
+        task.retry_state = Some((since, tries + 1));
+        let until = now + BACKOFF.saturating_mul(1 << tries.min(10)).min(BACKOFF_MAX);
         self.waiting.push(Waiting { task, since, until, is_started });
-        Next::Again
+        RetryDecision::Retry
     }
 
-    /// When the next record is to be tried again.
+    /// When the next retry is due.
     pub(super) fn next_try(&self) -> Option<Instant> {
         self.waiting.iter().map(|waiting| waiting.until).min()
     }
 
-    /// The record whose time has come first.
+    /// Removes the task whose retry is due first.
     pub(super) fn take_next(&mut self) -> Option<Task> {
         let next = self.waiting.iter().enumerate().min_by_key(|(_, waiting)| waiting.until)?.0;
         Some(self.waiting.swap_remove(next).task)
     }
 
-    /// Whether to ask for more records: not for those that would have the same trouble.
+    /// Whether to fetch more records. Returns `false` if they would probably hit the same fault.
     pub(super) fn allows_more(&self, workers: usize) -> bool {
-        let doubtful = self.waiting.iter().filter(|waiting| self.is_doubtful(waiting));
-        let (mut doubts, mut are_started) = (0, true);
-        for waiting in doubtful {
-            doubts += 1;
+        let unresolved = self.waiting.iter().filter(|waiting| self.is_unresolved(waiting));
+        let (mut unresolved_count, mut are_started) = (0, true);
+        for waiting in unresolved {
+            unresolved_count += 1;
             are_started &= waiting.is_started;
         }
-        are_started && doubts <= workers && self.waiting.len() < WAITING_MAX
+        are_started && unresolved_count <= workers && self.waiting.len() < WAITING_MAX
     }
 
-    /// No command has worked since this one did not.
-    fn is_doubtful(&self, waiting: &Waiting) -> bool {
+    /// Whether no command has completed since this task's first fault.
+    fn is_unresolved(&self, waiting: &Waiting) -> bool {
         self.worked_at.is_none_or(|at| at <= waiting.since)
     }
 
@@ -149,52 +149,67 @@ mod tests {
         })
     }
 
-    /// Tries a command that never works again until that ends: after how long, and how.
-    fn tried(troubles: &mut Troubles, hindrance: &Hindrance, begun: Instant) -> (Duration, Next) {
-        let (mut task, mut now) = (task(), begun);
+    /// Retries a command that always faults until the queue gives up. Returns the elapsed time and the decision.
+    fn retry_until_timeout(
+        retries: &mut RetryQueue,
+        fault: &Fault,
+        started_at: Instant,
+    ) -> (Duration, RetryDecision) {
+        let (mut task, mut now) = (task(), started_at);
         loop {
-            match troubles.hindered(task, hindrance, now) {
-                Next::Again => {
-                    now = troubles.next_try().expect("it waits");
-                    task = troubles.take_next().expect("it waits");
+            match retries.record_fault(task, fault, now) {
+                RetryDecision::Retry => {
+                    now = retries.next_try().expect("it waits");
+                    task = retries.take_next().expect("it waits");
                 }
-                next => return (now - begun, next),
+                next => return (now - started_at, next),
             }
         }
     }
 
     #[test]
     fn a_command_that_worked_before_is_tried_again_for_a_minute() {
-        let (begun, full) = (Instant::now(), Hindrance::Unstarted("no more processes".to_owned()));
-        let mut troubles = Troubles::default();
-        let (time, next) = tried(&mut troubles, &full, begun);
-        assert!(matches!(next, Next::End(_)) && time >= PATIENCE_AT_FIRST && time < PATIENCE, "{time:?}");
-        troubles.worked(begun);
-        let (time, next) = tried(&mut troubles, &full, begun);
-        assert!(matches!(next, Next::End(_)) && time >= PATIENCE && time <= PATIENCE + PAUSE_MAX, "{time:?}");
+        let (started_at, full) = (Instant::now(), Fault::Unstarted("no more processes".to_owned()));
+        let mut retries = RetryQueue::default();
+        let (time, next) = retry_until_timeout(&mut retries, &full, started_at);
+        assert!(
+            matches!(next, RetryDecision::End(_)) && time >= INITIAL_RETRY_TIMEOUT && time < RETRY_TIMEOUT,
+            "{time:?}"
+        );
+        retries.record_completion(started_at);
+        let (time, next) = retry_until_timeout(&mut retries, &full, started_at);
+        assert!(
+            matches!(next, RetryDecision::End(_))
+                && time >= RETRY_TIMEOUT
+                && time <= RETRY_TIMEOUT + BACKOFF_MAX,
+            "{time:?}"
+        );
     }
 
     #[test]
     fn a_record_whose_command_alone_is_killed_goes_back_in_the_end() {
-        let (begun, killed) = (Instant::now(), Hindrance::Interrupted("killed".to_owned()));
-        let mut troubles = Troubles::default();
-        troubles.worked(begun);
-        assert!(matches!(troubles.hindered(task(), &killed, begun), Next::Again));
-        assert!(troubles.allows_more(1), "another record may do better");
-        assert!(matches!(troubles.hindered(task(), &killed, begun), Next::Again));
-        assert!(!troubles.allows_more(1), "two have not");
-        troubles.worked(begun + Duration::from_secs(1));
-        assert!(troubles.allows_more(1), "and one has");
-        let task = troubles.take_next().expect("it waits");
-        assert!(matches!(troubles.hindered(task, &killed, begun + PATIENCE), Next::GiveBack(_)));
+        let (started_at, killed) = (Instant::now(), Fault::Interrupted("killed".to_owned()));
+        let mut retries = RetryQueue::default();
+        retries.record_completion(started_at);
+        assert!(matches!(retries.record_fault(task(), &killed, started_at), RetryDecision::Retry));
+        assert!(retries.allows_more(1), "another record may do better");
+        assert!(matches!(retries.record_fault(task(), &killed, started_at), RetryDecision::Retry));
+        assert!(!retries.allows_more(1), "two have not");
+        retries.record_completion(started_at + Duration::from_secs(1));
+        assert!(retries.allows_more(1), "and one has");
+        let task = retries.take_next().expect("it waits");
+        assert!(matches!(
+            retries.record_fault(task, &killed, started_at + RETRY_TIMEOUT),
+            RetryDecision::GiveBack(_)
+        ));
     }
 
     #[test]
     fn nothing_is_taken_for_a_command_that_cannot_start() {
-        let mut troubles = Troubles::default();
-        assert!(troubles.allows_more(4));
-        let missing = Hindrance::Unstarted("there is no command bill.sh".to_owned());
-        assert!(matches!(troubles.hindered(task(), &missing, Instant::now()), Next::Again));
-        assert!(!troubles.allows_more(4));
+        let mut retries = RetryQueue::default();
+        assert!(retries.allows_more(4));
+        let missing = Fault::Unstarted("there is no command bill.sh".to_owned());
+        assert!(matches!(retries.record_fault(task(), &missing, Instant::now()), RetryDecision::Retry));
+        assert!(!retries.allows_more(4));
     }
 }

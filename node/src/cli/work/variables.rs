@@ -1,4 +1,4 @@
-//! What a command gets of a record in its environment.
+//! The environment variables that describe a record to its command.
 
 use highwater_broker::runtime::os;
 use highwater_client::SharedRecord;
@@ -17,19 +17,19 @@ const RECORD_FILE: &str = "HIGHWATER_RECORD_FILE";
 #[derive(Debug)]
 pub(super) struct Variables {
     set: Vec<(String, OsString)>,
-    /// The whole record, if something of it is in no variable.
+    /// A file with the whole record, if a key or header does not fit into a variable.
     file: Option<NamedTempFile>,
 }
 
 impl Variables {
-    /// All that the system has room for.
+    /// Builds every variable that fits the system's size limit.
     pub(super) fn of(record: &SharedRecord) -> io::Result<Self> {
         // execve(2), MAX_ARG_STRLEN: a variable with its name and the zero behind it takes at most 32 pages.
         Self::within(record, 32 * os::page_bytes() as usize)
     }
 
-    /// For a record whose variables are too much together: those that every record has, and the file.
-    pub(super) fn few(record: &SharedRecord) -> io::Result<Self> {
+    /// Omits the key and the headers in favour of the record file, for a record whose variables are too large together.
+    pub(super) fn minimal(record: &SharedRecord) -> io::Result<Self> {
         Self::within(record, 0)
     }
 
@@ -43,8 +43,8 @@ impl Variables {
         ];
         let mut has_all = true;
         let mut add = |name: String, value: &[u8]| {
-            let whole = (format!("{name}_BASE64"), base64(value).into());
-            for (name, value) in [whole, (name, until_zero(value))] {
+            let encoded = (format!("{name}_BASE64"), base64(value).into());
+            for (name, value) in [encoded, (name, until_zero(value))] {
                 match name.len() + value.len() + "=\0".len() <= bytes_max {
                     true => set.push((name, value)),
                     false => has_all = false,
@@ -57,12 +57,12 @@ impl Variables {
         for header in &record.headers {
             add(format!("{HEADER}{}", name(&header.key)), header.value.as_deref().unwrap_or_default());
         }
-        let file = if has_all { None } else { Some(whole(record)?) };
+        let file = if has_all { None } else { Some(write_record_file(record)?) };
         Ok(Self { set, file })
     }
 
-    /// Gives them to a command, in place of those that this process may have of another record.
-    pub(super) fn give(&self, command: &mut Command) {
+    /// Sets the variables on `command`, and removes any that this process has inherited for another record.
+    pub(super) fn apply_to(&self, command: &mut Command) {
         for (name, _) in std::env::vars_os() {
             let of_record =
                 |text: &str| text.starts_with(KEY) || text.starts_with(HEADER) || text == RECORD_FILE;
@@ -77,8 +77,8 @@ impl Variables {
     }
 }
 
-/// The record as `highwater consume --json` prints it.
-fn whole(record: &SharedRecord) -> io::Result<NamedTempFile> {
+/// Writes the record to a temporary file, in the format of `highwater consume --json`.
+fn write_record_file(record: &SharedRecord) -> io::Result<NamedTempFile> {
     let json = RecordJson {
         topic: Some(&record.lane.topic),
         partition: Some(record.lane.partition.0),
@@ -97,7 +97,7 @@ fn whole(record: &SharedRecord) -> io::Result<NamedTempFile> {
     Ok(file)
 }
 
-/// Bytes as a variable can hold them: it ends before the first zero.
+/// Truncates `bytes` at the first zero byte, which a variable cannot hold.
 fn until_zero(bytes: &[u8]) -> OsString {
     let end = bytes.iter().position(|byte| *byte == 0).unwrap_or(bytes.len());
     OsString::from_vec(bytes[..end].to_vec())

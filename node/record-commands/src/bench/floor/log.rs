@@ -1,4 +1,4 @@
-//! A partition of the floor: batches in files without names, and a list of where they lie.
+//! A partition of the floor: batches in anonymous files, and an index of their positions.
 
 use highwater_core::batch::BatchHeader;
 use highwater_os::os;
@@ -14,7 +14,7 @@ const SEGMENT_BYTES: u64 = super::super::target::SEGMENT_BYTES;
 const SEGMENTS_MAX: usize = (super::super::target::RETENTION_BYTES / SEGMENT_BYTES) as usize + 1;
 
 /// Whole batches in a file.
-pub(super) struct Stretch {
+pub(super) struct FileRange {
     pub(super) file: Arc<File>,
     pub(super) from: u64,
     pub(super) len: usize,
@@ -77,14 +77,14 @@ impl Log {
         Ok(())
     }
 
-    /// The batch that holds `offset`, and as many behind it in its file as `bytes_max` allows.
-    pub(super) fn read(&self, offset: i64, bytes_max: u64) -> Option<Stretch> {
+    /// Returns the batch that holds `offset`, and as many following batches of its file as `bytes_max` allows.
+    pub(super) fn read(&self, offset: i64, bytes_max: u64) -> Option<FileRange> {
         let Segment { file, ends } = self.segments.iter().find(|segment| offset < segment.end().0)?;
         let first = ends.partition_point(|(next, _)| *next <= offset);
         let from = first.checked_sub(1).map_or(0, |before| ends[before].1);
         let fitting = ends.partition_point(|(_, end)| *end <= from + bytes_max);
         let until = ends[fitting.max(first + 1) - 1].1;
-        Some(Stretch { file: file.clone(), from, len: (until - from) as usize })
+        Some(FileRange { file: file.clone(), from, len: (until - from) as usize })
     }
 }
 
@@ -105,10 +105,11 @@ mod tests {
         assert_eq!((bases, log.end()), (vec![0, 3, 6, 9], 12));
 
         let size = batch.len() as u64;
-        let place = |offset, bytes_max| log.read(offset, bytes_max).map(|read| (read.from, read.len as u64));
-        assert_eq!(place(4, 3 * size - 1), Some((size, 2 * size)));
-        assert_eq!(place(0, 1), Some((0, size)), "the first batch is always whole");
-        assert_eq!(place(12, size), None);
+        let position =
+            |offset, bytes_max| log.read(offset, bytes_max).map(|read| (read.from, read.len as u64));
+        assert_eq!(position(4, 3 * size - 1), Some((size, 2 * size)));
+        assert_eq!(position(0, 1), Some((0, size)), "the first batch is always whole");
+        assert_eq!(position(12, size), None);
 
         let last = log.read(11, size).unwrap();
         let mut bytes = vec![0; last.len];

@@ -1,8 +1,8 @@
-//! The floor: what the kernel takes for a broker's work, when the program around it does next to nothing.
+//! The floor: a minimal server that measures the kernel's cost of a broker's work.
 //!
-//! A thread for each connection reads requests into one buffer, appends their batches to a file, and sends stretches of that file
-//! with `sendfile`. It speaks just enough of Kafka's protocol for any load generator. It is no broker: it checks no batch, and
-//! its files have no names, so they end with the process.
+//! One thread per connection reads requests into one buffer, appends their batches to a file, and sends ranges of that
+//! file with `sendfile`. The floor implements just enough of Kafka's protocol for any load generator. It is not a
+//! broker: it validates no batch, and its anonymous files disappear with the process.
 
 mod log;
 mod requests;
@@ -14,7 +14,7 @@ use highwater_operations::CliError;
 use highwater_os::os;
 use highwater_protocol::fetch::ResponsePart;
 use highwater_security::{SecureDial, TlsContext};
-use log::Stretch;
+use log::FileRange;
 use requests::Floor;
 use socket2::SockRef;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -24,11 +24,11 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 
-/// Small requests that wait are read together. The rest of a large one goes straight to its place.
+/// Small queued requests are read together. The rest of a large request bypasses this buffer.
 const READ_AHEAD_BYTES: usize = 16 << 10;
 const REQUEST_BYTES_MAX: usize = 128 << 20;
 
-/// A floor in a process of its own, so that its CPU time can be told from that of the load.
+/// A floor in its own process, which separates its CPU time from that of the load generator.
 pub(super) struct Process {
     child: Child,
     pub(super) address: String,
@@ -101,7 +101,7 @@ pub(super) fn serve(
     Ok(accept(&listener, &floor, tls.as_ref())?)
 }
 
-/// With the socket buffers of a broker that has no settings.
+/// Binds a listener with a broker's default socket buffer sizes.
 fn listen(port: u16) -> io::Result<TcpListener> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port))?;
     let (socket, broker) = (SockRef::from(&listener), BrokerConfig::default());
@@ -116,8 +116,8 @@ fn accept(listener: &TcpListener, floor: &Arc<Floor>, tls: Option<&Arc<TlsContex
         std::thread::Builder::new().spawn(move || {
             use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
             let served = stream.set_nodelay(true).and_then(|()| match tls {
-                Some(tls) => tls::converse(tls.accept_blocking(stream)?, &floor),
-                None => converse(&stream, &floor),
+                Some(tls) => tls::serve_connection(tls.accept_blocking(stream)?, &floor),
+                None => serve_connection(&stream, &floor),
             });
             if let Err(error) = served
                 && !matches!(error.kind(), UnexpectedEof | ConnectionReset | BrokenPipe)
@@ -128,15 +128,15 @@ fn accept(listener: &TcpListener, floor: &Arc<Floor>, tls: Option<&Arc<TlsContex
     }
 }
 
-fn converse(mut stream: &TcpStream, floor: &Floor) -> io::Result<()> {
+fn serve_connection(mut stream: &TcpStream, floor: &Floor) -> io::Result<()> {
     let mut reader = BufReader::with_capacity(READ_AHEAD_BYTES, stream);
     let (mut buffer, mut unsent) = (BytesMut::new(), Vec::new());
     loop {
         let request = read_frame(&mut reader, buffer)?;
-        for part in floor.answer(&request)? {
+        for part in floor.handle(&request)? {
             match part {
-                ResponsePiece::Bytes(bytes) => unsent.extend_from_slice(&bytes),
-                ResponsePiece::Stretch(stretch) => send(stream, &std::mem::take(&mut unsent), &stretch)?,
+                ResponseChunk::Bytes(bytes) => unsent.extend_from_slice(&bytes),
+                ResponseChunk::FileRange(range) => send(stream, &std::mem::take(&mut unsent), &range)?,
             }
         }
         // Requests that came together are answered together.
@@ -162,15 +162,15 @@ fn read_frame(reader: &mut impl Read, mut buffer: BytesMut) -> io::Result<Bytes>
     Ok(buffer.freeze())
 }
 
-/// Sends what stands before a stretch, and then the stretch.
-fn send(stream: &TcpStream, mut before: &[u8], stretch: &Stretch) -> io::Result<()> {
+/// Sends the bytes in `before`, and then the file range.
+fn send(stream: &TcpStream, mut before: &[u8], range: &FileRange) -> io::Result<()> {
     while !before.is_empty() {
         before = &before[os::send_before_more(stream.as_fd(), before)?..];
     }
     let mut sent = 0;
-    while sent < stretch.len {
-        let from = stretch.from + sent as u64;
-        match os::send_file(stream.as_fd(), stretch.file.as_fd(), from, stretch.len - sent)? {
+    while sent < range.len {
+        let from = range.from + sent as u64;
+        match os::send_file(stream.as_fd(), range.file.as_fd(), from, range.len - sent)? {
             0 => return Err(io::Error::other("a file is shorter than what was written to it")),
             more => sent += more,
         }
@@ -178,23 +178,23 @@ fn send(stream: &TcpStream, mut before: &[u8], stretch: &Stretch) -> io::Result<
     Ok(())
 }
 
-/// A part of an answer.
-enum ResponsePiece {
+/// A part of a response.
+enum ResponseChunk {
     Bytes(Bytes),
-    Stretch(Stretch),
+    FileRange(FileRange),
 }
 
-impl From<Bytes> for ResponsePiece {
+impl From<Bytes> for ResponseChunk {
     fn from(bytes: Bytes) -> Self {
         Self::Bytes(bytes)
     }
 }
 
-impl ResponsePart for ResponsePiece {
+impl ResponsePart for ResponseChunk {
     fn size(&self) -> usize {
         match self {
             Self::Bytes(bytes) => bytes.len(),
-            Self::Stretch(stretch) => stretch.len,
+            Self::FileRange(range) => range.len,
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The requests that the floor answers: those that a load generator needs to write to a topic and read it.
 
-use super::ResponsePiece;
-use super::log::{Log, Stretch};
+use super::ResponseChunk;
+use super::log::{FileRange, Log};
 use bytes::Bytes;
 use highwater_core::sorted::SortedMap;
 use highwater_core::sync::{Condvar, Mutex};
@@ -29,8 +29,8 @@ const PARTITIONS_MAX: i32 = 10_000;
 /// The timestamp by which ListOffsets asks for a partition's first offset.
 const EARLIEST: i64 = -2;
 
-/// What is served, up to the last version that knows a topic by its name alone. librdkafka compresses with lz4 only for
-/// brokers that have FindCoordinator.
+/// The supported APIs, each up to the last version that identifies topics only by name. librdkafka compresses with lz4
+/// only for brokers that have FindCoordinator.
 const SERVED: [(ApiKey, i16); 9] = [
     (ApiKey::Produce, 12),
     (ApiKey::Fetch, 12),
@@ -60,8 +60,8 @@ impl Floor {
         Self { address, dir: dir.to_owned(), topics, waiting, appended }
     }
 
-    /// The answer to a request, with its length before it.
-    pub(super) fn answer(&self, frame: &Bytes) -> io::Result<Vec<ResponsePiece>> {
+    /// Handles a request, and returns the response with its length prefix.
+    pub(super) fn handle(&self, frame: &Bytes) -> io::Result<Vec<ResponseChunk>> {
         let IncomingRequest { header, body, .. } =
             IncomingRequest::decode(frame).map_err(io::Error::other)?;
         let to = header.response();
@@ -90,16 +90,17 @@ impl Floor {
         self.topics.lock().get(name)?.get(usize::try_from(index).ok()?).cloned()
     }
 
-    fn produce(&self, to: ResponseHeader, request: &ProduceView) -> io::Result<Vec<ResponsePiece>> {
+    fn produce(&self, to: ResponseHeader, request: &ProduceView) -> io::Result<Vec<ResponseChunk>> {
         let mut writer = ProduceResponseWriter::new(to, request.partitions().count());
-        for asked in request.partitions() {
-            let mut answer = PartitionProduceResponse { index: asked.partition.index, ..Default::default() };
-            match self.partition(asked.topic, answer.index).zip(asked.partition.records) {
-                Some((log, batch)) => answer.base_offset = log.lock().append(&self.dir, &batch)?,
-                None => answer.error_code = ErrorCode::UnknownTopicOrPartition,
+        for requested in request.partitions() {
+            let mut response =
+                PartitionProduceResponse { index: requested.partition.index, ..Default::default() };
+            match self.partition(requested.topic, response.index).zip(requested.partition.records) {
+                Some((log, batch)) => response.base_offset = log.lock().append(&self.dir, &batch)?,
+                None => response.error_code = ErrorCode::UnknownTopicOrPartition,
             }
-            writer.topic(asked.topic, 1);
-            writer.partition(&answer);
+            writer.topic(requested.topic, 1);
+            writer.partition(&response);
         }
         if *self.waiting.lock() > 0 {
             self.appended.notify_all();
@@ -108,13 +109,13 @@ impl Floor {
         Ok(if request.acks == 0 { Vec::new() } else { vec![frame.into()] })
     }
 
-    fn fetch(&self, to: ResponseHeader, request: &FetchView) -> io::Result<Vec<ResponsePiece>> {
+    fn fetch(&self, to: ResponseHeader, request: &FetchView) -> io::Result<Vec<ResponseChunk>> {
         let deadline = Instant::now() + Duration::from_millis(request.max_wait_ms.try_into().unwrap_or(0));
         // Held while reading, so that no append is missed.
         let mut waiting = self.waiting.lock();
         let found = loop {
             let (found, left) = (self.read(request), deadline.saturating_duration_since(Instant::now()));
-            if left.is_zero() || found.iter().any(|(_, _, stretch)| stretch.is_some()) {
+            if left.is_zero() || found.iter().any(|(_, _, range)| range.is_some()) {
                 break found;
             }
             *waiting += 1;
@@ -123,29 +124,29 @@ impl Floor {
         };
         drop(waiting);
         let mut writer = FetchResponseWriter::new(to, 0, ErrorCode::None, 0, found.len());
-        for (topic, data, stretch) in found {
+        for (topic, data, range) in found {
             writer.topic(topic, 1);
-            writer.partition(&data, stretch.map(ResponsePiece::Stretch));
+            writer.partition(&data, range.map(ResponseChunk::FileRange));
         }
         writer.finish(&Vec::new()).map_err(io::Error::other)
     }
 
-    fn read<'a>(&self, request: &'a FetchView) -> Vec<(TopicRef<'a>, PartitionData, Option<Stretch>)> {
+    fn read<'a>(&self, request: &'a FetchView) -> Vec<(TopicRef<'a>, PartitionData, Option<FileRange>)> {
         let mut found = Vec::new();
-        for asked in request.partitions() {
-            let (topic, asked) = (asked.topic, asked.partition);
-            let mut data = PartitionData { partition_index: asked.partition, ..Default::default() };
-            let stretch = match self.partition(topic, asked.partition).as_deref().map(|log| log.lock()) {
+        for requested in request.partitions() {
+            let (topic, requested) = (requested.topic, requested.partition);
+            let mut data = PartitionData { partition_index: requested.partition, ..Default::default() };
+            let range = match self.partition(topic, requested.partition).as_deref().map(|log| log.lock()) {
                 Some(log) => {
                     (data.high_watermark, data.last_stable_offset) = (log.end(), log.end());
-                    log.read(asked.fetch_offset, asked.partition_max_bytes.try_into().unwrap_or(0))
+                    log.read(requested.fetch_offset, requested.partition_max_bytes.try_into().unwrap_or(0))
                 }
                 None => {
                     data.error_code = ErrorCode::UnknownTopicOrPartition;
                     None
                 }
             };
-            found.push((topic, data, stretch));
+            found.push((topic, data, range));
         }
         found
     }
@@ -179,49 +180,52 @@ impl Floor {
     }
 
     fn create(&self, request: CreateTopicsRequest) -> CreateTopicsResponse {
-        let mut answer = CreateTopicsResponse::default();
+        let mut response = CreateTopicsResponse::default();
         for topic in request.topics {
             let partitions = (0..topic.num_partitions.clamp(1, PARTITIONS_MAX)).map(|_| Partition::default());
             self.topics.lock().insert(topic.name.clone(), partitions.collect());
-            answer.topics.push(CreatableTopicResult { name: topic.name, ..Default::default() });
+            response.topics.push(CreatableTopicResult { name: topic.name, ..Default::default() });
         }
-        answer
+        response
     }
 
     fn delete(&self, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
-        let mut answer = DeleteTopicsResponse::default();
+        let mut response = DeleteTopicsResponse::default();
         for name in request.topic_names {
             self.topics.lock().remove(&name);
-            answer.responses.push(DeletableTopicResult { name: Some(name), ..Default::default() });
+            response.responses.push(DeletableTopicResult { name: Some(name), ..Default::default() });
         }
-        answer
+        response
     }
 
     fn offsets(&self, request: ListOffsetsRequest) -> ListOffsetsResponse {
-        let mut answer = ListOffsetsResponse::default();
+        let mut response = ListOffsetsResponse::default();
         for topic in request.topics {
-            let partitions = topic.partitions.iter().map(|asked| self.offset(&topic.name, asked)).collect();
-            answer.topics.push(ListOffsetsTopicResponse { name: topic.name, partitions });
+            let partitions =
+                topic.partitions.iter().map(|requested| self.offset(&topic.name, requested)).collect();
+            response.topics.push(ListOffsetsTopicResponse { name: topic.name, partitions });
         }
-        answer
+        response
     }
 
-    fn offset(&self, topic: &str, asked: &ListOffsetsPartition) -> ListOffsetsPartitionResponse {
-        let partition_index = asked.partition_index;
-        let mut answer = ListOffsetsPartitionResponse { partition_index, ..Default::default() };
+    fn offset(&self, topic: &str, requested: &ListOffsetsPartition) -> ListOffsetsPartitionResponse {
+        let partition_index = requested.partition_index;
+        let mut response = ListOffsetsPartitionResponse { partition_index, ..Default::default() };
         match self.partition(TopicRef::Name(topic), partition_index).as_deref().map(|log| log.lock()) {
-            Some(log) => answer.offset = if asked.timestamp == EARLIEST { log.start() } else { log.end() },
-            None => answer.error_code = ErrorCode::UnknownTopicOrPartition,
+            Some(log) => {
+                response.offset = if requested.timestamp == EARLIEST { log.start() } else { log.end() }
+            }
+            None => response.error_code = ErrorCode::UnknownTopicOrPartition,
         }
-        answer
+        response
     }
 }
 
 fn versions(version: i16) -> ApiVersionsResponse {
-    let mut answer = api_versions_response(version, &BrokerFeatures::default());
-    answer.api_keys.retain_mut(|api| {
+    let mut response = api_versions_response(version, &BrokerFeatures::default());
+    response.api_keys.retain_mut(|api| {
         let served = SERVED.iter().find(|(key, _)| key.code() == api.api_key);
         served.inspect(|(_, version_max)| api.max_version = api.max_version.min(*version_max)).is_some()
     });
-    answer
+    response
 }

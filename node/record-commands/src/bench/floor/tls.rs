@@ -1,7 +1,7 @@
 //! The floor with TLS. It uses the broker's library and ciphers, and reads what it sends, because the kernel cannot encrypt it.
 
 use super::requests::Floor;
-use super::{ResponsePiece, read_frame};
+use super::{ResponseChunk, read_frame};
 use bytes::BytesMut;
 use highwater_core::security::ListenerSettings;
 use highwater_operations::CliError;
@@ -14,14 +14,14 @@ use std::time::{Duration, SystemTime};
 use tempfile::NamedTempFile;
 
 /// How much of a file is read and encrypted at once.
-const PIECE_BYTES: usize = 256 << 10;
+const CHUNK_BYTES: usize = 256 << 10;
 const VALID_FOR: Duration = Duration::from_secs(7 * 24 * 3600);
 
 fn settings<const N: usize>(entries: [(&str, &str); N]) -> ConfigMap {
     entries.into_iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
 }
 
-/// A file with a new key and its certificate for 127.0.0.1, and how a client connects that trusts it.
+/// Returns a file with a new key and its certificate for 127.0.0.1, and a dialer that trusts the certificate.
 pub(super) fn fresh_key() -> Result<(NamedTempFile, SecureDial), CliError> {
     let failed = |error| CliError::new(format!("no certificate for the floor: {error}"));
     let valid = SystemTime::now() - Duration::from_secs(60)..SystemTime::now() + VALID_FOR;
@@ -36,21 +36,21 @@ pub(super) fn fresh_key() -> Result<(NamedTempFile, SecureDial), CliError> {
 pub(super) fn load(key: &Path) -> Result<Arc<TlsContext>, CliError> {
     let listener = settings([("ssl.keystore.location", &key.to_string_lossy())]);
     let loaded = TlsContext::load(ListenerSettings::from_static_config(&listener, ""), TlsRole::Listener);
-    loaded.map_err(|why| CliError::usage(format!("--floor-key: {why}")))
+    loaded.map_err(|reason| CliError::usage(format!("--floor-key: {reason}")))
 }
 
-pub(super) fn converse(mut stream: impl Read + Write, floor: &Floor) -> io::Result<()> {
-    let (mut buffer, mut piece) = (BytesMut::new(), vec![0; PIECE_BYTES]);
+pub(super) fn serve_connection(mut stream: impl Read + Write, floor: &Floor) -> io::Result<()> {
+    let (mut buffer, mut chunk) = (BytesMut::new(), vec![0; CHUNK_BYTES]);
     loop {
         let request = read_frame(&mut stream, buffer)?;
-        for part in floor.answer(&request)? {
+        for part in floor.handle(&request)? {
             match part {
-                ResponsePiece::Bytes(bytes) => stream.write_all(&bytes)?,
-                ResponsePiece::Stretch(stretch) => {
-                    for sent in (0..stretch.len).step_by(PIECE_BYTES) {
-                        let piece = &mut piece[..PIECE_BYTES.min(stretch.len - sent)];
-                        stretch.file.read_exact_at(piece, stretch.from + sent as u64)?;
-                        stream.write_all(piece)?;
+                ResponseChunk::Bytes(bytes) => stream.write_all(&bytes)?,
+                ResponseChunk::FileRange(range) => {
+                    for sent in (0..range.len).step_by(CHUNK_BYTES) {
+                        let chunk = &mut chunk[..CHUNK_BYTES.min(range.len - sent)];
+                        range.file.read_exact_at(chunk, range.from + sent as u64)?;
+                        stream.write_all(chunk)?;
                     }
                 }
             }
